@@ -1,13 +1,16 @@
-//! The command line: arguments and configuration in, calls to the cluster, text out.
+//! The `dtask` command line: parses arguments and configuration, calls the cluster and prints the
+//! results (docs/reference/cli.md).
 //!
-//! Verbs start processes, nouns manage things (docs/reference/cli.md). Nothing is decided here about
-//! tasks; a mistake is told before anything is asked, with the same checks that nodes apply.
+//! The CLI makes no scheduling decisions. It validates input before sending a request, with the
+//! same checks that the nodes apply.
 
 mod args;
+mod client;
 mod cluster;
 mod complete;
 pub mod config;
 mod cron;
+mod fail;
 mod files;
 mod found;
 mod git;
@@ -27,29 +30,27 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use dtask_process::serve::config::GRPC;
-use dtask_runtime::api::when::now;
-use dtask_runtime::client::{calls, fail};
-use dtask_runtime::door::access::Access;
-use dtask_runtime::door::identity::{self, Identity};
-use dtask_runtime::door::proof::Proof;
-use dtask_runtime::this_thread;
+use dtask_client::api::when::now;
+use dtask_client::credentials::access::Access;
+use dtask_client::credentials::proof::Proof;
+use dtask_client::{ClientConfig, this_thread};
+use dtask_server::serve::config::GRPC;
 
 use args::{Command, ConfigCommand, Line, Shared};
-use calls::Calls;
+use client::Client;
 use config::File;
 use fail::{Failure, code};
 use found::Found;
 use show::out::Out;
 
-/// Which binary this is.
+/// The binary that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// `dtask`: everything.
+    /// `dtask`, which has every command.
     Dtask,
-    /// `dtask-scheduler`: `dtask serve`.
+    /// `dtask-scheduler`, which is equivalent to `dtask serve`.
     Scheduler,
-    /// `dtask-worker`: `dtask work`.
+    /// `dtask-worker`, which is equivalent to `dtask work`.
     Worker,
 }
 
@@ -64,14 +65,14 @@ impl Program {
     }
 }
 
-/// The command line: every command with its options, as `config` lays a file under it.
+/// The clap definition of every command, without the defaults of a configuration file.
 pub fn command() -> clap::Command {
     Line::command()
 }
 
 /// Runs the program with the process's arguments. `--version` prints `version` after its name.
 pub fn main(program: Program, version: String) -> ExitCode {
-    if let Some(code) = dtask_process::work::watchdog::intercept() {
+    if let Some(code) = dtask_worker::watchdog::intercept() {
         return code;
     }
     let mut words: Vec<OsString> = std::env::args_os().collect();
@@ -106,7 +107,8 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
     let named = names_servers(&matches, &file);
     let mut shared = line.shared;
     let flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-    // Whom to believe from now on, no access file knows.
+    // `token refresh` needs the new CA, which the old access file lacks. Also, a key given as a
+    // flag overrides an access file from the environment or the configuration.
     let refreshes =
         matches!(line.command, Command::Token(cluster::token::TokenCommand::Refresh { .. }));
     if refreshes || (flag("cluster_key") || flag("node_cert")) && !flag("access") {
@@ -118,14 +120,14 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
     let to = &To { shared, named, proof, socket };
     if matches!(line.command, Command::Work(_) | Command::Dev(_)) {
         // SAFETY: nothing above starts a thread.
-        unsafe { dtask_process::work::watchdog::fork_if_pid_1() }
-            .map_err(process::serve::not_started)?;
+        unsafe { dtask_worker::watchdog::fork_if_pid_1() }.map_err(process::serve::not_started)?;
     }
     match line.command {
         Command::Serve(args) => args.run(to.proof.clone()),
         Command::Work(args) => {
             args.check_user(socket::within_reach(&to.shared, &file))?;
-            args.run(&to.servers()?, to.shared.access.clone())
+            let (servers, config) = to.servers()?;
+            args.run(&servers, config, to.shared.access.clone())
         }
         Command::Dev(args) => args.run(matches.subcommand_matches("dev")),
         Command::Config(ConfigCommand::Print) => {
@@ -135,54 +137,57 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
         Command::Completions { shell } => show::out::raw(complete::script(shell).as_bytes()),
         Command::Man { directory } => help::man::write(&directory),
         Command::Cron(cron) => cron.run(&out),
-        Command::Run(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Submit(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Task(task) => call(to, async |calls| task.run(calls, &out).await),
-        Command::Apply(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Export(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Run(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Submit(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Task(task) => call(to, async |client| task.run(client, &out).await),
+        Command::Apply(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Export(args) => call(to, async |client| args.run(client, &out).await),
         Command::Import(import) => import.run(),
-        Command::Executions(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Troubles(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Fires(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Runs(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Errors(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Audit(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Stats(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Queue(queue) => call(to, async |calls| queue.run(calls, &out).await),
-        Command::Worker(worker) => call(to, async |calls| worker.run(calls, &out).await),
-        Command::Token(token) => call(to, async |calls| token.run(calls, &out).await),
+        Command::Executions(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Troubles(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Fires(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Runs(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Errors(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Audit(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Stats(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Queue(queue) => call(to, async |client| queue.run(client, &out).await),
+        Command::Worker(worker) => call(to, async |client| worker.run(client, &out).await),
+        Command::Token(token) => call(to, async |client| token.run(client, &out).await),
         Command::Cluster(cluster::ClusterCommand::Key { file }) => cluster::make_key(&file),
-        Command::Cluster(cluster) => call(to, async |calls| cluster.run(calls, &out).await),
-        // Its own processes are another cluster.
+        Command::Cluster(cluster) => call(to, async |client| cluster.run(client, &out).await),
+        // A local benchmark starts its own cluster, so the configured credentials do not apply.
         Command::Bench(args) if args.is_local() => {
             let open = Shared { access: None, ..to.shared.clone() };
-            call(&To { shared: open, named: false, proof: None, socket: Ok(None) }, async |_| {
-                args.run(&[], &out).await
-            })
+            call(
+                &To { shared: open, named: false, proof: None, socket: Ok(None) },
+                async |client| args.run(&[], client.config(), &out).await,
+            )
         }
-        Command::Bench(args) => call(to, async |_| args.run(&to.servers()?, &out).await),
+        Command::Bench(args) => {
+            call(to, async |client| args.run(&to.servers()?.0, client.config(), &out).await)
+        }
     }
 }
 
-/// Whether somebody said which nodes to ask. What stands in the file is a default to clap.
+/// Whether the user set `--server`. clap reports a value from the configuration file as a default.
 fn names_servers(matches: &ArgMatches, file: &File) -> bool {
     matches.value_source("server") != Some(ValueSource::DefaultValue)
         || file.values.contains_key(&(String::new(), "server".to_owned()))
 }
 
-/// Which cluster a command is for.
+/// The cluster that a command connects to, and the credentials for it.
 struct To {
     shared: Shared,
-    /// Its nodes were named, and are not the usual ones.
+    /// Whether the user set `--server`.
     named: bool,
     proof: Option<Proof>,
-    /// The admin socket as an address, if it is meant. A doubt stops only those who ask somebody.
+    /// The admin socket's address, if it was selected. A conflict fails only commands that connect.
     socket: Result<Option<String>, Failure>,
 }
 
 impl To {
-    /// The same as `addresses`, for those who follow the leader from machine to machine.
-    fn servers(&self) -> Result<Vec<String>, Failure> {
+    /// Like `addresses`, but refuses the admin socket. For commands that must follow the leader.
+    fn servers(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
         if self.socket.clone()?.is_some() {
             let why = "--socket: this command must connect to every node, not only the local one";
             return Err(Failure::usage(why).hint("pass --access FILE or --server instead"));
@@ -190,52 +195,56 @@ impl To {
         self.addresses()
     }
 
-    /// Lets this process show what it was given, and tells which nodes to ask.
-    fn addresses(&self) -> Result<Vec<String>, Failure> {
+    /// Returns the addresses of the nodes, and the credentials and namespace for them.
+    fn addresses(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
         let Shared { server, access, namespace, .. } = &self.shared;
-        identity::enter(namespace.as_deref().unwrap_or_default())?;
+        let config =
+            ClientConfig::default().with_namespace(namespace.as_deref().unwrap_or_default())?;
         if let Some(socket) = self.socket.clone()? {
-            return Ok(vec![socket]);
+            return Ok((vec![socket], config));
         }
-        let servers = identify((server, self.named), access.as_deref(), self.proof.as_ref())?;
+        let (servers, config) =
+            identify(config, (server, self.named), access.as_deref(), self.proof.as_ref())?;
         check_servers(&servers)?;
-        Ok(servers)
+        Ok((servers, config))
     }
 }
 
-/// Lets this process show what it was given; tells which nodes to ask: those of the access file, unless
-/// others are named.
+/// Adds the credentials to `config`. The addresses are those of the access file, unless the user has
+/// named others.
 fn identify(
+    mut config: ClientConfig,
     (servers, named): (&[String], bool),
     access: Option<&Path>,
     proof: Option<&Proof>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(Vec<String>, ClientConfig), Failure> {
     let wrong = |option, why: String| Failure::usage(format!("{option}: {why}"));
     if let Some(path) = access {
         let access = Access::read(path).map_err(|why| wrong("--access", why))?;
-        let identity = Identity::of_access(&access);
-        identity.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?.show();
-        return Ok(if named { servers.to_vec() } else { access.servers });
+        let config = config.with_access(&access);
+        let config =
+            config.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?;
+        return Ok((if named { servers.to_vec() } else { access.servers }, config));
     }
     if let Some(proof) = proof {
-        Identity::of_proof(proof).map_err(|why| wrong(proof.option(), why))?.show();
+        config = config.with_credentials_from(proof).map_err(|why| wrong(proof.option(), why))?;
     }
-    Ok(servers.to_vec())
+    Ok((servers.to_vec(), config))
 }
 
-/// Runs a caller's work; one thread is plenty.
-fn call(to: &To, work: impl AsyncFnOnce(&Calls) -> Result<(), Failure>) -> Result<(), Failure> {
-    let servers = to.addresses()?;
+/// Runs a client command on a single-threaded runtime.
+fn call(to: &To, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
+    let (servers, config) = to.addresses()?;
     let found = Found::of(&servers);
-    let calls = Calls::new(&found.first(&servers));
-    let done = this_thread::run(work(&calls)).map_err(|error| {
+    let client = Client::new(&found.first(&servers), config);
+    let done = this_thread::run(work(&client)).map_err(|error| {
         Failure::new(code::REFUSED, format!("cannot start the async runtime: {error}"))
     })?;
-    found.remember(calls.answered_by());
+    found.remember(client.last_server());
     done
 }
 
-/// Refuses nodes to ask whose address is none.
+/// Checks that every address has the form `HOST:PORT`.
 fn check_servers(servers: &[String]) -> Result<(), Failure> {
     servers.iter().try_for_each(|server| process::serve::check_address("--server", server, GRPC))
 }
@@ -257,12 +266,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Line::command().debug_assert();
     }
 
     #[test]
-    fn an_empty_word_does_not_widen_what_is_deleted() {
+    fn empty_value_cannot_widen_a_delete() {
         for line in ["dtask apply -f a --prune --owner", "dtask task delete --recurring --queue"] {
             let with = |word| command().try_get_matches_from(line.split(' ').chain([word]));
             assert!(with("mail").is_ok() && with("").is_err(), "{line}");
@@ -294,14 +303,21 @@ mod tests {
     }
 
     #[test]
-    fn no_text_promises_a_command_that_does_not_exist() {
+    fn every_mentioned_command_exists() {
         let mut line = Line::command();
         // Building adds the `help` subcommand.
         line.build();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mut folders = ["runtime/src", "runtime/process", "runtime/cli", "docs", "proto"]
-            .map(|it| root.join(it))
-            .to_vec();
+        let mut folders = [
+            "runtime/client",
+            "runtime/worker",
+            "runtime/server/src",
+            "runtime/cli",
+            "docs",
+            "proto",
+        ]
+        .map(|it| root.join(it))
+        .to_vec();
         let mut texts = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
         while let Some(folder) = folders.pop() {
             for path in std::fs::read_dir(folder).expect("it is there").flatten() {

@@ -1,19 +1,20 @@
-//! `--socket`: a command goes through a node's admin socket when somebody says so, and never because one is
-//! there. And no worker runs commands that could (P11.7).
+//! Selects a node's admin socket, which is used only if `--socket` is set. Also detects admin
+//! access that a worker's commands would inherit (P11.7).
 
 use std::path::{Path, PathBuf};
+
+use dtask_client::admin_socket::{self, NAME};
+use dtask_client::net::SOCKET;
 
 use super::args::Shared;
 use super::fail::Failure;
 use crate::config::File;
-use dtask_runtime::door::socket::{self, NAME};
-use dtask_runtime::net::SOCKET;
 
-/// Where the documents put a node's directory, and its key.
+/// The data directory and cluster key that the documentation uses.
 const USUAL: (&str, &str) = ("/var/lib/dtask", "/etc/dtask/cluster.key");
 
-/// The socket as the address to ask, if it is meant. It competes with whatever else says which cluster:
-/// a flag wins over what is set elsewhere, and between equals nothing is guessed.
+/// Returns the admin socket's address if `--socket` applies. A flag overrides the environment and
+/// the configuration file. If another option selects a cluster at the same precedence, this fails.
 pub(super) fn meant(
     shared: &Shared,
     names_servers: bool,
@@ -37,19 +38,19 @@ pub(super) fn meant(
     Ok(Some(format!("{SOCKET}{}", file_of(path).display())))
 }
 
-/// What would make an administrator of a command that this process starts: at the usual places, and at those
-/// that its options name.
+/// Finds an admin socket or key that this user can open, at the default or configured paths.
 pub(super) fn within_reach(shared: &Shared, file: &File) -> Option<PathBuf> {
     let data = file.values.get(&("serve".to_owned(), "data".to_owned()));
     let data = data.and_then(|data| data.texts.first()).map(PathBuf::from);
     let set = std::env::var_os("DTASK_DATA").map(PathBuf::from);
     let sockets = [Some(USUAL.0.into()), data, set, shared.socket.clone()];
     let keys = [Some(USUAL.1.into()), shared.cluster_key.clone(), shared.node_key.clone()];
-    let open = sockets.iter().flatten().map(|path| file_of(path)).find(|path| socket::opens(path));
+    let open =
+        sockets.iter().flatten().map(|path| file_of(path)).find(|path| admin_socket::opens(path));
     open.or_else(|| keys.into_iter().flatten().find(|key| std::fs::File::open(key).is_ok()))
 }
 
-/// The socket may be named by its directory.
+/// Accepts the socket's path or the data directory that contains it.
 fn file_of(path: &Path) -> PathBuf {
     if path.is_dir() { path.join(NAME) } else { path.to_owned() }
 }

@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(missing_docs)]
 
+mod accepted;
 mod call;
 mod client;
 mod context;
@@ -10,23 +11,26 @@ mod environment;
 mod error;
 mod info;
 mod items;
-mod line;
+mod json;
 pub mod middleware;
 mod new_task;
 pub mod options;
 mod schedule;
+mod target;
 mod task;
 #[cfg(feature = "opentelemetry")]
 mod telemetry;
+#[cfg(feature = "testing")]
 pub mod testing;
-#[cfg(test)]
+#[cfg(all(test, feature = "testing"))]
 mod tests;
 mod time;
 mod worker;
 mod workflow;
 
+pub use accepted::Accepted;
 pub use call::Call;
-pub use client::{Accepted, Client, Filter, Submitted};
+pub use client::{Client, ClientBuilder, Filter, Submitted};
 pub use context::Context;
 pub use error::{Error, ErrorKind, Failure, InvalidField};
 pub use info::{PauseInfo, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};

@@ -1,16 +1,15 @@
-//! One life of a scheduler process: its disk is opened, its relay bound, and the runtime's own life
-//! of a node runs until it ends.
+//! One simulated node process: opens the disk, starts the relay and runs the production node.
 
 use std::sync::Arc;
 
 use dtask_core::id::NodeId;
 use dtask_core::node::{Addresses, Node, NodeConfig};
 use dtask_core::rng::Rng;
-use dtask_process::http::origin::Names;
-use dtask_process::serve::life::{Life, live};
-use dtask_runtime::history::HistoryHandle;
-use dtask_runtime::host::inbox::inbox;
-use dtask_runtime::host::turns::Ended;
+use dtask_server::history::HistoryHandle;
+use dtask_server::host::inbox::inbox;
+use dtask_server::host::turns::Ended;
+use dtask_server::http::origin::Names;
+use dtask_server::serve::life::{Life, live};
 
 use super::clock::Skewed;
 use super::cluster::Cluster;
@@ -19,7 +18,7 @@ use super::reader::SimReader;
 use super::{cluster, disk, relay, seen};
 use crate::check::Violation;
 
-/// Lives until it is stopped, halts, or its disk fails.
+/// Runs the node at `place` until it shuts down, halts or its disk fails.
 pub async fn life(cluster: Arc<Cluster>, place: usize) {
     let witness = cluster.witness.clone();
     let number = witness.books().nodes[place].life;

@@ -1,4 +1,4 @@
-//! `dtask queue …` and `dtask worker …`.
+//! The `dtask queue` and `dtask worker` commands.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use dtask_core::spec::Rate;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{Out, counted, table};
 use crate::show::tables;
 
-/// How long the cluster may take until a worker has heard that it is to end.
+/// How long the node may hold a drain request while it waits for the worker to confirm.
 const HEARD_MAX: Duration = Duration::from_secs(10);
-/// How often it is looked whether a worker has ended.
+/// How often `dtask worker drain --wait` checks whether the worker has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// `dtask worker …`
@@ -88,7 +88,7 @@ pub(crate) enum QueueCommand {
     },
 }
 
-/// A bound, or none.
+/// The value of a limit option. `None` removes the limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Most(Option<u32>);
 
@@ -103,7 +103,7 @@ fn most(text: &str) -> Result<Most, String> {
     }
 }
 
-/// A rate, or none.
+/// The value of `--rate`. `None` removes the limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Often(Option<String>);
 
@@ -120,22 +120,18 @@ fn rate(text: &str) -> Result<Often, String> {
 }
 
 impl QueueCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let queue = match self {
             Self::List => {
                 let request = v1::ListQueuesRequest { stale: false };
-                let listed = calls
+                let listed = client
                     .call(Repeat::Read, async |mut to| to.queues.list_queues(request).await)
                     .await?;
                 return out.show(&listed, |listed| queue_table(&listed.queues));
             }
             Self::Pause { name, note } => {
                 let request = v1::PauseQueueRequest { name: name.clone(), note: note.clone() };
-                calls
+                client
                     .call(Repeat::SameId, async |mut to| {
                         to.queues.pause_queue(request.clone()).await
                     })
@@ -155,7 +151,7 @@ impl QueueCommand {
                     per_key: per_key.and_then(|Most(most)| most),
                     reset: lifted.map(|(name, _)| (*name).to_owned()).collect(),
                 };
-                let queue = calls
+                let queue = client
                     .call(Repeat::SameId, async |mut to| {
                         to.queues.limit_queue(request.clone()).await
                     })
@@ -164,7 +160,7 @@ impl QueueCommand {
             }
             Self::Resume { name } => {
                 let request = v1::ResumeQueueRequest { name: name.clone() };
-                calls
+                client
                     .call(Repeat::SameId, async |mut to| {
                         to.queues.resume_queue(request.clone()).await
                     })
@@ -177,30 +173,26 @@ impl QueueCommand {
 }
 
 impl WorkerCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::List => {
-                let listed = workers(calls).await?;
+                let listed = workers(client).await?;
                 out.show(&listed, |listed| worker_table(&listed.workers))
             }
-            Self::Drain { name, wait } => drain(calls, out, name, *wait).await,
+            Self::Drain { name, wait } => drain(client, out, name, *wait).await,
         }
     }
 }
 
-async fn workers(calls: &Calls) -> Result<v1::ListWorkersResponse, Failure> {
+async fn workers(client: &Client) -> Result<v1::ListWorkersResponse, Failure> {
     let request = v1::ListWorkersRequest {};
-    calls.call(Repeat::Read, async |mut to| to.workers.list_workers(request).await).await
+    client.call(Repeat::Read, async |mut to| to.workers.list_workers(request).await).await
 }
 
-async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), Failure> {
+async fn drain(client: &Client, out: &Out, name: &str, wait: bool) -> Result<(), Failure> {
     let request = v1::DrainWorkerRequest { name: name.to_owned() };
-    let told = calls
-        .call_that_waits(HEARD_MAX, Repeat::SameId, async |mut to| {
+    let told = client
+        .call_with_wait(HEARD_MAX, Repeat::SameId, async |mut to| {
             to.workers.drain_worker(request.clone()).await
         })
         .await?;
@@ -211,10 +203,10 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
         return Err(Failure::new(code::REFUSED, why)
             .hint("the worker may run an older version than the nodes; stop it with SIGTERM"));
     }
-    // Who starts again under the same name is another one.
+    // Compare instances, because a worker may restart under the same name.
     let is_told =
         |worker: &v1::Worker| told.workers.iter().any(|it| it.instance == worker.instance);
-    while wait && workers(calls).await?.workers.iter().any(is_told) {
+    while wait && workers(client).await?.workers.iter().any(is_told) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     out.show(&told, |told| {
@@ -229,7 +221,7 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
     })
 }
 
-/// What a queue lets start.
+/// Describes a queue's limits in one line.
 fn limited(queue: &v1::Queue) -> String {
     let limits = [
         queue.concurrency.map(|most| format!("concurrency limit {most}")),
@@ -247,7 +239,6 @@ fn limited(queue: &v1::Queue) -> String {
     format!("queue {}: {}; {} running now", queue.name, limits.join(", "), queue.running)
 }
 
-/// Queues.
 fn queue_table(queues: &[v1::Queue]) -> String {
     let rows = queues.iter().map(|queue| {
         let paused = queue.paused.as_ref().map(tables::pause).unwrap_or_default();
@@ -266,7 +257,7 @@ fn queue_table(queues: &[v1::Queue]) -> String {
             Some(_) | None => of_type.r#type.clone(),
         });
         let types = types.collect::<Vec<_>>().join(", ");
-        // No worker would help these.
+        // These runs are shown separately, because more workers would not start them.
         let ready = match queue.behind {
             0 => queue.ready.to_string(),
             behind => format!("{} (+{behind} blocked by the per-key limit)", queue.ready),
@@ -280,7 +271,6 @@ fn queue_table(queues: &[v1::Queue]) -> String {
     table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "WORKERS", "PAUSED"], rows)
 }
 
-/// Workers.
 fn worker_table(workers: &[v1::Worker]) -> String {
     let rows = workers.iter().map(|worker| {
         let state = match (worker.connected, worker.draining) {

@@ -3,31 +3,29 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
+use dtask_client::api::when::now;
 use dtask_core::client::Repeat;
-use dtask_process::serve::HistoryChoice;
-use dtask_process::serve::backup::{self, Backup, Growing};
-use dtask_process::serve::restore::{self, Restored};
 use dtask_proto::v1;
-use dtask_runtime::api::when::now;
+use dtask_server::serve::HistoryChoice;
+use dtask_server::serve::backup::{self, Backup, Growing};
+use dtask_server::serve::restore::{self, Restored};
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::process::serve;
 use crate::show::out;
 
-/// A snapshot of ten million tasks takes minutes.
+/// The time limit for a backup. A snapshot of ten million tasks takes minutes.
 const WALK_MAX: Duration = Duration::from_secs(600);
-/// Fire times that `verify` shows.
+/// The number of upcoming fire times in a backup's summary.
 const NEXT_MAX: usize = 5;
 
-/// Takes a backup of a running cluster.
-///
-/// # Errors
-/// Nobody answers to the end, or the file cannot be written.
-pub(super) async fn of_cluster(calls: &Calls, file: &Path) -> Result<(), Failure> {
+/// Streams a backup of a running cluster into `file`.
+pub(super) async fn of_cluster(client: &Client, file: &Path) -> Result<(), Failure> {
     let mut growing = Growing::new(file).map_err(Failure::usage)?;
-    let mut pieces = calls
-        .call_that_waits(WALK_MAX, Repeat::Read, async |mut to| {
+    let mut pieces = client
+        .call_with_wait(WALK_MAX, Repeat::Read, async |mut to| {
             to.cluster.backup(v1::BackupRequest {}).await
         })
         .await?;
@@ -42,18 +40,12 @@ pub(super) async fn of_cluster(calls: &Calls, file: &Path) -> Result<(), Failure
     show(file, &growing.finish().map_err(|why| Failure::new(code::REFUSED, why))?)
 }
 
-/// Takes a backup of a stopped node's directory.
-///
-/// # Errors
-/// The directory cannot be read, or the file not written.
+/// Writes a backup of a stopped node's data directory to `file`.
 pub(super) fn of_directory(data: &Path, file: &Path) -> Result<(), Failure> {
     show(file, &backup::take(data, file).map_err(|why| Failure::new(code::REFUSED, why))?.1)
 }
 
-/// Reads a backup, all of it, and shows what is in it.
-///
-/// # Errors
-/// It is damaged, or no backup.
+/// Reads a whole backup, which checks its integrity, and prints a summary.
 pub(super) fn verify(file: &Path) -> Result<(), Failure> {
     show(file, &read(file)?)
 }
@@ -98,17 +90,17 @@ pub(crate) struct Anew {
 }
 
 impl Anew {
-    /// Makes a directory whose node begins a cluster with what a backup holds.
-    pub(super) async fn restore(&self, file: &Path) -> Result<(), Failure> {
+    /// Restores a backup into a data directory for the first node of a new cluster.
+    pub(super) async fn restore(&self, config: &ClientConfig, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
         crate::process::serve::write_privately();
-        self.tell(restore::restore(read(file)?, &self.data, &history, now()).await)
+        self.tell(restore::restore(config, read(file)?, &self.data, &history, now()).await)
     }
 
-    /// Lets a stopped node begin a cluster with what it holds.
-    pub(super) async fn recover(&self, lost: &[u64]) -> Result<(), Failure> {
+    /// Turns a stopped node's data directory into that of the first node of a new cluster.
+    pub(super) async fn recover(&self, config: &ClientConfig, lost: &[u64]) -> Result<(), Failure> {
         crate::process::serve::write_privately();
-        self.tell(restore::recover(&self.data, lost, &self.history()?, now()).await)
+        self.tell(restore::recover(config, &self.data, lost, &self.history()?, now()).await)
     }
 
     fn history(&self) -> Result<HistoryChoice, Failure> {

@@ -1,4 +1,4 @@
-//! `dtask token …`: who may come in.
+//! The `dtask token` commands, which manage access tokens and access files.
 
 use std::fmt::Write as _;
 use std::fs::Permissions;
@@ -9,17 +9,17 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
+use dtask_client::Services;
+use dtask_client::api::when::now;
+use dtask_client::credentials::access::Access;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::names::name;
 use dtask_proto::v1;
-use dtask_runtime::api::when::now;
-use dtask_runtime::door::access::Access;
-use dtask_runtime::door::identity::Identity;
 use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, openat, renameat};
 use tonic::{Code, Response, Status};
 
-use crate::calls::{Calls, Services};
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::times;
@@ -97,11 +97,7 @@ pub(crate) enum Role {
 }
 
 impl TokenCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What the cluster refused.
-    pub(crate) async fn run(self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::Create { name, role, types, queue, expires, out: file } => {
                 let expires = expires.map(|expires| parse_duration_ms("expires", &expires));
@@ -114,10 +110,10 @@ impl TokenCommand {
                     queues: queue,
                     expires_at: span.map(|span| now().plus_micros(span).as_micros()),
                 };
-                // Before anything is made that nobody could read.
+                // Create the file first, so that no token is created whose secret cannot be saved.
                 let file = file.map(|path| Ok::<_, Failure>((secret_file(&path)?, path)));
                 let file = file.transpose()?;
-                let made = calls
+                let made = client
                     .call(Repeat::Once, async |mut to| {
                         to.access.create_token(request.clone()).await
                     })
@@ -140,16 +136,16 @@ impl TokenCommand {
                     (Ok(made), None) => out::raw(access_file(made)?.as_bytes()),
                     (Err(failure), file) => {
                         if let Some((_, path)) = file {
-                            // It was made a moment ago, and is empty.
+                            // Remove the empty file that was created above.
                             let _ = std::fs::remove_file(path);
                         }
                         Err(failure)
                     }
                 }
             }
-            Self::Refresh { file } => refresh(&file, calls).await,
+            Self::Refresh { file } => refresh(&file, client).await,
             Self::List => {
-                let listed = calls
+                let listed = client
                     .call(Repeat::Read, async |mut to| {
                         to.access.list_tokens(v1::ListTokensRequest {}).await
                     })
@@ -158,10 +154,10 @@ impl TokenCommand {
             }
             Self::Revoke { name } => {
                 let request = v1::RevokeTokenRequest { name };
-                let gone = calls
+                let gone = client
                     .call(Repeat::SameId, async |mut to| {
                         let answer = to.access.revoke_token(request.clone()).await;
-                        // The first sending has done it.
+                        // If a resent request finds no token, the first one revoked it.
                         let done = to.again && answer.as_ref().is_err_and(is_gone);
                         let name = request.name.clone();
                         let gone = v1::AccessToken { name, ..Default::default() };
@@ -174,16 +170,17 @@ impl TokenCommand {
     }
 }
 
-/// Where a file names further users who may read it.
+/// The extended attribute that holds a file's POSIX access control list.
 const ACL: &str = "system.posix_acl_access";
 
-/// Never leaves half a file: whoever reads it meanwhile finds the old one.
-async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
+/// Updates an access file atomically, keeping its owner, mode and ACL.
+async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     let cannot = |error: std::io::Error| {
         Failure::usage(format!("cannot refresh {}: {error}", path.display()))
     };
-    // Root refreshes the files of workers, who may swap any name on the way for a link: all is done in one
-    // open folder, and text, owner and mode are of one open file and are given to one.
+    // Root may refresh a worker's file, and that worker could replace any path component with a
+    // link. So every step uses one directory handle, and the contents, owner and mode are read from
+    // one open file and set on one open file.
     let (name, folder) = (path.file_name().unwrap_or_default(), path.with_file_name("."));
     let folder = std::fs::File::open(folder).map_err(cannot)?;
     let open = |name: &std::ffi::OsStr, how: OFlags| -> std::io::Result<std::fs::File> {
@@ -192,17 +189,18 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
         .map_err(|error| cannot(error).hint("pass an existing access file, not a symbolic link"))?;
     let about = file.metadata().map_err(cannot)?;
-    // Where a list names who may read, the group's bits are its mask, and would let all of the group in.
+    // Copy the ACL too. With an ACL, the group bits are its mask, and would alone give access to
+    // the whole group.
     let mut list = [0; 4_096];
     let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
     let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
         .map_err(Failure::usage)?;
-    let authority = Identity::authority().ok_or_else(|| {
+    let authority = client.config().ca_certificates().ok_or_else(|| {
         Failure::usage("cannot derive the cluster's CA certificate without its key")
             .hint("pass --cluster-key FILE")
     })?;
     let ask = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
-    let nodes = calls.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
+    let nodes = client.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
     let servers = nodes.filter(|at| !at.is_empty()).collect();
     let access = Access { servers, token: old.token, authority: authority.to_owned() };
     let text = toml::to_string(&access);
@@ -210,10 +208,10 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let new = Path::new(name).with_extension(format!("{}.new", std::process::id()));
     let mut file =
         open(new.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL).map_err(cannot)?;
-    // Others than root cannot give a file away: it stays theirs, and theirs alone.
+    // Only root can change the owner. For other users the new file stays private to them.
     if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
         file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
-        // Its folder may have given it one.
+        // The file may have inherited an ACL from its directory.
         let _or_has_none = fremovexattr(&file, ACL);
         if let Some(len) = listed {
             fsetxattr(&file, ACL, &list[..len], XattrFlags::empty())

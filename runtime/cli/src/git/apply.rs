@@ -1,5 +1,5 @@
-//! `dtask apply`: makes the cluster's tasks what files say. All files are read and checked before anything
-//! is asked; then each task is looked at, and made, changed or left alone.
+//! `dtask apply`: makes the cluster's tasks match a set of files. All files are validated before
+//! the first request. Each task is then fetched, and created, updated or left unchanged.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::{pause, prune};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
@@ -23,7 +23,7 @@ use crate::show::{pitfalls, tables};
 use crate::task::delivery::Delivery;
 use crate::task::submit;
 
-/// How many tasks are on their way at a time: what arrives together shares a sync of the log.
+/// The number of tasks applied concurrently. Requests that arrive together share a log sync.
 const AT_ONCE: usize = 16;
 
 /// The name of the difference between the pause of a task and `paused` in its file.
@@ -70,7 +70,7 @@ pub(crate) struct ApplyArgs {
     exit_code: bool,
 }
 
-/// What becomes of a task.
+/// The result of applying one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Act {
@@ -78,18 +78,18 @@ pub(crate) enum Act {
     Removed,
     Updated,
     Unchanged,
-    /// It runs once and has begun: another spec comes too late.
+    /// A one-off task that has already started, and so cannot be updated.
     Left,
     Failed,
 }
 
-/// One task of the files, and what becomes of it.
+/// The report for one task.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     id: String,
     result: Act,
     changes: Vec<Difference>,
-    /// Why it was left or failed.
+    /// The reason for a `Left` or `Failed` result.
     note: String,
     /// Lines for standard error: a new schedule in words, and warnings.
     #[serde(skip)]
@@ -103,12 +103,9 @@ struct Applied {
 }
 
 impl ApplyArgs {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What is wrong in the files; exit code 1 when some of the tasks could not be applied, or when
-    /// there are changes and that was asked.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    /// Runs the command. Exits with status 1 if a task could not be applied, or if `--exit-code` is
+    /// set and there are changes.
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let none_is_meant = self.yes || self.prune && self.dry_run;
         let mut wanted = files::read::declared(&files::sources(&self.file, none_is_meant)?)?;
         if wanted.is_empty() && !none_is_meant {
@@ -128,20 +125,20 @@ impl ApplyArgs {
         let mut wanted = wanted.into_iter();
         let apply = move |task: Declared| async move {
             let id = task.spec.id.clone();
-            (id, self.apply(calls, task).await)
+            (id, self.apply(client, task).await)
         };
-        // The first one goes alone, and finds a node that answers.
+        // The first task is applied alone, to find a reachable node.
         let first = stream::iter(wanted.next()).then(apply);
         let others = stream::iter(wanted).map(apply).buffered(AT_ONCE);
         let mut rows = pin!(first.chain(others));
         let mut tasks: Vec<Row> = Vec::new();
         let mut away = None;
-        // A reader that has left (`dtask apply … | head`) keeps no task from being applied.
+        // A closed pipe (`dtask apply … | head`) must not stop the remaining tasks.
         let mut said = Ok(());
         while let Some((id, row)) = rows.next().await {
             let row = match row {
                 Ok(row) => row,
-                // Whom nobody answers once, nobody answers the next time.
+                // The remaining requests would fail in the same way.
                 Err(failure) if failure.code == code::UNREACHABLE => {
                     away = Some(failure);
                     break;
@@ -156,13 +153,13 @@ impl ApplyArgs {
         }
         if let (Some(owner), None, true) = (&self.owner, &away, self.prune) {
             let before = tasks.len();
-            away = prune::prune(calls, owner, &named, self.dry_run, &mut tasks).await.err();
+            away = prune::prune(client, owner, &named, self.dry_run, &mut tasks).await.err();
             for row in tasks.iter().skip(before).filter(|_| out.is_table()) {
                 said = said.and_then(|()| out::text(&row.lines()));
             }
         }
         if away.is_none() {
-            delivery.warn(calls).await;
+            delivery.warn(client).await;
         }
         let applied = Applied { dry_run: self.dry_run, tasks };
         let said = said.and_then(|()| out.show(&applied, Applied::summary));
@@ -170,11 +167,11 @@ impl ApplyArgs {
         said
     }
 
-    /// Looks at a task and does what is to be done.
-    async fn apply(&self, calls: &Calls, task: Declared) -> Result<Row, Failure> {
+    /// Fetches one task, and creates or updates it as needed.
+    async fn apply(&self, client: &Client, task: Declared) -> Result<Row, Failure> {
         let Declared { spec: wanted, paused, notes } = task;
-        let held = look(calls, &wanted.id).await?;
-        // Files that name no owner take nobody's tasks away.
+        let held = look(client, &wanted.id).await?;
+        // A file without an owner must not take over a task that has one.
         let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
         if let (Some(held), Some(owner)) = (&held, owner)
             && let Some(note) = prune::conflict(held, owner)
@@ -195,13 +192,13 @@ impl ApplyArgs {
             Act::Removed | Act::Unchanged | Act::Left | Act::Failed => None,
             _ if self.dry_run => Some(Timing::predicted(&wanted, crate::now(), is_paused)),
             Act::Created => {
-                let Some(timing) = create(calls, &wanted, placeholder).await? else {
+                let Some(timing) = create(client, &wanted, placeholder).await? else {
                     let note = "the task was already submitted; apply again to compare it";
                     return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
                 };
                 Some(timing)
             }
-            Act::Updated => change(calls, &wanted, seen, &row.changes).await.map_err(again)?,
+            Act::Updated => change(client, &wanted, seen, &row.changes).await.map_err(again)?,
         };
         let is_new_schedule = row.result == Act::Created
             || row.changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
@@ -231,7 +228,7 @@ impl ApplyArgs {
         }
         let failed: Vec<_> = of(Act::Failed).map(|row| &*row.id).collect();
         if !failed.is_empty() {
-            // Those that the files no longer name count too.
+            // The total includes pruned tasks.
             let all = all.max(tasks.len());
             let wrong = format!("{} of {all} tasks failed: {}", failed.len(), failed.join(", "));
             return Err(Failure::new(code::TASK_FAILED, wrong));
@@ -243,7 +240,7 @@ impl ApplyArgs {
     }
 }
 
-/// What is to be done so that a task is what its file says.
+/// Decides what to do to make the current task match its file.
 fn plan(
     held: Option<v1::Task>,
     wanted: &v1::TaskSpec,
@@ -254,7 +251,7 @@ fn plan(
     let Some(held) = held else { return row(Act::Created, Vec::new(), String::new()) };
     let mut changes = files::differ::changes(&held, wanted.clone())?;
     let same_spec = changes.is_empty();
-    // A task that has ended has no pause to compare.
+    // A finished task has no pause state to compare.
     if let Some(to) = paused.filter(|to| held.finished_at.is_none() && *to != held.paused.is_some())
     {
         changes.push(Difference { field: PAUSED.to_owned(), from: (!to).into(), to: to.into() });
@@ -298,11 +295,11 @@ fn plan(
     }
 }
 
-/// A task as the cluster has it.
-pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Failure> {
+/// Fetches a task, or returns `None` if it does not exist.
+pub(crate) async fn look(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let task =
-        calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
+        client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
     match task {
         Ok(task) => Ok(Some(task)),
         Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
@@ -312,51 +309,51 @@ pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Fa
 
 /// Creates a task; with a placeholder, creates it paused. Returns `None` if the id already existed.
 async fn create(
-    calls: &Calls,
+    client: &Client,
     wanted: &v1::TaskSpec,
     placeholder: Option<v1::TaskSpec>,
 ) -> Result<Option<Timing>, Failure> {
     let is_paused = placeholder.is_some();
     let first = placeholder.unwrap_or_else(|| wanted.clone());
-    let accepted = submit::submit(calls, first, None).await.map_err(again)?;
+    let accepted = submit::submit(client, first, None).await.map_err(again)?;
     if !accepted.created || !is_paused {
         return Ok(accepted.created.then(|| Timing::accepted(&accepted)));
     }
     let unfinished = |failure: Failure| {
         failure.hint("the task exists but cannot fire yet; apply again to finish it")
     };
-    let task = pause::pause(calls, &wanted.id).await.map_err(unfinished)?;
+    let task = pause::pause(client, &wanted.id).await.map_err(unfinished)?;
     let seen = Some((task.incarnation, task.revision));
-    let task = update(calls, wanted.clone(), seen).await.map_err(unfinished)?;
+    let task = update(client, wanted.clone(), seen).await.map_err(unfinished)?;
     Ok(Some(Timing::changed(&task)))
 }
 
 /// Applies the changes to an existing task, and returns its timing if its spec changed. A pause
 /// comes first and a resume last, so that the task never fires with a spec meant to be paused.
 async fn change(
-    calls: &Calls,
+    client: &Client,
     wanted: &v1::TaskSpec,
     seen: Option<(u64, u32)>,
     changes: &[Difference],
 ) -> Result<Option<Timing>, Failure> {
     let paused = changes.iter().find(|it| it.field == PAUSED).and_then(|it| it.to.as_bool());
     if paused == Some(true) {
-        pause::pause(calls, &wanted.id).await?;
+        pause::pause(client, &wanted.id).await?;
     }
     let mut timing = None;
     if changes.iter().any(|it| it.field != PAUSED) {
-        timing = Some(Timing::changed(&update(calls, wanted.clone(), seen).await?));
+        timing = Some(Timing::changed(&update(client, wanted.clone(), seen).await?));
     }
     if paused == Some(false) {
-        let next = pause::resume(calls, &wanted.id).await?.next_run_at;
+        let next = pause::resume(client, &wanted.id).await?.next_run_at;
         timing = timing.map(|timing| Timing { next, paused: false, ..timing });
     }
     Ok(timing)
 }
 
-/// Gives a task a new spec, if it is still the one that was looked at. Sent again it finds its own work.
+/// Replaces a task's spec if its incarnation and revision still equal `seen`. Safe to resend.
 async fn update(
-    calls: &Calls,
+    client: &Client,
     task: v1::TaskSpec,
     seen: Option<(u64, u32)>,
 ) -> Result<v1::Task, Failure> {
@@ -368,11 +365,11 @@ async fn update(
         revision,
         incarnation,
     };
-    let ask = async |mut to: crate::calls::Services| to.tasks.update_task(request.clone()).await;
-    calls.call(Repeat::SameId, ask).await
+    let ask = async |mut to: dtask_client::Services| to.tasks.update_task(request.clone()).await;
+    client.call(Repeat::SameId, ask).await
 }
 
-/// What is not known can be asked: by another apply.
+/// Hints that another apply resolves an unknown outcome.
 fn again(failure: Failure) -> Failure {
     if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
 }
@@ -391,7 +388,7 @@ impl Row {
         Self { note, ..Self::new(id, Act::Failed) }
     }
 
-    /// For people: `+` is new, `-` is removed, `~` changes, one line for each value, and `!` needs a look.
+    /// Formats the row as text: `+` created, `-` deleted, `~` one line per change, `!` not applied.
     fn lines(&self) -> String {
         let Self { id, result, changes, note, messages: _ } = self;
         let changes = changes.iter().map(Difference::line);

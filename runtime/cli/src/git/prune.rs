@@ -1,5 +1,5 @@
-//! `dtask apply --owner NAME --prune`: whose the tasks of the files are, and what becomes of schedules that
-//! the files no longer name. Nothing of another owner is ever touched.
+//! Task ownership for `dtask apply --owner NAME`, and `--prune`, which deletes the owner's
+//! schedules that are not in the files. Tasks of other owners are never changed.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,11 @@ use dtask_core::namespace;
 use dtask_proto::v1;
 
 use super::apply::{Act, Row, look};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::task::delete;
 
-/// Makes a task of the files the owner's.
-///
-/// # Errors
-/// The file says that it is another one's.
+/// Sets a task's owner. Fails if its file names a different owner.
 pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure> {
     if task.owner.is_empty() || task.owner == owner {
         owner.clone_into(&mut task.owner);
@@ -25,7 +22,7 @@ pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure>
     Err(Failure::usage(why).hint("apply each owner's files separately"))
 }
 
-/// Why a task that the cluster has is not the owner's to change; one that is nobody's is taken over.
+/// Returns the reason why `owner` may not update a task. Anyone may take over an unowned task.
 pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
     let free = held.owner.is_empty() || held.owner == owner;
     (!free).then(|| match owner {
@@ -37,9 +34,10 @@ pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
     })
 }
 
-/// Inside a namespace a file may name a task by its whole id; outside, that is another task.
+/// Whether the files contain this task. Within a namespace they may use its qualified id, which
+/// outside the namespace would be a different task.
 async fn is_named(
-    calls: &Calls,
+    client: &Client,
     named: &BTreeSet<String>,
     task: &v1::Task,
 ) -> Result<bool, Failure> {
@@ -47,28 +45,25 @@ async fn is_named(
         return Ok(true);
     }
     for whole in named.iter().filter(|id| namespace::short(namespace::of(id), id) == task.id) {
-        if look(calls, whole).await?.is_some_and(|it| it.id == task.id) {
+        if look(client, whole).await?.is_some_and(|it| it.id == task.id) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Removes the owner's schedules that the files do not name, and adds what became of each to `rows`. What
-/// runs once no file has to name: somebody has submitted it.
-///
-/// # Errors
-/// Nobody answers; the others are as they were.
+/// Deletes the owner's schedules that are not in the files, and adds a row for each. One-off tasks
+/// are never pruned. Stops with an error if the cluster is unreachable.
 pub(crate) async fn prune(
-    calls: &Calls,
+    client: &Client,
     owner: &str,
     named: &BTreeSet<String>,
     dry_run: bool,
     rows: &mut Vec<Row>,
 ) -> Result<(), Failure> {
-    for task in schedules_of(calls, owner).await? {
-        // In another namespace an owner of the same name is somebody else.
-        if !namespace::of(&task.id).is_empty() || is_named(calls, named, &task).await? {
+    for task in schedules_of(client, owner).await? {
+        // An owner of the same name in another namespace is a different owner.
+        if !namespace::of(&task.id).is_empty() || is_named(client, named, &task).await? {
             continue;
         }
         let removed = Row::new(task.id.clone(), Act::Removed);
@@ -76,14 +71,14 @@ pub(crate) async fn prune(
             rows.push(removed);
             continue;
         }
-        // It may have come to another owner since it was listed, or its id to another task.
-        let still = look(calls, &task.id).await?.is_some_and(|it| {
+        // Since it was listed, the task may have changed owner or been replaced.
+        let still = look(client, &task.id).await?.is_some_and(|it| {
             it.owner == owner && it.incarnation == task.incarnation && it.finished_at.is_none()
         });
         if !still {
             continue;
         }
-        rows.push(match delete(calls, &task.id, false).await {
+        rows.push(match delete(client, &task.id, false).await {
             Ok(_) => removed,
             Err(failure) if task.status() == v1::TaskStatus::Running && failure.code == code::REFUSED => {
                 let message = format!(
@@ -99,7 +94,7 @@ pub(crate) async fn prune(
     Ok(())
 }
 
-async fn schedules_of(calls: &Calls, owner: &str) -> Result<Vec<v1::Task>, Failure> {
+async fn schedules_of(client: &Client, owner: &str) -> Result<Vec<v1::Task>, Failure> {
     let mut list = v1::ListTasksRequest {
         owner: owner.to_owned(),
         recurring: true,
@@ -109,8 +104,8 @@ async fn schedules_of(calls: &Calls, owner: &str) -> Result<Vec<v1::Task>, Failu
     };
     let mut tasks = Vec::new();
     loop {
-        let ask = async |mut to: crate::calls::Services| to.tasks.list_tasks(list.clone()).await;
-        let page = calls.call(Repeat::Read, ask).await?;
+        let ask = async |mut to: dtask_client::Services| to.tasks.list_tasks(list.clone()).await;
+        let page = client.call(Repeat::Read, ask).await?;
         tasks.extend(page.tasks);
         if page.next_page_token.is_empty() {
             return Ok(tasks);

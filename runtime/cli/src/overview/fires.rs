@@ -1,13 +1,13 @@
-//! `dtask fires`: what runs next, on the clocks of each schedule.
+//! `dtask fires`, which lists upcoming fire times in each schedule's time zone.
 
 use clap::Args;
+use dtask_client::api::when;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, FireMark};
-use dtask_runtime::api::when;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::cluster;
 use crate::fail::Failure;
 use crate::show::out::{self, Out, table};
@@ -52,17 +52,13 @@ pub(crate) struct FiresArgs {
 }
 
 impl FiresArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let (from, to) =
             (runs::moment("from", self.from.as_ref())?, runs::moment("to", self.to.as_ref())?);
         if let Some(step) = &self.step {
             let step = Some(i64::try_from(parse_duration_ms("step", step)?).unwrap_or(i64::MAX));
             let request = v1::CountFiresRequest { from, to, step, stale: self.stale };
-            return count(calls, out, request).await;
+            return count(client, out, request).await;
         }
         let request = v1::ListFiresRequest {
             from,
@@ -72,7 +68,7 @@ impl FiresArgs {
             page_token: self.page_token.clone(),
             stale: self.stale,
         };
-        let list = calls
+        let list = client
             .call(Repeat::Read, async |mut to| to.overview.list_fires(request.clone()).await)
             .await?;
         out.show(&list, |list| fires(&list.fires, when::now()))?;
@@ -83,15 +79,15 @@ impl FiresArgs {
             );
         }
         runs::rest(out, false, &list.next_page_token);
-        cluster::say_paused(calls, out).await;
+        cluster::say_paused(client, out).await;
         Ok(())
     }
 }
 
-/// Shows the stretches in which something fires.
-async fn count(calls: &Calls, out: &Out, request: v1::CountFiresRequest) -> Result<(), Failure> {
+/// Prints the number of fire times in each interval that has any.
+async fn count(client: &Client, out: &Out, request: v1::CountFiresRequest) -> Result<(), Failure> {
     let counted =
-        calls.call(Repeat::Read, async |mut to| to.overview.count_fires(request).await).await?;
+        client.call(Repeat::Read, async |mut to| to.overview.count_fires(request).await).await?;
     out.show(&counted, |counted| {
         let stretches = (0..).zip(&counted.counts).filter(|(_, count)| **count > 0);
         let begin = |place: i64| counted.from + place * counted.step * 1_000;
@@ -114,7 +110,7 @@ fn fires(fires: &[v1::Fire], now: Timestamp) -> String {
     table(["DUE", "LOCAL TIME", "TASK", "DST"], rows)
 }
 
-/// What a change of the clocks makes of a fire time.
+/// Describes how a daylight saving change affects a fire time.
 fn clocks(fire: &v1::Fire) -> String {
     let minute = |local: &str| local.get(11..16).unwrap_or(local).to_owned();
     let (shown, named) = (minute(&fire.local), fire.named.as_deref().map(minute));
@@ -135,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nights_on_which_clocks_change_are_told_in_words() {
+    fn dst_changes_are_described() {
         let fire = |mark: FireMark, local: &str| v1::Fire {
             local: local.to_owned(),
             abbreviation: "CEST".to_owned(),

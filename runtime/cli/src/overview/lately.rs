@@ -1,10 +1,11 @@
-//! `dtask runs`: what ended badly lately, over all schedules; with ids, how their latest runs went.
+//! `dtask runs`, which lists the recent unsuccessful runs of all schedules, or the latest runs of
+//! the given tasks.
 
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, TaskStatus};
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{Out, table};
 use crate::show::{attempts, tables};
@@ -50,13 +51,9 @@ pub(crate) struct RunsArgs {
 }
 
 impl RunsArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if !self.tasks.is_empty() {
-            return self.latest(calls, out).await;
+            return self.latest(client, out).await;
         }
         let status = self.status.iter();
         let status = status.map(|word| options::word::<TaskStatus>("status", Some(word)));
@@ -68,7 +65,7 @@ impl RunsArgs {
             page_token: self.page_token.clone(),
             stale: self.stale,
         };
-        let list = calls
+        let list = client
             .call(Repeat::Read, async |mut to| to.overview.list_bad_runs(request.clone()).await)
             .await?;
         out.show(&list, |list| labelled(&list.runs))?;
@@ -76,13 +73,13 @@ impl RunsArgs {
         Ok(())
     }
 
-    async fn latest(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    async fn latest(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::LatestRunsRequest {
             task_id: self.tasks.clone(),
             latest: self.latest,
             stale: self.stale,
         };
-        let latest = calls
+        let latest = client
             .call(Repeat::Read, async |mut to| to.overview.latest_runs(request.clone()).await)
             .await?;
         out.show(&latest, |latest| shown(latest.runs.values().flat_map(|strip| &strip.runs)))?;
@@ -98,7 +95,7 @@ fn shown<'a>(runs: impl IntoIterator<Item = &'a v1::Run>) -> String {
     table(HEADER, runs.into_iter().map(row))
 }
 
-/// The same table, with the name, type and queue of each task.
+/// Like [`run_table`], with the name, type and queue of each task.
 fn labelled(runs: &[v1::Run]) -> String {
     let rows = runs.iter().map(|run| {
         let name = attempts::own_name(&run.task_id, run.task_name());

@@ -1,11 +1,11 @@
-//! `dtask troubles`: what a person should look at.
+//! `dtask troubles`, which lists the problems that need an operator's attention.
 
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out, table};
 use crate::show::{attempts, tables, times};
@@ -19,13 +19,10 @@ use crate::show::{attempts, tables, times};
 pub(crate) struct TroublesArgs {}
 
 impl TroublesArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// There are some, which the table has told; or nobody answers.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    /// Prints the problems. Exits with status 4 if there are any.
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListTroublesRequest {};
-        let told = calls
+        let told = client
             .call(Repeat::Read, async |mut to| to.overview.list_troubles(request).await)
             .await?;
         if told.troubles.is_empty() && out.is_table() {

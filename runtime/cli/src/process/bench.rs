@@ -1,9 +1,10 @@
-//! `dtask bench`: its options; the load generator is `dtask_runtime::bench`.
+//! The options of `dtask bench`. The load generator is in `dtask_server::bench`.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use dtask_runtime::bench::{self, BenchConfig};
+use dtask_client::ClientConfig;
+use dtask_server::bench::{self, BenchConfig};
 
 use crate::fail::{Failure, code};
 use crate::show::out::Out;
@@ -113,18 +114,20 @@ pub(crate) struct BenchArgs {
 }
 
 impl BenchArgs {
-    /// Whether it starts a cluster of its own.
     pub(crate) const fn is_local(&self) -> bool {
         self.local.is_some()
     }
 
-    /// Runs the load and prints its figures.
-    ///
-    /// # Errors
-    /// The cluster could not be reached or did not keep up.
-    pub(crate) async fn run(&self, servers: &[String], out: &Out) -> Result<(), Failure> {
+    /// Runs the benchmark and prints the results.
+    pub(crate) async fn run(
+        &self,
+        servers: &[String],
+        client: &ClientConfig,
+        out: &Out,
+    ) -> Result<(), Failure> {
         let config = BenchConfig {
             servers: servers.to_vec(),
+            client: client.clone(),
             tasks: self.tasks,
             clients: self.clients as usize,
             batch: self.batch as usize,

@@ -1,12 +1,12 @@
-//! `dtask dev`: its options, and the life of its process.
+//! `dtask dev`, which runs a local development cluster in one process.
 
 use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use dtask_process::dev;
-use dtask_process::dev::{DevAddress, DevConfig};
-use dtask_runtime::api::when;
+use dtask_client::api::when;
+use dtask_server::dev;
+use dtask_server::dev::{DevAddress, DevConfig};
 
 use super::log;
 use super::log::LogFormat;
@@ -63,7 +63,7 @@ pub(crate) struct DevArgs {
     grpc: String,
     /// Run tasks of type `http` whose URL starts with one of these comma-separated prefixes
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
-    allow_http: Vec<dtask_process::work::UrlPrefix>,
+    allow_http: Vec<dtask_worker::UrlPrefix>,
     /// Secrets that tasks may use
     #[command(flatten)]
     secrets: SecretOptions,
@@ -86,10 +86,8 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
-    /// Runs until a signal asks it to stop. `matches` tells whether an address was asked for.
-    ///
-    /// # Errors
-    /// Why it did not start, or why a node ended by itself.
+    /// Runs the cluster until a signal stops it. `matches` tells default addresses, which may move
+    /// to a free port, from explicit ones.
     pub(crate) fn run(self, matches: Option<&ArgMatches>) -> Result<(), Failure> {
         check_listen("--grpc", &self.grpc, self.insecure)?;
         check_listen("--http", &self.http, self.insecure)?;
@@ -113,7 +111,7 @@ impl DevArgs {
             secrets: self.secrets.parse()?,
             grace: self.grace.parse()?,
             insecure: self.insecure,
-            watchdog: Some(dtask_runtime::platform::own_program().map_err(not_started)?),
+            watchdog: Some(dtask_client::platform::own_program().map_err(not_started)?),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };
         until_signalled(|shutdown| dev::run(config, shutdown))

@@ -1,12 +1,13 @@
-//! `dtask work`: its options, and a worker's life as a process.
+//! `dtask work`, which runs a worker.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use dtask_client::ClientConfig;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_process::work::watchdog::Heir;
-use dtask_process::work::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
+use dtask_worker::watchdog::Heir;
+use dtask_worker::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
 
 use super::log::{self, LogOptions};
 use super::secrets::SecretOptions;
@@ -156,20 +157,22 @@ impl GraceOptions {
 }
 
 impl WorkArgs {
-    /// Works until a signal asks it to stop, then drains; a second signal does not wait.
-    ///
-    /// # Errors
-    /// Options that make no sense; a cluster that refuses this worker.
-    pub(crate) fn run(&self, servers: &[String], access: Option<PathBuf>) -> Result<(), Failure> {
-        let config = self.config(servers, access)?;
-        // What ends in this process takes no file.
+    /// Runs the worker until a signal starts a drain. A second signal exits immediately.
+    pub(crate) fn run(
+        &self,
+        servers: &[String],
+        client: ClientConfig,
+        access: Option<PathBuf>,
+    ) -> Result<(), Failure> {
+        let config = self.config(servers, client, access)?;
+        // Only handlers that start a process need file descriptors.
         let commands = if self.starts_commands() { self.slots } else { 0 };
-        check_files(commands, dtask_runtime::files::raise())?;
+        check_files(commands, dtask_client::files::raise())?;
         log::start(&self.log)?;
-        dtask_runtime::this_thread::run(async {
+        dtask_client::this_thread::run(async {
             let mut signals = Signals::new().map_err(not_started)?;
             let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
-            let life = work::run(config, async {
+            let life = dtask_worker::run(config, async {
                 let _asked_or_gone = stopping.await;
             });
             tokio::pin!(life);
@@ -192,10 +195,8 @@ impl WorkArgs {
         .map_err(not_started)?
     }
 
-    /// Upholds P11.7: else whoever may submit a command would be an administrator.
-    ///
-    /// # Errors
-    /// It starts commands, and its user has a key or an admin socket within reach.
+    /// Refuses to run commands if this user can open a cluster key or an admin socket. Otherwise
+    /// anyone who can submit a command would be an administrator (P11.7).
     pub(crate) fn check_user(&self, within_reach: Option<PathBuf>) -> Result<(), Failure> {
         let Some(path) = within_reach.filter(|_| self.starts_commands()) else { return Ok(()) };
         let why = "this worker's user can open this key or admin socket, so any task's command \
@@ -226,7 +227,12 @@ impl WorkArgs {
         Ok(requests)
     }
 
-    fn config(&self, servers: &[String], access: Option<PathBuf>) -> Result<WorkConfig, Failure> {
+    fn config(
+        &self,
+        servers: &[String],
+        client: ClientConfig,
+        access: Option<PathBuf>,
+    ) -> Result<WorkConfig, Failure> {
         for label in &self.label {
             if label.split_once('=').is_none_or(|(key, _)| key.is_empty()) {
                 return Err(Failure::usage(format!("--label: invalid label `{label}`"))
@@ -237,10 +243,10 @@ impl WorkArgs {
         let lease = Duration::from_millis(parse_duration_ms("lease", &self.lease)?);
         let heir = Heir {
             name: self.name.clone().unwrap_or_else(host_name),
-            instance: work::random_instance(),
+            instance: dtask_worker::random_instance(),
             lease,
             servers: servers.to_vec(),
-            // Its watchdog may stand in another folder.
+            // The watchdog may have a different working directory.
             access: access.map(|path| std::path::absolute(&path).unwrap_or(path)),
         };
         let mut handlers = Handlers::new()
@@ -248,7 +254,7 @@ impl WorkArgs {
             .pass_env(self.pass_env.iter().cloned())
             .secrets(self.secrets.parse()?);
         if self.starts_commands() {
-            let watched = dtask_runtime::platform::own_program()
+            let watched = dtask_client::platform::own_program()
                 .and_then(|program| handlers.watchdog(program, Some(heir.clone())));
             handlers = watched.map_err(|error| {
                 let why = format!("the worker's watchdog process failed: {error}");
@@ -271,6 +277,7 @@ impl WorkArgs {
             name: heir.name,
             instance: heir.instance,
             servers: heir.servers,
+            client,
             slots: self.slots,
             queues: self.queue.clone(),
             labels: self.label.clone(),
@@ -281,14 +288,14 @@ impl WorkArgs {
     }
 }
 
-fn handler_failure(error: work::HandlerError) -> Failure {
+fn handler_failure(error: dtask_worker::HandlerError) -> Failure {
     Failure::usage(format!("--handler: {error}"))
 }
 
-fn ended_of(ended: Result<work::Drained, WorkError>) -> Result<(), Failure> {
+fn ended_of(ended: Result<dtask_worker::Drained, WorkError>) -> Result<(), Failure> {
     match ended {
-        Ok(work::Drained { unacknowledged: 0 }) => Ok(()),
-        Ok(work::Drained { unacknowledged }) => Err(Failure::new(
+        Ok(dtask_worker::Drained { unacknowledged: 0 }) => Ok(()),
+        Ok(dtask_worker::Drained { unacknowledged }) => Err(Failure::new(
             code::REFUSED,
             format!("no leader acknowledged {unacknowledged} results before the worker exited"),
         )
@@ -300,17 +307,18 @@ fn ended_of(ended: Result<work::Drained, WorkError>) -> Result<(), Failure> {
     }
 }
 
-/// The machine's name.
 fn host_name() -> String {
-    dtask_runtime::platform::host_name().unwrap_or_else(|| "worker".to_owned())
+    dtask_client::platform::host_name().unwrap_or_else(|| "worker".to_owned())
 }
 
-/// What a worker's own connections and logs take.
+/// The file descriptors reserved for the worker's own connections and logs.
 const FILES_OWN: usize = 32;
-/// What an attempt may take while its command starts: pipes on both sides, and the null device.
+/// The file descriptors that an attempt needs while its command starts: both ends of its pipes, and
+/// `/dev/null`.
 const FILES_OF_A_SLOT: usize = 8;
 
-/// A worker that cannot start what it takes would fail one task after the other.
+/// Checks the open file limit up front, or the worker would fail every task that it could not
+/// start.
 fn check_files(slots: u32, files: usize) -> Result<(), Failure> {
     let fit = files.saturating_sub(FILES_OWN) / FILES_OF_A_SLOT;
     if slots as usize <= fit {

@@ -1,15 +1,14 @@
 //! The table of attempts, and how lists name the tasks that they mention.
 
 use dtask_proto::v1::{self, ExecutionStatus};
-use dtask_runtime::api::why;
+use dtask_server::convert::why;
 
 use super::out::table;
 use super::tables::{name, took, when};
 
-/// Items that one cell lists.
+/// The most items that one table cell lists.
 const LISTED_MAX: usize = 3;
 
-/// Attempts.
 pub(crate) fn executions(executions: &[v1::Execution]) -> String {
     let rows = executions.iter().map(|execution| {
         [

@@ -1,18 +1,18 @@
-//! `dtask run`: a command line on a worker as if it ran here.
+//! `dtask run`, which runs a command on a worker and relays its output and exit code.
 
 use clap::Args;
+use dtask_client::api::exec::EXEC;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::quoted;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_runtime::api::exec::EXEC;
-use dtask_runtime::api::why;
+use dtask_server::convert::why;
 use serde_json::Value;
 
 use super::logs::{Place, Stop};
 use super::options::{TaskOptions, read};
 use super::submit::submit;
 use super::{attach, wait};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::{signals, task};
@@ -40,12 +40,10 @@ pub(crate) struct RunArgs {
 }
 
 impl RunArgs {
-    /// Runs the command; fails with its exit code.
-    ///
-    /// # Errors
-    /// The command's own exit code, 124 when it ran too long, 128 + n when signal n killed it,
-    /// 125 when it could not be run, 123 when it succeeded and part of its output is lost.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    /// Runs the command. The exit code is the command's own, or 124 for a timeout, 128 + n for
+    /// signal n, 125 if it could not be run, and 123 if it succeeded but output was lost or
+    /// repeated.
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
             let command: Vec<_> = self.command.iter().map(|word| quoted(word)).collect();
             return Err(Failure::usage(format!(
@@ -66,7 +64,7 @@ impl RunArgs {
         }
         let mut payload = self.options.what.exec_payload(&self.command)?;
         if !self.detach {
-            // The worker drops nothing of the output, and lets the command wait for us.
+            // The worker blocks the command rather than drop output that we have not read.
             payload.insert("attached".to_owned(), true.into());
         }
         if self.stdin {
@@ -83,33 +81,32 @@ impl RunArgs {
         let accepted = tokio::select! {
             biased;
             stopped = signals::asked() => {
-                // It may have been accepted already, or be on its way.
-                return cancel(calls, &id, stopped.map_err(deaf)?).await;
+                // The submit may already be accepted or in flight.
+                return cancel(client, &id, stopped.map_err(deaf)?).await;
             }
-            accepted = submit(calls, spec, None) => accepted.map_err(own)?,
+            accepted = submit(client, spec, None) => accepted.map_err(own)?,
         };
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
         }
-        attend(calls, &accepted.id, once).await
+        attend(client, &accepted.id, once).await
     }
 }
 
-/// Streams the task's output to its end; whoever stops this command stops the task.
-async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
+/// Streams the task's output until it finishes. A signal cancels the task.
+async fn attend(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;
-        stopped = signals::asked() => cancel(calls, id, stopped.map_err(deaf)?).await,
-        ended = to_the_end(calls, id) => {
+        stopped = signals::asked() => cancel(client, id, stopped.map_err(deaf)?).await,
+        ended = to_the_end(client, id) => {
             if ended.as_ref().is_err_and(|failure| *failure == Failure::quiet(code::DONE)) {
-                // Whoever read our output has left (`dtask run … | head`): a command whose pipe
-                // closes ends, and so does this one.
-                // It may have ended meanwhile.
-                let _ = task::cancel(calls, id, None).await;
+                // Our output pipe has closed (`dtask run … | head`), so stop the command as a local
+                // one would stop. It may have finished already.
+                let _ = task::cancel(client, id, None).await;
             }
             let (ended, last, Flaws { missing, twice, printed }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
             let mut outcome = outcome(&ended, last.as_ref(), printed);
-            // Whoever asks for retries knows that output begins anew.
+            // Repeated output is expected if the user asked for retries.
             if twice && once {
                 outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));
             }
@@ -122,51 +119,51 @@ async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
             ));
             outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)))
         }
-        never = wait::say_why(calls, id, String::new()) => match never {},
+        never = wait::say_why(client, id, String::new()) => match never {},
     }
 }
 
 async fn to_the_end(
-    calls: &Calls,
+    client: &Client,
     id: &str,
 ) -> Result<(wait::Ended, Option<v1::Execution>, Flaws), Failure> {
-    let flaws = stream(calls, id).await?;
-    let ended = wait::until_done(calls, id, None, None).await?;
-    let last = wait::last_execution(calls, id, None).await?;
+    let flaws = stream(client, id).await?;
+    let ended = wait::until_done(client, id, None, None).await?;
+    let last = wait::last_execution(client, id, None).await?;
     Ok((ended, last, flaws))
 }
 
-/// What DTask fails at has an exit code of its own, since the others are the command's.
+/// Gives DTask's own failures exit code 125, because the other codes belong to the command.
 fn own(failure: Failure) -> Failure {
     if failure.message.is_empty() { failure } else { Failure { code: code::RUN_FAILED, ..failure } }
 }
 
-/// The system does not tell of Ctrl-C.
+/// The failure for a signal handler that cannot be installed.
 fn deaf(error: std::io::Error) -> Failure {
     Failure::new(code::RUN_FAILED, format!("cannot wait for signals: {error}"))
 }
 
-/// What is wrong with the output that was printed.
+/// What happened to the output while it was streamed.
 #[derive(Default)]
 struct Flaws {
-    /// Bytes that came while nobody read, and are lost.
+    /// The number of bytes lost while this client was disconnected.
     missing: u64,
-    /// It has begun more than once.
+    /// Whether the output restarted with another attempt.
     twice: bool,
-    /// The last attempt printed something.
+    /// Whether the last attempt printed anything.
     printed: bool,
 }
 
 /// Prints the output of every attempt until the task has ended.
-async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
+async fn stream(client: &Client, id: &str) -> Result<Flaws, Failure> {
     let (mut place, mut flaws) = (Place::default(), Flaws::default());
     loop {
-        match attach::read(calls, id, &mut place, &mut flaws.missing).await? {
+        match attach::read(client, id, &mut place, &mut flaws.missing).await? {
             Stop::Broken => continue,
             Stop::End | Stop::Nothing => {}
         }
         flaws.printed = place.offset > 0;
-        let Some(next) = next_attempt(calls, id, place.execution).await? else { return Ok(flaws) };
+        let Some(next) = next_attempt(client, id, place.execution).await? else { return Ok(flaws) };
         if place.offset > 0 {
             flaws.twice = true;
             out::note(
@@ -177,16 +174,20 @@ async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
     }
 }
 
-/// The attempt after `past`, once there is one; `None` when the task ends without another.
-async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Option<u64>, Failure> {
+/// Waits for the attempt after `past`. Returns `None` if the task finishes without one.
+async fn next_attempt(
+    client: &Client,
+    id: &str,
+    past: Option<u64>,
+) -> Result<Option<u64>, Failure> {
     loop {
         let request =
             v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(200), ..Default::default() };
-        let answer = calls
+        let answer = client
             .call(Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
             .await?;
-        // Listed after the wait: an attempt that ended with the task is not left out.
-        let all = wait::executions(calls, id, None).await?;
+        // List after the wait, so that an attempt that finished the task is not missed.
+        let all = wait::executions(client, id, None).await?;
         let later = all.iter().map(|execution| execution.id).filter(|id| Some(*id) > past).min();
         if later.is_some() || answer.done {
             return Ok(later);
@@ -194,13 +195,13 @@ async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Opti
     }
 }
 
-/// The command was stopped, and so is the task; a second signal does not wait for its end.
-async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
+/// Cancels the task after a signal and waits for it to finish. A second signal exits immediately.
+async fn cancel(client: &Client, id: &str, signal: u8) -> Result<(), Failure> {
     let interrupted = code::SIGNAL + signal;
     out::note(&format!("cancelling {id}; press Ctrl-C again to exit without waiting"));
     let cancelled = async {
-        task::cancel(calls, id, None).await?;
-        wait::until_done(calls, id, None, None).await
+        task::cancel(client, id, None).await?;
+        wait::until_done(client, id, None, None).await
     };
     tokio::select! {
         biased;
@@ -212,7 +213,7 @@ async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
     }
 }
 
-/// The exit codes of `dtask run` (docs/reference/errors.md).
+/// Maps the task's outcome to the exit code of `dtask run` (docs/reference/errors.md).
 fn outcome(
     ended: &wait::Ended,
     last: Option<&v1::Execution>,
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_code_is_the_command_s_own_or_says_what_dtask_did() {
+    fn exit_code_reflects_the_outcome() {
         assert_eq!(exit(attempt(ExecutionStatus::Succeeded)), 0);
         let failed = |exit_code| v1::Execution { exit_code, ..attempt(ExecutionStatus::Failed) };
         assert_eq!(exit(failed(Some(3))), 3);

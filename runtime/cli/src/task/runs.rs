@@ -1,14 +1,14 @@
-//! What tasks have done: `dtask task runs`, `dtask task executions`, and `dtask executions` over all
-//! tasks. Newest first, a page at a time.
+//! `dtask task runs`, `dtask task executions` and `dtask executions`, with the pagination helpers
+//! that other list commands share.
 
 use clap::Args;
+use dtask_client::api::when;
 use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, ExecutionStatus};
-use dtask_runtime::api::when;
 
 use super::options;
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::{attempts, tables};
@@ -85,18 +85,18 @@ pub(crate) struct DueArgs {
 }
 
 impl PageArgs {
-    /// How the API names the order by `column`.
+    /// The API's `order_by` value for `column`.
     pub(crate) fn order(&self, column: &str) -> String {
         if self.oldest_first { column.to_owned() } else { format!("{column} desc") }
     }
 
-    /// Whether a page has the oldest row of all.
+    /// Whether this page includes the oldest row.
     fn reaches_back(&self, next_page_token: &str) -> bool {
         if self.oldest_first { self.page_token.is_empty() } else { next_page_token.is_empty() }
     }
 }
 
-/// Says what a table leaves out: what a database that is away would add, and further pages.
+/// Prints notes on what a table omits: rows of an unavailable history database, and further pages.
 pub(crate) fn rest(out: &Out, partial: bool, next_page_token: &str) {
     if !out.is_table() {
         return;
@@ -116,18 +116,14 @@ pub(crate) fn view(out: &Out) -> v1::View {
     if out.is_table() { v1::View::Brief } else { v1::View::Full }
 }
 
-/// A moment in an option.
+/// Parses an optional absolute or relative time into microseconds.
 pub(crate) fn moment(field: &str, text: Option<&String>) -> Result<Option<i64>, Failure> {
     let read = |text: &String| when::moment(field, text, when::now()).map(Timestamp::as_micros);
     Ok(text.map(read).transpose()?)
 }
 
 impl ExecutionsArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let status = self
             .status
             .iter()
@@ -142,16 +138,13 @@ impl ExecutionsArgs {
             to: moment("to", self.to.as_ref())?,
             ..v1::ListExecutionsRequest::default()
         };
-        list(calls, out, request, &self.page).await
+        list(client, out, request, &self.page).await
     }
 }
 
-/// `dtask task executions`
-///
-/// # Errors
-/// What the cluster refused.
+/// Runs `dtask task executions`.
 pub(crate) async fn executions(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     id: &str,
     run: Option<u32>,
@@ -162,11 +155,11 @@ pub(crate) async fn executions(
         run,
         ..v1::ListExecutionsRequest::default()
     };
-    list(calls, out, request, page).await
+    list(client, out, request, page).await
 }
 
 async fn list(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     mut request: v1::ListExecutionsRequest,
     page: &PageArgs,
@@ -176,7 +169,7 @@ async fn list(
     request.page_token.clone_from(&page.page_token);
     request.stale = page.stale;
     request.view = view(out).into();
-    let list = calls
+    let list = client
         .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     out.show(&list, |list| attempts::executions(&list.executions))?;
@@ -188,15 +181,15 @@ async fn list(
             page_size: Some(1),
             ..v1::ListRunsRequest::default()
         };
-        let ask = calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
-        // The list is there already: nothing fails for want of a note.
+        let ask = client.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
+        // This request only serves a note, so its failure is ignored.
         ask.await.iter().for_each(say_what_is_gone);
     }
     Ok(())
 }
 
-/// Says which runs history does not have: they are counted from 1 without a gap, and `list` begins with
-/// the first that is known. An earlier database was lost, say, or somebody has cleared away.
+/// Prints a note if the earliest runs are missing from the history database. Runs are numbered from
+/// 1 without gaps, and `list` must include the oldest known run.
 fn say_what_is_gone(list: &v1::ListRunsResponse) {
     let first = list.runs.iter().map(|run| run.run).min();
     if let Some(first) = first.filter(|first| *first > 1 && !list.partial) {
@@ -204,12 +197,9 @@ fn say_what_is_gone(list: &v1::ListRunsResponse) {
     }
 }
 
-/// `dtask task runs`
-///
-/// # Errors
-/// What the cluster refused.
+/// Runs `dtask task runs`.
 pub(crate) async fn runs(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     id: &str,
     due: &DueArgs,
@@ -225,8 +215,8 @@ pub(crate) async fn runs(
         to: moment("to", due.to.as_ref())?,
     };
     let list =
-        calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
-    let zone = if out.is_table() { zone(calls, id).await? } else { String::new() };
+        client.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
+    let zone = if out.is_table() { zone(client, id).await? } else { String::new() };
     out.show(&list, |list| tables::runs(&list.runs, &zone))?;
     rest(out, list.partial, &list.next_page_token);
     let is_filtered = request.from.or(request.to).is_some();
@@ -236,19 +226,18 @@ pub(crate) async fn runs(
     Ok(())
 }
 
-/// The zone of a task's schedule; none when the task is gone and only its runs are left.
-async fn zone(calls: &Calls, id: &str) -> Result<String, Failure> {
+/// The time zone of a task's schedule, or an empty string if the task is gone.
+async fn zone(client: &Client, id: &str) -> Result<String, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: true };
-    match calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
+    match client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
         Ok(task) => Ok(task.timezone),
         Err(gone) if gone.code == code::NOT_FOUND => Ok(String::new()),
         Err(failure) => Err(failure),
     }
 }
 
-/// A line for each running attempt of a task that has said how far it is. Without an answer the
-/// task is shown without them.
-pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> String {
+/// Formats a line for each running attempt that has reported progress. Errors are ignored.
+pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> String {
     if task.status() != v1::TaskStatus::Running {
         return String::new();
     }
@@ -260,7 +249,7 @@ pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> Str
         ..v1::ListExecutionsRequest::default()
     };
     let list =
-        calls.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
+        client.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
     let running = list.await.unwrap_or_default().executions;
     let lines = running.iter().filter_map(|it| {
         Some(format!("\nprogress of execution {}: {}", it.id, how_far(it.progress.as_ref()?)))
@@ -268,7 +257,7 @@ pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> Str
     lines.collect()
 }
 
-/// `40% rows (2026-01-05T09:00:00Z)`.
+/// Formats progress, as in `40% rows (2026-01-05T09:00:00Z)`.
 pub(crate) fn how_far(progress: &v1::Progress) -> String {
     let said = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
     format!("{} ({})", said.trim_end(), tables::when(Some(progress.at)))

@@ -1,21 +1,22 @@
-//! `dtask submit`: options become a checked spec; the id is chosen here, so that a submit whose
-//! answer is lost can be repeated and is accepted once (P8.3).
+//! `dtask submit`. The client chooses the task id, so a submit whose reply is lost can be repeated
+//! without creating a duplicate (P8.3).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use dtask_client::api::exec::EXEC;
+use dtask_client::api::fields;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::quoted;
 use dtask_proto::v1::{self, TaskStatus, WaitCode};
-use dtask_runtime::api::exec::EXEC;
-use dtask_runtime::api::{self, fields};
+use dtask_server::convert;
 use serde_json::Value;
 
 use super::options::{TaskOptions, payload, span};
 use super::wait;
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
@@ -23,7 +24,7 @@ use crate::show::out::{self, Out};
 use crate::show::schedule::{self, Timing};
 use crate::show::tables;
 
-/// How long an answer may take that only a note depends on.
+/// The time limit for a request that only serves a note.
 const NOTE_MAX: Duration = Duration::from_secs(1);
 
 /// `dtask submit`
@@ -63,11 +64,8 @@ pub(crate) struct SubmitArgs {
 }
 
 impl SubmitArgs {
-    /// Submits, and waits if asked to.
-    ///
-    /// # Errors
-    /// Invalid options; what the cluster refused; with `--wait`, a task that failed.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    /// Submits the task. With `--wait`, also fails if the task does.
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if let (Some(kind), Some(option)) = (&self.kind, self.options.what.of_command()) {
             let wrong = format!("{option}: applies only to a command, but `{kind}` is a task type");
             return Err(Failure::usage(wrong)
@@ -98,9 +96,9 @@ impl SubmitArgs {
             false => "the outcome of its --after-task tasks does not satisfy --on-upstream-failure",
         };
         let delay = span("in", self.options.what.schedule.r#in.as_ref())?;
-        let accepted = submit(calls, spec.clone(), delay).await?;
+        let accepted = submit(client, spec.clone(), delay).await?;
         if accepted.created {
-            super::delivery::Delivery::of_tasks([&spec]).warn(calls).await;
+            super::delivery::Delivery::of_tasks([&spec]).warn(client).await;
         }
         // `--in` is relative to now, so it has no date or zone to get wrong. A schedule that never
         // fires is reported as an error below.
@@ -123,7 +121,8 @@ impl SubmitArgs {
                 out::note(&format!("note: task {id} was skipped: {why_skipped}"));
             }
             if let Some(how) = ended_before(&accepted) {
-                // Whoever submits it again wants it to fire; one that came to its end has.
+                // Resubmitting a cancelled schedule is an error, because the user expects it to
+                // fire. One that ran to its end has fired.
                 if recurring && accepted.status() == TaskStatus::Cancelled {
                     let why =
                         format!("schedule {} has ended ({how}) and will not fire", accepted.id);
@@ -134,11 +133,11 @@ impl SubmitArgs {
                     );
                     return Err(Failure::new(code::REFUSED, why).hint(remedy));
                 }
-                out::note(&ended_note(&accepted.id, &how, is_known(calls, &accepted.id).await));
+                out::note(&ended_note(&accepted.id, &how, is_known(client, &accepted.id).await));
             }
         }
         let said = match accepted.created && accepted.status() == TaskStatus::Ready {
-            true => self.note_wait(calls, &accepted.id).await,
+            true => self.note_wait(client, &accepted.id).await,
             false => None,
         };
         if !self.wait {
@@ -147,19 +146,24 @@ impl SubmitArgs {
         let id = &accepted.id;
         let ended = tokio::select! {
             biased;
-            ended = wait::until_done(calls, id, None, timeout) => {
+            ended = wait::until_done(client, id, None, timeout) => {
                 ended.map_err(|it| wait::left_alone(id, it))?
             }
-            never = wait::say_why(calls, id, said.unwrap_or_default()) => match never {},
+            never = wait::say_why(client, id, said.unwrap_or_default()) => match never {},
         };
-        ended.show(calls, out).await.map_err(|it| wait::left_alone(id, it))
+        ended.show(client, out).await.map_err(|it| wait::left_alone(id, it))
     }
 
-    /// The task of a file, with the options laid over it.
+    /// Reads the task from a file, and applies the other options on top.
     fn of_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
         if let Some(option) = self.options.what.of_command() {
             let hint = "set it in the payload in the file";
-            return Err(api::Fault::invalid(option, "cannot be used with --file", hint).into());
+            return Err(dtask_client::api::Fault::invalid(
+                option,
+                "cannot be used with --file",
+                hint,
+            )
+            .into());
         }
         let Declared { spec: read, paused, notes } = files::read::one(&files::source(file)?)?;
         if paused == Some(true) {
@@ -171,22 +175,22 @@ impl SubmitArgs {
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
         let spec = v1::TaskSpec { id, payload: read.payload, ..fields::spec(&said)? };
-        api::spec::new_task(spec.clone(), String::new)?;
+        convert::spec::new_task(spec.clone(), String::new)?;
         self.options.what.warn_of_empty_values(false);
         notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));
         Ok(spec)
     }
 
-    /// Says so when the task cannot start until somebody acts: nobody runs such a task (it may be a
-    /// command whose `--` was forgotten), or there is a pause. Where the answer takes long, nothing is
-    /// said. Returns what was.
-    async fn note_wait(&self, calls: &Calls, id: &str) -> Option<String> {
+    /// Prints a note if the task cannot start until someone acts, because no worker handles it or
+    /// its queue or cluster is paused. Returns the wait reason that it printed.
+    async fn note_wait(&self, client: &Client, id: &str) -> Option<String> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        let ask = calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await);
+        let ask =
+            client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await);
         let task = tokio::time::timeout(NOTE_MAX, ask).await.ok()?.ok()?;
         let wait = task.wait?;
         let hint = match (wait.code(), &self.kind) {
-            (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_runtime::api::http::HTTP => {
+            (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_client::api::http::HTTP => {
                 "start a worker with `dtask work --allow-http URL-PREFIX`".to_owned()
             }
             (WaitCode::NoWorkerForType, Some(kind)) => format!(
@@ -219,14 +223,14 @@ impl SubmitArgs {
 /// # Errors
 /// What the cluster refused, or where it could not be reached.
 pub(crate) async fn submit(
-    calls: &Calls,
+    client: &Client,
     mut spec: v1::TaskSpec,
     delay: Option<i64>,
 ) -> Result<v1::SubmitTaskResponse, Failure> {
     let [parent, state] =
         ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
-    api::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
-    let answer = calls
+    convert::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
+    let answer = client
         .call(Repeat::SameId, async |mut to| {
             let retry = to.again;
             to.tasks
@@ -240,21 +244,21 @@ pub(crate) async fn submit(
         })
         .await;
     answer.map_err(|failure| match failure.code {
-        // Nobody else knows an id that was made here.
+        // The user does not know a generated id, so the hint includes it.
         code::UNKNOWN => failure.hint(format!("repeat the command with --id {}", spec.id)),
         _ => failure,
     })
 }
 
-/// Whether a task that has ended is still in history, as far as anybody can tell.
-async fn is_known(calls: &Calls, id: &str) -> bool {
+/// Whether a finished task is still in the history database. True if that cannot be determined.
+async fn is_known(client: &Client, id: &str) -> bool {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let asked =
-        calls.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await;
+        client.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await;
     !asked.is_err_and(|failure| failure.code == code::NOT_FOUND)
 }
 
-/// What is to be said then: the task was accepted before, and will not run by this.
+/// The note for a submit whose id belongs to a finished task.
 fn ended_note(id: &str, how: &str, known: bool) -> String {
     let remedy = if known {
         format!(
@@ -272,7 +276,7 @@ fn ended_note(id: &str, how: &str, known: bool) -> String {
     )
 }
 
-/// How the task had ended that a submit met.
+/// The status of the existing task, if the submit matched one that has finished.
 fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
     let ended = match accepted.status() {
         TaskStatus::Succeeded
@@ -288,7 +292,7 @@ fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
     ended.then(|| tables::status(accepted.status()))
 }
 
-/// Prints a result as a handler gave it, with a line end.
+/// Prints a handler's result, followed by a newline.
 pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
     let bytes = given(output);
     if bytes.is_empty() {
@@ -298,7 +302,7 @@ pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
     if bytes.ends_with(b"\n") { Ok(()) } else { out::raw(b"\n") }
 }
 
-/// A result as a handler gave it: text without JSON's quotes.
+/// Returns a handler's result, unquoted if it is a JSON string.
 pub(crate) fn given(output: &Bytes) -> Bytes {
     serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
 }

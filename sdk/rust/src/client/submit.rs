@@ -9,21 +9,11 @@ use prost::Message as _;
 use serde::de::DeserializeOwned;
 
 use crate::middleware::{NextSubmit, Submission};
-use crate::{Call, Client, Error, schedule};
+use crate::{Accepted, Call, Client, Error, schedule};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
 const REQUEST_TASKS_MAX: usize = 5_000;
 const REQUEST_BYTES_MAX: usize = 3 << 20;
-
-/// The cluster's acknowledgement of a submitted task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Accepted {
-    /// The task's id.
-    pub id: String,
-    /// False if the cluster had already accepted the same task with this id.
-    pub created: bool,
-}
 
 /// A handle to a task that the cluster has accepted, whose result has the type `R`.
 ///
@@ -146,7 +136,7 @@ impl Client {
         delay: Option<Duration>,
     ) -> Result<v1::SubmitTaskResponse, Error> {
         let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
-        let created = self.line.call(Repeat::SameId, async move |mut to| {
+        let created = self.call(Repeat::SameId, async |mut to| {
             let (task, retry) = (Some(Box::new(spec.clone())), to.again);
             let request = v1::SubmitTaskRequest { task, retry, delay, ..Default::default() };
             to.tasks.submit_task(request).await
@@ -158,7 +148,7 @@ impl Client {
         &self,
         tasks: Vec<v1::TaskSpec>,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
-        let response = self.line.call(Repeat::SameId, async move |mut to| {
+        let response = self.call(Repeat::SameId, async |mut to| {
             let (tasks, retry) = (tasks.clone(), to.again);
             let request = v1::SubmitTasksRequest { tasks, retry, ..Default::default() };
             to.tasks.submit_tasks(request).await

@@ -6,13 +6,13 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dtask_process::work::TaskError;
+use dtask_worker::TaskError;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::task::read;
+use crate::json::read;
 use crate::{Context, Failure};
 
 /// The result of a handler, as JSON.
@@ -98,7 +98,7 @@ impl Handler {
     }
 }
 
-/// One worker middleware.
+/// A type-erased worker middleware.
 #[derive(Clone)]
 pub(crate) struct Layer(Arc<dyn Fn(Context, NextAttempt) -> Outcome + Send + Sync>);
 

@@ -1,0 +1,55 @@
+//! Treats a task spec as a map of JSON fields. Code that edits, compares or prints all fields then
+//! also covers those that are added to the schema later.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use dtask_proto::v1;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+
+use super::Fault;
+use super::json::decode::read;
+
+/// JSON values by field name.
+pub type Fields = BTreeMap<String, Box<RawValue>>;
+
+/// The field names of a spec, in schema order.
+pub static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let spec = serde_json::to_value(v1::TaskSpec::default());
+    let fields: Map<String, Value> = spec.and_then(serde_json::from_value).unwrap_or_default();
+    fields.into_iter().map(|(name, _)| name).collect()
+});
+
+/// Returns the fields that are set in a spec. The payload is left out, because a round trip through
+/// JSON would drop its surrounding whitespace.
+pub fn given(spec: &v1::TaskSpec) -> Result<Fields, Fault> {
+    let mut given = all(spec)?;
+    let empty = all(&v1::TaskSpec::default())?;
+    given.retain(|name, value| name != "payload" && empty[name].get() != value.get());
+    Ok(given)
+}
+
+/// Returns the spec fields of a stored task, without its payload and its trace context, which is
+/// not part of its definition.
+pub fn held(task: &v1::Task) -> Result<Fields, Fault> {
+    let mut held = all(task)?;
+    let is_left_out = |name: &str| ["payload", "traceparent", "tracestate"].contains(&name);
+    held.retain(|name, value| !is_left_out(name) && value.get() != "null" && NAMES.contains(name));
+    Ok(held)
+}
+
+fn all(message: &impl Serialize) -> Result<Fields, Fault> {
+    let text = serde_json::to_vec(message)
+        .map_err(|error| Fault::internal(format!("cannot serialize a message as JSON: {error}")))?;
+    read(&text)
+}
+
+/// Builds a spec from these fields. An unknown field is an error.
+pub fn spec(fields: &Fields) -> Result<v1::TaskSpec, Fault> {
+    let text = serde_json::to_vec(fields).map_err(|error| {
+        Fault::internal(format!("cannot serialize the fields as JSON: {error}"))
+    })?;
+    read(&text)
+}

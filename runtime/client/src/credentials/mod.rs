@@ -1,0 +1,14 @@
+//! Cluster keys, certificates and access tokens, and the TLS configuration that presents them.
+
+pub mod access;
+pub mod config;
+#[cfg(feature = "node")]
+pub mod keys;
+#[cfg(feature = "node")]
+pub mod proof;
+#[cfg(feature = "node")]
+pub mod shown;
+pub mod tls;
+#[cfg(feature = "node")]
+pub mod token;
+pub mod trust;

@@ -1,0 +1,136 @@
+//! The errors of a [`ClusterClient`](crate::ClusterClient), and which of them allow a retry.
+
+use dtask_core::client::{Repeat, Verdict};
+use tonic::{Code, Status};
+
+use crate::api::{Fault, Reason};
+use crate::net;
+
+/// Why a request failed after all of its retries.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// A server gave a final response, which a retry would not change.
+    #[error("{0}")]
+    Refused(SendError),
+    /// A node asked the client to wait, and the time ran out. The request had no effect.
+    #[error("{cause}")]
+    Busy {
+        cause: SendError,
+        /// The API error in the last response. `cause` may be a later failure to get a response.
+        refusal: Option<Box<Fault>>,
+    },
+    /// No node responded, or none knew a leader. The request had no effect.
+    #[error("{0}")]
+    Unreachable(SendError),
+    /// The request may have been applied. The value says whether it is safe to repeat.
+    #[error("{}", Fault::outcome_unknown().0.detail)]
+    OutcomeUnknown(Repeat),
+}
+
+/// Why sending a request to one node failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SendError {
+    #[error("the request was not sent to any node")]
+    NotSent,
+    #[error("cannot reach {server}: {cause}")]
+    Connect { server: Box<str>, cause: String },
+    #[error("a node did not respond in time")]
+    TimedOut,
+    #[error("connection lost: {0}")]
+    ConnectionLost(String),
+    #[error("{}", .0.message())]
+    Api(Fault),
+    /// The address is a node's HTTP port.
+    #[error("--server {server}: {}", fault.message())]
+    WrongPort { server: Box<str>, fault: Box<Fault> },
+    /// The node is secured, and the client has no credentials.
+    #[error("this cluster requires authentication")]
+    AuthenticationRequired,
+    /// The server returned a gRPC status that is not one of DTask's errors.
+    #[error("{code:?}: {message}")]
+    Unexpected { code: Code, message: String },
+}
+
+impl SendError {
+    /// Returns the remedy if it is the same for the CLI and the SDK, or else an empty string.
+    pub const fn hint(&self) -> &'static str {
+        match self {
+            Self::AuthenticationRequired => {
+                "pass --access FILE or set DTASK_ACCESS; on a node's machine, you can also use \
+                 --socket DATA-DIRECTORY"
+            }
+            Self::Unexpected { .. } => "check that the server is a DTask node of the same version",
+            Self::NotSent
+            | Self::Connect { .. }
+            | Self::TimedOut
+            | Self::ConnectionLost(_)
+            | Self::Api(_)
+            | Self::WrongPort { .. } => "",
+        }
+    }
+}
+
+/// Converts a status into the input for the retry state machine and the error for the caller.
+pub(crate) fn classify(status: &Status) -> (Verdict, SendError) {
+    if let Some(fault) = Fault::from_status(status) {
+        let retry_after = fault.0.retry_after.unwrap_or_default();
+        let verdict = match fault.reason() {
+            Some(Reason::NoLeader) => Verdict::NotLeader { leader: None },
+            // Without `retry_after` it is final: the cluster may have forgotten the request's id.
+            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => Verdict::Unknown,
+            Some(Reason::Unavailable | Reason::QueueFull) => {
+                Verdict::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
+            }
+            _ => Verdict::Answered,
+        };
+        return (verdict, SendError::Api(fault));
+    }
+    if net::is_closed(status) {
+        return (Verdict::Answered, SendError::AuthenticationRequired);
+    }
+    let (code, message) = (status.code(), status.message().to_owned());
+    match code {
+        // These come from the transport, and the request may have arrived before it broke.
+        Code::Unavailable
+        | Code::Unknown
+        | Code::Cancelled
+        | Code::DeadlineExceeded
+        | Code::Internal
+        | Code::Aborted
+        | Code::DataLoss => (Verdict::Unknown, SendError::ConnectionLost(message)),
+        Code::Ok
+        | Code::InvalidArgument
+        | Code::NotFound
+        | Code::AlreadyExists
+        | Code::PermissionDenied
+        | Code::ResourceExhausted
+        | Code::FailedPrecondition
+        | Code::OutOfRange
+        | Code::Unimplemented
+        | Code::Unauthenticated => (Verdict::Answered, SendError::Unexpected { code, message }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(fault: Fault) -> Verdict {
+        classify(&fault.into_status()).0
+    }
+
+    #[test]
+    fn refusals_are_final_and_a_missing_leader_is_not() {
+        assert_eq!(verdict(Fault::not_found("task", "a")), Verdict::Answered);
+        assert_eq!(verdict(Fault::invalid("queue", "too long", "")), Verdict::Answered);
+        assert_eq!(verdict(Fault::no_leader()), Verdict::NotLeader { leader: None });
+        assert_eq!(verdict(Fault::outcome_unknown()), Verdict::Unknown);
+        assert!(matches!(verdict(Fault::stopping()), Verdict::Busy { .. }));
+    }
+
+    #[test]
+    fn broken_connection_leaves_the_outcome_unknown() {
+        assert_eq!(classify(&Status::unknown("error reading a body")).0, Verdict::Unknown);
+        assert_eq!(classify(&Status::unimplemented("no such service")).0, Verdict::Answered);
+    }
+}

@@ -1,0 +1,15 @@
+//! Opens gRPC connections to nodes.
+//!
+//! `transport` uses TCP, TLS and Unix sockets. A simulation build replaces it with `simulated.rs`,
+//! which uses madsim's network.
+
+mod activity;
+mod connect;
+mod settings;
+#[cfg_attr(madsim, path = "simulated.rs")]
+mod transport;
+
+pub use activity::Activity;
+pub use connect::{SOCKET, is_closed, said, socket_of};
+pub use settings::{FRAME_BYTES, WINDOW_BYTES};
+pub use transport::*;

@@ -1,0 +1,290 @@
+//! Merges a partial update into a task's current spec. Fields that the update omits keep their
+//! values.
+
+use bytes::Bytes;
+use dtask_client::api::fields::{self, Fields};
+use dtask_client::api::{Fault, json as body};
+use dtask_core::limits;
+use dtask_core::spec::task::defaults;
+use dtask_proto::v1;
+use prost::Message as _;
+use serde_json::json;
+
+/// The fields that set when a task runs. Setting one of them removes the others.
+const RULES: [&str; 3] = ["at", "every", "cron_expr"];
+/// Fields that apply only to recurring tasks.
+const OF_SCHEDULES: [&str; 7] =
+    ["misfire", "catch_up", "starts_at", "ends_at", "max_runs", "pause_after_failures", "jitter"];
+/// Fields whose meaning differs between one-off and recurring tasks.
+const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
+/// Fields that apply only to cron schedules.
+const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
+/// More list items than any valid task has in total.
+const ITEMS_MAX: usize = 110_000;
+/// More bytes than any valid task has besides its payload. Its steps can be as large as one
+/// payload.
+const TEXT_BYTES_MAX: usize = 2 * limits::PAYLOAD_BYTES_MAX;
+
+/// Returns the complete spec that results from an update. The caller must validate it like a
+/// submit. Fails if the update is too large, or resets an unknown field or one that has no default.
+pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSpec, Fault> {
+    edit.task.iter().try_for_each(check_lists)?;
+    let bytes = edit.encoded_len() - edit.task.as_ref().map_or(0, |task| task.payload.len());
+    if bytes > TEXT_BYTES_MAX {
+        let detail = format!(
+            "the update has {bytes} bytes excluding the payload, but the limit is {TEXT_BYTES_MAX}"
+        );
+        return Err(Fault::invalid("task", detail, "shorten the task's names, lists or steps"));
+    }
+    let change = edit.task.clone().unwrap_or_default();
+    if edit.replace {
+        return Ok(v1::TaskSpec { id: task.id, ..change });
+    }
+    let mut payload = task.payload.clone();
+    let mut held = told(&task)?;
+    for field in &edit.reset {
+        reset(&mut held, &mut payload, field)?;
+    }
+    let mut new = fields::given(&change)?;
+    new.remove("id");
+    let recurred = task.every.is_some() || task.cron_expr.is_some();
+    if RULES.iter().any(|rule| new.contains_key(*rule)) {
+        // For an interval, `starts_at` is its origin. For a cron schedule it is only a lower limit.
+        if new.contains_key("every") != held.contains_key("every") {
+            drop_all(&mut held, &["starts_at"]);
+        }
+        drop_all(&mut held, &RULES);
+    }
+    let given = |field: &str| held.contains_key(field) || new.contains_key(field);
+    let (every, calendar) = (given("every"), given("cron_expr"));
+    // Drop the fields that belonged to the replaced schedule.
+    if !every {
+        drop_all(&mut held, &["every_from"]);
+    }
+    if !calendar {
+        drop_all(&mut held, &OF_CALENDARS);
+    }
+    if !every && !calendar {
+        drop_all(&mut held, &OF_SCHEDULES);
+    }
+    if recurred != (every || calendar) {
+        drop_all(&mut held, &OF_EITHER);
+    }
+    held.extend(new);
+    if !change.payload.is_empty() {
+        payload = change.payload;
+    }
+    Ok(v1::TaskSpec { payload, ..fields::spec(&held)? })
+}
+
+/// Limits the lists of an update. It is converted to JSON before validation, and even an empty step
+/// takes a kilobyte there.
+fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
+    let of_step = |step: &v1::Step| {
+        1 + step.after.len() + step.require.len() + step.prefer.len() + step.no_retry_exit.len()
+    };
+    let maps = [&spec.tags, &spec.require, &spec.prefer, &spec.notify].map(|map| map.len());
+    let lists = [spec.no_retry_exit.len(), spec.except.len(), spec.after_task.len()];
+    let items = spec.steps.iter().map(of_step).chain(maps).chain(lists).sum::<usize>();
+    if spec.steps.len() <= limits::STEPS_MAX && items <= ITEMS_MAX {
+        return Ok(());
+    }
+    let detail = format!(
+        "the task is too large, with {} steps and {items} list items in total",
+        spec.steps.len()
+    );
+    let hint =
+        format!("a task can have at most {} steps and {ITEMS_MAX} list items", limits::STEPS_MAX);
+    Err(Fault::invalid("task", detail, hint))
+}
+
+/// Returns the spec that would create an identical task.
+pub fn spec_of(task: &v1::Task) -> Result<v1::TaskSpec, Fault> {
+    Ok(v1::TaskSpec { payload: task.payload.clone(), ..fields::spec(&told(task)?)? })
+}
+
+/// Returns the fields of that spec, except for the payload.
+fn told(task: &v1::Task) -> Result<Fields, Fault> {
+    let mut told = fields::held(task)?;
+    if task.name == task.id {
+        told.remove("name");
+    }
+    if task.cron_expr.is_none() {
+        told.remove("timezone");
+    }
+    // The default of `backoff_max` depends on `backoff_base`, so it must not become explicit.
+    let default =
+        i64::try_from(defaults::BACKOFF_MAX_MS).unwrap_or(i64::MAX).max(task.backoff_base);
+    if task.backoff_max == default {
+        told.remove("backoff_max");
+    }
+    Ok(told)
+}
+
+fn drop_all(from: &mut Fields, fields: &[&str]) {
+    from.retain(|field, _| !fields.contains(&field.as_str()));
+}
+
+/// Removes a field, so that its default applies.
+fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Fault> {
+    match field {
+        "id" | "type" => Err(Fault::invalid(
+            field,
+            "cannot be reset because it has no default",
+            "omit this field",
+        )),
+        "payload" => {
+            payload.clear();
+            Ok(())
+        }
+        known if fields::NAMES.iter().any(|name| name == known) => {
+            spec.remove(known);
+            Ok(())
+        }
+        // Let the spec parser report the unknown field, because it suggests the intended name.
+        other => {
+            let unknown = json!({ other: null }).to_string();
+            body::read::<v1::TaskSpec>(unknown.as_bytes()).map(drop)
+        }
+    }
+}
+
+/// Validates the note of a pause. It must be a single line that is safe to print in a terminal.
+pub fn check_note(note: &str) -> Result<(), Fault> {
+    let (bytes, max) = (note.len(), limits::NOTE_BYTES_MAX);
+    if bytes > max {
+        return Err(Fault::invalid(
+            "note",
+            format!("has {bytes} bytes, but the limit is {max}"),
+            "shorten it",
+        ));
+    }
+    if note.contains(char::is_control) {
+        let hint = "use a single line of printable characters";
+        return Err(Fault::invalid("note", "contains a control character", hint));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::convert::{spec, views};
+
+    fn nightly() -> v1::TaskSpec {
+        v1::TaskSpec {
+            id: "report".into(),
+            r#type: "render".into(),
+            payload: bytes::Bytes::from_static(b"{\"pages\":3}"),
+            cron_expr: "30 2 * * *".into(),
+            timezone: "Europe/Paris".into(),
+            misfire: v1::Misfire::Skip.into(),
+            no_retry_exit: vec![2],
+            ..v1::TaskSpec::default()
+        }
+    }
+
+    fn task(spec: v1::TaskSpec) -> v1::Task {
+        views::defined(spec::new_task(spec, String::new).expect("it is legal"))
+    }
+
+    #[track_caller]
+    fn after(held: v1::TaskSpec, change: v1::TaskSpec, reset: &[&str]) -> v1::Task {
+        let reset = reset.iter().map(ToString::to_string).collect();
+        let edit = v1::UpdateTaskRequest { task: Some(change), reset, ..Default::default() };
+        task(edited(task(held), &edit).expect("its fields are known"))
+    }
+
+    #[test]
+    fn omitted_fields_keep_their_values() {
+        let unchanged = after(nightly(), v1::TaskSpec::default(), &[]);
+        assert_eq!(unchanged, task(nightly()));
+        let change = v1::TaskSpec { cron_expr: "0 4 * * *".into(), ..v1::TaskSpec::default() };
+        let expected = v1::TaskSpec { cron_expr: "0 4 * * *".into(), ..nightly() };
+        assert_eq!(after(nightly(), change, &[]), task(expected));
+    }
+
+    #[test]
+    fn new_schedule_drops_the_fields_of_the_old_kind() {
+        let change = v1::TaskSpec { every: Some(3_600_000), ..v1::TaskSpec::default() };
+        let hourly = after(nightly(), change, &[]);
+        assert_eq!(hourly.misfire(), v1::Misfire::Skip, "it means the same to both");
+        assert_eq!((hourly.every, hourly.cron_expr), (Some(3_600_000), None));
+        let origin = v1::TaskSpec { every: Some(60_000), starts_at: Some(0), ..nightly() };
+        let origin = v1::TaskSpec { cron_expr: String::new(), timezone: String::new(), ..origin };
+        let change = v1::TaskSpec { cron_expr: "@daily".into(), ..v1::TaskSpec::default() };
+        let daily = after(origin, change, &[]);
+        assert_eq!((daily.starts_at, daily.timezone.as_str()), (None, "UTC"));
+    }
+
+    #[test]
+    fn one_off_task_keeps_its_debounce_settings() {
+        let debounced = v1::TaskSpec {
+            cron_expr: String::new(),
+            timezone: String::new(),
+            misfire: 0,
+            key: "customer-7".into(),
+            overlap: v1::Overlap::BufferLatest.into(),
+            postpone_max: Some(300_000),
+            ..nightly()
+        };
+        let change = v1::TaskSpec { timeout: Some(60_000), ..v1::TaskSpec::default() };
+        let changed = after(debounced.clone(), change, &[]);
+        assert_eq!(changed, task(v1::TaskSpec { timeout: Some(60_000), ..debounced.clone() }));
+        assert_eq!(changed.overlap(), v1::Overlap::BufferLatest);
+        let plain = after(debounced, v1::TaskSpec::default(), &["overlap", "postpone_max"]);
+        assert_eq!((plain.overlap, plain.postpone_max), (0, None));
+    }
+
+    #[test]
+    fn larger_backoff_base_raises_the_default_maximum() {
+        let change = v1::TaskSpec { backoff_base: Some(3_600_000), ..v1::TaskSpec::default() };
+        assert_eq!(after(nightly(), change, &[]).backoff_max, 3_600_000);
+    }
+
+    #[test]
+    fn every_field_but_id_and_type_can_go_back_to_its_default() {
+        let full = v1::TaskSpec {
+            name: "n".into(),
+            queue: "q".into(),
+            priority: Some(9),
+            max_retries: Some(5),
+            timeout: Some(8),
+            owner: "billing".into(),
+            tags: [("team".to_owned(), "mail".to_owned())].into(),
+            ..nightly()
+        };
+        let all: Vec<_> = fields::NAMES.iter().map(String::as_str).collect();
+        let all: Vec<_> = all.into_iter().filter(|name| !matches!(*name, "id" | "type")).collect();
+        let plain = v1::TaskSpec {
+            id: "report".into(),
+            r#type: "render".into(),
+            ..v1::TaskSpec::default()
+        };
+        assert_eq!(after(full.clone(), v1::TaskSpec::default(), &all), task(plain));
+        for (field, hint) in [("type", "omit this field"), ("priorty", "did you mean `priority`?")]
+        {
+            let reset = vec![field.to_owned()];
+            let edit = v1::UpdateTaskRequest { reset, ..Default::default() };
+            let wrong = edited(task(full.clone()), &edit).expect_err(field);
+            assert_eq!(wrong.0.errors[0].hint, hint);
+        }
+    }
+
+    #[test]
+    fn spec_round_trips_through_a_task() {
+        let spaced = Bytes::from_static(b" {\"pages\": 3}\n");
+        for spec in [nightly(), v1::TaskSpec { payload: spaced, priority: Some(0), ..nightly() }] {
+            let held = task(spec);
+            assert_eq!(task(spec_of(&held).expect("its fields are known")), held);
+            assert_eq!(after(spec_of(&held).expect("known"), v1::TaskSpec::default(), &[]), held);
+        }
+    }
+
+    #[test]
+    fn note_must_be_one_printable_line() {
+        assert!(check_note("holidays, back on 7 January").is_ok());
+        assert!(check_note("\u{1b}[2J").is_err());
+        assert!(check_note(&"x".repeat(limits::NOTE_BYTES_MAX + 1)).is_err());
+    }
+}

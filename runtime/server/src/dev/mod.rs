@@ -1,0 +1,288 @@
+//! `dtask dev`: scheduler nodes, workers and a history database in one local process.
+//!
+//! The nodes are the same as those of `dtask serve`. Each has its own thread, directory and ports,
+//! and they communicate over loopback gRPC.
+
+mod directory;
+mod ports;
+mod skips;
+mod welcome;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dtask_core::id::NodeId;
+use dtask_core::limits;
+use dtask_core::time::Timestamp;
+use dtask_worker;
+use dtask_worker::{Handlers, WorkConfig};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::serve::config::{HistoryChoice, Listen, ServeConfig, ServeError, connections};
+use crate::serve::node;
+use crate::serve::node::Running;
+use crate::serve::skipping::Calendar;
+
+/// The options of `dtask dev`.
+#[derive(Clone, Debug)]
+pub struct DevConfig {
+    pub nodes: u32,
+    pub workers: u32,
+    /// The directory for all nodes' data and the history database.
+    pub dir: PathBuf,
+    /// gRPC address of the first node.
+    pub grpc: DevAddress,
+    /// HTTP address of the first node.
+    pub http: DevAddress,
+    /// Additional allowed HTTP host names.
+    pub http_names: Vec<String>,
+    /// Deletes the data of an earlier `dtask dev` first.
+    pub fresh: bool,
+    /// Starts a manual clock at this time, which lines on stdin advance.
+    pub clock: Option<Timestamp>,
+    /// The URLs that `http` tasks may call. If there are none, the workers do not run that type.
+    pub allow_http: Vec<dtask_worker::UrlPrefix>,
+    /// The secrets that tasks may use.
+    pub secrets: dtask_worker::Secrets,
+    /// How long commands and their child processes have to exit.
+    pub grace: dtask_worker::Grace,
+    /// Allows listening on other addresses than loopback.
+    pub insecure: bool,
+    /// The program name to use in the printed example commands.
+    pub program: String,
+    /// The binary to run as the workers' watchdog, usually this one. Without it, commands are
+    /// stopped only if this process shuts down cleanly.
+    pub watchdog: Option<PathBuf>,
+}
+
+/// A listen address of `dtask dev`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DevAddress {
+    pub address: String,
+    /// The address is a default, so the next free port may be used instead.
+    pub movable: bool,
+}
+
+/// Attempts that each worker runs at once.
+const SLOTS: u32 = 16;
+/// The file descriptors of one running handler: its pipes and its process.
+const FILES_OF_HANDLER: usize = 4;
+/// How long running attempts get to finish at shutdown before they are requeued.
+const DRAIN: Duration = Duration::from_secs(3);
+
+/// Runs until `shutdown` resolves, then drains the workers and stops the nodes within seconds.
+///
+/// # Errors
+///
+/// A node failed to start, or stopped by itself.
+pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
+    let new = directory::prepare(&config.dir, config.nodes, config.fresh)?;
+    if config.clock.is_some() && (!new || config.nodes > 1) {
+        let remedy =
+            "--clock requires a single node and a new directory; pass --fresh and omit --nodes";
+        return Err(ServeError::Data(remedy.to_owned()));
+    }
+    let (mut nodes, calendar) = start_nodes(&config)?;
+    let servers: Vec<String> = nodes.iter().map(|node| node.grpc.to_string()).collect();
+    let (stop, stopping) = watch::channel(false);
+    let mut workers = start_workers(&config, &servers, &stopping);
+    say_where(&config, &nodes);
+    let ended = {
+        let life = async {
+            match &calendar {
+                Some(calendar) => skips::obey(calendar).await,
+                None => match live(&config, &servers, new).await {},
+            }
+        };
+        tokio::pin!(life, shutdown);
+        tokio::select! {
+            biased;
+            () = &mut shutdown => None,
+            at = first_end(&mut nodes) => Some(at),
+            () = &mut life => None,
+        }
+    };
+    say("\nStopping. Running attempts have 3 seconds to finish; press Ctrl-C again to exit now.");
+    stop.send_replace(true);
+    while workers.join_next().await.is_some() {}
+    stop_nodes(nodes).await?;
+    match ended {
+        None => Ok(()),
+        Some(at) => Err(ServeError::Halted(format!("node {} stopped unexpectedly", at + 1))),
+    }
+}
+
+/// Runs the welcome task in a new directory, prints example commands, and never returns.
+async fn live(config: &DevConfig, servers: &[String], new: bool) -> std::convert::Infallible {
+    if new {
+        say(&welcome::greet(servers, config.workers > 0).await);
+    }
+    say(&commands(config, servers));
+    std::future::pending().await
+}
+
+fn start_nodes(config: &DevConfig) -> Result<(Vec<Running>, Option<Calendar>), ServeError> {
+    let handlers = config.workers as usize * SLOTS as usize * FILES_OF_HANDLER;
+    let connections_max = connections(config.nodes as usize, handlers)?;
+    let grpc = ports::bind("--grpc", &config.grpc, config.nodes)?;
+    let http = ports::bind("--http", &config.http, config.nodes)?;
+    let mut peers = Vec::new();
+    for (id, socket) in (1..).zip(&grpc) {
+        peers.push((NodeId(id), socket.local_addr()?.to_string()));
+    }
+    let sockets = grpc.into_iter().zip(http);
+    let mut calendar = None;
+    let mut start = |node| {
+        let Some(moment) = config.clock else { return node::start(node) };
+        let (running, moved) = node::start_skipping(node, moment)?;
+        calendar = Some(moved);
+        Ok(running)
+    };
+    let nodes = (1..).zip(sockets).map(|(id, (grpc, http))| {
+        start(ServeConfig {
+            id: NodeId(id),
+            data: config.dir.join(format!("node{id}")),
+            peers: peers.clone(),
+            join: Vec::new(),
+            grpc: Listen::Bound(grpc),
+            http: Listen::Bound(http),
+            advertise_grpc: None,
+            advertise_http: None,
+            http_names: config.http_names.clone(),
+            connections_max,
+            history: HistoryChoice::Sqlite(config.dir.join("history.db")),
+            outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
+            max_level: None,
+            proof: None,
+            own_certificate: None,
+            insecure: config.insecure,
+            snapshot_log_bytes_min: None,
+        })
+    });
+    Ok((nodes.collect::<Result<_, _>>()?, calendar))
+}
+
+/// Starts the workers on the current runtime. Their handlers are child processes, so they need no
+/// threads of their own.
+fn start_workers(
+    config: &DevConfig,
+    servers: &[String],
+    stopping: &watch::Receiver<bool>,
+) -> JoinSet<()> {
+    let mut workers = JoinSet::new();
+    for number in 1..=config.workers {
+        let handlers = match guarded_handlers(config) {
+            Ok(handlers) => handlers,
+            Err(error) => {
+                tracing::error!(%error, "cannot start the workers: handler setup failed");
+                return workers;
+            }
+        };
+        let work = WorkConfig {
+            name: format!("dev-{number}"),
+            instance: dtask_worker::random_instance(),
+            servers: servers.to_vec(),
+            client: Default::default(),
+            slots: SLOTS,
+            queues: Vec::new(),
+            labels: Vec::new(),
+            drain_timeout: DRAIN,
+            // The nodes are in the same process, so there is no outage for a longer lease to
+            // bridge.
+            lease: limits::LEASE_TTL_MIN.max(config.grace.lease_min()),
+            handlers,
+        };
+        let mut stopping = stopping.clone();
+        workers.spawn(async move {
+            let life = dtask_worker::run(work, async move {
+                let _or_dropped = stopping.wait_for(|stop| *stop).await;
+            });
+            if let Err(error) = life.await {
+                tracing::error!(number, %error, "a worker stopped unexpectedly");
+            }
+        });
+    }
+    workers
+}
+
+fn guarded_handlers(config: &DevConfig) -> std::io::Result<Handlers> {
+    let handlers = Handlers::new().grace(config.grace).secrets(config.secrets.clone());
+    let mut handlers = match &config.watchdog {
+        Some(program) => handlers.watchdog(program, None)?,
+        None => handlers,
+    };
+    if !config.allow_http.is_empty() {
+        let requests = dtask_worker::Requests::to(config.allow_http.clone());
+        handlers = handlers.http(requests).map_err(std::io::Error::other)?;
+    }
+    handlers.exec().map_err(std::io::Error::other)
+}
+
+/// Resolves with the index of the first node that stops.
+async fn first_end(nodes: &mut [Running]) -> usize {
+    let ends = nodes.iter_mut().map(|node| Box::pin(node.ended()));
+    let ((), at, _) = futures_util::future::select_all(ends).await;
+    at
+}
+
+async fn stop_nodes(nodes: Vec<Running>) -> Result<(), ServeError> {
+    for node in &nodes {
+        node.stop();
+    }
+    for mut node in nodes {
+        node.ended().await;
+        node.join()?;
+    }
+    Ok(())
+}
+
+/// Prints the addresses, starting with the web UI's.
+fn say_where(config: &DevConfig, nodes: &[Running]) {
+    let count =
+        |number: u32, word: &str| format!("{number} {word}{}", if number == 1 { "" } else { "s" });
+    if let Some(node) = nodes.first() {
+        say(&format!("Web UI: http://{}", node.http));
+    }
+    say(&format!(
+        "DTask is running {} and {}, with data in {}",
+        count(config.nodes, "scheduler node"),
+        count(config.workers, "worker"),
+        config.dir.display()
+    ));
+    for node in nodes {
+        say(&format!("  node {}  HTTP http://{}  gRPC {}", node.id, node.http, node.grpc));
+    }
+    for (word, wished, got) in [
+        ("HTTP", &config.http, nodes.first().map(|node| node.http)),
+        ("gRPC", &config.grpc, nodes.first().map(|node| node.grpc)),
+    ] {
+        let Some(got) = got.map(|address| address.to_string()) else { continue };
+        if wished.movable && wished.address != got {
+            say(&format!("  {} is in use, so {word} is listening on {got}", wished.address));
+        }
+    }
+    say(&format!("  history  {}", config.dir.join("history.db").display()));
+}
+
+/// Example commands that work as printed.
+fn commands(config: &DevConfig, servers: &[String]) -> String {
+    let program = &config.program;
+    let server = match servers {
+        [only] if only == "127.0.0.1:7100" => String::new(),
+        all => format!(" --server {}", all.join(",")),
+    };
+    format!(
+        "\nTry these in another terminal:\n  {program} run{server} -- echo hello\n  \
+         {program} submit{server} --every 10s --id tick -- date\n  \
+         {program} task list{server}\n\
+         Press Ctrl-C to stop. Your tasks are kept for the next start.\n"
+    )
+}
+
+/// Prints a line, and ignores a closed pipe.
+fn say(text: &str) {
+    let mut out = std::io::stdout();
+    let _reader_left = writeln!(out, "{text}").and_then(|()| out.flush());
+}

@@ -1,0 +1,120 @@
+//! The server side of TLS. DTask's own nodes, workers and clients request the server name [`NODE`]
+//! and get the node certificate. All others get a certificate for the node's host names, either
+//! derived from the cluster key or supplied by the operator.
+
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dtask_client::credentials::proof::{Papers, judge, names_a_node};
+use dtask_client::credentials::shown::{Shown, read_pair};
+use dtask_client::credentials::tls::NODE;
+use dtask_client::credentials::tls::{VERSIONS, provider};
+use dtask_client::credentials::trust::clock;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::server::{Acceptor, NoServerSessionStorage};
+use tokio_rustls::server::TlsStream;
+
+/// The TLS configurations of a secured node: `internal` for DTask's own programs, which may present
+/// a node certificate, and `public` for browsers and other clients.
+#[derive(Debug)]
+pub struct ServerTls {
+    inner: Arc<ServerConfig>,
+    outer: Arc<ServerConfig>,
+    /// The CA certificates as PEM, for access files.
+    authorities: String,
+    /// The certificates that the operator must renew, each with the option that names its file.
+    watched: Vec<(&'static str, Arc<Shown>)>,
+}
+
+/// Describes the certificate for browsers and other third-party clients.
+#[derive(Debug, Default)]
+pub struct Outer {
+    /// The host names and IP addresses under which clients reach the node.
+    pub names: Vec<String>,
+    /// The files of the operator's own certificate chain and its private key.
+    pub own: Option<(PathBuf, PathBuf)>,
+}
+
+impl ServerTls {
+    /// # Errors
+    ///
+    /// A message that says which key or certificate cannot be used.
+    pub fn new(papers: Papers, Outer { names, own }: Outer) -> Result<Self, String> {
+        let wrong = |error: &dyn std::fmt::Display| format!("cannot configure TLS: {error}");
+        let Papers { authorities, inner, keys } = papers;
+        let mut watched = Vec::from_iter(keys.is_none().then(|| ("--node-cert", inner.clone())));
+        let shown = match (own, keys) {
+            (Some((chain, key)), _) => {
+                let shown = Shown::of_files(move || read_pair(&chain, &key))?;
+                watched.push(("--tls-cert", shown.clone()));
+                shown
+            }
+            (None, Some(keys)) => Shown::derived(move || keys.outer(&names))?,
+            (None, None) => inner.clone(),
+        };
+        let judge = judge(&authorities)?;
+        let mut inner = ServerConfig::builder_with_details(provider(), clock(&authorities)?)
+            .with_protocol_versions(VERSIONS)
+            .map_err(|error| wrong(&error))?
+            .with_client_cert_verifier(judge)
+            .with_cert_resolver(inner);
+        inner.alpn_protocols = vec![b"h2".to_vec()];
+        // A session ticket would stay valid after the cluster key is rotated.
+        inner.session_storage = Arc::new(NoServerSessionStorage {});
+        inner.send_tls13_tickets = 0;
+        let mut outer = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(VERSIONS)
+            .map_err(|error| wrong(&error))?
+            .with_no_client_auth()
+            .with_cert_resolver(shown);
+        outer.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(Self { inner: Arc::new(inner), outer: Arc::new(outer), authorities, watched })
+    }
+
+    /// One warning for each certificate that expires soon or could not be reloaded.
+    pub fn troubles(&self) -> impl Iterator<Item = String> {
+        self.watched.iter().filter_map(|(option, shown)| {
+            Some(format!("the {option} certificate {}", shown.trouble()?))
+        })
+    }
+
+    /// The CA certificates that clients should trust, as PEM.
+    pub(crate) fn authorities(&self) -> &str {
+        &self.authorities
+    }
+
+    /// Waits for this thread's handshake permit. A thread computes one handshake at a time and runs
+    /// its other tasks in between (P11.5). Do not wait for the network while holding the permit.
+    pub(crate) async fn turn() -> OwnedMutexGuard<()> {
+        thread_local!(static TURNS: Arc<Mutex<()>> = Arc::default());
+        TURNS.with(Arc::clone).lock_owned().await
+    }
+
+    /// Performs the TLS handshake. The flag is true if the client presented a node certificate.
+    pub(crate) async fn open<S>(&self, stream: S) -> std::io::Result<(TlsStream<S>, bool)>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        // Only DTask's own programs are asked for a certificate, because a browser would show a
+        // dialog.
+        let ours = start.client_hello().server_name() == Some(NODE);
+        let config = if ours { &self.inner } else { &self.outer };
+        let stream = {
+            let _turn = Self::turn().await;
+            tokio::task::yield_now().await;
+            // This does the key exchange and the signature synchronously.
+            start.into_stream(config.clone())
+        };
+        let stream = stream.await?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let shows_key = chain.first().is_some_and(names_a_node);
+        Ok((stream, shows_key))
+    }
+}

@@ -1,0 +1,133 @@
+//! The gRPC `PeerService`, which receives Raft messages from other nodes and passes them to the
+//! event loop. `dtask-core` checks the sender's cluster id and incarnation (P4.1).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dtask_core::consensus::Body;
+use dtask_core::limits;
+use dtask_core::node::Input;
+use dtask_core::wire::peer;
+use dtask_proto::v1;
+use dtask_proto::v1::peer_service_server::PeerService;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::unary;
+use crate::host::inbox::NodeHandle;
+use crate::service::Service;
+
+#[derive(Clone)]
+pub struct PeerEdge {
+    service: Arc<Service>,
+    node: NodeHandle,
+    /// One permit for each byte of snapshot data that may be waiting to be written to disk.
+    room: Arc<Semaphore>,
+}
+
+/// A snapshot piece that releases its permits when the last reference to its bytes is dropped,
+/// because they were written to disk or discarded.
+struct Held {
+    data: Bytes,
+    _room: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+#[tonic::async_trait]
+impl PeerService for PeerEdge {
+    async fn append_entries(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        self.listen(request).await
+    }
+
+    async fn vote(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        self.listen(request).await
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        self.listen(request).await
+    }
+
+    async fn join(
+        &self,
+        request: Request<v1::JoinRequest>,
+    ) -> Result<Response<v1::JoinResponse>, Status> {
+        unary!(self.service, request, join)
+    }
+}
+
+impl PeerEdge {
+    pub fn new(service: Arc<Service>) -> Self {
+        let node = service.node().clone();
+        Self { service, node, room: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)) }
+    }
+
+    /// Waits until enough earlier snapshot data has been written. This stalls the stream, so the
+    /// sender reads its file no faster than this node writes.
+    async fn hold(&self, data: Bytes) -> Bytes {
+        let size = data.len().min(limits::SNAPSHOT_AHEAD_BYTES_MAX) as u32;
+        match self.room.clone().acquire_many_owned(size).await {
+            Ok(_room) => Bytes::from_owner(Held { data, _room }),
+            // The semaphore is never closed.
+            Err(_) => data,
+        }
+    }
+
+    /// Feeds a stream to the node. Backpressure comes from the inbox, and for snapshots from the
+    /// disk.
+    async fn listen(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        let mut envelopes = request.into_inner();
+        while let Some(message) = envelopes.message().await? {
+            let mut envelope = peer::decode_envelope(message)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            if let Body::Snapshot(piece) = &mut envelope.body {
+                piece.data = self.hold(std::mem::take(&mut piece.data)).await;
+            }
+            let told = self.node.tell(Input::Peer(Box::new(envelope))).await;
+            told.map_err(|_| Status::unavailable("the node is shutting down"))?;
+        }
+        Ok(Response::new(v1::PeerStreamEnd {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::host::inbox::inbox;
+    use crate::host::status::NodeStatus;
+    use dtask_core::id::NodeId;
+
+    #[test]
+    fn snapshot_pieces_are_accepted_only_as_fast_as_they_are_released() {
+        let (node, _inbox) = inbox();
+        let service = Service::new(node, Arc::new(NodeStatus::new(NodeId(1))), None);
+        let edge = PeerEdge::new(Arc::new(service));
+        let piece = Bytes::from(vec![7; limits::SNAPSHOT_PIECE_BYTES]);
+        let hold = || edge.hold(piece.clone()).now_or_never();
+        let mut held: Vec<Bytes> = std::iter::from_fn(hold).collect();
+        assert_eq!(held.len(), limits::SNAPSHOT_AHEAD_BYTES_MAX / limits::SNAPSHOT_PIECE_BYTES);
+        // A slice of the last piece is still waiting to be written.
+        let last = held.pop().map(|data| data.slice(1..));
+        assert!(hold().is_none());
+        drop(last);
+        assert_eq!(hold(), Some(piece.clone()));
+    }
+}

@@ -1,0 +1,71 @@
+//! Assembles all gRPC services into one server, and sets its HTTP/2 and message size limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtask_client::net::{FRAME_BYTES, WINDOW_BYTES};
+use dtask_core::limits;
+use dtask_proto::v1::access_service_server::AccessServiceServer;
+use dtask_proto::v1::cluster_service_server::ClusterServiceServer;
+use dtask_proto::v1::overview_service_server::OverviewServiceServer;
+use dtask_proto::v1::peer_service_server::PeerServiceServer;
+use dtask_proto::v1::queue_service_server::QueueServiceServer;
+use dtask_proto::v1::task_service_server::TaskServiceServer;
+use dtask_proto::v1::worker_admin_service_server::WorkerAdminServiceServer;
+use dtask_proto::v1::worker_service_server::WorkerServiceServer;
+use futures_util::FutureExt as _;
+use tonic::transport::Server;
+
+use super::{
+    AccessEdge, ClusterEdge, OverviewEdge, PeerEdge, QueueEdge, SessionEdge, TaskEdge,
+    WorkerAdminEdge,
+};
+use crate::edge::listener::{self, Socket};
+use crate::service::Service;
+
+/// The interval between pings on an idle connection, which detect a client that has vanished.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// Concurrent requests on one connection. A load generator multiplexes many clients over one.
+const STREAMS_MAX: u32 = 10_000;
+
+/// Serves every gRPC service on `socket` until the future is dropped.
+pub async fn serve(socket: Socket, service: Arc<Service>) {
+    let max = limits::MESSAGE_BYTES_MAX;
+    let server = Server::builder()
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .max_concurrent_streams(STREAMS_MAX);
+    let api = service.anonymous();
+    let http_address = move || {
+        let api = api.clone();
+        async move { api.other_port(|node| node.http).await }
+    };
+    let router = listener::grpc_router(server, http_address)
+        .add_service(
+            TaskServiceServer::new(TaskEdge(service.clone()))
+                .max_decoding_message_size(max)
+                .max_encoding_message_size(max),
+        )
+        .add_service(AccessServiceServer::new(AccessEdge(service.clone())))
+        .add_service(ClusterServiceServer::new(ClusterEdge(service.clone())))
+        .add_service(QueueServiceServer::new(QueueEdge(service.clone())))
+        .add_service(OverviewServiceServer::new(OverviewEdge(service.clone())))
+        .add_service(WorkerAdminServiceServer::new(WorkerAdminEdge(service.clone())))
+        .add_service(
+            WorkerServiceServer::new(SessionEdge(service.clone()))
+                .max_decoding_message_size(max)
+                .max_encoding_message_size(max),
+        )
+        .add_service(
+            PeerServiceServer::new(PeerEdge::new(service.clone()))
+                .max_decoding_message_size(max)
+                .max_encoding_message_size(max),
+        );
+    let api = service.anonymous();
+    let is_ready = || api.ready().map(|ready| ready.is_ok());
+    if let Err(error) = listener::serve_grpc(router, socket, is_ready).await {
+        tracing::error!(error = ?error, "the gRPC server failed");
+    }
+}

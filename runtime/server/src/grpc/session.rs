@@ -1,0 +1,277 @@
+//! The server side of `WorkerService.Session`. Each stream becomes a numbered session of the node:
+//! the worker's frames are its inputs, and the node's frames are the responses.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
+use dtask_core::id::SessionId;
+use dtask_core::namespace;
+use dtask_core::node::Input;
+use dtask_core::pass::Pass;
+use dtask_core::wire::worker as codec;
+use dtask_proto::v1;
+use dtask_proto::v1::worker_service_server::WorkerService;
+use futures_util::Stream;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::api;
+use crate::edge::context::RequestContext;
+use crate::edge::listener;
+use crate::edge::quota::Weight;
+use crate::host::inbox::NodeHandle;
+use crate::host::session::Hearing;
+use crate::service::Service;
+
+/// How long a new session may take to send its `Hello`.
+const HELLO_MAX: Duration = Duration::from_secs(10);
+
+/// A frame takes one of its token's pacing permits for every this many items. Up to `ITEMS_FREE`
+/// items take none.
+const ITEMS_OF_TURN: usize = 512;
+const ITEMS_FREE: usize = 16;
+
+#[derive(Clone)]
+pub struct SessionEdge(pub Arc<Service>);
+
+#[tonic::async_trait]
+impl WorkerService for SessionEdge {
+    type SessionStream = Pin<Box<dyn Stream<Item = Result<v1::LeaderToWorker, Status>> + Send>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::WorkerToLeader>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let stopping = |_| Status::unavailable("the node is shutting down");
+        let api = api(&self.0, &request)?;
+        api.still_welcome()?;
+        let quota = api.context().quota.clone();
+        let (session, frames) = api.node().open_session(quota).await.map_err(stopping)?;
+        let (refuse, refused) = oneshot::channel();
+        let (node, context) = (api.node().clone(), api.context().clone());
+        tokio::spawn(listen(node, session, request.into_inner(), context, refuse));
+        Ok(Response::new(Box::pin(Said { frames, refused: Some(refused) })))
+    }
+}
+
+/// Feeds a worker's frames to the node until the stream ends or breaks its rules.
+async fn listen(
+    node: NodeHandle,
+    session: SessionId,
+    mut frames: Streaming<v1::WorkerToLeader>,
+    context: RequestContext,
+    refuse: oneshot::Sender<LeaderFrame>,
+) {
+    let (mut greeted, token) = (false, context.token());
+    loop {
+        let next = frames.message();
+        let next =
+            if greeted { next.await } else { timeout(HELLO_MAX, next).await.unwrap_or(Ok(None)) };
+        let message = match next {
+            Ok(Some(message)) => message,
+            Ok(None) => break,
+            Err(status) => {
+                tracing::debug!(
+                    session = session.0,
+                    error = status.message(),
+                    "worker session failed"
+                );
+                break;
+            }
+        };
+        let mut frame = match codec::decode_worker_frame(message) {
+            Ok((named, frame)) if belongs(session, greeted, named, &frame) => frame,
+            Ok((named, _)) => {
+                tracing::warn!(
+                    session = session.0,
+                    ?named,
+                    "closing a worker session: the worker sent a frame out of order or for another \
+                     session"
+                );
+                break;
+            }
+            Err(error) => {
+                tracing::warn!(
+                    session = session.0, %error,
+                    "closing a worker's connection because it sent an invalid message; check that \
+                     the worker uses a supported SDK version"
+                );
+                break;
+            }
+        };
+        greeted = true;
+        if let WorkerFrame::Hello(hello) = &mut frame
+            && let Err(reason) =
+                place(hello, context.namespace.as_deref(), token.map(|it| &it.pass))
+        {
+            let _gone = refuse.send(LeaderFrame::Refused { reason: reason.into() });
+            break;
+        }
+        if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, token) {
+            // A worker chooses its own name, so log the token too, in case it was stolen.
+            tracing::info!(
+                worker = &*hello.name,
+                token = &*token.asker.name,
+                "worker authenticated"
+            );
+        }
+        if let (Some(tab), items @ 1..) = (&context.quota, effort(&frame)) {
+            let _read = Weight::on(Some(tab), items * size_of::<Report>());
+            tab.share.pace(items.div_ceil(ITEMS_OF_TURN)).await;
+        }
+        if node.tell(Input::Worker { session, frame }).await.is_err() {
+            return;
+        }
+    }
+    // The host then drops the session's sender, which ends the response stream.
+    let _stopping = node.tell(Input::WorkerGone { session }).await;
+}
+
+/// The cost of processing a frame, in items. It is 0 for the small frames of a busy worker.
+fn effort(frame: &WorkerFrame) -> usize {
+    let many = |items: usize| if items > ITEMS_FREE { items } else { 0 };
+    match frame {
+        // These make the leader scan ready queues or leases.
+        WorkerFrame::Hello(Hello { tokens, .. }) | WorkerFrame::Heartbeat { tokens, .. } => {
+            1 + tokens.len() / 8
+        }
+        WorkerFrame::Reports(reports) => many(reports.len()),
+        WorkerFrame::Progress(attempts) => many(attempts.len()),
+        WorkerFrame::Started(attempts) => many(attempts.len() / 8),
+        WorkerFrame::Output { .. } | WorkerFrame::Save { .. } | WorkerFrame::Draining => 0,
+    }
+}
+
+/// The `Hello` must come first, once, and without a session id. Every later frame must name its
+/// session (P7.2).
+fn belongs(
+    session: SessionId,
+    greeted: bool,
+    named: Option<SessionId>,
+    frame: &WorkerFrame,
+) -> bool {
+    match frame {
+        WorkerFrame::Hello(_) => !greeted && named.is_none(),
+        WorkerFrame::Heartbeat { .. }
+        | WorkerFrame::Started(_)
+        | WorkerFrame::Reports(_)
+        | WorkerFrame::Output { .. }
+        | WorkerFrame::Save { .. }
+        | WorkerFrame::Progress(_)
+        | WorkerFrame::Draining => greeted && named == Some(session),
+    }
+}
+
+/// Qualifies a worker's queues with its namespace, and checks them against its access token. If
+/// neither lists a queue, the worker serves the whole namespace.
+fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(), String> {
+    if let Some(home) = home {
+        if hello.queues.is_empty() && pass.is_none_or(|pass| pass.queues.is_empty()) {
+            hello.queues.push(namespace::ALL.into());
+        }
+        hello.queues.iter_mut().for_each(|queue| *queue = namespace::whole(home, queue).into());
+    }
+    pass.map_or(Ok(()), |pass| confine(hello, pass))
+}
+
+/// Upholds P12.6: a worker serves only the types and queues that its access token allows. A worker
+/// that lists no queues gets the token's.
+fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
+    if let Some(kind) = hello.kinds.iter().find(|kind| !pass.starts(kind)) {
+        return Err(format!(
+            "the worker's access token does not allow task type {kind}; remove that handler, or \
+             use a token that allows the type"
+        ));
+    }
+    if let Some(queue) = hello.queues.iter().find(|queue| !pass.covers_queue(queue)) {
+        return Err(format!(
+            "the worker's access token does not allow queue {queue}; remove that queue, or use a \
+             token that allows it"
+        ));
+    }
+    if hello.queues.is_empty() {
+        hello.queues.clone_from(&pass.queues);
+    }
+    // Bind the instance id to the token, so that an id found in a backup cannot be used to
+    // impersonate its worker.
+    let hash = listener::sha256(&format!("{:x?} {}", pass.hash, hello.instance.0));
+    hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
+    Ok(())
+}
+
+/// The stream of frames from the node to a worker.
+struct Said {
+    frames: Hearing,
+    /// Delivers a final `Refused` frame if the worker's `Hello` exceeds its token's scope.
+    refused: Option<oneshot::Receiver<LeaderFrame>>,
+}
+
+impl Stream for Said {
+    type Item = Result<v1::LeaderToWorker, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Some(refused) = &mut self.refused
+            && let Poll::Ready(said) = Pin::new(refused).poll(context)
+        {
+            self.refused = None;
+            if let Ok(frame) = said {
+                return Poll::Ready(Some(Ok(codec::encode_leader_frame(frame))));
+            }
+        }
+        let said = self.frames.poll_recv(context);
+        said.map(|frame| frame.map(|frame| Ok(codec::encode_leader_frame(frame))))
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use dtask_core::id::InstanceId;
+    use dtask_core::pass::Role;
+
+    use super::*;
+
+    fn words(words: &[&str]) -> Vec<Box<str>> {
+        words.iter().map(|&word| word.into()).collect()
+    }
+
+    /// The `Hello` of a worker in namespace `shop` that lists `named`, with a token for `queues`.
+    /// `None` if it is refused.
+    fn placed(named: &[&str], token: u8, queues: &[&str]) -> Option<Hello> {
+        let (kinds, made_at, until) = Default::default();
+        let pass = Pass {
+            hash: [token; 32],
+            role: Role::Worker,
+            kinds,
+            queues: words(queues),
+            inside: true,
+            made_at,
+            until,
+        };
+        let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
+        let (instance, queues) = (InstanceId(7), words(named));
+        let mut hello =
+            Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease };
+        place(&mut hello, Some("shop"), Some(&pass)).ok().map(|()| hello)
+    }
+
+    #[test]
+    fn instance_id_is_bound_to_its_token() {
+        let instance = |token| placed(&[], token, &[]).expect("it may serve all").instance;
+        assert_eq!(instance(1), instance(1));
+        assert_ne!(instance(1), instance(2));
+    }
+
+    #[test]
+    fn worker_serves_only_its_namespace_and_its_tokens_queues() {
+        let served = |named: &[&str], own: &[&str]| placed(named, 1, own).map(|it| it.queues);
+        assert_eq!(served(&[], &[]), Some(words(&["shop/*"])));
+        assert_eq!(served(&[], &["shop/mail"]), Some(words(&["shop/mail"])));
+        assert_eq!(served(&["mail"], &["shop/*"]), Some(words(&["shop/mail"])));
+        assert_eq!(served(&["bank/*"], &["shop/*"]), Some(words(&["shop/bank/*"])));
+        assert_eq!(served(&["*"], &["shop/mail"]), None);
+    }
+}

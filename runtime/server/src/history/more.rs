@@ -1,0 +1,214 @@
+//! The JSON column `more` of `tasks`, which holds rarely used fields under their API names. It
+//! omits defaults, and is NULL for most tasks.
+//!
+//! Put a new task field here unless lists must be sorted or filtered by it. That needs no
+//! migration, and costs nothing for tasks that do not use it.
+
+use std::collections::BTreeMap;
+
+use dtask_core::spec::{About, Conditions, Day, Debounce, Details, Trace};
+use dtask_core::state::view::{PauseView, TaskView};
+use dtask_core::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use sqlx::{Error, Result};
+
+use super::conditions::Stored;
+use super::spans::Words;
+use super::sql::Sql;
+
+/// The content of the column. Unknown fields from a newer release are ignored.
+#[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub(super) struct More {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(super) key: Box<str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    debounce: Option<Meeting>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tags: BTreeMap<Box<str>, Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<OfSchedule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conditions: Option<Stored>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paused: Option<Paused>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failing_since: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) spec_changed_at: Option<i64>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    traceparent: Box<str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    tracestate: Box<str>,
+}
+
+/// A task's pause, which a restore must not end (P14.4).
+#[derive(Debug, Deserialize, PartialEq, Serialize)]
+struct Paused {
+    since: i64,
+    note: String,
+}
+
+/// The debounce policy of a one-off task.
+#[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+struct Meeting {
+    replaces: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    postpone_max: Option<u64>,
+}
+
+/// A schedule's optional settings. Times are in microseconds and durations in milliseconds.
+#[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+struct OfSchedule {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    starts_at: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ends_at: Option<i64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    except: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_runs: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause_after_failures: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jitter: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from_finish: Option<bool>,
+}
+
+impl From<&Details> for OfSchedule {
+    fn from(details: &Details) -> Self {
+        Self {
+            starts_at: details.starts_at.map(Timestamp::as_micros),
+            ends_at: details.ends_at.map(Timestamp::as_micros),
+            except: details.except.iter().map(ToString::to_string).collect(),
+            max_runs: details.max_runs,
+            pause_after_failures: details.pause_after_failures,
+            jitter: Some(details.jitter_ms).filter(|jitter| *jitter > 0),
+            from_finish: details.from_finish.then_some(true),
+        }
+    }
+}
+
+impl More {
+    fn of(task: &TaskView) -> Self {
+        Self {
+            key: task.profile.key.clone(),
+            debounce: task.profile.debounce.map(|debounce| Meeting {
+                replaces: debounce.overlap().replaces(),
+                postpone_max: debounce.postpone_max_ms(),
+            }),
+            tags: task.profile.about.tags.iter().cloned().collect(),
+            schedule: details(task).map(OfSchedule::from),
+            conditions: task.profile.conditions.as_deref().map(Stored::from),
+            paused: task.paused.as_ref().map(|pause| Paused {
+                since: pause.since.as_micros(),
+                // PostgreSQL's JSON cannot hold NUL.
+                note: pause.note.replace('\0', "\u{fffd}"),
+            }),
+            failing_since: task.streak_start.map(Timestamp::as_micros),
+            spec_changed_at: task.edited_at.map(Timestamp::as_micros),
+            traceparent: task.trace.parent().into(),
+            tracestate: task.trace.state().into(),
+        }
+    }
+
+    pub(super) fn read(column: Option<&str>) -> Result<Self> {
+        column.map_or_else(
+            || Ok(Self::default()),
+            |json| {
+                serde_json::from_str(json).map_err(|error| Error::ColumnDecode {
+                    index: "more".to_owned(),
+                    source: Box::new(error),
+                })
+            },
+        )
+    }
+
+    pub(super) fn details(self) -> Result<Details> {
+        let Some(told) = self.schedule else { return Ok(Details::default()) };
+        let day = |date: &String| {
+            Day::parse("except", date).map_err(|error| Error::Decode(error.to_string().into()))
+        };
+        Ok(Details {
+            starts_at: told.starts_at.map(Timestamp::from_micros),
+            ends_at: told.ends_at.map(Timestamp::from_micros),
+            except: told.except.iter().map(day).collect::<Result<_>>()?,
+            max_runs: told.max_runs,
+            pause_after_failures: told.pause_after_failures,
+            jitter_ms: told.jitter.unwrap_or(0),
+            from_finish: told.from_finish.unwrap_or(false),
+        })
+    }
+
+    pub(super) fn debounce(&self) -> Option<Debounce> {
+        self.debounce.as_ref().map(|told| match told.replaces {
+            true => Debounce::BufferLatest { postpone_max_ms: told.postpone_max },
+            false => Debounce::BufferOne,
+        })
+    }
+
+    pub(super) fn conditions(&self) -> Option<Box<Conditions>> {
+        Conditions::from(self.conditions.as_ref()?).boxed()
+    }
+
+    /// The task's trace context. A damaged one is dropped, so that the task can still be read.
+    pub(super) fn trace(&self) -> Trace {
+        Trace::parse(&self.traceparent, &self.tracestate).unwrap_or_default()
+    }
+
+    pub(super) fn paused(self) -> Option<PauseView> {
+        let Paused { since, note } = self.paused?;
+        Some(PauseView { since: Timestamp::from_micros(since), note: note.into() })
+    }
+
+    /// Combines the tags with the `owner` column.
+    pub(super) fn about(self, owner: Option<&str>) -> About {
+        About { owner: owner.unwrap_or_default().into(), tags: self.tags.into_iter().collect() }
+    }
+}
+
+/// Whether the column is NULL for this task.
+pub(super) fn is_plain(task: &TaskView) -> bool {
+    if task.paused.is_some()
+        || !task.trace.is_empty()
+        || task.streak_start.or(task.edited_at).is_some()
+    {
+        return false;
+    }
+    let profile = &task.profile;
+    profile.about.tags.is_empty()
+        && profile.key.is_empty()
+        && profile.conditions.is_none()
+        && details(task).is_none()
+}
+
+fn details(task: &TaskView) -> Option<&Details> {
+    let details = &task.recurrence.as_ref()?.details;
+    (*details != Details::default()).then_some(details)
+}
+
+/// The column's value for a task.
+pub(super) fn write(task: &TaskView) -> Option<String> {
+    if is_plain(task) {
+        return None;
+    }
+    // Serialization cannot fail, because all map keys are strings.
+    serde_json::to_string(&More::of(task)).ok()
+}
+
+/// Appends the condition that a task has a tag. PostgreSQL's index needs exactly this expression.
+pub(super) fn with_tag(sql: &mut Sql, words: Words, (name, value): &(Box<str>, Box<str>)) {
+    match words {
+        Words::InIndexes => {
+            sql.push("more IS NOT NULL AND more::jsonb -> 'tags' @> jsonb_build_object(");
+            sql.text(name.clone()).push(", ").text(value.clone()).push(")");
+        }
+        Words::InSpans => {
+            sql.push("EXISTS (SELECT 1 FROM json_each(more, '$.tags') AS tag WHERE tag.key = ");
+            sql.text(name.clone()).push(" AND tag.value = ").text(value.clone()).push(")");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The SQL of queries across all tasks, shared by both databases.
+
+use super::hours::{HOURS, MINUTES};
+use super::queries::{of_queue, union};
+use super::sql::{Sql, Value, signed};
+use super::tables::RUNS;
+use super::words::{STATUSES, word};
+use crate::ports::{ActQuery, BadRunQuery, HourQuery, Occasion};
+
+/// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
+/// repeats this exact text.
+const BADLY: &str = "status IN ('failed', 'cancelled', 'skipped')";
+
+const LATEST: &str = "scheduled_for DESC, task_id DESC, incarnation DESC, run DESC";
+
+/// The latest runs of each task, read from the end of its primary key range. Runs of an earlier
+/// incarnation are filtered after the limit. Before it, PostgreSQL would expect so few rows that it
+/// would read them all.
+pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
+    let mut sql = Sql::new(String::new());
+    for (number, task_id) in task_ids.iter().enumerate() {
+        let and = if number == 0 { "" } else { " UNION ALL " };
+        sql.push(format_args!(
+            "{and}SELECT * FROM (SELECT {} FROM runs WHERE task_id = ",
+            RUNS.common()
+        ));
+        sql.text(task_id.clone()).push(" ORDER BY incarnation DESC, run DESC LIMIT ").push(latest);
+        sql.push(format_args!(") AS task{number} WHERE incarnation = coalesce(("));
+        sql.push("SELECT newest.incarnation FROM tasks newest WHERE newest.id = ");
+        sql.text(task_id.clone()).push("), incarnation)");
+    }
+    sql
+}
+
+/// A page of failed, cancelled or skipped runs, newest first.
+pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
+    union(LATEST, query.limit, &query.statuses, |sql, status| {
+        sql.push(format_args!("SELECT {} FROM runs WHERE {BADLY} AND status = ", RUNS.common()));
+        sql.text(word(&STATUSES, status));
+        if let Some(from) = query.from {
+            sql.push(" AND scheduled_for >= ").bind(Value::Time(from));
+        }
+        if let Some(to) = query.to {
+            sql.push(" AND scheduled_for < ").bind(Value::Time(to));
+        }
+        if let Some(Occasion { scheduled_for, task_id, incarnation, run }) = &query.after {
+            // The second comparison implies the first, which lets SQLite seek in the index.
+            sql.push(" AND scheduled_for <= ").bind(Value::Time(*scheduled_for));
+            sql.push(" AND (scheduled_for, task_id, incarnation, run) < (");
+            sql.bind(Value::Time(*scheduled_for)).push(", ").text(task_id.clone());
+            sql.push(", ").bind(Value::Number(signed(*incarnation)));
+            sql.push(", ").bind(Value::Number(run.0.into())).push(")");
+        }
+        sql.push(format_args!(" ORDER BY {LATEST}"));
+    })
+}
+
+/// A page of the audit log, newest first.
+pub(super) fn acts(query: &ActQuery) -> Sql {
+    let mut sql = Sql::new("SELECT at, change, actor, act, target, detail FROM dtask_audit");
+    sql.push(" WHERE at >= ").bind(Value::Time(query.from.unwrap_or_default()));
+    if let Some(to) = query.to {
+        sql.push(" AND at < ").bind(Value::Time(to));
+    }
+    for (column, word) in [("actor", &query.actor), ("target", &query.target), ("act", &query.act)]
+    {
+        if let Some(word) = word {
+            sql.push(format_args!(" AND {column} = ")).text(word.clone());
+        }
+    }
+    if let Some((at, change)) = query.after {
+        sql.push(" AND (at, change) < (").bind(Value::Time(at));
+        sql.push(", ").bind(Value::Number(signed(change))).push(")");
+    }
+    sql.push(format_args!(" ORDER BY at DESC, change DESC LIMIT {}", query.limit));
+    sql
+}
+
+/// The labels of the given tasks. The list must not be empty.
+pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
+    let mut sql = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id IN (");
+    for (number, task_id) in task_ids.iter().enumerate() {
+        sql.push(if number == 0 { "" } else { ", " }).text(task_id.clone());
+    }
+    sql.push(")");
+    sql
+}
+
+/// Statistics by hour or by minute. Sums are cast, since PostgreSQL's are wider than their columns.
+/// `is_migrated` says whether the database counts first attempts.
+pub(super) fn hours(query: &HourQuery, is_migrated: bool) -> Sql {
+    let mut by = String::from("at");
+    for (column, _) in
+        [("status", query.by_status), ("queue", query.by_queue)].iter().filter(|it| it.1)
+    {
+        by.push_str(", ");
+        by.push_str(column);
+    }
+    let mut sql = Sql::new(format!("SELECT {by}"));
+    for column in ["count", "wait", "run"] {
+        sql.push(format_args!(", CAST(sum({column}) AS bigint) AS {column}"));
+    }
+    for column in ["first_attempts", "first_wait"] {
+        let value = if is_migrated { column } else { "0" };
+        sql.push(format_args!(", CAST(sum({value}) AS bigint) AS {column}"));
+    }
+    let table = if query.by_minute { MINUTES.name } else { HOURS.name };
+    sql.push(format_args!(", max(run_max) AS run_max FROM {table} WHERE at >= "));
+    sql.bind(Value::Time(query.from)).push(" AND at < ").bind(Value::Time(query.to));
+    if let Some(queue) = &query.queue {
+        of_queue(&mut sql, queue);
+    }
+    sql.push(format_args!(" GROUP BY {by} ORDER BY {by} LIMIT {}", query.limit));
+    sql
+}

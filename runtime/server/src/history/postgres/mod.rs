@@ -1,0 +1,34 @@
+//! History in a PostgreSQL database, which all nodes reach; only the leader writes.
+//!
+//! A URL has the same meaning as for libpq (decision 42). `connector` picks a server, `transport`
+//! and `login` start a session on it, and `relay` hands the session to sqlx.
+
+mod certificate;
+mod columns;
+mod connection;
+mod connector;
+mod encoding;
+mod files;
+mod hours;
+mod login;
+mod migrate;
+mod parameters;
+mod pool;
+mod reader;
+mod relay;
+mod settings;
+mod statements;
+mod syntax;
+mod tls;
+mod transaction;
+mod transport;
+mod url;
+mod verifier;
+mod writer;
+
+pub(crate) use connector::{Connector, Purpose};
+pub use files::Environment;
+pub use reader::{Page, PostgresReader, Questions};
+pub use url::redact;
+pub use url::{PostgresUrl, UrlError};
+pub use writer::PostgresWriter;

@@ -1,0 +1,214 @@
+//! Collects connection parameters from the URL, the service file and the environment, in that order
+//! of precedence.
+//!
+//! An unknown parameter is ignored with a warning, unless it looks like a TLS setting: a misspelt
+//! one would give an unprotected connection. No message contains the value of an unknown parameter,
+//! which may be a password.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Result, bail, ensure};
+
+use super::files::{self, Environment};
+use super::syntax::{Parameter, looks_like_tls};
+
+/// The supported parameters, each with the environment variable that gives its default.
+const KNOWN: [(&str, Option<&str>); 28] = [
+    ("application_name", Some("PGAPPNAME")),
+    ("channel_binding", Some("PGCHANNELBINDING")),
+    ("connect_timeout", Some("PGCONNECT_TIMEOUT")),
+    ("dbname", Some("PGDATABASE")),
+    ("gssencmode", Some("PGGSSENCMODE")),
+    ("host", Some("PGHOST")),
+    ("hostaddr", Some("PGHOSTADDR")),
+    ("options", Some("PGOPTIONS")),
+    ("passfile", Some("PGPASSFILE")),
+    ("password", Some("PGPASSWORD")),
+    ("port", Some("PGPORT")),
+    ("require_auth", Some("PGREQUIREAUTH")),
+    ("service", Some("PGSERVICE")),
+    ("ssl_max_protocol_version", Some("PGSSLMAXPROTOCOLVERSION")),
+    ("ssl_min_protocol_version", Some("PGSSLMINPROTOCOLVERSION")),
+    ("sslcert", Some("PGSSLCERT")),
+    ("sslcertmode", Some("PGSSLCERTMODE")),
+    ("sslcompression", None),
+    ("sslcrl", Some("PGSSLCRL")),
+    ("sslkey", Some("PGSSLKEY")),
+    ("sslmode", Some("PGSSLMODE")),
+    ("sslnegotiation", Some("PGSSLNEGOTIATION")),
+    ("sslpassword", None),
+    ("sslrootcert", Some("PGSSLROOTCERT")),
+    ("sslsni", Some("PGSSLSNI")),
+    ("statement-cache-capacity", None),
+    ("target_session_attrs", Some("PGTARGETSESSIONATTRS")),
+    ("user", Some("PGUSER")),
+];
+
+/// The spellings of sqlx, which earlier releases accepted.
+const ALIASES: [(&str, &str); 5] = [
+    ("ssl-mode", "sslmode"),
+    ("ssl-root-cert", "sslrootcert"),
+    ("ssl-ca", "sslrootcert"),
+    ("ssl-cert", "sslcert"),
+    ("ssl-key", "sslkey"),
+];
+
+/// `sslkey` may hold the private key itself instead of its path.
+const SECRET: [&str; 3] = ["password", "sslpassword", "sslkey"];
+
+/// The effective parameters.
+#[derive(Default)]
+pub(super) struct Parameters {
+    values: BTreeMap<&'static str, Value>,
+    /// Messages for the log about parameters that have no effect.
+    pub(super) warnings: Vec<String>,
+}
+
+struct Value {
+    text: String,
+    /// See [`Parameter::form_value`].
+    form_text: String,
+    /// The environment variable that it came from.
+    variable: Option<&'static str>,
+}
+
+impl Parameters {
+    /// # Errors
+    /// A security setting is unsupported, or the service is not defined.
+    pub(super) fn collect(url: Vec<Parameter>, environment: Environment<'_>) -> Result<Self> {
+        let mut parameters = Self::default();
+        let service = url.iter().rfind(|it| it.name == "service").map(|it| it.value.clone());
+        // As in earlier releases, the URL's `options` add to these instead of replacing them.
+        let options = environment("PGOPTIONS").map(|options| ("options".to_owned(), options));
+        let service = match service.or_else(|| environment("PGSERVICE")) {
+            Some(name) if !name.is_empty() => files::service(&name, environment)?,
+            Some(_) | None => Vec::new(),
+        };
+        for (name, value) in options.into_iter().chain(service) {
+            parameters.add(Parameter { name, form_value: value.clone(), value })?;
+        }
+        for parameter in url {
+            parameters.add(parameter)?;
+        }
+        let has_host = parameters.values.contains_key("host");
+        for (name, variable) in KNOWN {
+            // `PGHOSTADDR` must not redirect a URL that names its host.
+            if let Some(text) = variable.and_then(environment).filter(|text| !text.is_empty())
+                && !(name == "hostaddr" && has_host)
+            {
+                let value = Value { form_text: text.clone(), text, variable };
+                parameters.values.entry(name).or_insert(value);
+            }
+        }
+        if environment("PGREQUIRESSL").is_some_and(|value| value.starts_with('1'))
+            && parameters.get("sslmode").is_none()
+        {
+            parameters.set("sslmode", "require".to_owned(), "require".to_owned());
+        }
+        for variable in ["PGSSLCRLDIR", "PGREQUIREPEER"] {
+            if environment(variable).is_some_and(|value| !value.is_empty()) {
+                parameters.warnings.push(format!("{variable} is not supported and is ignored"));
+            }
+        }
+        Ok(parameters)
+    }
+
+    fn add(&mut self, Parameter { name, value, form_value }: Parameter) -> Result<()> {
+        let shown = shown_name(&name, &value);
+        ensure!(
+            name.ends_with("password") || !value.contains("sslmode="),
+            "the value of {shown} contains `sslmode=`; separate them with `&`"
+        );
+        let setting = name.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']'));
+        match (known_name(&name), setting) {
+            (Some("options"), _) => self.add_options(&form_value),
+            (Some(name), _) => self.set(name, value, form_value),
+            (None, Some(setting)) => {
+                let setting = format!("{setting}={form_value}");
+                let escaped = setting.replace('\\', "\\\\").replace(' ', "\\ ");
+                self.add_options(&format!("-c {escaped}"));
+            }
+            (None, None) if matches!((&*name, &*value), ("ssl", "true") | ("requiressl", "1")) => {
+                // These older spellings never lower a mode that verifies the server.
+                if !self.get("sslmode").is_some_and(|mode| mode.to_lowercase().contains("verify")) {
+                    self.set("sslmode", "require".to_owned(), "require".to_owned());
+                }
+            }
+            (None, None) if looks_like_tls(&name, &value) => bail!(
+                "{shown} looks like a TLS setting and is not supported, so the connection might \
+                 not be protected; check its spelling, and use sslmode and sslrootcert"
+            ),
+            (None, None) => {
+                self.warnings
+                    .push(format!("{shown} in the history URL is not supported and is ignored"));
+            }
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, name: &'static str, text: String, form_text: String) {
+        self.values.insert(name, Value { text, form_text, variable: None });
+    }
+
+    fn add_options(&mut self, more: &str) {
+        let all = self.get("options").map_or_else(|| more.to_owned(), |it| format!("{it} {more}"));
+        self.set("options", all.clone(), all);
+    }
+
+    /// A parameter's value. An empty one selects the default.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|value| &*value.text).filter(|text| !text.is_empty())
+    }
+
+    /// A parameter's value as earlier releases read it.
+    pub(super) fn get_form_value(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|value| &*value.form_text).filter(|text| !text.is_empty())
+    }
+
+    /// A file's path. A `+` in it stands for a space if only that file exists.
+    pub(super) fn path(&self, name: &str) -> Option<&str> {
+        let both = [self.get(name), self.get_form_value(name)];
+        both.into_iter().flatten().find(|path| Path::new(path).exists()).or(self.get(name))
+    }
+
+    /// The meaning of a parameter that takes one of several words.
+    ///
+    /// # Errors
+    /// It has another value.
+    pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
+        let Some(Value { text, variable, .. }) = self.values.get(name) else { return Ok(None) };
+        if let Some((_, choice)) = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text))
+        {
+            return Ok(Some(*choice));
+        }
+        let value = if is_word(text) { format!("`{text}`") } else { "this value".to_owned() };
+        let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
+        bail!("{} cannot be {value}; use one of: {}", variable.unwrap_or(name), words.join(", "))
+    }
+}
+
+fn known_name(name: &str) -> Option<&'static str> {
+    let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
+    KNOWN.iter().map(|(known, _)| *known).find(|known| *known == name)
+}
+
+/// Whether the value of a parameter is known not to be a secret.
+pub(super) fn is_public(name: &str) -> bool {
+    known_name(name).is_some_and(|name| !SECRET.contains(&name))
+}
+
+/// A parameter's name for a message. One without a value may be the rest of a password that
+/// contains an unescaped `&`.
+fn shown_name(name: &str, value: &str) -> String {
+    if is_word(name) && !value.is_empty() {
+        format!("the parameter `{name}`")
+    } else {
+        "a parameter without a name or value".to_owned()
+    }
+}
+
+/// Whether `text` can be a parameter's name.
+pub(super) fn is_word(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+}

@@ -1,0 +1,252 @@
+//! The PostgreSQL writer's statements. Each column is bound as an array (UNNEST), so a batch takes
+//! only a few round trips.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
+use dtask_core::time::Timestamp;
+use sqlx::postgres::PgArguments;
+use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
+
+use super::columns::{Moment, storable};
+use super::connection::Connection;
+use crate::history::changes::KEPT;
+use crate::history::rejected::IS_REJECTED_ROW;
+use crate::history::sql::signed;
+use crate::history::tables::{self, ACTS, ATTEMPTS, Kind, RUNS, TASKS, Table, Values};
+use crate::ports::Changes;
+
+/// The most rows in one statement.
+const ROWS_MAX: usize = 1_000;
+/// The most payload and output bytes in one statement. PostgreSQL refuses a message of 1 GiB, and
+/// needs several times a message's size in memory.
+const BYTES_MAX: usize = 16 << 20;
+
+static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| statement(&TASKS));
+static UPSERT_RUNS: LazyLock<String> = LazyLock::new(|| statement(&RUNS));
+static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS));
+static INSERT_ACTS: LazyLock<String> = LazyLock::new(|| statement(&ACTS));
+
+fn statement(table: &Table) -> String {
+    let arrays = table.columns.iter().enumerate().map(|(index, column)| {
+        let array = match column.kind {
+            Kind::Text => "text[]",
+            Kind::Number => "bigint[]",
+            Kind::Flag => "boolean[]",
+            Kind::Bytes => "bytea[]",
+            Kind::Time => "timestamptz[]",
+        };
+        format!("${}::{array}", index + 1)
+    });
+    let (name, arrays) = (table.name, arrays.collect::<Vec<_>>().join(", "));
+    format!("INSERT INTO {name} ({table}) SELECT * FROM unnest({arrays}) {}", table.on_conflict())
+}
+
+/// Records a gap. Its counts are the cumulative ones minus those of earlier gaps.
+pub(super) async fn gap(db: &mut Connection, gap: &HistoryGap) -> Result<()> {
+    let statement = sqlx::query(AssertSqlSafe(format!(
+        "INSERT INTO dtask_gaps (first, last, tasks, runs, executions) \
+         SELECT $1::bigint, $2::bigint, \
+         greatest($3::bigint - coalesce(sum(tasks), 0)::bigint, 0), \
+         greatest($4::bigint - coalesce(sum(runs), 0)::bigint, 0), \
+         greatest($5::bigint - coalesce(sum(executions), 0)::bigint, 0) \
+         FROM dtask_gaps WHERE first < $1::bigint AND NOT {IS_REJECTED_ROW} \
+         ON CONFLICT (first) DO UPDATE SET last = excluded.last, \
+         tasks = excluded.tasks, runs = excluded.runs, executions = excluded.executions",
+    )))
+    .bind(signed(gap.from))
+    .bind(signed(gap.to))
+    .bind(signed(gap.dropped.tasks))
+    .bind(signed(gap.dropped.runs))
+    .bind(signed(gap.dropped.attempts));
+    db.execute(statement).await.map(drop)
+}
+
+/// Stores a transaction's events, and deletes the oldest ones.
+pub(super) async fn changes(db: &mut Connection, changes: &Changes) -> Result<()> {
+    let statement = sqlx::query(
+        "WITH old AS (DELETE FROM dtask_changes WHERE last <= $4) \
+         INSERT INTO dtask_changes (first, last, events) VALUES ($1, $2, $3) \
+         ON CONFLICT (last) DO UPDATE SET first = excluded.first, events = excluded.events",
+    )
+    .bind(signed(changes.first))
+    .bind(signed(changes.last))
+    .bind(&changes.events[..])
+    .bind(signed(changes.last.saturating_sub(KEPT)));
+    db.execute(statement).await.map(drop)
+}
+
+pub(super) async fn tasks(db: &mut Connection, rows: &[TaskRow]) -> Result<()> {
+    // An upsert can touch each row only once, but a batch can hold two incarnations of an id.
+    let mut newest: HashMap<&str, usize> = HashMap::with_capacity(rows.len());
+    let age = |row: &TaskRow| (row.view.serial, row.number);
+    for (index, row) in rows.iter().enumerate() {
+        let kept = newest.entry(&row.view.id).or_insert(index);
+        if age(&rows[*kept]) <= age(row) {
+            *kept = index;
+        }
+    }
+    let mut kept: Vec<usize> = newest.into_values().collect();
+    kept.sort_unstable();
+    let kept = kept.into_iter().map(|index| &rows[index]);
+    upsert(db, &TASKS, &UPSERT_TASKS, kept, |row, task| tables::task(row, task, false)).await
+}
+
+pub(super) async fn runs(db: &mut Connection, rows: &[RunRow]) -> Result<()> {
+    upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), tables::run).await
+}
+
+pub(super) async fn attempts(db: &mut Connection, rows: &[AttemptRow]) -> Result<()> {
+    upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), tables::attempt).await
+}
+
+/// Inserts audit entries, skipping those that exist.
+pub(super) async fn acts(db: &mut Connection, rows: &[ActRow]) -> Result<()> {
+    upsert(db, &ACTS, &INSERT_ACTS, rows.iter(), tables::act).await
+}
+
+async fn upsert<'r, R: 'r>(
+    db: &mut Connection,
+    table: &Table,
+    sql: &'static str,
+    rows: impl Iterator<Item = &'r R>,
+    bind: fn(&mut Rows<'r>, &'r R),
+) -> Result<()> {
+    let mut rows = rows.peekable();
+    while rows.peek().is_some() {
+        let mut statement = Rows::of(table);
+        while !statement.is_full()
+            && let Some(row) = rows.next()
+        {
+            bind(&mut statement, row);
+            statement.end_row();
+        }
+        db.execute(sqlx::query_with(sql, statement.arguments()?)).await?;
+    }
+    Ok(())
+}
+
+/// The values of one statement, as one array per column.
+struct Rows<'r> {
+    columns: Vec<Column<'r>>,
+    /// The column that is bound next.
+    next: usize,
+    rows: usize,
+    bytes: usize,
+}
+
+enum Column<'r> {
+    Text(Vec<Option<Cow<'r, str>>>),
+    Number(Vec<Option<i64>>),
+    Flag(Vec<bool>),
+    Bytes(Vec<Option<&'r [u8]>>),
+    Time(Vec<Option<Moment>>),
+}
+
+impl<'r> Rows<'r> {
+    fn of(table: &Table) -> Self {
+        let columns = table.columns.iter().map(|column| match column.kind {
+            Kind::Text => Column::Text(Vec::new()),
+            Kind::Number => Column::Number(Vec::new()),
+            Kind::Flag => Column::Flag(Vec::new()),
+            Kind::Bytes => Column::Bytes(Vec::new()),
+            Kind::Time => Column::Time(Vec::new()),
+        });
+        Self { columns: columns.collect(), next: 0, rows: 0, bytes: 0 }
+    }
+
+    const fn is_full(&self) -> bool {
+        self.rows >= ROWS_MAX || self.bytes >= BYTES_MAX
+    }
+
+    fn end_row(&mut self) {
+        assert_eq!(self.next, self.columns.len(), "a row has every column");
+        (self.next, self.rows) = (0, self.rows + 1);
+    }
+
+    fn arguments(self) -> Result<PgArguments> {
+        let mut arguments = PgArguments::default();
+        for column in self.columns {
+            match column {
+                Column::Text(values) => arguments.add(values),
+                Column::Number(values) => arguments.add(values),
+                Column::Flag(values) => arguments.add(values),
+                Column::Bytes(values) => arguments.add(values),
+                Column::Time(values) => arguments.add(values),
+            }
+            .map_err(Error::Encode)?;
+        }
+        Ok(arguments)
+    }
+
+    fn column(&mut self) -> &mut Column<'r> {
+        self.next += 1;
+        &mut self.columns[self.next - 1]
+    }
+
+    fn any_text(&mut self, value: Cow<'r, str>) -> &mut Self {
+        match self.column() {
+            Column::Text(values) => values.push(Some(storable(value))),
+            _ => unreachable!("rows bind columns in the table's order"),
+        }
+        self
+    }
+}
+
+impl<'r> Values<'r> for Rows<'r> {
+    fn text(&mut self, value: &'r str) -> &mut Self {
+        self.any_text(value.into())
+    }
+
+    fn made_text(&mut self, value: String) -> &mut Self {
+        self.any_text(value.into())
+    }
+
+    fn signed(&mut self, value: i64) -> &mut Self {
+        match self.column() {
+            Column::Number(values) => values.push(Some(value)),
+            _ => unreachable!("rows bind columns in the table's order"),
+        }
+        self
+    }
+
+    fn flag(&mut self, value: bool) -> &mut Self {
+        match self.column() {
+            Column::Flag(values) => values.push(value),
+            _ => unreachable!("rows bind columns in the table's order"),
+        }
+        self
+    }
+
+    fn bytes(&mut self, value: &'r [u8]) -> &mut Self {
+        self.bytes += value.len();
+        match self.column() {
+            Column::Bytes(values) => values.push(Some(value)),
+            _ => unreachable!("rows bind columns in the table's order"),
+        }
+        self
+    }
+
+    fn time(&mut self, at: Timestamp) -> &mut Self {
+        match self.column() {
+            Column::Time(values) => values.push(Some(Moment(at))),
+            _ => unreachable!("rows bind columns in the table's order"),
+        }
+        self
+    }
+
+    fn nulls(&mut self, count: usize) -> &mut Self {
+        for _ in 0..count {
+            match self.column() {
+                Column::Text(values) => values.push(None),
+                Column::Number(values) => values.push(None),
+                Column::Time(values) => values.push(None),
+                Column::Bytes(values) => values.push(None),
+                Column::Flag(_) => unreachable!("a flag is never NULL"),
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,436 @@
+//! The SQL of the API's history queries, shared by both databases.
+//!
+//! Pagination uses keysets: a page starts in an index just after the previous page's last row. A
+//! filter with several values becomes a UNION with one arm per value. Each arm reads its index in
+//! page order and stops at the limit, which neither `IN` nor `OR` would do.
+
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::limits::TAGS_MAX;
+use dtask_core::namespace;
+use dtask_core::state::view::TaskStatus;
+use dtask_core::time::Timestamp;
+
+use super::rejected::IS_REJECTED_ROW;
+use super::spans::{List, Spans, Words};
+use super::tables::{ATTEMPTS, RUNS, TASKS, Table};
+use super::words::{OUTCOMES, STATUSES, word};
+use super::{more, spans};
+use crate::history::sql::{Sql, Value, signed};
+use crate::ports::{ExecutionQuery, Found, RunQuery, TaskQuery};
+
+/// Reads the number of the last stored change.
+pub(super) const THROUGH: &str = "SELECT through FROM dtask_cursor WHERE one = 1";
+
+/// Reads the owning cluster and the database's epoch.
+pub(super) fn claim() -> Sql {
+    Sql::new("SELECT cluster_id, epoch FROM dtask_cursor WHERE one = 1")
+}
+
+/// Returns a row if the table exists. A leader of an older release does not create the newest ones.
+pub(super) fn has_table(name: &'static str, words: Words) -> Sql {
+    Sql::new(match words {
+        Words::InIndexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
+        Words::InSpans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
+    })
+}
+
+/// The newest incarnation of a task that was not deleted.
+pub(super) fn task(id: &str) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE NOT deleted AND id = "));
+    sql.text(id);
+    sql
+}
+
+/// Finds a gap after the row of [`task`]. Gaps for rejected rows do not count, because
+/// `dtask_rejected` says which task each of them affects.
+pub(super) fn gap_behind(id: &str, has_rejected: bool) -> Sql {
+    let mut sql = Sql::new(
+        "SELECT gaps.first FROM tasks JOIN dtask_gaps gaps ON gaps.last > tasks.change \
+         WHERE NOT deleted AND id = ",
+    );
+    sql.text(id);
+    if has_rejected {
+        sql.push(" AND NOT ").push(IS_REJECTED_ROW);
+    }
+    sql.push(" LIMIT 1");
+    sql
+}
+
+pub(super) fn execution(token: Token) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE id = "));
+    sql.bind(Value::Number(signed(token.0)));
+    sql
+}
+
+/// The oldest transaction that has changes later than `after`.
+pub(super) fn changes(after: u64) -> Sql {
+    let mut sql = Sql::new("SELECT first, last, events FROM dtask_changes WHERE last > ");
+    sql.bind(Value::Number(signed(after))).push(" ORDER BY last LIMIT 1");
+    sql
+}
+
+/// Selects the rows of the newest incarnation of task `id`, or of all incarnations if `tasks` has
+/// no row for it.
+fn of_task(sql: &mut Sql, id: &str) {
+    sql.push("task_id = ").text(id);
+    sql.push(" AND incarnation = coalesce((SELECT newest.incarnation FROM tasks newest");
+    sql.push(" WHERE newest.id = ").text(id).push("), incarnation)");
+}
+
+/// The latest execution of a task, or of one of its runs.
+pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE "));
+    of_task(&mut sql, task_id);
+    if let Some(run) = run {
+        sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+    }
+    sql.push(" ORDER BY id DESC LIMIT 1");
+    sql
+}
+
+/// The first execution from `token` on.
+pub(super) fn opened(token: Token) -> Sql {
+    let mut sql = Sql::new("SELECT id, opened_at FROM execution_logs WHERE id >= ");
+    sql.bind(Value::Number(signed(token.0))).push(" ORDER BY id LIMIT 1");
+    sql
+}
+
+pub(super) fn runs(query: RunQuery) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", RUNS.common()));
+    of_task(&mut sql, &query.task_id);
+    let (beyond, direction) = sense(query.newest_first);
+    if let Some((incarnation, run)) = query.after {
+        sql.push(format_args!(" AND (incarnation, run) {beyond} ("));
+        sql.bind(Value::Number(signed(incarnation)));
+        sql.push(", ").bind(Value::Number(run.0.into())).push(")");
+    }
+    if let Some(from) = query.from {
+        sql.push(" AND scheduled_for >= ").bind(Value::Time(from));
+    }
+    if let Some(to) = query.to {
+        sql.push(" AND scheduled_for < ").bind(Value::Time(to));
+    }
+    let order = format_args!(" ORDER BY incarnation {direction}, run {direction} LIMIT ");
+    sql.push(order).push(query.limit);
+    sql
+}
+
+/// One run with its own payload.
+pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber) -> Sql {
+    let mut sql = Sql::new(format!(
+        "SELECT {RUNS}, length(payload) AS payload_bytes FROM runs WHERE task_id = "
+    ));
+    sql.bind(Value::Text(task_id.into()));
+    sql.push(" AND incarnation = ").bind(Value::Number(signed(incarnation)));
+    sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+    sql
+}
+
+/// The keyset comparison operator and the sort direction.
+const fn sense(newest_first: bool) -> (&'static str, &'static str) {
+    if newest_first { ("<", "DESC") } else { (">", "ASC") }
+}
+
+/// A page of tasks whose id or name starts with `prefix`, sorted by the matching value.
+pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32, words: Words) -> Sql {
+    // The name index has this predicate. A task without a name is found by its id.
+    let arms = [("id", ""), ("name", " AND name <> id")];
+    union("found, created_at, id", limit, &arms, |sql, (word, named)| {
+        sql.push(format_args!("SELECT {}, {word} AS found FROM tasks", TASKS.brief()));
+        sql.push(format_args!(" WHERE NOT deleted{named} AND {word} >= ")).text(prefix);
+        match words {
+            // PostgreSQL derives the end of the index range itself, in the database's encoding.
+            Words::InIndexes => {
+                let escaped = prefix.replace('!', "!!").replace('%', "!%").replace('_', "!_");
+                sql.push(format_args!(" AND {word} LIKE ")).text(escaped + "%").push(" ESCAPE '!'")
+            }
+            Words::InSpans => {
+                sql.push(format_args!(" AND {word} < ")).text(format!("{prefix}{}", char::MAX))
+            }
+        };
+        if let Some(Found { word: last, created_at, id }) = after {
+            // The second comparison implies the first, which lets SQLite seek in the index.
+            sql.push(format_args!(" AND {word} >= ")).text(last.clone());
+            sql.push(format_args!(" AND ({word}, created_at, id) > (")).text(last.clone());
+            sql.push(", ").bind(Value::Time(*created_at)).push(", ").text(id.clone()).push(")");
+        }
+        // Ids are unique, so they need no tie-breaker.
+        let rest = if *word == "id" { "" } else { ", created_at, id" };
+        sql.push(format_args!(" ORDER BY {word}{rest}"));
+    })
+}
+
+/// The two ways in which a task can match a name filter.
+#[derive(Clone, Copy)]
+enum Named {
+    /// The task has its own name, which is in the name index.
+    ByName,
+    /// The task has no name, so its id serves as one.
+    ById,
+}
+
+/// A page of tasks, without their payloads.
+pub(super) fn task_page(query: &TaskQuery, words: Words) -> Sql {
+    let filter = &query.filter;
+    let statuses: Vec<_> = filter.statuses.iter().map(|s| word(&STATUSES, s)).collect();
+    let names: &[Named] = match filter.name {
+        Some(_) => &[Named::ByName, Named::ById],
+        None => &[],
+    };
+    let arms: Vec<_> = one_or_each(&statuses)
+        .flat_map(|status| one_or_each(names).map(move |name| (status, name)))
+        .collect();
+    union(&task_order(query), query.limit, &arms, |sql, (status, name)| {
+        tasks_of(sql, query, words, *status, *name);
+    })
+}
+
+/// Appends one arm of a task page.
+fn tasks_of(
+    sql: &mut Sql,
+    query: &TaskQuery,
+    words: Words,
+    status: Option<&str>,
+    named: Option<Named>,
+) {
+    let filter = &query.filter;
+    // No task has more tags, and SQLite joins at most 64 tables.
+    let tags: Vec<_> = filter.tags.iter().take(TAGS_MAX).map(spans::tag).collect();
+    let lists = tags.iter().map(|tag| (spans::TASK_TAGS, Some(&**tag))).chain([
+        (spans::TASK_TYPES, filter.kind.as_deref()),
+        (spans::TASK_QUEUES, filter.queue.as_deref().filter(is_one_queue)),
+    ]);
+    let owned = filter.owner.is_some() && tags.is_empty();
+    let indexed = named.is_some() || owned || is_rare(status);
+    let rows = Rows::of("tasks", "created_at", words, indexed, lists);
+    let created_at = rows.column();
+    let (beyond, direction) = sense(query.newest_first);
+    let after = query.after.as_ref().map(|(at, _)| *at);
+    let (from, to) = if query.newest_first {
+        (filter.created_after, earlier(filter.created_before, after))
+    } else {
+        (later(filter.created_after, after), filter.created_before)
+    };
+    let micros = |at: Option<Timestamp>| at.map(Timestamp::as_micros);
+    rows.select(sql, &TASKS, micros(from), micros(to));
+    sql.push(" AND NOT deleted");
+    if let Some(status) = status {
+        of_status(sql, status);
+    }
+    if let Some(kind) = &filter.kind {
+        sql.push(" AND type = ").text(kind.clone());
+    }
+    if let Some(queue) = &filter.queue {
+        of_queue(sql, queue);
+    }
+    if let Some(owner) = &filter.owner {
+        sql.push(" AND owner = ").text(owner.clone());
+    }
+    for tag in &filter.tags {
+        more::with_tag(sql.push(" AND "), words, tag);
+    }
+    if let (Some(name), Some(named)) = (&filter.name, named) {
+        match named {
+            Named::ByName => sql.push(" AND name <> id AND name = ").text(name.clone()),
+            Named::ById => sql.push(" AND name = id AND id = ").text(name.clone()),
+        };
+    }
+    if let Some(from) = filter.created_after {
+        sql.push(format_args!(" AND {created_at} >= ")).bind(Value::Time(from));
+    }
+    if let Some(to) = filter.created_before {
+        sql.push(format_args!(" AND {created_at} < ")).bind(Value::Time(to));
+    }
+    if let Some((at, id)) = &query.after {
+        // The second comparison implies the first, which lets SQLite seek in the index.
+        sql.push(format_args!(" AND {created_at} {beyond}= ")).bind(Value::Time(*at));
+        sql.push(format_args!(" AND ({created_at}, id) {beyond} (")).bind(Value::Time(*at));
+        sql.push(", ").text(id.clone()).push(")");
+    }
+    rows.order(sql, direction, &task_order(query));
+}
+
+/// Spans index single queues, but not namespace wildcards.
+fn is_one_queue(word: &&str) -> bool {
+    namespace::stem(word).is_none()
+}
+
+/// Filters by a queue or a namespace wildcard. Both databases compare queues bytewise, and `0` is
+/// the character after `/`.
+pub(super) fn of_queue(sql: &mut Sql, word: &str) {
+    match namespace::stem(word) {
+        Some(stem) => {
+            let end = format!("{}0", &stem[..stem.len() - 1]);
+            sql.push(" AND queue >= ").text(stem).push(" AND queue < ").text(end)
+        }
+        None => sql.push(" AND queue = ").text(word),
+    };
+}
+
+fn task_order(query: &TaskQuery) -> String {
+    let (_, direction) = sense(query.newest_first);
+    format!("created_at {direction}, id {direction}")
+}
+
+fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
+    one.into_iter().chain(other).min()
+}
+
+fn later(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
+    one.max(other)
+}
+
+/// A page of executions, without their output.
+pub(super) fn execution_page(query: &ExecutionQuery, words: Words) -> Sql {
+    let outcomes: Vec<_> = query.outcomes.iter().map(|o| word(&OUTCOMES, o)).collect();
+    let arms: Vec<_> = one_or_each(&outcomes).collect();
+    let (_, direction) = sense(query.newest_first);
+    union(&format!("id {direction}"), query.limit, &arms, |sql, status| {
+        executions_of(sql, query, words, *status);
+    })
+}
+
+/// The id of the last execution of a page. There is no row unless the page is full.
+pub(super) fn page_end(query: &ExecutionQuery, words: Words) -> Sql {
+    let mut sql = execution_page(query, words);
+    let last = if query.newest_first { "min" } else { "max" };
+    sql.text.insert_str(0, &format!("SELECT {last}(id) AS id FROM ("));
+    sql.push(format_args!(") AS page HAVING count(*) = {}", query.limit));
+    sql
+}
+
+/// Appends one arm of an execution page.
+fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Option<&str>) {
+    let (worker, queue) = (query.worker.as_deref(), query.queue.as_deref());
+    let lists = [(spans::WORKERS, worker), (spans::EXECUTION_QUEUES, queue.filter(is_one_queue))];
+    let indexed = query.task_id.is_some() || is_rare(status);
+    let rows = Rows::of("execution_logs", "id", words, indexed, lists);
+    let id = rows.column();
+    let after = query.after.map_or(-1, |after| signed(after.0));
+    let before = query.before.map(|before| signed(before.0));
+    rows.select(sql, &ATTEMPTS, Some(after), before);
+    sql.push(format_args!(" AND {id} > ")).bind(Value::Number(after));
+    if let Some(before) = before {
+        sql.push(format_args!(" AND {id} < ")).bind(Value::Number(before));
+    }
+    if let Some(task) = &query.task_id {
+        sql.push(" AND ");
+        of_task(sql, task);
+    }
+    if let Some(status) = status {
+        of_status(sql, status);
+    }
+    if let Some(worker) = &query.worker {
+        sql.push(" AND worker_id = ").text(worker.clone());
+    }
+    if let Some(queue) = &query.queue {
+        of_queue(sql, queue);
+    }
+    if let Some(run) = query.run {
+        sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+    }
+    if let Some(kind) = &query.kind {
+        // A scalar subquery is one lookup for each row. PostgreSQL may answer a join or EXISTS by
+        // reading every task of the type.
+        sql.push(" AND (SELECT t.type FROM tasks t WHERE t.id = execution_logs.task_id");
+        sql.push(" AND t.incarnation = execution_logs.incarnation) = ").text(kind.clone());
+    }
+    let (_, direction) = sense(query.newest_first);
+    rows.order(sql, direction, &format!("id {direction}"));
+}
+
+/// The access path of a page. PostgreSQL has an index for every filter. SQLite has none for values
+/// that most rows share, and uses spans for those unless another index is more selective.
+struct Rows<'q> {
+    table: &'static str,
+    /// The first column of the page's sort order.
+    column: &'static str,
+    spans: Option<Spans<'q>>,
+}
+
+impl<'q> Rows<'q> {
+    fn of(
+        table: &'static str,
+        column: &'static str,
+        words: Words,
+        indexed: bool,
+        lists: impl IntoIterator<Item = (List, Option<&'q str>)>,
+    ) -> Self {
+        let spans = match words {
+            Words::InSpans if !indexed => Spans::of(lists),
+            Words::InSpans | Words::InIndexes => None,
+        };
+        Self { table, column, spans }
+    }
+
+    /// Appends the query up to its first condition. The bounds select only spans, so the caller
+    /// must still compare each row with them.
+    fn select(&self, sql: &mut Sql, columns: &Table, from: Option<i64>, to: Option<i64>) {
+        sql.push(format_args!("SELECT {} FROM ", columns.brief()));
+        match &self.spans {
+            Some(spans) => spans.of_rows(sql, self.table, self.column, from, to),
+            None => {
+                sql.push(format_args!("{} WHERE TRUE", self.table));
+            }
+        }
+    }
+
+    /// The column as written in a condition. With spans, a unary `+` keeps SQLite from using the
+    /// column's own index.
+    fn column(&self) -> String {
+        let sign = if self.spans.is_some() { "+" } else { "" };
+        format!("{sign}{}", self.column)
+    }
+
+    /// Appends the ORDER BY clause. Sorting by span first lets SQLite avoid a full sort.
+    fn order(&self, sql: &mut Sql, direction: &str, order: &str) {
+        sql.push(" ORDER BY ");
+        if self.spans.is_some() {
+            sql.push(format_args!("spans.span {direction}, "));
+        }
+        sql.push(order);
+    }
+}
+
+/// SQLite's status indexes exclude `succeeded`, and are used only if the query excludes it too.
+fn of_status(sql: &mut Sql, status: &str) {
+    sql.push(" AND status = ").text(status);
+    if is_rare(Some(status)) {
+        sql.push(" AND status <> 'succeeded'");
+    }
+}
+
+/// Whether the status indexes contain this status.
+fn is_rare(status: Option<&str>) -> bool {
+    status.is_some_and(|status| status != word(&STATUSES, &TaskStatus::Succeeded))
+}
+
+/// Yields each value, or a single `None` if the filter is empty.
+fn one_or_each<T: Copy>(words: &[T]) -> impl Iterator<Item = Option<T>> {
+    words.is_empty().then_some(None).into_iter().chain(words.iter().copied().map(Some))
+}
+
+/// Merges sorted, disjoint arms, and selects the first `limit` rows.
+pub(super) fn union<A>(
+    order: &str,
+    limit: u32,
+    arms: &[A],
+    question: impl Fn(&mut Sql, &A),
+) -> Sql {
+    let mut sql = Sql::new("");
+    let page = |sql: &mut Sql, arm: &A| {
+        question(sql, arm);
+        sql.push(format_args!(" LIMIT {limit}"));
+    };
+    if let [arm] = arms {
+        page(&mut sql, arm);
+        return sql;
+    }
+    for (number, arm) in arms.iter().enumerate() {
+        sql.push(if number == 0 { "SELECT * FROM (" } else { " UNION ALL SELECT * FROM (" });
+        page(&mut sql, arm);
+        sql.push(format_args!(") AS arm{number}"));
+    }
+    sql.push(format_args!(" ORDER BY {order} LIMIT {limit}"));
+    sql
+}

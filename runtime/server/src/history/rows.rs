@@ -1,0 +1,328 @@
+//! Decodes the rows of either database into views.
+
+use bytes::Bytes;
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::spec::draft::words;
+use dtask_core::spec::{Profile, Recurrence, Retry, Rule};
+use dtask_core::state::OwnPayload;
+use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::view::{AttemptView, RunView, TaskView, WaitView};
+use dtask_core::time::Timestamp;
+use sqlx::{Error, Result};
+
+use super::more::More;
+use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
+use crate::ports::{ActedRow, Changes, HourQuery, HourRow, Loss, Lost, TaskLabel};
+
+/// Typed access to a row's columns, which each database implements. Any column can be NULL here,
+/// and `required` rejects that.
+pub trait Columns {
+    fn text(&self, column: &str) -> Result<Option<&str>>;
+    /// Reads an integer column of any width.
+    fn number(&self, column: &str) -> Result<Option<i64>>;
+    fn flag(&self, column: &str) -> Result<bool>;
+    fn bytes(&self, column: &str) -> Result<Vec<u8>>;
+    fn time(&self, column: &str) -> Result<Option<Timestamp>>;
+}
+
+/// Decodes a row of `tasks`.
+pub(super) fn task(row: &dyn Columns) -> Result<TaskView> {
+    Ok(TaskView { payload: bytes(row, "payload")?, ..task_brief(row)? })
+}
+
+/// A row of `tasks` without its payload.
+pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
+    let more = More::read(row.text("more")?)?;
+    Ok(TaskView {
+        id: text(row, "id")?,
+        serial: number(row, "incarnation")?,
+        name: text(row, "name")?,
+        profile: profile(row)?.into(),
+        payload: Bytes::new(),
+        priority: number(row, "priority")?,
+        recurrence: recurrence(row)?,
+        at: row.time("at")?,
+        status: choice(row, "status", &STATUSES)?,
+        wait: wait(row)?,
+        last_run: last_run(row)?,
+        runs_count: number(row, "runs_count")?,
+        last_success_at: row.time("last_success_at")?,
+        last_failure_at: row.time("last_failure_at")?,
+        consecutive_failures: number(row, "consecutive_failures")?,
+        streak_start: more.failing_since.map(Timestamp::from_micros),
+        edited_at: more.spec_changed_at.map(Timestamp::from_micros),
+        revision: number(row, "revision")?,
+        created_at: time(row, "created_at")?,
+        updated_at: time(row, "updated_at")?,
+        next_run_at: row.time("next_run_at")?,
+        finished_at: row.time("finished_at")?,
+        trace: more.trace(),
+        paused: more.paused(),
+        backfill: None,
+    })
+}
+
+/// Decodes a row of `runs`.
+pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
+    Ok(RunRow {
+        number: number(row, "change")?,
+        task_id: text(row, "task_id")?,
+        incarnation: number(row, "incarnation")?,
+        queue: Box::default(),
+        payload: OwnPayload::Unrecorded,
+        view: RunView {
+            run: RunNumber(number(row, "run")?),
+            cause: choice(row, "cause", &CAUSES)?,
+            scheduled_for: time(row, "scheduled_for")?,
+            status: choice(row, "status", &STATUSES)?,
+            reason: text(row, "reason")?,
+            attempts: number(row, "attempts")?,
+            retry_of: maybe_run(row, "retry_of")?,
+            token: row.number("execution_id")?.map(|id| Token(id.unsigned_abs())),
+            started_at: row.time("started_at")?,
+            finished_at: row.time("finished_at")?,
+        },
+    })
+}
+
+/// A row of `runs` with the run's own payload.
+pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
+    let payload = match row.number("payload_bytes")? {
+        None => OwnPayload::Unrecorded,
+        Some(0) => OwnPayload::Absent,
+        Some(_) => OwnPayload::Given {
+            bytes: bytes(row, "payload")?,
+            kind: text(row, "payload_type")?,
+            queue: text(row, "payload_queue")?,
+        },
+    };
+    Ok(RunRow { payload, ..run(row)? })
+}
+
+/// Decodes a row of `execution_logs`.
+pub(super) fn attempt(row: &dyn Columns) -> Result<AttemptRow> {
+    let mut whole = attempt_brief(row)?;
+    (whole.view.output, whole.view.tail) = (bytes(row, "output")?, bytes(row, "log_tail")?);
+    Ok(whole)
+}
+
+/// A row of `execution_logs` without its result and log tail.
+pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
+    let run = RunNumber(number(row, "run")?);
+    Ok(AttemptRow {
+        number: number(row, "change")?,
+        task_id: text(row, "task_id")?,
+        incarnation: number(row, "incarnation")?,
+        run,
+        queue: text(row, "queue")?,
+        view: AttemptView {
+            token: Token(number(row, "id")?),
+            run,
+            attempt: number(row, "attempt")?,
+            worker: text(row, "worker_id")?,
+            outcome: choice(row, "status", &OUTCOMES)?,
+            stop_requested: row.flag("stop_requested")?,
+            output: Bytes::new(),
+            tail: Bytes::new(),
+            error: text(row, "error")?,
+            exit_code: match row.number("exit_code")? {
+                Some(_) => Some(number(row, "exit_code")?),
+                None => None,
+            },
+            scheduled_for: time(row, "scheduled_for")?,
+            opened_at: time(row, "opened_at")?,
+            started_at: row.time("started_at")?,
+            finished_at: row.time("finished_at")?,
+        },
+    })
+}
+
+/// An execution's id and the time at which it was opened.
+pub(super) fn opened(row: &dyn Columns) -> Result<(Token, Timestamp)> {
+    Ok((Token(number(row, "id")?), time(row, "opened_at")?))
+}
+
+/// A row of `dtask_changes`.
+pub(super) fn changes(row: &dyn Columns) -> Result<Changes> {
+    let (first, last) = (number(row, "first")?, number(row, "last")?);
+    Ok(Changes { first, last, events: bytes(row, "events")? })
+}
+
+/// A row of `tasks` without its payload, and the id or name that matched a search.
+pub(super) fn found(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
+    Ok((text(row, "found")?, task_brief(row)?))
+}
+
+/// The id of an execution.
+pub(super) fn token(row: &dyn Columns) -> Result<Token> {
+    number(row, "id").map(Token)
+}
+
+/// The label in a row of `tasks`.
+pub(super) fn label(row: &dyn Columns) -> Result<TaskLabel> {
+    Ok(TaskLabel {
+        id: text(row, "id")?,
+        incarnation: number(row, "incarnation")?,
+        name: text(row, "name")?,
+        kind: text(row, "type")?,
+        queue: text(row, "queue")?,
+    })
+}
+
+/// A row of `dtask_rejected`.
+pub(super) fn loss(row: &dyn Columns) -> Result<Loss> {
+    let execution = row.number("execution_id")?.map(|id| Token(id.unsigned_abs()));
+    let lost = match (maybe_run(row, "run")?, execution) {
+        (Some(run), Some(token)) => Lost::Execution { run, token },
+        (Some(run), None) => Lost::Run(run),
+        (None, _) => Lost::Task { deleted: row.flag("deleted")? },
+    };
+    Ok(Loss { task_id: text(row, "task_id")?, incarnation: number(row, "incarnation")?, lost })
+}
+
+/// One bucket of statistics. The status and queue columns exist only if the query groups by them.
+pub(super) fn hour(row: &dyn Columns, query: &HourQuery) -> Result<HourRow> {
+    Ok(HourRow {
+        at: time(row, "at")?,
+        status: query.by_status.then(|| text(row, "status")).transpose()?,
+        queue: query.by_queue.then(|| text(row, "queue")).transpose()?,
+        count: number(row, "count")?,
+        wait_ms: number(row, "wait")?,
+        run_ms: number(row, "run")?,
+        run_max_ms: number(row, "run_max")?,
+        first_attempts: number(row, "first_attempts")?,
+        first_wait_ms: number(row, "first_wait")?,
+    })
+}
+
+fn profile(row: &dyn Columns) -> Result<Profile> {
+    let no_retry_exit = text(row, "no_retry_exit")?;
+    let more = More::read(row.text("more")?)?;
+    Ok(Profile {
+        kind: text(row, "type")?,
+        queue: text(row, "queue")?,
+        retry: Retry {
+            max_retries: number(row, "max_retries")?,
+            backoff: choice(row, "backoff", &words::BACKOFF)?,
+            backoff_base_ms: number(row, "backoff_base")?,
+            backoff_max_ms: number(row, "backoff_max")?,
+            no_retry_exit: serde_json::from_str(&no_retry_exit)
+                .map_err(|error| odd("no_retry_exit", &error.to_string()))?,
+        },
+        run_timeout_ms: number(row, "timeout")?,
+        key: more.key.clone(),
+        debounce: more.debounce(),
+        conditions: more.conditions(),
+        about: more.about(row.text("owner")?),
+    })
+}
+
+fn recurrence(row: &dyn Columns) -> Result<Option<Recurrence>> {
+    let rule = match (row.number("every")?, row.text("cron_expr")?) {
+        (Some(_), _) => {
+            Rule::Every { period_ms: number(row, "every")?, start: row.time("starts_at")? }
+        }
+        (None, Some(expr)) => Rule::Cron {
+            expr: expr.into(),
+            zone: text(row, "timezone")?,
+            gap: choice(row, "dst_gap", &words::DST_GAP)?,
+            fold: choice(row, "dst_fold", &words::DST_FOLD)?,
+        },
+        (None, None) => return Ok(None),
+    };
+    Ok(Some(Recurrence {
+        rule,
+        misfire: choice(row, "misfire", &words::MISFIRE)?,
+        catch_up_ms: number(row, "catch_up")?,
+        overlap: choice(row, "overlap", &words::OVERLAP)?,
+        details: More::read(row.text("more")?)?.details()?,
+    }))
+}
+
+/// A row of the audit log.
+pub(super) fn acted(row: &dyn Columns) -> Result<ActedRow> {
+    Ok(ActedRow {
+        at: time(row, "at")?,
+        change: there(row.number("change")?, "change")?.unsigned_abs(),
+        actor: text(row, "actor")?,
+        act: text(row, "act")?,
+        target: text(row, "target")?,
+        detail: text(row, "detail")?,
+    })
+}
+
+fn wait(row: &dyn Columns) -> Result<Option<WaitView>> {
+    if row.text("wait")?.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(WaitView {
+        position: None,
+        code: choice(row, "wait", &WAITS)?,
+        message: text(row, "wait_message")?.into(),
+        since: time(row, "wait_since")?,
+        until: row.time("wait_until")?,
+    }))
+}
+
+fn last_run(row: &dyn Columns) -> Result<Option<RunView>> {
+    if row.number("last_run")?.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(RunView {
+        run: RunNumber(number(row, "last_run")?),
+        cause: choice(row, "last_run_cause", &CAUSES)?,
+        scheduled_for: time(row, "last_run_scheduled_for")?,
+        status: choice(row, "last_run_status", &STATUSES)?,
+        reason: text(row, "last_run_reason")?,
+        attempts: number(row, "last_run_attempts")?,
+        retry_of: maybe_run(row, "last_run_retry_of")?,
+        // These are in `runs` and `execution_logs`, which keeps the task's row small.
+        token: None,
+        started_at: None,
+        finished_at: None,
+    }))
+}
+
+fn maybe_run(row: &dyn Columns, column: &str) -> Result<Option<RunNumber>> {
+    match row.number(column)? {
+        Some(_) => Ok(Some(RunNumber(number(row, column)?))),
+        None => Ok(None),
+    }
+}
+
+fn there<T>(value: Option<T>, column: &str) -> Result<T> {
+    value.ok_or_else(|| odd(column, "NULL"))
+}
+
+/// Reads a required number, and checks that it fits `T`.
+fn number<T: TryFrom<i64>>(row: &dyn Columns, column: &str) -> Result<T> {
+    let number = there(row.number(column)?, column)?;
+    T::try_from(number).map_err(|_| odd(column, &number.to_string()))
+}
+
+fn text(row: &dyn Columns, column: &str) -> Result<Box<str>> {
+    there(row.text(column)?, column).map(Box::from)
+}
+
+fn time(row: &dyn Columns, column: &str) -> Result<Timestamp> {
+    there(row.time(column)?, column)
+}
+
+fn bytes(row: &dyn Columns, column: &str) -> Result<Bytes> {
+    row.bytes(column).map(Bytes::from)
+}
+
+fn choice<T: Copy>(row: &dyn Columns, column: &str, words: &[(&'static str, T)]) -> Result<T> {
+    let word = there(row.text(column)?, column)?;
+    value(words, word).ok_or_else(|| odd(column, word))
+}
+
+/// The error for a value that a newer release or an operator wrote.
+fn odd(column: &str, found: &str) -> Error {
+    Error::Decode(
+        format!(
+            "column {column} contains {found:?}, which this version of DTask does not recognize"
+        )
+        .into(),
+    )
+}

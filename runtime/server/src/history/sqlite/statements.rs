@@ -1,0 +1,95 @@
+//! The writer's statements: a single-row upsert for each table, prepared once and executed for each
+//! row. This avoids building and copying the value lists of multi-row statements.
+
+use std::sync::LazyLock;
+
+use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
+use rusqlite::Connection;
+
+use super::row::Row;
+use crate::history::changes::KEPT;
+use crate::history::rejected::IS_REJECTED_ROW;
+use crate::history::sql::signed;
+use crate::history::tables::{self, ACTS, ATTEMPTS, Column, RUNS, TASKS, Table, Values as _};
+use crate::ports::Changes;
+
+static UPSERT_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |_| true));
+static UPSERT_PLAIN_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |it| !it.rare));
+static UPSERT_RUN: LazyLock<String> = LazyLock::new(|| statement(&RUNS, |_| true));
+static UPSERT_ATTEMPT: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS, |_| true));
+static INSERT_ACT: LazyLock<String> = LazyLock::new(|| statement(&ACTS, |_| true));
+
+/// Builds an upsert that binds only the `given` columns. The others are NULL in `excluded`.
+fn statement(table: &Table, given: fn(&Column) -> bool) -> String {
+    let places: Vec<_> = table.columns.iter().filter(|it| given(it)).map(|_| "?").collect();
+    let (name, columns, places) = (table.name, table.names(given), places.join(", "));
+    format!("INSERT INTO {name} ({columns}) VALUES ({places}) {}", table.on_conflict())
+}
+
+/// Records a gap. The drop counts are cumulative, so earlier gaps are subtracted.
+pub(super) fn gap(db: &Connection, gap: &HistoryGap) -> rusqlite::Result<()> {
+    let sql = format!(
+        "INSERT OR REPLACE INTO dtask_gaps (first, last, tasks, runs, executions) \
+         SELECT ?1, ?2, max(?3 - ifnull(sum(tasks), 0), 0), \
+         max(?4 - ifnull(sum(runs), 0), 0), max(?5 - ifnull(sum(executions), 0), 0) \
+         FROM dtask_gaps WHERE first < ?1 AND NOT {IS_REJECTED_ROW}"
+    );
+    let mut row = Row::new(db, &sql)?;
+    row.number(gap.from).number(gap.to);
+    row.number(gap.dropped.tasks).number(gap.dropped.runs).number(gap.dropped.attempts);
+    row.store()
+}
+
+/// Records a transaction's change events and deletes the oldest ones.
+pub(super) fn changes(db: &Connection, changes: &Changes) -> rusqlite::Result<()> {
+    let (first, last) = (signed(changes.first), signed(changes.last));
+    db.prepare_cached(
+        "INSERT OR REPLACE INTO dtask_changes (first, last, events) VALUES (?1, ?2, ?3)",
+    )?
+    .execute(rusqlite::params![first, last, &changes.events[..]])?;
+    let old = signed(changes.last.saturating_sub(KEPT));
+    db.prepare_cached("DELETE FROM dtask_changes WHERE last <= ?1")?.execute([old])?;
+    Ok(())
+}
+
+pub(super) fn tasks(db: &Connection, rows: &[TaskRow]) -> rusqlite::Result<()> {
+    let mut plain = Row::new(db, &UPSERT_PLAIN_TASK)?;
+    let mut any = Row::new(db, &UPSERT_TASK)?;
+    for task in rows {
+        let is_plain = tables::is_plain(task);
+        let row = if is_plain { &mut plain } else { &mut any };
+        tables::task(row, task, is_plain);
+        row.store()?;
+    }
+    Ok(())
+}
+
+pub(super) fn runs(db: &Connection, rows: &[RunRow]) -> rusqlite::Result<()> {
+    upsert(db, &UPSERT_RUN, rows, tables::run)
+}
+
+/// Inserts audit entries, ignoring duplicates.
+pub(super) fn acts(db: &Connection, rows: &[ActRow]) -> rusqlite::Result<()> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    upsert(db, &INSERT_ACT, rows, tables::act)
+}
+
+pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result<()> {
+    upsert(db, &UPSERT_ATTEMPT, rows, tables::attempt)
+}
+
+fn upsert<'r, 'db, R>(
+    db: &'db Connection,
+    sql: &str,
+    rows: &'r [R],
+    bind: fn(&mut Row<'db>, &'r R),
+) -> rusqlite::Result<()> {
+    let mut row = Row::new(db, sql)?;
+    for each in rows {
+        bind(&mut row, each);
+        row.store()?;
+    }
+    Ok(())
+}

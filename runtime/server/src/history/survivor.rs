@@ -1,0 +1,292 @@
+//! Uses a history database that outlived its cluster during a restore. The backup is reconciled
+//! with the database's newer rows (P14.4), and the restored cluster then takes it over (P14.7).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use dtask_core::id::{ClusterId, RunNumber};
+use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
+use dtask_core::state::view::TaskView;
+use dtask_core::state::{self, Recall, State, Tail, Verb};
+use dtask_core::time::Timestamp;
+
+use super::claim::cluster_text;
+use super::queries;
+use super::rows::{self, Columns};
+use super::sql::{Sql, Value, signed};
+use super::tables::{ATTEMPTS, RUNS, TASKS};
+use super::writer::{Cursor, Writer as _};
+use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
+use crate::ports::{ActQuery, ActedRow, HistoryRead};
+
+/// Rows per query. Each can be a megabyte.
+const PAGE: usize = 256;
+/// Rows of `tasks` that one query scans. Change numbers have no index, and a query must finish
+/// within seconds even if few rows are new.
+const WINDOW: usize = 4_096;
+
+/// How far back token revocations are reapplied. It bounds how long a deposed leader may have been
+/// frozen before it wrote its last entries.
+const TAIL_MAX: Duration = Duration::from_secs(86_400);
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// A reader and a writer for the history database of a lost cluster.
+#[derive(Debug)]
+pub struct Survivor(Ends);
+
+#[derive(Debug)]
+enum Ends {
+    Sqlite(SqliteReader, Box<SqliteWriter>),
+    Postgres(PostgresReader, Box<PostgresWriter>),
+}
+
+/// The cursor row as it was when the restore opened the database.
+#[derive(Clone, Copy, Debug)]
+pub struct Seen {
+    /// The cluster that owns the database.
+    pub cluster: ClusterId,
+    cursor: Cursor,
+}
+
+impl Survivor {
+    pub fn sqlite(path: &Path) -> std::io::Result<Self> {
+        let writer = Box::new(SqliteWriter::new(path.to_owned()));
+        Ok(Self(Ends::Sqlite(SqliteReader::new(path)?, writer)))
+    }
+
+    pub fn postgres(url: &PostgresUrl) -> std::io::Result<Self> {
+        let writer = Box::new(PostgresWriter::new(url.clone()));
+        Ok(Self(Ends::Postgres(PostgresReader::new(url.clone())?, writer)))
+    }
+
+    /// Opens the database for a backup of `cluster` that recorded the database's `epoch`. The epoch
+    /// survives restores, so a backup from before an earlier restore also matches. Fails if the
+    /// database is empty or belongs to an unrelated cluster.
+    pub async fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<Seen> {
+        let remedy = "pass the history database that the original cluster used, or restore with \
+                      --history none";
+        let claim = self.read().claim().await.map_err(|error| format!("{error}; {remedy}"))?;
+        let (found, its_epoch) = claim.ok_or_else(|| format!("the database is empty; {remedy}"))?;
+        if found != cluster && its_epoch != epoch {
+            let (found, ours) = (cluster_text(found), cluster_text(cluster));
+            return Err(format!(
+                "the database belongs to cluster {found}, but the backup is from cluster {ours}; \
+                 {remedy}"
+            )
+            .into());
+        }
+        let cursor = match &mut self.0 {
+            Ends::Sqlite(_, writer) => writer.open(found).await?,
+            Ends::Postgres(_, writer) => writer.open(found).await?,
+        };
+        Ok(Seen { cluster: found, cursor })
+    }
+
+    /// Reconciles a backup's state with all newer rows in the database.
+    pub async fn recall(&self, seen: Seen, state: State, now: Timestamp) -> Result<Recall> {
+        let (Cursor { epoch, through }, then) = (seen.cursor, state.at());
+        let token = self.highest("id", "execution_logs").await?;
+        let is_older = through < state.stored();
+        let mut recall = Recall::begin(state, state::Survivor { epoch, through, token }, now)?;
+        if self.highest("last", "dtask_gaps").await? > recall.after() {
+            let gap = "the history database has a gap after the backup (see table dtask_gaps): \
+                       tasks that finished during the gap will run again, and access tokens \
+                       revoked during it are valid again";
+            recall.doubt(gap.to_owned());
+        }
+        if is_older {
+            let doubt = "the history database is older than the backup: tasks that finished after \
+                         the backup will run again, and access tokens revoked after it are valid \
+                         again";
+            recall.doubt(doubt.to_owned());
+        }
+        self.acts(&mut recall, then).await?;
+        let mut behind = Some(Box::default());
+        while let Some(id) = behind {
+            let tasks;
+            (tasks, behind) = self.tasks(&id, recall.after()).await?;
+            for row in tasks {
+                let (runs, attempts) = match recall.first_run(&row.view) {
+                    Some(first) => self.life(&row.view, first).await?,
+                    None => Default::default(),
+                };
+                recall.task(row, &runs, &attempts)?;
+            }
+        }
+        for id in recall.wanted() {
+            recall.look(&id, self.task(&id).await?.as_ref());
+        }
+        Ok(recall)
+    }
+
+    /// Whether the database shows that the cluster committed something other than this log tail.
+    pub async fn belies(&self, tail: &Tail, state: &State) -> Result<bool> {
+        let acts =
+            self.last_acts(|act| tail.after().is_some_and(|after| act.change > after)).await?;
+        if acts.iter().any(|act| tail.is_belied_by_act(act.change, act.at)) {
+            return Ok(true);
+        }
+        let mut behind = Some(Box::default());
+        while let Some((id, after)) = behind.zip(tail.after()) {
+            let tasks;
+            (tasks, behind) = self.tasks(&id, after).await?;
+            if tasks.iter().any(|row| tail.is_belied_by(row, state)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads a task, and adds the id of its latest execution, which its row lacks.
+    async fn task(&self, id: &str) -> Result<Option<TaskView>> {
+        let mut task = self.ask(queries::task(id), rows::task).await?.pop();
+        if let Some(run) = task.as_mut().and_then(|task| task.last_run.as_mut()) {
+            let latest = self.read().latest_execution(id, Some(run.run)).await?;
+            run.token = latest.map(|row| row.view.token);
+        }
+        Ok(task)
+    }
+
+    /// Transfers the database to the restored cluster. Fails if anything was written since it was
+    /// opened. Each batch's compare-and-set includes its cluster id (P9.2), so this fences the old
+    /// cluster.
+    pub async fn hand_over(&mut self, seen: Seen, heir: ClusterId) -> Result<()> {
+        let Cursor { epoch, through } = seen.cursor;
+        let sql = format!(
+            "UPDATE dtask_cursor SET cluster_id = '{}' \
+             WHERE cluster_id = '{}' AND epoch = {epoch} AND through = {through}",
+            cluster_text(heir),
+            cluster_text(seen.cluster),
+        );
+        let changed = match &self.0 {
+            Ends::Sqlite(_, writer) => writer.execute(&sql)?,
+            Ends::Postgres(_, writer) => writer.execute(sql).await?,
+        };
+        if changed {
+            Ok(())
+        } else {
+            Err("the old cluster is still writing to this database; stop that cluster first".into())
+        }
+    }
+
+    /// Reads a page of the tasks after `id` that changed later than `after`, and the id to continue
+    /// from.
+    async fn tasks(&self, id: &str, after: u64) -> Result<(Vec<TaskRow>, Option<Box<str>>)> {
+        let mut end = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id > ");
+        end.text(id).push(format_args!(" ORDER BY id LIMIT 1 OFFSET {WINDOW}"));
+        let end = self.ask(end, rows::label).await?.pop().map(|label| label.id);
+        let mut page = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE id > "));
+        page.text(id).push(" AND change > ").bind(Value::Number(signed(after)));
+        if let Some(end) = &end {
+            page.push(" AND id <= ").text(end.clone());
+        }
+        page.push(format_args!(" ORDER BY id LIMIT {PAGE}"));
+        let task = |row: &dyn Columns| {
+            let number = row.number("change")?.unwrap_or_default().unsigned_abs();
+            Ok(TaskRow { number, deleted: row.flag("deleted")?, view: rows::task(row)? })
+        };
+        let tasks = self.ask(page, task).await?;
+        let next = tasks.get(PAGE - 1).map(|last| last.view.id.clone()).or(end);
+        Ok((tasks, next))
+    }
+
+    /// A task's runs from `first` on, and the attempts of those that may be unfinished.
+    async fn life(
+        &self,
+        task: &TaskView,
+        first: RunNumber,
+    ) -> Result<(Vec<RunRow>, Vec<AttemptRow>)> {
+        let own = |columns: &str, table: &str, rest: String| {
+            let mut sql = Sql::new(format!("SELECT {columns} FROM {table} WHERE task_id = "));
+            sql.text(task.id.clone()).push(format_args!(" AND incarnation = {}", task.serial));
+            sql.push(rest);
+            sql
+        };
+        let (mut runs, mut from) = (Vec::new(), Some(u64::from(first.0)));
+        while let Some(run) = from {
+            let rest = format!(" AND run >= {run} ORDER BY run LIMIT {WINDOW}");
+            let page = self.ask(own(&RUNS.common(), "runs", rest), rows::run).await?;
+            from = page.get(WINDOW - 1).map(|last| u64::from(last.view.run.0) + 1);
+            runs.extend(page);
+        }
+        let all = runs.iter().map(|row| &row.view).chain(&task.last_run);
+        let begun = all.filter(|run| run.attempts > 0 && !run.status.is_terminal());
+        let begun: std::collections::BTreeMap<_, _> =
+            begun.map(|it| (it.run, it.attempts)).collect();
+        let mut attempts = Vec::new();
+        for (run, count) in begun {
+            // Read the newest first, because a schedule can have years of older attempts.
+            let rest = format!(" AND run = {run} ORDER BY id DESC LIMIT {count}");
+            let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
+            attempts.extend(self.ask(sql, rows::attempt_brief).await?);
+        }
+        Ok((runs, attempts))
+    }
+
+    async fn acts(&self, recall: &mut Recall, since: Timestamp) -> Result<()> {
+        // A deposed leader's last entries can reuse these change numbers, and can be later in time.
+        let after = recall.after();
+        let is_news = |act: &ActedRow| act.change > after || act.at > since;
+        let acts = self.last_acts(|act| is_news(act) || act.at + TAIL_MAX > since).await?;
+        let verb =
+            |act: &ActedRow| Verb::ALL.into_iter().find(|it| it.0 == &*act.act).map(|it| it.1);
+        let (news, old): (Vec<_>, Vec<_>) = acts.iter().partition(|act| is_news(act));
+        // Upholds S22: a log file does not show which of its entries were committed. Revoking a
+        // token again is harmless, unless its name has been reused since.
+        let mut named = BTreeSet::new();
+        for act in old {
+            let verb = verb(act).filter(|it| matches!(it, Verb::CreateToken | Verb::RevokeToken));
+            if verb.is_some() && named.insert(&act.target) && verb == Some(Verb::RevokeToken) {
+                recall.act(Verb::RevokeToken, &act.target, &act.detail);
+            }
+        }
+        for act in news.into_iter().rev() {
+            if let Some(verb) = verb(act) {
+                recall.act(verb, &act.target, &act.detail);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads audit entries, newest first, for as long as `is_new` holds.
+    async fn last_acts(&self, is_news: impl Fn(&ActedRow) -> bool) -> Result<Vec<ActedRow>> {
+        let mut query = ActQuery { limit: WINDOW as u32, ..ActQuery::default() };
+        let mut acts = Vec::new();
+        loop {
+            let page = self.read().acts(query.clone()).await?;
+            query.after =
+                page.last().filter(|last| is_news(last)).map(|last| (last.at, last.change));
+            acts.extend(page.into_iter().filter(&is_news));
+            if query.after.is_none() {
+                return Ok(acts);
+            }
+        }
+    }
+
+    async fn highest(&self, column: &str, table: &str) -> Result<u64> {
+        let sql = Sql::new(format!("SELECT max({column}) AS highest FROM {table}"));
+        let highest = self.ask(sql, |row| row.number("highest")).await?.pop().flatten();
+        Ok(highest.map_or(0, i64::unsigned_abs))
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        question: Sql,
+        decode: fn(&dyn Columns) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
+        let rows = match &self.0 {
+            Ends::Sqlite(reader, _) => reader.all(question, decode),
+            Ends::Postgres(reader, _) => reader.all(question, decode),
+        };
+        Ok(rows.await?)
+    }
+
+    fn read(&self) -> &dyn HistoryRead {
+        match &self.0 {
+            Ends::Sqlite(reader, _) => reader,
+            Ends::Postgres(reader, _) => reader,
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The production host of a scheduler node: its event loop, the queues to and from clients, workers
+//! and peers, and its status and metrics.
+
+mod copies;
+pub mod inbox;
+pub mod memory;
+pub mod metrics;
+pub mod peers;
+pub mod session;
+pub mod status;
+pub mod troubles;
+pub mod turns;

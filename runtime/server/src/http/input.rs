@@ -1,0 +1,272 @@
+//! Parses the parts of an HTTP request: its JSON body, path parameters and idempotency headers.
+
+use axum::body::Body;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+use dtask_client::api::{Fault, Reason, json};
+use dtask_client::cause::cause;
+use dtask_core::spec;
+use futures_util::StreamExt as _;
+use serde::de::DeserializeOwned;
+use tonic::Code;
+
+pub use super::query::{Pairs, query};
+use super::response::Problem;
+
+/// A route's size limit and error texts for its body.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wanted {
+    /// In bytes.
+    pub(super) max: usize,
+    /// The error reason for a larger body.
+    pub(super) too_large: Reason,
+    /// The hint for a client that sends a JSON array, which serde would otherwise read as
+    /// positional fields.
+    pub(super) for_a_list: &'static str,
+}
+
+/// Reads a JSON body as a message. An empty body is the default message.
+///
+/// # Errors
+///
+/// The body is too large, incomplete or invalid.
+pub(super) async fn message<T: DeserializeOwned>(body: Body, wanted: Wanted) -> Result<T, Fault> {
+    json::read(&text(body, wanted).await?)
+}
+
+/// Reads the bytes of a JSON body. An empty body becomes `{}`.
+///
+/// # Errors
+///
+/// The body is too large, incomplete or an array.
+pub(super) async fn text(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
+    let body = bytes(body, wanted).await?;
+    match body.trim_ascii_start().first() {
+        None => Ok(b"{}".to_vec()),
+        Some(b'[') => Err(Fault::invalid(
+            "body",
+            "expected a JSON object, but found an array",
+            wanted.for_a_list,
+        )),
+        Some(_) => Ok(body),
+    }
+}
+
+async fn bytes(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
+    let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
+    while let Some(piece) = pieces.next().await {
+        let piece = piece.map_err(|error| {
+            let detail = format!("cannot read the complete request body: {}", cause(&error));
+            Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail)
+        })?;
+        if whole.len() + piece.len() > wanted.max {
+            let detail = format!("the request body exceeds the limit of {} bytes", wanted.max);
+            return Err(Fault::new(Code::InvalidArgument, wanted.too_large, detail));
+        }
+        whole.extend_from_slice(&piece);
+    }
+    Ok(whole)
+}
+
+/// Like axum's `Path`, but invalid parameters are refused with a [`Problem`].
+pub(super) struct Path<T>(pub(super) T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        match axum::extract::Path::from_request_parts(parts, state).await {
+            Ok(axum::extract::Path(words)) => Ok(Self(words)),
+            Err(wrong) => Err(Problem(Fault::invalid("path", wrong.body_text(), ""))),
+        }
+    }
+}
+
+/// Sets a message field from a path parameter.
+///
+/// # Errors
+///
+/// The body has a different value for the field.
+pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<(), Fault> {
+    if said.is_empty() || *said == word {
+        *said = word;
+        return Ok(());
+    }
+    let detail = format!("the URL path has {word:?}, but the body has {said:?}");
+    Err(Fault::invalid(field, detail, "omit this field from the body"))
+}
+
+/// The idempotency headers of a write request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Sending {
+    /// The request id derived from `Idempotency-Key`.
+    pub(super) key: Option<String>,
+    /// `Idempotency-Retry: true`: the request was sent before, and its outcome is unknown (P8.2).
+    pub(super) retry: bool,
+}
+
+impl Sending {
+    /// `max` limits the length of the derived request id.
+    ///
+    /// # Errors
+    ///
+    /// The key is invalid, or `Idempotency-Retry` is neither `true` nor `false`.
+    pub(super) fn read(headers: &HeaderMap, max: usize) -> Result<Self, Fault> {
+        let retry = match headers.get("idempotency-retry").map(HeaderValue::as_bytes) {
+            None | Some(b"false") => false,
+            Some(b"true") => true,
+            Some(_) => {
+                return Err(Fault::invalid("Idempotency-Retry", "must be true or false", ""));
+            }
+        };
+        Ok(Self { key: idempotency_id(headers, max)?, retry })
+    }
+
+    /// Overrides a message's `request_id` and `retry` with the headers that are present.
+    pub(super) fn mark(self, request_id: &mut String, retry: &mut bool) {
+        if let Some(key) = self.key {
+            *request_id = key;
+        }
+        *retry |= self.retry;
+    }
+}
+
+/// The id of at most `max` characters that an `Idempotency-Key` stands for (P8.3): the key itself if
+/// it is a valid id, else its bytes in hexadecimal, or a 128-bit hash if these do not fit. `None` without
+/// a key.
+///
+/// # Errors
+/// An empty key, or one of more than 1,024 bytes.
+pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>, Fault> {
+    let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
+    let unquoted = unquote(value.as_bytes());
+    let key = unquoted.as_deref().unwrap_or(value.as_bytes());
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        let detail = format!("the key has {} bytes", key.len());
+        return Err(Fault::invalid(
+            "Idempotency-Key",
+            detail,
+            format!("use 1 to {KEY_BYTES_MAX} bytes"),
+        ));
+    }
+    if let Ok(text) = std::str::from_utf8(key)
+        && spec::draft::check_id("Idempotency-Key", text).is_ok()
+        && text.len() <= max
+        && !is_derived(text)
+    {
+        return Ok(Some(text.to_owned()));
+    }
+
+    if KEY_PREFIX.len() + 2 * key.len() <= max {
+        return Ok(Some(format!("{KEY_PREFIX}{}", hex::encode(key))));
+    }
+    // A caller who could forge a collision could as well send the other key, so the hash need not be cryptographic.
+    Ok(Some(format!("{HASH_PREFIX}{:032x}", xxhash_rust::xxh3::xxh3_128(key))))
+}
+
+/// Far more than any UUID, hash or signature that clients use as a key.
+const KEY_BYTES_MAX: usize = 1_024;
+const KEY_PREFIX: &str = "key-";
+const HASH_PREFIX: &str = "key-hash-";
+
+/// The content of a quoted string (RFC 8941), which is how the IETF draft writes the header's value.
+/// `None` for any other value.
+fn unquote(value: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter().copied();
+    let mut content = Vec::new();
+    while let Some(byte) = rest.next() {
+        content.push(match byte {
+            b'\\' => rest.next().filter(|escaped| matches!(escaped, b'"' | b'\\'))?,
+            b'"' => return None,
+            other => other,
+        });
+    }
+    Some(content)
+}
+
+/// Whether `text` has the form of an id derived from another key. Such a key is encoded too, so that
+/// two keys never have the same id.
+fn is_derived(text: &str) -> bool {
+    let is_hex = |rest: &str| rest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    text.strip_prefix(KEY_PREFIX).is_some_and(|rest| rest.len().is_multiple_of(2) && is_hex(rest))
+        || text.strip_prefix(HASH_PREFIX).is_some_and(|rest| rest.len() == 32 && is_hex(rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_is_a_valid_id_is_used_unchanged() {
+        let mut headers = HeaderMap::new();
+        headers.insert("idempotency-key", "order-17".parse().expect("a header"));
+        assert_eq!(idempotency_id(&headers, 128), Ok(Some("order-17".to_owned())));
+        headers.insert("idempotency-key", "a b".parse().expect("a header"));
+        assert_eq!(idempotency_id(&headers, 128), Ok(Some("key-612062".to_owned())));
+    }
+
+    #[test]
+    fn different_keys_get_different_ids() {
+        let ids: std::collections::BTreeSet<_> =
+            ["a b", "key-612062", "key-6b65792d363132303632", "key-61206", "key-61206Z", "key-"]
+                .map(|key| {
+                    let mut headers = HeaderMap::new();
+                    headers.insert("idempotency-key", key.parse().expect("a header"));
+                    idempotency_id(&headers, 128).expect("short enough")
+                })
+                .into();
+        assert_eq!(ids.len(), 6, "{ids:?}");
+    }
+
+    fn id_of(key: &str, max: usize) -> Result<String, Fault> {
+        let mut headers = HeaderMap::new();
+        headers.insert("idempotency-key", key.parse().expect("a header"));
+        idempotency_id(&headers, max).map(|id| id.expect("there is a key"))
+    }
+
+    #[test]
+    fn quoted_key_equals_the_unquoted_key() {
+        let hash = "9f".repeat(32);
+        let base64 = format!("{}==", "a+/B".repeat(22));
+        for key in ["abc-123", "a b", &hash, &base64] {
+            let id = id_of(key, 128).expect(key);
+            assert_eq!(id_of(&format!("\"{key}\""), 128), Ok(id));
+        }
+        assert_eq!(id_of(r#""a\"b\\""#, 128), id_of(r#"a"b\"#, 128));
+        assert_ne!(id_of(r#""a"b""#, 128), id_of(r#"a"b"#, 128), "it is not a quoted string");
+    }
+
+    #[test]
+    fn long_key_is_hashed_to_an_id_of_its_own() {
+        let long = "k".repeat(123);
+        assert_eq!(id_of(&long, 128).as_ref(), Ok(&long));
+        let id = id_of(&long, 122).expect("it is hashed");
+        assert!(id.len() <= 122 && spec::draft::check_id("id", &id).is_ok(), "{id}");
+        for other in [format!("{long}k"), id.clone()] {
+            assert_ne!(id_of(&other, 122).expect("it is hashed"), id);
+        }
+    }
+
+    #[test]
+    fn empty_or_oversized_key_is_refused_by_the_headers_name() {
+        for key in ["", "\"\"", &"k".repeat(KEY_BYTES_MAX + 1)] {
+            let fault = id_of(key, 128).expect_err("it is no key");
+            assert_eq!(fault.0.errors[0].field, "Idempotency-Key");
+        }
+    }
+
+    #[test]
+    fn retry_header_must_be_true_or_false() {
+        let mut headers = HeaderMap::new();
+        let marks = |headers: &HeaderMap| Sending::read(headers, 128).map(|sending| sending.retry);
+        assert_eq!(marks(&headers), Ok(false));
+        for (word, mark) in [("true", true), ("false", false)] {
+            headers.insert("idempotency-retry", word.parse().expect("a header"));
+            assert_eq!(marks(&headers), Ok(mark));
+        }
+        headers.insert("idempotency-retry", "yes".parse().expect("a header"));
+        let fault = marks(&headers).expect_err("neither");
+        assert_eq!(fault.0.errors[0].field, "Idempotency-Retry");
+    }
+}

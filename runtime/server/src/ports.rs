@@ -1,0 +1,398 @@
+//! The traits through which a node uses its disk and its history database, with their query and row
+//! types. The simulator and `--history none` provide other implementations.
+//!
+//! The results of writes return as inputs through the node's inbox. The exception is the number of
+//! the newest durable record, which has its own channel so that nothing can delay it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::ask::TaskFilter;
+use dtask_core::id::{ClusterId, RunNumber, Token};
+use dtask_core::log::Persist;
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow};
+use dtask_core::state::view::{TaskStatus, TaskView};
+use dtask_core::time::Timestamp;
+use futures_util::future::BoxFuture;
+
+use crate::edge::quota::Share;
+
+/// A node's log and snapshot files. The methods return immediately. Log records are written in
+/// order, and so are snapshot files, but independently of each other. A record may therefore refer
+/// to a snapshot only after `Input::SnapshotSaved` (P4.3). A failure stops the process (P4.4).
+pub trait Disk: Send + 'static {
+    /// Makes a record durable, then raises the durable number to `persist.n` (P3.1).
+    fn persist(&mut self, persist: Persist);
+    /// Appends to the temporary snapshot file, then sends `Input::SnapshotWritten`.
+    fn snapshot_write(&mut self, index: u64, data: Bytes);
+    /// Syncs and renames the temporary file, then sends `Input::SnapshotSaved`.
+    fn snapshot_finish(&mut self, index: u64);
+    /// Deletes the temporary snapshot file.
+    fn snapshot_abort(&mut self, index: u64);
+    /// Opens a finished snapshot file. Returns `None` if it does not exist, or no longer does.
+    fn snapshot_read(&self, index: u64) -> Option<Box<dyn SnapshotRead>>;
+    /// The data directory, if this disk is a real file system.
+    fn directory(&self) -> Option<&std::path::Path> {
+        None
+    }
+}
+
+/// A snapshot file that is open for reading.
+pub trait SnapshotRead: Send + 'static {
+    /// Reads up to `max` bytes. The result is empty at the end of the file.
+    fn next(&mut self, max: usize) -> std::io::Result<Bytes>;
+}
+
+/// The writer of the history database. The methods return immediately, and their results arrive as
+/// `Input::HistoryReady`, `HistoryStored` and `HistoryFailed`.
+pub trait History: Send + 'static {
+    /// Opens the database and claims its cursor row. It retries until it succeeds or is closed.
+    fn open(&mut self, cluster: ClusterId);
+    /// Stores a batch and moves the cursor in one transaction.
+    fn store(&mut self, batch: Box<HistoryBatch>);
+    fn close(&mut self);
+    /// Sets the callback for problems that do not stop the writer.
+    fn report_to(&mut self, _report: Report) {}
+}
+
+/// Shows a problem to the operator. It is called every few seconds while the problem lasts.
+pub type Report = Box<dyn Fn(&str) + Send + Sync>;
+
+impl<H: History + ?Sized> History for Box<H> {
+    fn open(&mut self, cluster: ClusterId) {
+        (**self).open(cluster);
+    }
+
+    fn store(&mut self, batch: Box<HistoryBatch>) {
+        (**self).store(batch);
+    }
+
+    fn close(&mut self) {
+        (**self).close();
+    }
+
+    fn report_to(&mut self, report: Report) {
+        (**self).report_to(report);
+    }
+}
+
+/// The history database is unavailable for reading.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot read the history database: {0}")]
+pub struct HistoryAway(pub String);
+
+/// The future result of a history query.
+pub type Rows<'a, T> = BoxFuture<'a, Result<T, HistoryAway>>;
+
+/// Selects a page of the table `tasks`, ordered by creation time and id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskQuery {
+    /// Statuses are compared with the stored status. Deleted tasks never match.
+    pub filter: TaskFilter,
+    pub newest_first: bool,
+    /// The creation time and id of the previous page's last row.
+    pub after: Option<(Timestamp, Box<str>)>,
+    pub limit: u32,
+}
+
+/// The position of a result in a prefix search over task ids and names.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Found {
+    /// The id or name that matched.
+    pub word: Box<str>,
+    pub created_at: Timestamp,
+    pub id: Box<str>,
+}
+
+/// Selects a page of one task's runs, ordered by incarnation and run number.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunQuery {
+    pub task_id: Box<str>,
+    pub newest_first: bool,
+    /// The incarnation and number of the previous page's last run.
+    pub after: Option<(u64, RunNumber)>,
+    /// Only runs that were due at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only runs that were due before this time.
+    pub to: Option<Timestamp>,
+    pub limit: u32,
+}
+
+/// Selects a page of the unsuccessful runs of all tasks, latest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BadRunQuery {
+    /// Any of failed, cancelled and skipped.
+    pub statuses: Vec<TaskStatus>,
+    /// Only runs that were due at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only runs that were due before this time.
+    pub to: Option<Timestamp>,
+    /// The previous page's last run.
+    pub after: Option<Occasion>,
+    pub limit: u32,
+}
+
+/// The position of a run in the list of all tasks' runs, which is ordered by due time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Occasion {
+    pub scheduled_for: Timestamp,
+    pub task_id: Box<str>,
+    pub incarnation: u64,
+    pub run: RunNumber,
+}
+
+/// How long statistics by minute are kept.
+pub const MINUTES_KEPT: Duration = Duration::from_secs(48 * 3_600);
+
+/// Selects the statistics of a time range, by hour or by minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HourQuery {
+    /// Return a row for each minute instead of each hour.
+    pub by_minute: bool,
+    /// Only this queue, or the queues of this namespace.
+    pub queue: Option<Box<str>>,
+    /// The start of the first hour or minute.
+    pub from: Timestamp,
+    /// The exclusive end of the range.
+    pub to: Timestamp,
+    /// Return separate rows for each status.
+    pub by_status: bool,
+    /// Return separate rows for each queue.
+    pub by_queue: bool,
+    pub limit: u32,
+}
+
+/// The statistics of one hour or minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HourRow {
+    /// The start of the hour or minute.
+    pub at: Timestamp,
+    /// An execution status or `skipped`, if the query groups by status.
+    pub status: Option<Box<str>>,
+    /// The queue, if the query groups by queue.
+    pub queue: Option<Box<str>>,
+    pub count: u64,
+    /// The total wait of the first attempts.
+    pub wait_ms: u64,
+    /// The total running time.
+    pub run_ms: u64,
+    pub run_max_ms: u64,
+    /// First attempts whose wait is in `first_wait_ms`. Earlier releases do not count them.
+    pub first_attempts: u64,
+    /// The total wait of those attempts.
+    pub first_wait_ms: u64,
+}
+
+/// Selects a page of the table `execution_logs`, ordered by fencing token.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExecutionQuery {
+    /// `None` selects the executions of all tasks.
+    pub task_id: Option<Box<str>>,
+    /// The outcomes to include, where `None` means still running. An empty list includes all.
+    pub outcomes: Vec<Option<AttemptOutcome>>,
+    pub worker: Option<Box<str>>,
+    pub queue: Option<Box<str>>,
+    /// The current type of the task. No index has it, so limit the query with `after` and `before`.
+    pub kind: Option<Box<str>>,
+    pub run: Option<RunNumber>,
+    pub newest_first: bool,
+    pub after: Option<Token>,
+    pub before: Option<Token>,
+    pub limit: u32,
+}
+
+/// The columns of a task that lists of its runs and attempts show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskLabel {
+    pub id: Box<str>,
+    pub incarnation: u64,
+    /// The display name, which defaults to the id.
+    pub name: Box<str>,
+    pub kind: Box<str>,
+    pub queue: Box<str>,
+}
+
+impl From<&TaskView> for TaskLabel {
+    fn from(task: &TaskView) -> Self {
+        Self {
+            id: task.id.clone(),
+            incarnation: task.serial,
+            name: task.name.clone(),
+            kind: task.profile.kind.clone(),
+            queue: task.profile.queue.clone(),
+        }
+    }
+}
+
+/// Selects a page of the audit log, latest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ActQuery {
+    /// Only entries at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only entries before this time.
+    pub to: Option<Timestamp>,
+    pub actor: Option<Box<str>>,
+    /// The task, queue or access token that was changed.
+    pub target: Option<Box<str>>,
+    pub act: Option<Box<str>>,
+    /// The time and change number of the previous page's last entry.
+    pub after: Option<(Timestamp, u64)>,
+    pub limit: u32,
+}
+
+/// One entry of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ActedRow {
+    pub at: Timestamp,
+    pub change: u64,
+    pub actor: Box<str>,
+    pub act: Box<str>,
+    /// The task, queue or access token that was changed.
+    pub target: Box<str>,
+    /// A description for people.
+    pub detail: Box<str>,
+}
+
+/// The events of one history transaction, which covers the change numbers `first..=last`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    pub first: u64,
+    pub last: u64,
+    /// An encoded `WatchEventsResponse`, with an event for each task and run.
+    pub events: Bytes,
+}
+
+/// Selects rows that the database rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LossQuery {
+    /// Rows of `tasks`, of any task.
+    Tasks,
+    /// A task's own row, and the rows of its runs and executions.
+    OfTask {
+        id: Box<str>,
+        /// If set, the rows of all other runs are left out.
+        run: Option<RunNumber>,
+    },
+    /// The rows of these executions.
+    Executions(Vec<Token>),
+}
+
+/// A row that the database rejected and that no later row has replaced. The database has no
+/// version of it, or an outdated one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    pub task_id: Box<str>,
+    pub incarnation: u64,
+    pub lost: Lost,
+}
+
+/// What a rejected row describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lost {
+    Task {
+        /// The row would have marked the task as deleted.
+        deleted: bool,
+    },
+    Run(RunNumber),
+    Execution {
+        run: RunNumber,
+        token: Token,
+    },
+}
+
+/// What the history database has of one task.
+#[derive(Debug)]
+pub struct StoredTask {
+    pub losses: Vec<Loss>,
+    /// The newest incarnation, unless it was deleted.
+    pub task: Option<TaskView>,
+    /// The latest execution, if it was requested.
+    pub execution: Option<AttemptRow>,
+}
+
+/// Reads the history database, on any node. Both the API's runtime and the event loop's runtime
+/// call it, so it does its work on its own threads.
+pub trait HistoryRead: Send + Sync + 'static {
+    /// A reader of the same database whose concurrent queries count against an access token's
+    /// quota. `None` if this reader has no connections to ration.
+    fn with_quota(&self, _quota: &Arc<Share>) -> Option<Arc<dyn HistoryRead>> {
+        None
+    }
+    /// Waits until the cursor covers change `number`. Returns false after `within` (P8.7).
+    fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool>;
+    /// Returns the cluster that owns the database, and the epoch that distinguishes its databases.
+    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>>;
+    /// The newest incarnation of a task that was not deleted.
+    fn task<'a>(&'a self, id: &'a str) -> Rows<'a, Option<TaskView>>;
+    /// Whether the database records a gap after the task's row (P9.5). Call it after reading the
+    /// row, so that a gap that was recorded in between counts.
+    fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool>;
+    /// Up to 1,000 rejected rows: those of `tasks` first, then the newest first.
+    fn losses(&self, _query: LossQuery) -> Rows<'_, Vec<Loss>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Reads a task's rejected rows, the task and optionally its latest execution, in this order. A
+    /// row that replaces a rejected one in between is then seen by the later read.
+    fn stored_task<'a>(&'a self, id: &'a str, with_execution: bool) -> Rows<'a, StoredTask> {
+        Box::pin(async move {
+            let losses = self.losses(LossQuery::OfTask { id: id.into(), run: None }).await?;
+            let task = self.task(id).await?;
+            let execution =
+                if with_execution { self.latest_execution(id, None).await? } else { None };
+            Ok(StoredTask { losses, task, execution })
+        })
+    }
+    /// A page of tasks, without payloads.
+    fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>>;
+    /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are
+    /// ordered by the matching text. A task appears twice if both match.
+    fn found<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<Found>,
+        limit: u32,
+    ) -> Rows<'a, Vec<(Box<str>, TaskView)>>;
+    fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>>;
+    /// One run, with its own payload.
+    fn run<'a>(
+        &'a self,
+        task_id: &'a str,
+        incarnation: u64,
+        run: RunNumber,
+    ) -> Rows<'a, Option<RunRow>>;
+    /// Up to `latest` of the newest runs of each task, in any order.
+    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>>;
+    fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>>;
+    /// The labels of the newest tasks with these ids, including deleted ones.
+    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>>;
+    /// A page of the audit log. It is empty if the database keeps none.
+    fn acts(&self, _query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Statistics by hour or by minute.
+    fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>>;
+    /// A page of executions, without their results and output.
+    fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>>;
+    /// The last execution of a page, or `None` if the page has fewer than `query.limit` rows.
+    fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
+        let last = (query.limit as usize).saturating_sub(1);
+        let page = self.executions(query);
+        Box::pin(async move { Ok(page.await?.get(last).map(|row| row.view.token)) })
+    }
+    /// The latest execution of a task, or of one of its runs.
+    fn latest_execution<'a>(
+        &'a self,
+        task_id: &'a str,
+        run: Option<RunNumber>,
+    ) -> Rows<'a, Option<AttemptRow>>;
+    /// The first execution with at least this fencing token, and its dispatch time. Tokens increase
+    /// with time, so a binary search finds a time without an index.
+    fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>>;
+    fn execution(&self, token: Token) -> Rows<'_, Option<AttemptRow>>;
+    /// The oldest retained transaction with changes after `after`, if the database keeps any.
+    fn changes(&self, _after: u64) -> Rows<'_, Option<Changes>> {
+        Box::pin(async { Ok(None) })
+    }
+}

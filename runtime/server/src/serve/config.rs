@@ -1,0 +1,408 @@
+//! The configuration of a scheduler node, its validation, and the errors that stop a node.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::path::{Path, PathBuf};
+
+use dtask_client::credentials::proof::Proof;
+use dtask_client::{address, files};
+use dtask_core::id::NodeId;
+
+use crate::edge::connections;
+use crate::storage::{self, Options};
+
+pub use super::listen::Listen;
+use crate::http::origin::Names;
+
+/// The default gRPC port.
+pub const GRPC: u16 = 7100;
+/// The default HTTP port.
+pub const HTTP: u16 = 7180;
+
+/// The value of `--history`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HistoryChoice {
+    /// The option was not given. This acts like `None`, but is reported as a trouble if the cluster
+    /// has a database.
+    Unsaid,
+    Sqlite(PathBuf),
+    #[cfg(not(madsim))]
+    Postgres(crate::history::PostgresUrl),
+    /// No database. Finished tasks can be read only while they are in memory.
+    None,
+}
+
+/// The options of one scheduler node.
+#[derive(Debug)]
+pub struct ServeConfig {
+    /// The node's id, or 0 if it joins a cluster that assigns one. The id in an existing data
+    /// directory takes precedence.
+    pub id: NodeId,
+    /// The data directory, which is created if it is missing.
+    pub data: PathBuf,
+    /// The founding members, including this node, with their gRPC `host:port`. Once the cluster has
+    /// formed, these are only address hints.
+    pub peers: Vec<(NodeId, String)>,
+    /// The gRPC `host:port` of nodes in the cluster to join.
+    pub join: Vec<String>,
+    /// The port for clients, workers and other nodes.
+    pub grpc: Listen,
+    pub http: Listen,
+    /// The gRPC address that others should use. It defaults to this node's entry in `peers`, or
+    /// else its listen address.
+    pub advertise_grpc: Option<String>,
+    /// The HTTP address that others should use. It defaults to the listen address.
+    pub advertise_http: Option<String>,
+    /// Allowed HTTP host names, in addition to the advertised ones.
+    pub http_names: Vec<String>,
+    /// The connection limit. See [`connections`].
+    pub connections_max: usize,
+    pub history: HistoryChoice,
+    /// The size limit of the history backlog, in bytes.
+    pub outbox_bytes_max: u64,
+    /// The feature level at which this node holds the cluster; `None` lets the level rise.
+    pub max_level: Option<u32>,
+    /// The cluster key or node certificate. `None` disables TLS and authentication.
+    pub proof: Option<Proof>,
+    /// The operator's own certificate and key files, for browsers and other third-party clients.
+    pub own_certificate: Option<(PathBuf, PathBuf)>,
+    /// Allows listening on other addresses than loopback without authentication.
+    pub insecure: bool,
+    /// The log size in bytes below which no snapshot is taken. `None` uses the default.
+    pub snapshot_log_bytes_min: Option<u64>,
+}
+
+/// Why a node failed to start or stopped by itself. Each message is one line and includes a remedy.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// An option is invalid, or conflicts with another.
+    #[error("{option}: {detail}")]
+    Option { option: &'static str, detail: String },
+    /// The data directory cannot be used.
+    #[error("{0}")]
+    Data(String),
+    /// A port cannot be bound.
+    #[error("{option} {address}: {source}{}", remedy(.source))]
+    Port { option: &'static str, address: String, source: std::io::Error },
+    /// The host name of a listen address does not resolve.
+    #[error(
+        "{option}: cannot resolve {address}: {source}; check the name, or start the node again \
+         when name resolution works"
+    )]
+    Unresolved { option: &'static str, address: String, source: std::io::Error },
+    /// The history database's options are invalid.
+    #[error("--history: {0}")]
+    History(String),
+    /// The node refuses to continue until an operator acts.
+    #[error("{0}")]
+    Halted(String),
+    /// The node was to found a cluster, but the cluster already exists.
+    #[error("the cluster was formed without this node; start the node again to join it")]
+    LeftOut,
+    /// A write to the Raft log failed, which stops the node by design (P4.4).
+    #[error(
+        "cannot write the Raft log in {data}; free up disk space or replace the disk, then restart \
+         the node"
+    )]
+    Disk { data: PathBuf },
+    /// A disk failure while the Raft log was being opened.
+    #[error("{0}")]
+    DiskAtStart(String),
+    /// The node's thread panicked.
+    #[error(
+        "node {0} stopped because of an internal error (see the panic message above); restart it \
+         to resume from its Raft log"
+    )]
+    Broken(NodeId),
+    /// The open file limit is too low.
+    #[error(
+        "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
+         (`ulimit -Hn`, or LimitNOFILE in the systemd unit)"
+    )]
+    Files { files: usize, needed: usize },
+    /// A thread or a runtime could not be started.
+    #[error("cannot start: {0}")]
+    Start(#[from] std::io::Error),
+}
+
+impl ServeError {
+    /// The exit status for a service manager (P16.4): 2 for invalid options, 4 if an operator must
+    /// act, and 1 if a restart may help.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Option { .. } | Self::History(_) => 2,
+            // At boot, the network may come up later.
+            Self::Port { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => 1,
+            Self::Data(_) | Self::Port { .. } | Self::Halted(_) | Self::Files { .. } => 4,
+            Self::LeftOut
+            | Self::Unresolved { .. }
+            | Self::Disk { .. }
+            | Self::DiskAtStart(_)
+            | Self::Broken(_)
+            | Self::Start(_) => 1,
+        }
+    }
+}
+
+/// Raises the open file limit, and returns the connection limit for each of `nodes` nodes in this
+/// process. `others` files are set aside for other uses.
+///
+/// # Errors
+///
+/// The open file limit is too low.
+pub fn connections(nodes: usize, others: usize) -> Result<usize, ServeError> {
+    let files = files::raise();
+    connections::connections(files.saturating_sub(others), nodes)
+        .ok_or_else(|| ServeError::Files { files, needed: connections::files_min(nodes) + others })
+}
+
+fn remedy(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::AddrInUse => " (another process is using this port; choose another one)",
+        ErrorKind::AddrNotAvailable => {
+            " (this address is not assigned to this machine, or its interface is not up yet)"
+        }
+        ErrorKind::PermissionDenied => " (ports below 1024 require root or CAP_NET_BIND_SERVICE)",
+        _ => "",
+    }
+}
+
+impl ServeConfig {
+    /// Validates the options, without changing anything on disk.
+    pub(super) fn check(&self) -> Result<(), ServeError> {
+        let joins = !self.join.is_empty();
+        if !joins && !storage::is_taken(&self.data) {
+            self.check_founder()?;
+        }
+        if let Some(wrong) = self.join.iter().find(|it| !address::is_one(it)) {
+            let meant = address::meant_by(wrong, GRPC);
+            return Err(option(
+                "--join",
+                format!("invalid address {wrong}; use HOST:PORT, such as {meant}"),
+            ));
+        }
+        if joins && !is_somewhere(&self.reached_at()) {
+            let detail = "required with --join here; pass the HOST:PORT at which other nodes can \
+                          reach this node";
+            return Err(option("--advertise-grpc", detail));
+        }
+        let mut ids: Vec<NodeId> = self.peers.iter().map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(option("--peer", format!("node {} is listed twice", pair[0])));
+        }
+        if ids.first() == Some(&NodeId(0)) {
+            return Err(option("--peer", "0 is not a valid node id; ids start at 1"));
+        }
+        if let Some((id, wrong)) = self.peers.iter().find(|(_, a)| !address::is_one(a)) {
+            let meant = address::meant_by(wrong, GRPC);
+            let detail =
+                format!("invalid peer {id}={wrong}; use ID=HOST:PORT, such as {id}={meant}");
+            return Err(option("--peer", detail));
+        }
+        for (name, given, port) in [
+            ("--advertise-grpc", &self.advertise_grpc, GRPC),
+            ("--advertise-http", &self.advertise_http, HTTP),
+        ] {
+            if let Some(wrong) = given.as_ref().filter(|given| !address::is_one(given)) {
+                let meant = address::meant_by(wrong, port);
+                return Err(option(
+                    name,
+                    format!("invalid address {wrong}; use HOST:PORT, such as {meant}"),
+                ));
+            }
+        }
+        if let Some(name) = self.http_names.iter().find(|name| !is_host(name)) {
+            let detail = format!("`{name}` is not a host name; omit the scheme and the port");
+            return Err(option("--http-name", detail));
+        }
+        if self.own_certificate.is_some() && self.proof.is_none() {
+            return Err(option(
+                "--tls-cert",
+                "requires a secured cluster; also pass --cluster-key FILE or --node-cert FILE",
+            ));
+        }
+        let far = self.insecure || self.proof.is_some();
+        self.grpc.check("--grpc", far)?;
+        self.http.check("--http", far)?;
+        self.check_history()
+    }
+
+    /// A founding member needs an id, and must be listed among its own peers.
+    pub(super) fn check_founder(&self) -> Result<(), ServeError> {
+        let id = self.id;
+        if id.0 == 0 {
+            return Err(option("--id", "0 is not a valid node id; ids start at 1"));
+        }
+        if self.peers.iter().all(|(peer, _)| *peer != id) {
+            let detail = format!(
+                "the list must include every voter, including this node; add --peer {id}=HOST:PORT"
+            );
+            return Err(option("--peer", detail));
+        }
+        Ok(())
+    }
+
+    /// Refuses a `--history` file that is not a database, but only on a node's first start. Later
+    /// it means corruption, which must not stop accepted tasks from running (P9.5).
+    fn check_history(&self) -> Result<(), ServeError> {
+        let HistoryChoice::Sqlite(path) = &self.history else { return Ok(()) };
+        let is_new = std::fs::read_dir(&self.data).map_or(true, |mut data| data.next().is_none());
+        match why_no_database(path) {
+            Some(why) if is_new => {
+                let path = path.display();
+                Err(ServeError::History(format!(
+                    "{path}: {why}; use an existing SQLite database or the path of a new file"
+                )))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The options for opening the Raft log.
+    pub(super) fn log(&self) -> Options {
+        let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
+        Options::new(self.id, others.collect())
+    }
+
+    /// The gRPC address that others should use, as far as it is known before the port is bound.
+    pub(super) fn reached_at(&self) -> String {
+        let named =
+            self.peers.iter().find(|(peer, _)| *peer == self.id).map(|(_, address)| address);
+        // Port 0 is not a real address.
+        let named = named.filter(|address| !address.ends_with(":0"));
+        self.advertise_grpc.as_ref().or(named).cloned().unwrap_or_else(|| self.grpc.address())
+    }
+
+    /// The HTTP address that others should use.
+    pub(super) fn http_at(&self) -> String {
+        self.advertise_http.clone().unwrap_or_else(|| self.http.address())
+    }
+
+    /// The allowed HTTP host names: the configured ones, and the hosts in this node's own
+    /// addresses.
+    pub(super) fn names(&self) -> Names {
+        let own = self.peers.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address);
+        let listens = match &self.http {
+            Listen::Address(address) => Some(address),
+            Listen::Bound(_) => None,
+        };
+        let advertised = self.advertise_http.iter().chain(&self.advertise_grpc);
+        let all = self.http_names.iter().chain(advertised).chain(own).chain(listens);
+        Names::new(all.map(String::as_str))
+    }
+}
+
+pub(super) fn option(option: &'static str, detail: impl Into<String>) -> ServeError {
+    ServeError::Option { option, detail: detail.into() }
+}
+
+/// Whether an address names a specific host, unlike `0.0.0.0`.
+fn is_somewhere(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
+    !host.is_empty() && ip.map_or(true, |ip| !ip.is_unspecified())
+}
+
+/// Why a file cannot be used as an SQLite database. A missing or empty file can.
+fn why_no_database(path: &Path) -> Option<String> {
+    const BEGIN: &[u8] = b"SQLite format 3\0";
+    let mut begin = Vec::new();
+    let read =
+        File::open(path).and_then(|file| file.take(BEGIN.len() as u64).read_to_end(&mut begin));
+    match read {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => Some(error.to_string()),
+        Ok(_) if begin.is_empty() || begin == BEGIN => None,
+        Ok(_) => Some("not an SQLite database".to_owned()),
+    }
+}
+
+fn is_host(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config() -> ServeConfig {
+        ServeConfig {
+            id: NodeId(1),
+            data: PathBuf::from("data"),
+            peers: vec![(NodeId(1), "127.0.0.1:7100".to_owned())],
+            join: Vec::new(),
+            grpc: Listen::Address("127.0.0.1:7100".to_owned()),
+            http: Listen::Address("127.0.0.1:7180".to_owned()),
+            advertise_grpc: None,
+            advertise_http: None,
+            http_names: Vec::new(),
+            connections_max: 1_000,
+            history: HistoryChoice::None,
+            outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
+            max_level: None,
+            proof: None,
+            own_certificate: None,
+            insecure: false,
+            snapshot_log_bytes_min: None,
+        }
+    }
+
+    #[track_caller]
+    fn refused(config: &ServeConfig, words: &[&str]) {
+        let said = config.check().expect_err("it is wrong").to_string();
+        for word in words {
+            assert!(said.contains(word), "{said:?} does not say {word:?}");
+        }
+    }
+
+    #[test]
+    fn non_loopback_address_needs_insecure() {
+        let mut config = config();
+        config.http = Listen::Address("0.0.0.0:7180".to_owned());
+        refused(&config, &["--http", "0.0.0.0:7180", "--insecure"]);
+        config.insecure = true;
+        assert!(config.check().is_ok());
+    }
+
+    #[test]
+    fn peers_must_name_the_node_itself_once() {
+        let mut config = config();
+        config.peers[0].0 = NodeId(2);
+        refused(&config, &["--peer 1=HOST:PORT"]);
+        config.peers = vec![(NodeId(1), "a:1".to_owned()), (NodeId(1), "b:1".to_owned())];
+        refused(&config, &["--peer", "node 1 is listed twice"]);
+        config.peers = vec![(NodeId(1), "localhost".to_owned())];
+        refused(&config, &["--peer", "1=localhost", "HOST:PORT"]);
+        config.peers[0].1 = "http://10.0.0.1:7100".to_owned();
+        refused(&config, &["--peer", "such as 1=10.0.0.1:7100"]);
+        config.peers[0].1 = "10.0.0.1:7100".to_owned();
+        config.advertise_http = Some("http://10.0.0.1:7180/".to_owned());
+        refused(&config, &["--advertise-http", "such as 10.0.0.1:7180"]);
+    }
+
+    #[test]
+    fn http_name_must_be_a_bare_host_name() {
+        let mut config = config();
+        config.http_names = vec!["dtask.example.com".to_owned(), "node_1".to_owned()];
+        assert!(config.check().is_ok());
+        config.http_names.push("https://dtask.example.com".to_owned());
+        refused(&config, &["--http-name", "https://dtask.example.com", "omit the scheme"]);
+    }
+
+    #[test]
+    fn invalid_history_file_is_refused_only_by_a_new_node() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let (data, file) = (folder.path().join("data"), folder.path().join("notes.txt"));
+        std::fs::write(&file, "buy milk").expect("it writes");
+        let mut config = config();
+        (config.data, config.history) = (data.clone(), HistoryChoice::Sqlite(file.clone()));
+        refused(&config, &["--history", "notes.txt", "not an SQLite database"]);
+        std::fs::write(&file, "").expect("it writes");
+        assert!(config.check().is_ok(), "an empty one is filled");
+        std::fs::write(&file, "spoilt since").expect("it writes");
+        std::fs::create_dir(&data).expect("it is made");
+        std::fs::write(data.join("log"), "").expect("it writes");
+        assert!(config.check().is_ok(), "a node that has run goes on");
+    }
+}

@@ -1,0 +1,34 @@
+//! Creates the history writer and reader for the database in a node's options.
+
+use std::sync::Arc;
+
+use super::config::HistoryChoice;
+use crate::history::none::NoHistory;
+use crate::history::{HistoryHandle, PostgresReader, PostgresWriter, SqliteReader, SqliteWriter};
+use crate::host::inbox::NodeHandle;
+use crate::ports::{History, HistoryRead};
+
+/// The writer and reader of one history database.
+pub(super) struct Ports {
+    /// Used only while the node is the leader.
+    pub(super) write: Box<dyn History>,
+    /// `None` if there is no database.
+    pub(super) read: Option<Arc<dyn HistoryRead>>,
+}
+
+/// Does not connect yet. The leader opens the database (P9.2).
+pub(super) fn choose(choice: &HistoryChoice, node: NodeHandle) -> std::io::Result<Ports> {
+    match choice {
+        HistoryChoice::None | HistoryChoice::Unsaid => {
+            Ok(Ports { write: Box::new(NoHistory::new(node)), read: None })
+        }
+        HistoryChoice::Sqlite(path) => Ok(Ports {
+            write: Box::new(HistoryHandle::start(SqliteWriter::new(path.clone()), node)?),
+            read: Some(Arc::new(SqliteReader::new(path)?)),
+        }),
+        HistoryChoice::Postgres(url) => Ok(Ports {
+            write: Box::new(HistoryHandle::start(PostgresWriter::new(url.clone()), node)?),
+            read: Some(Arc::new(PostgresReader::new(url.clone())?)),
+        }),
+    }
+}

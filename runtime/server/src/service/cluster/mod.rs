@@ -1,0 +1,10 @@
+//! API operations on the cluster itself: nodes, queues, workers, access tokens, settings and
+//! backups.
+
+pub(super) mod backup;
+mod members;
+mod queues;
+mod served;
+mod settings;
+mod tokens;
+mod workers;

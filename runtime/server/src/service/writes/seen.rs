@@ -1,0 +1,108 @@
+//! The `seen` value, in which a dry run records the revisions of the tasks that it counted, so that
+//! the real bulk action can skip tasks edited since.
+//!
+//! A schedule changes with every run, so only its revision reveals an edit. Few tasks are ever
+//! edited, and only those are listed.
+
+use std::collections::BTreeMap;
+
+use dtask_client::api::Fault;
+use dtask_proto::v1;
+
+/// The first character of the encoding: the dry run saw all tasks, or it stopped early.
+const ALL: char = '=';
+const MORE: char = '+';
+
+/// The revisions of edited tasks, by incarnation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Seen {
+    edited: BTreeMap<u64, u32>,
+    /// If true, a task that is not listed had revision 1. Otherwise its revision is unknown.
+    all: bool,
+}
+
+impl Seen {
+    /// Decodes the result of [`Seen::word`]. An empty string records nothing.
+    ///
+    /// # Errors
+    ///
+    /// The value did not come from a dry run.
+    pub(in crate::service) fn read(word: &str) -> Result<Self, Fault> {
+        if word.is_empty() {
+            return Ok(Self { edited: BTreeMap::new(), all: false });
+        }
+        Self::parse(word).ok_or_else(|| {
+            let hint = "send `seen` exactly as the dry run returned it, or omit it";
+            Fault::invalid("seen", "is not a value returned by a dry run", hint)
+        })
+    }
+
+    fn parse(word: &str) -> Option<Self> {
+        let all = word.starts_with(ALL);
+        let named = word.strip_prefix([ALL, MORE])?.split(',').filter(|pair| !pair.is_empty());
+        let pair = |pair: &str| {
+            let (incarnation, revision) = pair.split_once('.')?;
+            Some((u64::from_str_radix(incarnation, 16).ok()?, revision.parse().ok()?))
+        };
+        Some(Self { edited: named.map(pair).collect::<Option<_>>()?, all })
+    }
+
+    /// Records a task's current revision.
+    pub(in crate::service) fn add(&mut self, task: &v1::Task) {
+        if task.revision > 1 {
+            self.edited.insert(task.incarnation, task.revision);
+        }
+    }
+
+    /// Whether the task's revision was recorded.
+    pub(in crate::service) fn names(&self, task: &v1::Task) -> bool {
+        self.edited.contains_key(&task.incarnation)
+    }
+
+    /// Whether the task has been edited since the dry run.
+    pub(super) fn is_edited(&self, task: &v1::Task) -> bool {
+        match self.edited.get(&task.incarnation) {
+            Some(revision) => *revision != task.revision,
+            None => self.all && task.revision > 1,
+        }
+    }
+
+    /// Encodes the revisions for the client. `more` means that the dry run stopped early.
+    pub(in crate::service) fn word(&self, more: bool) -> String {
+        let pair = |(incarnation, revision)| format!("{incarnation:x}.{revision}");
+        let named: Vec<String> = self.edited.iter().map(pair).collect();
+        format!("{}{}", if more { MORE } else { ALL }, named.join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn task(incarnation: u64, revision: u32) -> v1::Task {
+        v1::Task { incarnation, revision, ..v1::Task::default() }
+    }
+
+    #[test]
+    fn edits_after_the_dry_run_are_detected() {
+        let mut seen = Seen::read("").expect("it knows nothing");
+        assert!(!seen.is_edited(&task(42, 9)));
+        [task(7, 1), task(42, 3), task(43, 2)].iter().for_each(|task| seen.add(task));
+        for (more, word) in [(false, "=2a.3,2b.2"), (true, "+2a.3,2b.2")] {
+            assert_eq!(seen.word(more), word);
+            let read = Seen::read(word).expect("its own word");
+            let edited = [task(7, 1), task(7, 2), task(42, 3), task(42, 4)];
+            let edited = edited.map(|task| read.is_edited(&task));
+            // The earlier revision of a task that the dry run did not reach is unknown.
+            assert_eq!(edited, [false, !more, false, true], "{word}");
+        }
+    }
+
+    #[test]
+    fn malformed_value_is_refused() {
+        for word in ["2a.3", "=2a", "=x.3", "=2a.3;2b.2"] {
+            let fault = Seen::read(word).expect_err(word);
+            assert_eq!(fault.0.errors[0].field, "seen");
+        }
+    }
+}

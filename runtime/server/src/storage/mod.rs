@@ -1,0 +1,30 @@
+//! A node's data directory: the Raft log and the snapshot files. One thread writes the log with
+//! group commit. Another writes snapshots, so that a large one never delays an fsync of the log
+//! (P4.5, P10.1).
+//!
+//! `dtask_core::log` defines the format, and this module performs its operations. A failure is
+//! never retried: the channel that reports durable writes closes, and the host stops the process
+//! (P4.4).
+
+#[cfg(not(madsim))]
+mod contents;
+#[cfg(not(madsim))]
+mod directory;
+#[cfg(not(madsim))]
+mod open;
+#[cfg(not(madsim))]
+mod restore;
+#[cfg(not(madsim))]
+mod snapshots;
+#[cfg(not(madsim))]
+mod thread;
+
+#[cfg(all(test, not(madsim)))]
+mod tests;
+
+#[cfg(not(madsim))]
+pub use contents::is_legacy;
+#[cfg(not(madsim))]
+pub use open::{LogStore, OpenError, OpenedLog, Options, begin, join, open};
+#[cfg(not(madsim))]
+pub use restore::{Half, is_empty, is_taken, look, restore};

@@ -1,0 +1,264 @@
+//! Opens or creates a data directory, and returns the [`LogStore`] through which the host writes to
+//! it.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Sender, channel};
+use std::thread::JoinHandle;
+
+use bytes::Bytes;
+use dtask_core::id::{ClusterId, GroupId, Incarnation, NodeId};
+use dtask_core::limits;
+use dtask_core::log::{File, Found, Identity, Persist, RecoverError, Recovered, Writer};
+use dtask_core::node::Input;
+use dtask_core::state::snapshot::SnapshotError;
+use tokio::sync::watch;
+
+use super::contents::Contents;
+use super::directory::{Directory, DiskError};
+use super::snapshots::{Reading, SnapshotJob};
+use super::thread::Durable;
+use super::{restore, snapshots, thread};
+use crate::ports::{Disk, SnapshotRead};
+
+/// The size of a new log's first segment. It is small, so that the first start does not wait for
+/// preallocation.
+pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
+
+/// The expected owner of a data directory, and its segment size.
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub group: GroupId,
+    /// The node's id, or 0 to accept the id that the directory has.
+    pub node: NodeId,
+    /// The other nodes that `--peer` lists. Opening the directory of one of them is an error.
+    pub others: Vec<NodeId>,
+    pub segment_bytes: u64,
+}
+
+impl Options {
+    /// Uses the only Raft group and the default segment size.
+    pub const fn new(node: NodeId, others: Vec<NodeId>) -> Self {
+        Self { group: GroupId(1), node, others, segment_bytes: limits::SEGMENT_BYTES }
+    }
+}
+
+/// A data directory that is ready for writing, and the contents that were recovered from it.
+#[derive(Debug)]
+pub struct OpenedLog {
+    pub store: LogStore,
+    /// The number of the newest durable `Persist`. The channel closes if the disk fails.
+    pub durable: watch::Receiver<u64>,
+    /// Identifies this lifetime of the directory. It is already synced (P4.1).
+    pub incarnation: Incarnation,
+    /// The log and the snapshot. The number of this start of the node is already synced (P4.2).
+    pub recovered: Recovered,
+}
+
+/// Why a data directory cannot be opened. Each message is one line and says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("the data directory {} is in use by another DTask process; stop that process, or pass \
+             another directory to --data", .0.display())]
+    InUse(PathBuf),
+    #[error("{} already contains a node's data; use an empty directory", .0.display())]
+    Taken(PathBuf),
+    #[error("a restore into {} was interrupted; run `dtask cluster restore` again. If `dtask \
+             cluster recover` was interrupted, restore the backup before-recovery.dtask that it \
+             left in that directory", .0.display())]
+    HalfRestored(PathBuf),
+    /// The disk failed or is full.
+    #[error("{0}")]
+    Disk(String),
+    /// This process lacks permission to use the directory.
+    #[error(
+        "{0}; make the user that runs this process the owner of the directory, or pass another \
+         directory to --data"
+    )]
+    Denied(String),
+    /// The log is damaged, or belongs to another node.
+    #[error("{}: {reason}", path.display())]
+    Log { path: PathBuf, reason: RecoverError },
+    /// A snapshot of release a33e213 is damaged.
+    #[error("cannot convert {}, a snapshot of release a33e213 (0.1.0): {reason}. The file is damaged \
+         and was not changed. Upgrade the other nodes first, then replace this one \
+         (docs/operations/membership.md)", path.display())]
+    LegacySnapshot { path: PathBuf, reason: SnapshotError },
+}
+
+impl From<DiskError> for OpenError {
+    fn from(error: DiskError) -> Self {
+        if error.is_denied() {
+            Self::Denied(error.to_string())
+        } else {
+            Self::Disk(error.to_string())
+        }
+    }
+}
+
+/// Opens or creates a data directory. Returns once the incarnation and the record of this start are
+/// synced. The snapshot thread calls `notify` to report its progress.
+pub fn open(
+    path: &Path,
+    options: &Options,
+    tell: impl Fn(Input) + Send + 'static,
+) -> Result<OpenedLog, OpenError> {
+    let (mut directory, found) = find_or_make(path, options)?;
+    let (mut writer, ops) = Writer::open(&found, options.segment_bytes);
+    directory.perform(ops)?;
+    writer.synced();
+    let mut recovered = found.recovered;
+    if let Some(meta) = &recovered.meta {
+        recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_PIECE_BYTES)?;
+    }
+    let (sender, durable) = watch::channel(0);
+    let store = LogStore::spawn(path, directory, writer, Durable::new(sender), tell)
+        .map_err(|error| OpenError::Disk(format!("cannot start the log thread: {error}")))?;
+    Ok(OpenedLog { store, durable, incarnation: recovered.incarnation, recovered })
+}
+
+/// Prepares a directory for joining a cluster, and creates it if needed. Returns its incarnation,
+/// or `None` if it already belongs to a cluster.
+pub fn begin(path: &Path, options: &Options) -> Result<Option<Incarnation>, OpenError> {
+    // A log with a snapshot or a second segment belongs to a cluster, and may take long to read.
+    let files = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let mut files = files.filter_map(|file| File::parse(file.file_name().to_str()?));
+    if files.any(|file| matches!(file, File::Snapshot(_) | File::Segment(2..))) {
+        return Ok(None);
+    }
+    let (_, found) = find_or_make(path, options)?;
+    let Recovered { formed, incarnation, .. } = found.recovered;
+    Ok(formed.is_none().then_some(incarnation))
+}
+
+/// Records that the node has joined a cluster: its id, the cluster's id and the founding members.
+pub fn join(
+    path: &Path,
+    options: &Options,
+    node: NodeId,
+    formed: (ClusterId, Vec<(NodeId, Incarnation)>),
+) -> Result<(), OpenError> {
+    let (mut directory, found) = find_or_make(path, options)?;
+    let bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
+    Ok(directory.perform(Writer::join(&found, node, formed, bytes))?)
+}
+
+fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), OpenError> {
+    let mut directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
+    if restore::is_half(path) {
+        return Err(OpenError::HalfRestored(path.to_owned()));
+    }
+    let (group, node) = (options.group, options.node);
+    let incarnation = match find(&mut directory, path, options)? {
+        // The node asked to join a cluster and was never admitted. It is now founding one.
+        Some(Found {
+            recovered: Recovered { node: NodeId(0), formed: None, incarnation, .. },
+            ..
+        }) if node != NodeId(0) => incarnation,
+        Some(found) => return Ok((directory, found)),
+        None => fresh_incarnation(),
+    };
+    let bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
+    directory.perform(Writer::create(Identity { group, node, incarnation }, bytes))?;
+    match find(&mut directory, path, options)? {
+        Some(found) => Ok((directory, found)),
+        None => Err(OpenError::Disk(
+            "the Raft log is missing immediately after it was created; check the disk".into(),
+        )),
+    }
+}
+
+/// Reads the log, after converting the directory if release a33e213 wrote it.
+fn find(
+    directory: &mut Directory,
+    path: &Path,
+    options: &Options,
+) -> Result<Option<Found>, OpenError> {
+    let contents = Contents::read(directory, path, options)?;
+    contents.map(|contents| contents.convert(directory, path, options)).transpose()
+}
+
+pub(super) fn fresh_incarnation() -> Incarnation {
+    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+    Incarnation((high ^ low).max(1))
+}
+
+/// The handle to the log and snapshot threads. Dropping it waits for all submitted writes.
+#[derive(Debug)]
+pub struct LogStore {
+    path: PathBuf,
+    log: Option<Sender<Persist>>,
+    snapshots: Option<Sender<SnapshotJob>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl LogStore {
+    fn spawn(
+        path: &Path,
+        directory: Directory,
+        writer: Writer,
+        durable: Durable,
+        tell: impl Fn(Input) + Send + 'static,
+    ) -> std::io::Result<Self> {
+        let (log, records) = channel();
+        let (snapshots, jobs) = channel();
+        let (own, place) = (durable.clone(), path.to_owned());
+        let log_thread = std::thread::Builder::new()
+            .name("log".to_owned())
+            .spawn(move || thread::run(directory, writer, &records, &durable))?;
+        let snapshot_thread = std::thread::Builder::new()
+            .name("snapshots".to_owned())
+            .spawn(move || snapshots::run(&place, &jobs, &tell, &own))?;
+        Ok(Self {
+            path: path.to_owned(),
+            log: Some(log),
+            snapshots: Some(snapshots),
+            threads: vec![snapshot_thread, log_thread],
+        })
+    }
+
+    fn snapshot(&self, job: SnapshotJob) {
+        // If the thread has exited, it has logged the cause and the host is stopping.
+        let _ = self.snapshots.as_ref().map(|jobs| jobs.send(job));
+    }
+}
+
+impl Disk for LogStore {
+    fn directory(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
+
+    fn persist(&mut self, persist: Persist) {
+        if let Some(log) = &self.log {
+            // If the thread has exited, it has logged the cause and the host is stopping.
+            let _ = log.send(persist);
+        }
+    }
+
+    fn snapshot_write(&mut self, index: u64, data: Bytes) {
+        self.snapshot(SnapshotJob::Write { index, data });
+    }
+
+    fn snapshot_finish(&mut self, index: u64) {
+        self.snapshot(SnapshotJob::Finish { index });
+    }
+
+    fn snapshot_abort(&mut self, index: u64) {
+        self.snapshot(SnapshotJob::Abort { index });
+    }
+
+    fn snapshot_read(&self, index: u64) -> Option<Box<dyn SnapshotRead>> {
+        let reading = Reading::open(&self.path, index)?;
+        Some(Box::new(reading))
+    }
+}
+
+impl Drop for LogStore {
+    fn drop(&mut self) {
+        self.log = None;
+        self.snapshots = None;
+        for thread in self.threads.drain(..) {
+            // A thread that panicked has already printed the message.
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The log thread. It commits all queued records with one write and one fdatasync (P4.5).
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use dtask_core::log::{Persist, Writer};
+use tokio::sync::watch;
+
+use super::directory::{Directory, DiskError};
+
+/// The entry bytes in one group commit. This is about the largest append from a peer, and takes a
+/// few milliseconds to write.
+const GROUP_BYTES_MAX: usize = 4 << 20;
+
+/// After this long without a write, a marker records that the whole log is durable (P4.2).
+const IDLE: Duration = Duration::from_millis(20);
+
+/// Publishes the number of the newest durable `Persist`. Either disk thread can close the channel
+/// to report a failure.
+#[derive(Clone, Debug)]
+pub(super) struct Durable(Arc<Mutex<Option<watch::Sender<u64>>>>);
+
+impl Durable {
+    pub(super) fn new(sender: watch::Sender<u64>) -> Self {
+        Self(Arc::new(Mutex::new(Some(sender))))
+    }
+
+    fn raise(&self, n: u64) {
+        let guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(sender) = &*guard {
+            sender.send_replace(n);
+        }
+    }
+
+    /// Closes the channel. After a failed write or fsync, this process acknowledges nothing more
+    /// (S26).
+    pub(super) fn fail(&self, error: &DiskError) {
+        tracing::error!("{error}; stopping the node");
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+/// Runs until all senders are dropped or the disk fails.
+pub(super) fn run(
+    mut directory: Directory,
+    mut writer: Writer,
+    jobs: &Receiver<Persist>,
+    durable: &Durable,
+) {
+    let mut ops = Vec::new();
+    let mut group = Vec::new();
+    loop {
+        let job = if writer.is_marked() {
+            jobs.recv().map_err(|_| RecvTimeoutError::Disconnected)
+        } else {
+            jobs.recv_timeout(IDLE)
+        };
+        group.clear();
+        let over = matches!(job, Err(RecvTimeoutError::Disconnected));
+        match job {
+            Ok(first) => {
+                collect(first, jobs, &mut group);
+                writer.append(&group, &mut ops);
+            }
+            // The log is idle or closing.
+            Err(_) => writer.mark(&mut ops),
+        }
+        if let Err(error) = directory.perform(std::mem::take(&mut ops)) {
+            durable.fail(&error);
+            return;
+        }
+        writer.synced();
+        if let Some(last) = group.last() {
+            durable.raise(last.n);
+        }
+        if over {
+            return;
+        }
+    }
+}
+
+/// Adds `first` and the records queued behind it to `group`, up to [`GROUP_BYTES_MAX`].
+fn collect(first: Persist, jobs: &Receiver<Persist>, group: &mut Vec<Persist>) {
+    let bytes =
+        |persist: &Persist| -> usize { persist.entries.iter().map(|entry| entry.data.len()).sum() };
+    let mut sum = bytes(&first);
+    group.push(first);
+    while sum < GROUP_BYTES_MAX
+        && let Ok(next) = jobs.try_recv()
+    {
+        sum += bytes(&next);
+        group.push(next);
+    }
+}

@@ -1,0 +1,73 @@
+//! The history contract and backend-specific tests. PostgreSQL is started only with the feature
+//! `real`.
+
+mod contract;
+#[cfg(feature = "real")]
+mod deployments;
+#[cfg(feature = "real")]
+mod encodings;
+#[cfg(feature = "real")]
+mod libpq;
+mod lives;
+#[cfg(feature = "real")]
+mod postgres;
+mod rows;
+mod sqlite;
+#[cfg(feature = "real")]
+mod tls;
+
+/// Generates one test of `$backend` for each named contract case.
+macro_rules! contract_cases {
+    ($backend:ty: $($case:ident)*) => {
+        $(
+            #[tokio::test]
+            async fn $case() {
+                crate::contract::$case::<$backend>().await;
+            }
+        )*
+    };
+}
+
+/// Generates a test of `$backend` for every contract case.
+macro_rules! contract_tests {
+    ($backend:ty) => {
+        crate::contract_cases! { $backend:
+            stored_rows_round_trip
+            retried_batch_stores_each_row_once
+            other_cluster_cannot_open_or_write
+            rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded
+            schema_of_a_newer_release_is_accepted
+            missing_cursor_row_starts_a_new_epoch
+            batch_for_another_epoch_is_refused
+            batch_ahead_of_the_cursor_is_refused
+            competing_leader_learns_the_cursor_position
+            failed_statement_rolls_back_its_batch
+            rejected_rows_are_recorded_and_all_other_rows_are_stored
+            rejected_row_is_no_longer_lost_once_a_later_row_is_stored
+            database_without_the_table_of_rejected_rows_is_readable
+            only_a_later_change_replaces_a_row
+            pages_cover_all_tasks_in_both_orders
+            filtered_pages_cover_all_matching_tasks
+            filtered_pages_cover_all_matching_executions
+            each_filter_narrows_the_list_of_tasks
+            each_filter_narrows_the_list_of_executions
+            unsuccessful_runs_are_listed_across_tasks
+            statistics_ignore_retried_batches
+            reported_run_time_is_capped_at_30_days
+            a_namespace_has_the_rows_of_its_queues_and_no_others
+            minutes_count_first_attempts_and_expire_after_48_hours
+            executions_are_filtered_by_the_type_of_their_own_task
+            runs_of_a_task_are_filtered_by_due_time
+            latest_runs_of_several_tasks_are_read_at_once
+            reused_id_does_not_inherit_history
+            a_reader_sees_whole_batches_while_the_writer_writes
+            change_events_are_ordered_and_the_oldest_expire
+            sweep_deletes_only_expired_rows
+            default_retention_spares_own_retentions_and_earlier_history
+            covers_waits_for_the_cursor
+            closed_database_can_be_read_and_reopened
+        }
+    };
+}
+
+pub(crate) use {contract_cases, contract_tests};

@@ -1,0 +1,155 @@
+//! Row fixtures, derived from a number. Together they use every column.
+
+use bytes::Bytes;
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::spec::{
+    About, AttemptOutcome, Backoff, Day, Debounce, Details, DstFold, DstGap, Misfire, Overlap,
+    Profile, Recurrence, Retry, Rule,
+};
+use dtask_core::state::outbox::{AttemptRow, TaskRow};
+use dtask_core::state::view::{
+    AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode, WaitView,
+};
+use dtask_core::time::Timestamp;
+
+pub(crate) fn at(seconds: i64) -> Timestamp {
+    Timestamp::from_seconds(1_767_225_600 + seconds)
+}
+
+pub(crate) fn profile(kind: &str, queue: &str) -> Profile {
+    Profile {
+        kind: kind.into(),
+        queue: queue.into(),
+        retry: Retry {
+            max_retries: 3,
+            backoff: Backoff::Exponential,
+            backoff_base_ms: 1_000,
+            backoff_max_ms: 600_000,
+            no_retry_exit: vec![2, 64],
+        },
+        run_timeout_ms: 60_000,
+        key: "".into(),
+        debounce: None,
+        about: About::default(),
+        conditions: None,
+    }
+}
+
+pub(crate) fn one_shot(number: u64) -> TaskRow {
+    let id: Box<str> = format!("task-{number:06}").into();
+    let created_at = at(number as i64 / 10);
+    let run = RunView {
+        run: RunNumber(1),
+        cause: RunCause::Submit,
+        scheduled_for: created_at,
+        status: TaskStatus::Succeeded,
+        reason: "".into(),
+        attempts: 1,
+        retry_of: Some(RunNumber(7)),
+        token: None,
+        started_at: None,
+        finished_at: None,
+    };
+    TaskRow {
+        number,
+        deleted: false,
+        view: TaskView {
+            name: id.clone(),
+            id,
+            serial: number,
+            profile: profile("exec", if number.is_multiple_of(2) { "mail" } else { "default" })
+                .into(),
+            payload: Bytes::from_static(b"{\"argv\":[\"true\"]}"),
+            priority: 5,
+            recurrence: None,
+            at: None,
+            status: TaskStatus::Succeeded,
+            wait: None,
+            last_run: Some(run),
+            runs_count: 1,
+            last_success_at: Some(created_at),
+            last_failure_at: None,
+            consecutive_failures: 0,
+            streak_start: None,
+            edited_at: None,
+            revision: 1,
+            created_at,
+            updated_at: created_at,
+            next_run_at: None,
+            finished_at: Some(created_at),
+            paused: None,
+            backfill: None,
+            trace: dtask_core::spec::Trace::default(),
+        },
+    }
+}
+
+pub(crate) fn attempt(number: u64) -> AttemptRow {
+    AttemptRow {
+        number,
+        task_id: format!("task-{number:06}").into(),
+        incarnation: number,
+        run: RunNumber(1),
+        queue: if number.is_multiple_of(2) { "mail" } else { "default" }.into(),
+        view: AttemptView {
+            token: Token(number),
+            run: RunNumber(1),
+            attempt: 1,
+            worker: "w1".into(),
+            outcome: Some(AttemptOutcome::Succeeded),
+            stop_requested: false,
+            output: Bytes::from_static(b"\x00\xff out"),
+            tail: Bytes::from_static(b"tail"),
+            error: "".into(),
+            exit_code: Some(0),
+            scheduled_for: at(1),
+            opened_at: at(2),
+            started_at: Some(at(3)),
+            finished_at: Some(at(4)),
+        },
+    }
+}
+
+/// A recurring task that waits for a retry, with every column in use.
+pub(crate) fn recurring(number: u64) -> TaskRow {
+    let mut row = one_shot(number);
+    row.view.name = "nightly report".into();
+    row.view.status = TaskStatus::Waiting;
+    row.view.recurrence = Some(Recurrence {
+        rule: Rule::Cron {
+            expr: "30 2 * * *".into(),
+            zone: "Europe/Paris".into(),
+            gap: DstGap::Next,
+            fold: DstFold::Second,
+        },
+        misfire: Misfire::Skip,
+        catch_up_ms: 5_000,
+        overlap: Overlap::Allow,
+        details: Details {
+            ends_at: Some(Timestamp::from_seconds(4_000_000_000)),
+            except: vec![Day { year: 0, month: 12, day: 25 }],
+            max_runs: Some(7),
+            jitter_ms: 1_500,
+            ..Details::default()
+        },
+    });
+    row.view.wait = Some(WaitView {
+        position: None,
+        code: WaitCode::Backoff,
+        message: "retry 1 of 3".into(),
+        since: at(5),
+        until: Some(at(6)),
+    });
+    std::sync::Arc::make_mut(&mut row.view.profile).key = "customer \"7\"".into();
+    std::sync::Arc::make_mut(&mut row.view.profile).debounce =
+        Some(Debounce::BufferLatest { postpone_max_ms: Some(300_000) });
+    std::sync::Arc::make_mut(&mut row.view.profile).about = About {
+        owner: "billing".into(),
+        tags: vec![("a \"b\"".into(), "}".into()), ("team".into(), "mail".into())],
+    };
+    row.view.last_failure_at = Some(at(5));
+    (row.view.streak_start, row.view.edited_at) = (Some(at(3)), Some(at(4)));
+    row.view.next_run_at = Some(at(86_400));
+    row.view.finished_at = None;
+    row
+}

@@ -1,0 +1,470 @@
+//! Runs a handler as a process group with a clean environment, captures its output, and converts
+//! its exit status into the attempt's result.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dtask_core::frame::{Assignment, Pipe};
+use dtask_core::limits;
+use dtask_core::worker::config::ATTACHED_HELD_MAX;
+use dtask_core::worker::{Ending, Signal, weight};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::{ChildStdin, Command};
+use tokio::sync::{mpsc, watch};
+
+use super::environment::{task_env, trace_env};
+use super::folder::{Folder, fresh_stem};
+use super::group::Group;
+use super::last_line::StderrTail;
+use super::leftovers;
+use super::secrets::Mask;
+use super::watchdog::Watchdog;
+use crate::Grace;
+use crate::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
+
+const READ_BYTES: usize = 16 << 10;
+/// The read size while a client is attached, which is the capacity of a pipe.
+const READ_ATTACHED_BYTES: usize = 64 << 10;
+/// How long to wait for a pipe that an escaped process keeps open after the group has exited.
+const PIPE_GRACE: Duration = Duration::from_secs(2);
+/// How much is read from a pipe after the group has exited: the most that a pipe can buffer.
+const PIPE_BYTES_MAX: usize = 1 << 20;
+/// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
+const NOT_NOW: i32 = 75;
+
+/// Runs the shell command of a `--handler TYPE=COMMAND` option.
+#[derive(Debug)]
+pub(super) struct CommandRunner {
+    command: String,
+    processes: Processes,
+}
+
+/// The settings that all commands of a worker share.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Processes {
+    /// The base environment, which is read once when the handler is registered.
+    pub(super) env: BTreeMap<String, OsString>,
+    pub(super) grace: Grace,
+    pub(super) watchdog: Option<Arc<Watchdog>>,
+}
+
+impl CommandRunner {
+    pub(super) fn new(command: &str, processes: Processes) -> Self {
+        Self { command: command.to_owned(), processes }
+    }
+}
+
+impl Runner for CommandRunner {
+    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+        let mut env = self.processes.env.clone();
+        env.extend(task_env(&assignment));
+        trace_env(&assignment, &mut env);
+        let launch = Launch {
+            argv: vec!["sh".into(), "-c".into(), self.command.clone()],
+            env,
+            mask: Mask::default(),
+            cwd: None,
+            stdin: assignment.payload,
+            upstreams: assignment.upstreams,
+            saved: assignment.saved,
+            stdout: Stdout::Result,
+            attached: false,
+            grace: self.processes.grace,
+            watchdog: self.processes.watchdog.clone(),
+        };
+        Begun::Running(Box::new(launch.spawn(events)))
+    }
+}
+
+/// A process to start. Not `Debug`, because its environment can contain secrets.
+pub(super) struct Launch {
+    /// The program, which must be present, and its arguments.
+    pub(super) argv: Vec<String>,
+    /// The complete environment, since nothing is inherited.
+    pub(super) env: BTreeMap<String, OsString>,
+    /// Hides the secrets in `env` from everything that the process reports.
+    pub(super) mask: Mask,
+    pub(super) cwd: Option<String>,
+    pub(super) stdin: Bytes,
+    pub(super) upstreams: Bytes,
+    pub(super) saved: Bytes,
+    pub(super) stdout: Stdout,
+    /// A client reads the output live, and a slow reader slows the process.
+    pub(super) attached: bool,
+    pub(super) grace: Grace,
+    pub(super) watchdog: Option<Arc<Watchdog>>,
+}
+
+/// How a command's stdout is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stdout {
+    /// It is the result, and is not logged (`--handler`).
+    Result,
+    /// It is logged, and its tail is the result (`exec`).
+    Logged,
+}
+
+/// Passes signals and the output limit to the task that supervises a process group.
+#[derive(Debug)]
+pub(super) struct ProcessControl {
+    signals: mpsc::UnboundedSender<Signal>,
+    allowed: watch::Sender<u64>,
+}
+
+/// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
+struct Flow<'a> {
+    /// Set when a pipe is abandoned before its end, because a process outside the group holds it open.
+    is_cut_off: &'a AtomicBool,
+    log: &'a Log,
+    mask: &'a Mask,
+    /// The limit for `written`, which rises as an attached client reads.
+    allowed: watch::Receiver<u64>,
+    /// The total size of the output that has been logged.
+    written: AtomicU64,
+    /// Becomes true when the process group has exited.
+    over: watch::Receiver<bool>,
+    read_bytes: usize,
+}
+
+impl Control for ProcessControl {
+    fn signal(&mut self, signal: Signal) {
+        // There are at most 2 signals per attempt. An error means that the attempt has finished.
+        let _ = self.signals.send(signal);
+        if signal == Signal::Kill {
+            // A killed process no longer waits for an attached reader.
+            self.allow(u64::MAX);
+        }
+    }
+
+    fn allow(&mut self, weight: u64) {
+        self.allowed.send_replace(weight);
+    }
+}
+
+impl Launch {
+    /// Starts the process in a new tokio task. Dropping the returned control kills the group.
+    pub(super) fn spawn(self, events: Events) -> ProcessControl {
+        let (signals, asked) = mpsc::unbounded_channel();
+        let (allowed, room) =
+            watch::channel(if self.attached { ATTACHED_HELD_MAX } else { u64::MAX });
+        tokio::spawn(async move {
+            let ending = self.run(&events, asked, room).await;
+            events.ended(ending).await;
+        });
+        ProcessControl { signals, allowed }
+    }
+
+    async fn run(
+        mut self,
+        events: &Events,
+        mut asked: mpsc::UnboundedReceiver<Signal>,
+        allowed: watch::Receiver<u64>,
+    ) -> Ending {
+        let stem = self.watchdog.as_ref().map_or_else(fresh_stem, |it| it.stem().to_owned());
+        let (folder, files) = match Folder::make(&stem, &self.upstreams, &self.saved) {
+            Ok(made) => made,
+            Err(error) => {
+                let text = format!(
+                    "cannot write the attempt's temporary files: {error}; check the worker's TMPDIR"
+                );
+                return Ending::failure(text, true);
+            }
+        };
+        self.env.extend(files);
+        let mut group = match self.start() {
+            Ok(group) => group,
+            Err(error) => return not_started(&self.argv[0], self.cwd.as_deref(), &error),
+        };
+        if self.attached {
+            events.attached().await;
+        }
+        events.started().await;
+        let child = group.child();
+        let stdin = feed(child.stdin.take(), std::mem::take(&mut self.stdin));
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let mut kept = Kept::new(self.stdout);
+        let mut again_after = None;
+        let mut stderr_tail = StderrTail::default();
+        let is_cut_off = AtomicBool::new(false);
+        let (status, killed) = {
+            let (gone, over) = watch::channel(false);
+            let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
+            let written = AtomicU64::new(0);
+            let flow = Flow {
+                log: events.log(),
+                mask: &self.mask,
+                allowed,
+                written,
+                over,
+                read_bytes,
+                is_cut_off: &is_cut_off,
+            };
+            let shown = (self.stdout == Stdout::Logged).then_some(Pipe::Stdout);
+            let out = flow.read(stdout, shown, |data| kept.push(data));
+            let err = flow.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
+            let report =
+                async { again_after = folder.listen(flow.log, flow.mask, flow.over.clone()).await };
+            // A process that the command left behind may keep stdin open forever.
+            let mut over = flow.over.clone();
+            let stdin = async {
+                tokio::select! {
+                    biased;
+                    () = stdin => {}
+                    _ = over.changed() => {}
+                }
+            };
+            let mut pipes = std::pin::pin!(async { tokio::join!(out, err, stdin, report) });
+            let mut piped = false;
+            let ended = {
+                let mut ended = std::pin::pin!(supervise(&mut group, self.grace, &mut asked));
+                loop {
+                    tokio::select! {
+                        biased;
+                        ended = &mut ended => break ended,
+                        _ = &mut pipes, if !piped => piped = true,
+                    }
+                }
+            };
+            let Some(ended) = ended else {
+                return Ending::failure("the worker stopped before the command finished", true);
+            };
+            gone.send_replace(true);
+            if !piped {
+                pipes.await;
+            }
+            ended
+        };
+        if let Some(error) = group.failure() {
+            return not_started(&self.argv[0], self.cwd.as_deref(), &error);
+        }
+        let mut ending = match status {
+            Ok(status) => ending(status, result_of(kept.data.into()), again_after),
+            Err(error) => Ending::failure(format!("cannot wait for the process: {error}"), true),
+        };
+        // A command that was stopped from outside has not written why it ended.
+        let was_stopped = [-libc::SIGKILL, -libc::SIGTERM].map(Some).contains(&ending.exit_code);
+        if !(ending.succeeded || was_stopped || ending.again_after.is_some())
+            && let Some(line) = stderr_tail.last_line(|line| self.mask.text(line))
+        {
+            ending.error = format!("{}: {line}", ending.error).into();
+        }
+        events.log().write(self.mask.note()).await;
+        let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
+        for note in killed.into_iter().chain(escaped) {
+            events.log().write(format!("[dtask: {note}]\n").into()).await;
+            let separator = if ending.error.is_empty() { "" } else { "; " };
+            ending.error = format!("{}{separator}{note}", ending.error).into();
+        }
+        ending
+    }
+
+    fn start(&self) -> io::Result<Group> {
+        let mut command = match &self.watchdog {
+            Some(watchdog) => watchdog.launcher(&self.argv),
+            None => {
+                let mut command = Command::new(&self.argv[0]);
+                command.args(&self.argv[1..]);
+                command
+            }
+        };
+        command
+            .env_clear()
+            .envs(&self.env)
+            .stdin(if self.stdin.is_empty() { Stdio::null() } else { Stdio::piped() })
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        if let Some(cwd) = &self.cwd {
+            command.current_dir(cwd);
+        }
+        Group::spawn(&mut command, self.watchdog.clone())
+    }
+}
+
+/// Forwards signals to the group until all of it has ended. Returns the command's exit status and a
+/// message if child processes were killed, or `None` if the worker is gone.
+async fn supervise(
+    group: &mut Group,
+    grace: Grace,
+    signals: &mut mpsc::UnboundedReceiver<Signal>,
+) -> Option<(io::Result<ExitStatus>, Option<String>)> {
+    let mut received = None;
+    loop {
+        tokio::select! {
+            biased;
+            signal = signals.recv() => {
+                group.signal(signal?);
+                received = received.max(signal);
+            }
+            exited = group.exited() => match exited {
+                Ok(()) => break,
+                Err(error) => return Some((Err(error), None)),
+            },
+        }
+    }
+    let killed = leftovers::wait(group, grace, signals, received).await;
+    Some((group.reap().await, killed))
+}
+
+async fn feed(pipe: Option<ChildStdin>, data: Bytes) {
+    if let Some(mut pipe) = pipe {
+        // A process may exit without reading all of its input.
+        let _ = pipe.write_all(&data).await;
+    }
+}
+
+impl Flow<'_> {
+    /// Reads a pipe to its end, and passes the masked data to `keep`. It is also logged if `shown`
+    /// is set.
+    async fn read(
+        &self,
+        pipe: Option<impl AsyncRead + Unpin>,
+        shown: Option<Pipe>,
+        mut keep: impl FnMut(&[u8]),
+    ) {
+        let Some(mut pipe) = pipe else { return };
+        let mut over = self.over.clone();
+        let (mut left, mut grace) = (PIPE_BYTES_MAX, PIPE_GRACE);
+        let (mut buffer, mut held) = (BytesMut::new(), Bytes::new());
+        loop {
+            // The rest of an allocation is used first, so that small writes do not cost one
+            // allocation each.
+            if buffer.capacity() < self.read_bytes / 4 {
+                buffer.reserve(self.read_bytes);
+            }
+            let is_over = *over.borrow();
+            let read = if is_over {
+                let began = tokio::time::Instant::now();
+                let read = tokio::time::timeout(grace, pipe.read_buf(&mut buffer)).await;
+                grace = grace.saturating_sub(began.elapsed());
+                read
+            } else {
+                tokio::select! {
+                    biased;
+                    read = pipe.read_buf(&mut buffer) => Ok(read),
+                    _ = over.changed() => continue,
+                }
+            };
+            self.is_cut_off.fetch_or(read.is_err(), Ordering::Relaxed);
+            let Ok(Ok(n @ 1..)) = read else { break };
+            let data = self.mask.chunk(&mut held, buffer.split().freeze());
+            keep(&data);
+            self.write(shown, data).await;
+            if is_over {
+                left = left.saturating_sub(n);
+                if left == 0 {
+                    return self.is_cut_off.store(true, Ordering::Relaxed);
+                }
+            }
+        }
+        let rest = self.mask.all(held);
+        keep(&rest);
+        self.write(shown, rest).await;
+    }
+
+    /// Logs output once flow control allows it.
+    async fn write(&self, pipe: Option<Pipe>, data: Bytes) {
+        let Some(pipe) = pipe.filter(|_| !data.is_empty()) else { return };
+        let written = self.written.load(Ordering::Relaxed);
+        if *self.allowed.borrow() <= written {
+            // An error means that the attempt has finished.
+            let _ = self.allowed.clone().wait_for(|allowed| *allowed > written).await;
+        }
+        self.written.fetch_add(weight(data.len()), Ordering::Relaxed);
+        self.log.write_to(pipe, data).await;
+    }
+}
+
+/// The part of stdout that becomes the result, within the size limit.
+struct Kept {
+    which: Stdout,
+    data: VecDeque<u8>,
+}
+
+impl Kept {
+    const fn new(which: Stdout) -> Self {
+        Self { which, data: VecDeque::new() }
+    }
+
+    fn push(&mut self, data: &[u8]) {
+        match self.which {
+            Stdout::Result => {
+                // One extra byte shows that the limit was exceeded (P7.8).
+                let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
+                self.data.extend(&data[..data.len().min(room)]);
+            }
+            Stdout::Logged => {
+                self.data.extend(data);
+                let surplus = self.data.len().saturating_sub(limits::OUTPUT_TAIL_BYTES_MAX);
+                self.data.drain(..surplus);
+            }
+        }
+    }
+}
+
+/// Converts output to a result. JSON and binary data stay as they are, and other text becomes a
+/// JSON string without its final newline.
+pub(super) fn result_of(data: Vec<u8>) -> Bytes {
+    if data.is_empty() || data.len() > limits::RESULT_BYTES_MAX {
+        return data.into();
+    }
+    if serde_json::from_slice::<&serde_json::value::RawValue>(&data).is_ok() {
+        return Bytes::copy_from_slice(data.trim_ascii());
+    }
+    match std::str::from_utf8(&data) {
+        Ok(text) => {
+            let text = text.strip_suffix('\n').unwrap_or(text);
+            serde_json::Value::from(text).to_string().into()
+        }
+        Err(_) => data.into(),
+    }
+}
+
+/// Converts an exit status to the attempt's outcome. Every failure is marked retryable, because the
+/// leader applies the task's `no_retry_exit`.
+fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> Ending {
+    let again_after = again_after.filter(|_| status.code() == Some(NOT_NOW));
+    let (code, error) = match (status.code(), status.signal()) {
+        (Some(0), _) => (0, String::new()),
+        (Some(code), _) if again_after.is_some() => (code, ASKED_AGAIN.to_owned()),
+        (Some(code), _) => (code, format!("exit code {code}")),
+        (None, signal) => {
+            let signal = signal.unwrap_or_default();
+            (-signal, format!("killed by signal {signal}"))
+        }
+    };
+    Ending {
+        succeeded: code == 0,
+        retryable: true,
+        exit_code: Some(code),
+        output,
+        error: error.into(),
+        again_after,
+        retry_after: None,
+        conclusive: false,
+    }
+}
+
+/// The outcome of a program that cannot be started, with a shell's exit code. It is retryable,
+/// because another worker may have the program.
+fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> Ending {
+    let exit_code = match error.kind() {
+        io::ErrorKind::NotFound => Some(127),
+        io::ErrorKind::PermissionDenied => Some(126),
+        _ => None,
+    };
+    let text = match cwd {
+        Some(cwd) if !Path::new(cwd).is_dir() => {
+            format!("cannot start {program:?}: working directory {cwd:?} does not exist")
+        }
+        _ => format!("cannot start {program:?}: {error}"),
+    };
+    Ending { exit_code, ..Ending::failure(text, true) }
+}

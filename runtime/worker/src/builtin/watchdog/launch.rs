@@ -1,0 +1,52 @@
+//! The launcher: the first process of a command, which registers with the watchdog and then
+//! executes the command. If it cannot register, the command does not run.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+
+use dtask_client::platform::open_shared_pipe;
+use rustix::process::{getpid, getppid};
+
+use super::frame::Frame;
+
+/// The exit code of a shell that cannot find a program. The worker reads the cause from its pipe.
+const NOT_STARTED: u8 = 127;
+
+/// `words` are the worker's pid, the watchdog's pipe, the failure pipe, the limit on open files
+/// (empty to keep it), the program and its arguments.
+pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
+    let (Some(worker), Some(watchdog), Some(failures), Some(files), Some(program)) =
+        (words.next(), words.next(), words.next(), words.next(), words.next())
+    else {
+        return ExitCode::from(NOT_STARTED);
+    };
+    if let Some(given) = files.to_str().and_then(|files| files.parse().ok()) {
+        dtask_client::files::lower(given);
+    }
+    // Opened before `exec`, so that the handler does not inherit it.
+    // SAFETY: the worker shared this pipe for this call alone.
+    let failures = unsafe { open_shared_pipe(&failures) };
+    let error = match register(&worker, &watchdog) {
+        Ok(()) => Command::new(program).args(words).exec(),
+        Err(error) => error,
+    };
+    let failed = Frame::Failed(getpid(), error.raw_os_error().unwrap_or_default());
+    // An error means that the worker is gone.
+    let _ = failures.and_then(|mut pipe| pipe.write_all(&failed.bytes()));
+    ExitCode::from(NOT_STARTED)
+}
+
+/// Writes this process's id to the watchdog's pipe before any of the handler runs (S11).
+fn register(worker: &OsStr, watchdog: &OsStr) -> io::Result<()> {
+    // SAFETY: the worker shared this pipe for this call alone.
+    let mut pipe = unsafe { open_shared_pipe(watchdog) }?;
+    // The worker is still the parent after the pipe was opened, so the pipe is not that of another
+    // process that has reused its pid.
+    let parent = getppid().map(|pid| pid.to_string());
+    if parent.is_none_or(|parent| worker != parent.as_str()) {
+        return Err(rustix::io::Errno::SRCH.into());
+    }
+    pipe.write_all(&Frame::Watch(getpid()).bytes())
+}

@@ -1,0 +1,51 @@
+//! The watchdog: a separate process that kills a worker's commands if the worker is dead, or frozen
+//! beyond its lease (P7.4). It runs the worker's binary again, in its own session.
+//!
+//! A pipe tells it one deadline and every process group. Each command starts as that binary too
+//! (`launch`), and registers itself before `exec`, so no command runs unwatched. When the pipe
+//! closes, the watchdog kills all groups, waits for them to exit and reports the worker's death to
+//! the leader.
+
+mod frame;
+mod handle;
+mod heir;
+mod launch;
+mod process;
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dtask_client::platform::init;
+
+use frame::{LAUNCH, NAME, WATCH};
+pub(super) use handle::Watchdog;
+pub use heir::Heir;
+
+/// The longest that a watchdog outlives its worker: 10 s for the handlers to exit, and 10 s to find
+/// a leader.
+const OUTLIVES_MAX: Duration = Duration::from_secs(20);
+
+/// Runs the watchdog or the launcher and returns its exit code, if this process was started as one.
+/// Every binary that is passed to [`crate::Handlers::watchdog`] must call this first in `main`.
+pub fn intercept() -> Option<ExitCode> {
+    let mut words = std::env::args_os().skip(1);
+    let first = words.next()?;
+    if first == WATCH {
+        Some(process::run())
+    } else if first == LAUNCH {
+        Some(launch::run(words))
+    } else {
+        None
+    }
+}
+
+/// If this process is PID 1, makes it an init process and returns in a child of it. If that child
+/// crashes, the init process keeps the container alive until the watchdog has told the leader.
+///
+/// # Safety
+/// The process must have only one thread.
+pub unsafe fn fork_if_pid_1() -> io::Result<()> {
+    // SAFETY: the caller gives the same guarantee.
+    unsafe { init::fork_if_pid_1(init::Helper { name: NAME, timeout: OUTLIVES_MAX }) }
+}

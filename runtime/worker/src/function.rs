@@ -1,0 +1,131 @@
+//! Handlers that are async functions in the worker's own process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::frame::{Assignment, Progress};
+use dtask_core::worker::{Ending, Signal};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
+
+/// The argument of a function handler, through which it reads its attempt and reports on it.
+#[derive(Clone, Debug)]
+pub struct TaskHandle {
+    pub assignment: Arc<Assignment>,
+    stop: CancellationToken,
+    log: Log,
+}
+
+impl TaskHandle {
+    /// Resolves when the function must stop: on cancellation, timeout, lease loss or the end of a
+    /// drain. After a grace period, its future is dropped.
+    pub async fn stopped(&mut self) {
+        self.stop.cancelled().await;
+    }
+
+    /// The signal of [`TaskHandle::stopped`] as a token, which other tasks and threads can hold.
+    pub const fn cancellation(&self) -> &CancellationToken {
+        &self.stop
+    }
+
+    pub async fn log(&self, text: impl Into<Bytes>) {
+        self.log.write(text.into()).await;
+    }
+
+    /// Reports progress, from 0 to 100.
+    pub async fn progress(&self, percent: u32, note: &str) {
+        self.log.progress(Progress::new(percent, note)).await;
+    }
+
+    /// Saves a checkpoint of at most 16 KiB, which the run's next attempt finds in its assignment.
+    pub async fn save(&self, data: impl Into<Bytes>) {
+        self.log.save(data.into()).await;
+    }
+}
+
+/// The error that a function handler returns.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct TaskError {
+    pub message: String,
+    pub retryable: bool,
+    /// If set, this is not a failure: the function asks to be run again after this delay.
+    pub again_after: Option<Duration>,
+}
+
+impl TaskError {
+    pub fn retry(message: impl Into<String>) -> Self {
+        Self { message: message.into(), retryable: true, again_after: None }
+    }
+
+    /// A failure that is not retried.
+    pub fn fatal(message: impl Into<String>) -> Self {
+        Self { message: message.into(), retryable: false, again_after: None }
+    }
+
+    /// Requests another attempt after `wait`, without using up a retry.
+    pub fn again_after(wait: Duration) -> Self {
+        Self { again_after: Some(wait), ..Self::retry(ASKED_AGAIN) }
+    }
+}
+
+pub(super) struct FunctionRunner<F> {
+    function: Arc<F>,
+}
+
+impl<F> FunctionRunner<F> {
+    pub(super) fn new(function: F) -> Self {
+        Self { function: Arc::new(function) }
+    }
+}
+
+impl<F, R> Runner for FunctionRunner<F>
+where
+    F: Fn(TaskHandle) -> R + Send + Sync + 'static,
+    R: Future<Output = Result<Bytes, TaskError>> + Send + 'static,
+{
+    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+        let stop = CancellationToken::new();
+        let asks = stop.clone();
+        let log = events.log().clone();
+        let handle = TaskHandle { assignment: Arc::from(assignment), stop, log };
+        let function = self.function.clone();
+        let task = tokio::spawn(async move {
+            events.started().await;
+            let ending = match function(handle).await {
+                Ok(output) => Ending::success(output),
+                Err(TaskError { message, retryable, again_after }) => {
+                    Ending { again_after, ..Ending::failure(message, retryable) }
+                }
+            };
+            events.ended(ending).await;
+        });
+        Begun::Running(Box::new(FunctionControl { asks, task }))
+    }
+}
+
+struct FunctionControl {
+    asks: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl Control for FunctionControl {
+    fn signal(&mut self, signal: Signal) {
+        // A kill may come without a preceding `Term`, and blocking code can see only the token.
+        self.asks.cancel();
+        if signal == Signal::Kill {
+            self.task.abort();
+        }
+    }
+}
+
+impl Drop for FunctionControl {
+    /// Runs when the attempt has finished or the worker has stopped.
+    fn drop(&mut self) {
+        self.asks.cancel();
+        self.task.abort();
+    }
+}

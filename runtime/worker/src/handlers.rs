@@ -1,0 +1,119 @@
+//! The registry of a worker's handlers by task type.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dtask_core::frame::Assignment;
+use dtask_core::time::Instant;
+use dtask_core::worker::Ending;
+
+use super::Grace;
+use super::alarm::Alarm;
+use super::builtin::BuiltinSettings;
+use super::function::{FunctionRunner, TaskError, TaskHandle};
+use crate::runner::{Begun, Events, Runner};
+
+/// The error of registering a handler.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HandlerError {
+    #[error("more than one handler is registered for task type {0:?}")]
+    Twice(String),
+    #[error("invalid handler {0:?}; use TYPE=COMMAND, such as resize=./resize.sh")]
+    Malformed(String),
+}
+
+/// The handlers of a worker by task type, and the settings that they share.
+#[derive(Default)]
+pub struct Handlers {
+    runners: BTreeMap<Box<str>, Arc<dyn Runner>>,
+    /// Kills this process if a function outlives its lease.
+    pub(super) alarm: Option<Alarm>,
+    pub(super) grace: Grace,
+    pub(super) builtin: BuiltinSettings,
+}
+
+impl Handlers {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Registers a custom runner. Like every other registration, it fails if the type has a
+    /// handler.
+    pub fn runner(
+        mut self,
+        kind: impl Into<Box<str>>,
+        runner: impl Runner,
+    ) -> Result<Self, HandlerError> {
+        let kind = kind.into();
+        if self.runners.contains_key(&kind) {
+            return Err(HandlerError::Twice(kind.into()));
+        }
+        self.runners.insert(kind, Arc::new(runner));
+        Ok(self)
+    }
+
+    /// Registers an async function. When it must stop, [`TaskHandle::stopped`] resolves, and later
+    /// its future is dropped. Code that never awaits cannot be stopped, so it should protect its
+    /// side effects with the fencing token.
+    pub fn function<F, R>(
+        self,
+        kind: impl Into<Box<str>>,
+        function: F,
+    ) -> Result<Self, HandlerError>
+    where
+        F: Fn(TaskHandle) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<Bytes, TaskError>> + Send + 'static,
+    {
+        self.runner(kind, FunctionRunner::new(function))
+    }
+
+    /// Calls `set` whenever the time changes at which this process must be killed, because a
+    /// function would otherwise outlive its lease. The time is on the monotonic clock, or `None`
+    /// while nothing runs.
+    pub fn alarm(self, set: impl FnMut(Option<Instant>) + Send + Sync + 'static) -> Self {
+        Self { alarm: Some(Alarm::new(Box::new(set))), ..self }
+    }
+
+    /// Sets the grace periods. Call it before you register commands.
+    pub fn grace(self, grace: Grace) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// Registers a type whose attempts succeed immediately, without a tokio task (`dtask bench`).
+    pub fn noop(self, kind: impl Into<Box<str>>) -> Result<Self, HandlerError> {
+        self.runner(kind, Noop)
+    }
+
+    pub fn kinds(&self) -> Vec<Box<str>> {
+        self.runners.keys().cloned().collect()
+    }
+
+    pub(super) fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+        match self.runners.get(&assignment.kind) {
+            Some(runner) => runner.begin(assignment, events),
+            None => {
+                events.unused();
+                let text =
+                    format!("this worker has no handler for task type {:?}", assignment.kind);
+                Begun::Ended(Ending::failure(text, true))
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Handlers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.runners.keys()).finish()
+    }
+}
+
+struct Noop;
+
+impl Runner for Noop {
+    fn begin(&self, _: Box<Assignment>, events: Events) -> Begun {
+        events.unused();
+        Begun::Ended(Ending::success(Bytes::new()))
+    }
+}

@@ -1,0 +1,61 @@
+//! The worker behind `dtask work`, `dtask dev` and the Rust SDK. It hosts the state machine in
+//! `dtask_core::worker`, which makes all decisions: this crate keeps the connection and runs
+//! handlers.
+//!
+//! Register handlers in [`Handlers`], then await [`run`].
+
+mod alarm;
+#[cfg_attr(not(feature = "builtin"), path = "no_builtin.rs")]
+mod builtin;
+mod config;
+mod function;
+mod grace;
+mod handlers;
+mod host;
+mod runner;
+mod search;
+mod session;
+#[cfg(all(test, feature = "builtin"))]
+mod tests;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
+
+#[cfg(feature = "builtin")]
+pub use builtin::{Requests, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
+pub use config::{Drained, WorkConfig, WorkError, random_instance};
+pub use function::{TaskError, TaskHandle};
+pub use grace::Grace;
+pub use handlers::{HandlerError, Handlers};
+pub use runner::{Begun, Control, Events, Log, Runner};
+
+/// Runs a worker until `shutdown` resolves, and then drains it. Dropping the future kills every
+/// handler.
+///
+/// # Errors
+///
+/// The configuration is invalid, or the cluster rejects the worker. If the cluster is unreachable,
+/// the worker keeps trying.
+pub async fn run(
+    config: WorkConfig,
+    shutdown: impl Future<Output = ()>,
+) -> Result<Drained, WorkError> {
+    config::check(&config)?;
+    let (stop, stopping) = oneshot::channel();
+    let mut life = live(config, stopping);
+    tokio::select! {
+        biased;
+        () = shutdown => drop(stop),
+        ended = &mut life => return ended,
+    }
+    life.await
+}
+
+/// Boxed, so that the event loop is compiled in this crate, which is optimized for speed, and not
+/// in each crate that awaits it.
+fn live(
+    config: WorkConfig,
+    stopping: oneshot::Receiver<()>,
+) -> BoxFuture<'static, Result<Drained, WorkError>> {
+    Box::pin(host::run(config, false, async move { stopping.await.unwrap_or(()) }))
+}

@@ -1,0 +1,132 @@
+//! The interface between the worker's event loop and a handler: starting an attempt, signalling it
+//! and receiving its events.
+
+use bytes::Bytes;
+use dtask_core::frame::{Assignment, Pipe, Progress};
+use dtask_core::id::Token;
+use dtask_core::worker::{Ending, Input, Signal};
+use tokio::sync::mpsc;
+
+/// The error text of an attempt whose handler has requested a later one.
+pub(super) const ASKED_AGAIN: &str = "the handler asked to be run again later";
+
+/// Starts the attempts of one task type.
+pub trait Runner: Send + Sync + 'static {
+    /// Starts an attempt. Unless it finishes immediately, it must report its end to `events` and
+    /// obey the returned control.
+    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun;
+}
+
+/// The result of [`Runner::begin`].
+pub enum Begun {
+    /// The attempt finished immediately, and did not use `events`.
+    Ended(Ending),
+    Running(Box<dyn Control>),
+}
+
+/// The event loop's handle to a running attempt.
+pub trait Control: Send + 'static {
+    /// Asks the attempt to stop, or kills it.
+    fn signal(&mut self, signal: Signal);
+
+    /// Lets the attempt write output up to this total size, as [`dtask_core::worker::weight`]
+    /// measures it. An attempt that ignores the limit loses the output that an attached reader does
+    /// not take in time.
+    fn allow(&mut self, weight: u64) {
+        let _ = weight;
+    }
+}
+
+/// Reports the start and end of an attempt. If it is dropped without [`Events::ended`], it reports
+/// a failure, so that an attempt is not forgotten when its handler panics.
+#[derive(Debug)]
+pub struct Events {
+    log: Log,
+    told: bool,
+}
+
+/// Reports an attempt's live output, progress and checkpoints. Anything after its end is dropped.
+#[derive(Clone, Debug)]
+pub struct Log {
+    token: Token,
+    inbox: mpsc::Sender<Input>,
+}
+
+impl Log {
+    /// Appends to the attempt's log. It waits while the event loop is behind, which slows a handler
+    /// that writes too fast.
+    pub async fn write(&self, data: Bytes) {
+        self.write_to(Pipe::Stderr, data).await;
+    }
+
+    pub async fn progress(&self, progress: Progress) {
+        let _ = self.inbox.send(Input::Progress { token: self.token, progress }).await;
+    }
+
+    /// Saves a checkpoint for the next attempt of the run.
+    pub async fn save(&self, data: Bytes) {
+        let _ = self.inbox.send(Input::Saved { token: self.token, data }).await;
+    }
+
+    /// Like [`Log::write`], for output from a particular pipe.
+    pub(super) async fn write_to(&self, pipe: Pipe, data: Bytes) {
+        if !data.is_empty() {
+            // An error means that the worker has stopped.
+            let _ = self.inbox.send(Input::Output { token: self.token, pipe, data }).await;
+        }
+    }
+}
+
+impl Events {
+    pub(super) const fn new(token: Token, inbox: mpsc::Sender<Input>) -> Self {
+        Self { log: Log { token, inbox }, told: false }
+    }
+
+    /// Discards this value without a report, for an attempt that finishes within [`Runner::begin`].
+    pub fn unused(mut self) {
+        self.told = true;
+    }
+
+    /// Reports that a client reads the output live, so none may be dropped. Call it before
+    /// `started`.
+    pub async fn attached(&self) {
+        let _ = self.log.inbox.send(Input::Attached { token: self.log.token }).await;
+    }
+
+    pub async fn started(&self) {
+        let _ = self.log.inbox.send(Input::Started { token: self.log.token }).await;
+    }
+
+    pub const fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// Reports the result. The handler and all of its processes must have stopped.
+    pub async fn ended(mut self, ending: Ending) {
+        // `has_reported` is set after the wait, so that a task that is aborted during it still reports a
+        // failure.
+        if let Ok(permit) = self.log.inbox.reserve().await {
+            permit.send(Input::Ended { token: self.log.token, ending });
+        }
+        self.told = true;
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        if self.told {
+            return;
+        }
+        let ending = Ending::failure(
+            "the handler exited without a result (it panicked or was killed)",
+            true,
+        );
+        let input = Input::Ended { token: self.log.token, ending };
+        if let Err(mpsc::error::TrySendError::Full(input)) = self.log.inbox.try_send(input) {
+            let inbox = self.log.inbox.clone();
+            tokio::spawn(async move {
+                let _ = inbox.send(input).await;
+            });
+        }
+    }
+}
