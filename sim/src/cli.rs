@@ -1,9 +1,11 @@
-//! What the command line can do: run seeds, print hashes, prove that lies are caught.
+//! The `dtask-sim` command line: runs seeds, prints trace hashes and checks that the simulator
+//! detects deliberate bugs.
 
-use std::path::PathBuf;
-
+use anyhow::Result;
 use clap::{Parser, Subcommand};
+use dtask_core::seeded_bugs::Bug;
 
+use crate::mutants::catalog;
 use crate::run::{
     EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, Plan, differing, exit_code, report, run,
     run_seed,
@@ -57,6 +59,9 @@ enum Command {
         /// Print how often each coverage probe was reached.
         #[arg(long)]
         probes: bool,
+        /// Switch on this seeded bug. Requires the `seeded-bugs` feature.
+        #[arg(long, value_parser = mutants::parse)]
+        bug: Option<Bug>,
     },
     /// Print the trace hash of each seed, one per line: `profile seed hash`.
     Hashes {
@@ -69,25 +74,32 @@ enum Command {
     },
     /// Check that the simulator detects a host that skips fsync. Exit with status 1 if it does not.
     Canary,
-    /// Apply each patch of `sim/mutants` to a copy of the workspace and count the seeds until an
-    /// invariant fails.
+    /// Switch on each seeded bug in turn and find a seed that catches it. Exit with status 1 if a
+    /// bug survives. Requires the `seeded-bugs` feature.
     Mutants {
-        /// Only patches whose names start with this text (default: all).
-        only: Vec<String>,
-        /// Give up after this many seeds.
+        /// Names of the bugs to run (default: all).
+        #[arg(value_parser = mutants::parse)]
+        only: Vec<Bug>,
+        /// Number of seeds to search when a bug's recorded seed misses it.
         #[arg(long, default_value_t = 200)]
         seeds: u64,
-        /// Root directory of the workspace.
-        #[arg(long, default_value = ".")]
-        workspace: PathBuf,
+        /// Save newly found seeds in sim/seeds/mutants.txt.
+        #[arg(long, conflicts_with = "without")]
+        record: bool,
+        /// Describe the bugs instead of running them.
+        #[arg(long)]
+        list: bool,
     },
 }
 
 impl Cli {
-    /// Does it, and returns the exit code.
-    pub fn run(self) -> i32 {
-        check::leave_out(self.without.clone());
-        match self.command {
+    /// Runs the command and returns the process's exit status.
+    pub fn run(self) -> Result<i32> {
+        check::leave_out(self.without);
+        if let Command::Run { bug: Some(bug), .. } = self.command {
+            mutants::switch_on(bug)?;
+        }
+        Ok(match self.command {
             Command::Run { seed: Some(seed), profile, verbose, .. } => one(seed, profile, verbose),
             Command::Run {
                 seeds,
@@ -116,12 +128,17 @@ impl Cli {
                 0
             }
             Command::Canary => canary(),
-            Command::Mutants { only, seeds, workspace } => {
-                let mut hunt = vec!["run".to_owned(), format!("--seeds={seeds}")];
-                hunt.extend(self.without.iter().map(|check| format!("--without={check}")));
-                mutants::run(&workspace, &only, &hunt)
+            Command::Mutants { only, seeds, record, list } => {
+                let bugs = if only.is_empty() { catalog::ALL } else { &only };
+                if list {
+                    for &bug in bugs {
+                        println!("{:<28} {}", mutants::name(bug), catalog::describe(bug));
+                    }
+                    return Ok(0);
+                }
+                i32::from(mutants::run(bugs, seeds, record)? > 0)
             }
-        }
+        })
     }
 }
 
@@ -158,7 +175,7 @@ fn one(seed: u64, profile: Option<Profile>, verbose: bool) -> i32 {
     code
 }
 
-/// Seeds of a run whose traces are compared with a second run of theirs.
+/// The number of seeds that are run a second time to detect nondeterminism.
 const REPEATED: usize = 4;
 
 fn many(plan: &Plan, probes: bool) -> i32 {
@@ -197,7 +214,7 @@ fn many(plan: &Plan, probes: bool) -> i32 {
     }
 }
 
-/// The trace hashes of seeds, one a line.
+/// Returns one line for each seed: `profile seed hash`.
 pub fn hashes(first: u64, seeds: u64) -> String {
     let mut text = String::new();
     run(&Plan { stop_at_failure: false, ..plan(first, seeds, None) }, |config, outcome| {
@@ -207,7 +224,7 @@ pub fn hashes(first: u64, seeds: u64) -> String {
     text
 }
 
-/// Seeds that a lying host may survive.
+/// The number of seeds within which a host that skips fsync must be detected.
 const CANARY_SEEDS: u64 = 64;
 
 fn canary() -> i32 {
@@ -223,7 +240,9 @@ fn canary() -> i32 {
             0
         }
         _ => {
-            println!("a host that answers Persisted before the sync survived {CANARY_SEEDS} seeds");
+            println!(
+                "a host that reports Persisted before the fsync survived {CANARY_SEEDS} seeds"
+            );
             1
         }
     }

@@ -1,7 +1,8 @@
-//! The World: a simulator of whole DTask clusters that finds bugs before users do and hands them
-//! over as seeds. docs/internals/simulation.md says which faults it knows and how to repeat a seed.
+//! A deterministic simulator of whole DTask clusters. It injects faults (`world`), checks
+//! invariants (`check`) and reports each failure as a seed that repeats it. See
+//! docs/internals/simulation.md.
 //!
-//! Under `--cfg madsim` the module `shells` runs the unchanged shells of the runtime as a cluster.
+//! Under `--cfg madsim`, the module `shells` runs the real I/O hosts as a simulated cluster.
 
 pub mod check;
 #[cfg(not(madsim))]

@@ -1,11 +1,11 @@
-//! The command line of the World.
+//! The `dtask-sim` binary. It does nothing in a madsim build, which only runs tests.
 
 #[cfg(madsim)]
 fn main() {}
 
 #[cfg(not(madsim))]
-fn main() -> std::process::ExitCode {
+fn main() -> anyhow::Result<std::process::ExitCode> {
     use clap::Parser as _;
-    let code = dtask_sim::cli::Cli::parse().run();
-    std::process::ExitCode::from(u8::try_from(code).unwrap_or(1))
+    let code = dtask_sim::cli::Cli::parse().run()?;
+    Ok(std::process::ExitCode::from(u8::try_from(code).unwrap_or(1)))
 }

@@ -1,4 +1,4 @@
-//! Many seeds: run in parallel, judged, counted, reported; and the commands around them.
+//! Runs seeds in parallel, summarizes their outcomes and formats failure reports.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,15 +12,15 @@ use crate::world::config::{Config, Profile};
 use crate::world::trace::Probes;
 use crate::world::{Outcome, Sabotage, World};
 
-/// Exit code: a machine panicked.
+/// Exit status when a state machine panicked.
 pub const EXIT_CRASH: i32 = 127;
-/// Exit code: something that should have happened did not.
+/// Exit status for a violated liveness invariant.
 pub const EXIT_LIVENESS: i32 = 128;
-/// Exit code: something happened that must not.
+/// Exit status for a violated safety invariant or resource limit.
 pub const EXIT_SAFETY: i32 = 129;
-/// Exit code: the same seed gave two traces.
+/// Exit status when one seed produced two different traces.
 pub const EXIT_NONDETERMINISM: i32 = 130;
-/// Exit code: a probe was demanded and not met.
+/// Exit status when a required coverage probe was not reached.
 pub const EXIT_UNPROBED: i32 = 131;
 
 thread_local! {
@@ -28,7 +28,8 @@ thread_local! {
     static IN_SEED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Panics of a seed are caught and reported with their place; the default hook would print them in between.
+/// Installs a panic hook that saves a seed's panic message for its report. The default hook would
+/// print it in the middle of other output.
 fn quiet_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -40,7 +41,7 @@ fn quiet_panics() {
     });
 }
 
-/// Runs one seed. A panic of a machine is a failed invariant; it is never restarted.
+/// Runs one seed. A panic in a state machine ends the run with the violation `PANIC`.
 pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> Outcome {
     quiet_panics();
     let run = AssertUnwindSafe(|| {
@@ -71,22 +72,19 @@ pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> Outcome {
     }
 }
 
-/// What a set of seeds came to.
+/// The totals of a set of seeds.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// Seeds run.
     pub seeds: u64,
     /// Simulated time, in microseconds.
     pub simulated: u64,
-    /// Events.
     pub events: u64,
-    /// Probes met.
     pub probes: Probes,
-    /// Failed seeds, in the order of the seeds.
+    /// The failed seeds, in ascending order.
     pub failures: Vec<(Config, Outcome)>,
     /// Real time, in milliseconds.
     pub wall_ms: u128,
-    /// Hash over all hashes.
+    /// A hash of all the seeds' trace hashes.
     pub hash: u64,
 }
 
@@ -102,7 +100,7 @@ impl Summary {
         }
     }
 
-    /// The last line of a run.
+    /// Formats the totals as the last line of the output.
     pub fn line(&self) -> String {
         format!(
             "seeds={} simulated_s={} wall_s={:.1} events={} probes={}/{} violations={}",
@@ -116,7 +114,7 @@ impl Summary {
         )
     }
 
-    /// The exit code of a run: the gravest failure counts.
+    /// The exit status for the most serious failure: safety, then a panic, then liveness.
     pub fn exit_code(&self) -> i32 {
         self.failures
             .iter()
@@ -131,7 +129,7 @@ impl Summary {
     }
 }
 
-/// The exit code for a violation.
+/// Maps a violation to the process's exit status.
 pub fn exit_code(violation: &Violation) -> i32 {
     match violation.id {
         "PANIC" => EXIT_CRASH,
@@ -143,31 +141,33 @@ pub fn exit_code(violation: &Violation) -> i32 {
 /// Which seeds to run, and when to stop.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The first.
     pub first: u64,
-    /// How many.
     pub count: u64,
-    /// The bias; `None` takes each hunting profile in turn.
+    /// The fault profile. With `None`, each seed gets its [`default_profile`].
     pub profile: Option<Profile>,
     /// Stop after this much real time.
     pub seconds: Option<u64>,
-    /// Stop at the first failure.
+    /// Stop after the batch of seeds that has the first failure.
     pub stop_at_failure: bool,
-    /// Go on until each probe was met, for at most this many seeds.
+    /// Run further seeds until every coverage probe is reached, up to this many in total.
     pub probed_within: u64,
-    /// A break of the host.
+    /// A deliberate fault in the simulated host, for the canary.
     pub sabotage: Sabotage,
 }
 
 impl Plan {
-    /// The configuration of one of its seeds.
+    /// Draws the configuration of a seed.
     pub fn config(&self, seed: u64) -> Config {
-        let turn = (seed % Profile::HUNTING.len() as u64) as usize;
-        Config::draw(seed, self.profile.unwrap_or(Profile::HUNTING[turn]))
+        Config::draw(seed, self.profile.unwrap_or(default_profile(seed)))
     }
 }
 
-/// Runs seeds in parallel, in batches, so that results come in the order of the seeds.
+/// The fault profile of a seed when none is specified: seeds rotate through those with faults.
+pub fn default_profile(seed: u64) -> Profile {
+    Profile::HUNTING[(seed % Profile::HUNTING.len() as u64) as usize]
+}
+
+/// Runs the seeds in parallel batches, and passes each outcome to `seen` in the order of the seeds.
 pub fn run(plan: &Plan, mut seen: impl FnMut(&Config, &Outcome)) -> Summary {
     let begun = Instant::now();
     let mut summary = Summary::default();
@@ -199,19 +199,18 @@ pub fn run(plan: &Plan, mut seen: impl FnMut(&Config, &Outcome)) -> Summary {
     summary
 }
 
-/// A seed whose second trace is not its first.
+/// A seed that produced two different traces.
 #[derive(Clone, Debug)]
 pub struct Difference {
-    /// The seed and what it drew.
     pub config: Config,
-    /// The hash of its first trace.
+    /// The trace hash of the first run.
     pub first: u64,
-    /// The hash of its second.
+    /// The trace hash of the second run.
     pub second: u64,
 }
 
-/// Runs seeds once more and compares their traces with the hashes seen before. One that differs
-/// makes every other result worthless.
+/// Runs seeds again and returns those whose trace hash differs from the one in `seen`. Any such
+/// seed invalidates all other results.
 pub fn differing(seen: &[(Config, u64)], sabotage: Sabotage) -> Vec<Difference> {
     seen.into_par_iter()
         .map(|(config, first)| {
@@ -222,7 +221,7 @@ pub fn differing(seen: &[(Config, u64)], sabotage: Sabotage) -> Vec<Difference> 
         .collect()
 }
 
-/// The report of a failure: everything that a reader needs to repeat it.
+/// Formats a failure with the end of its trace and the command that repeats it.
 pub fn report(config: &Config, outcome: &Outcome) -> String {
     let violation = outcome.failure.as_ref().map_or_else(String::new, ToString::to_string);
     let (seed, profile) = (config.seed, config.profile);

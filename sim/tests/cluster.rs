@@ -1,5 +1,5 @@
-//! The shells as a cluster under madsim: `cargo sim --test cluster`. `DTASK_SEED=N` repeats one
-//! seed with every event, `DTASK_SEEDS=FIRST..END` hunts.
+//! Runs the real I/O hosts as a cluster under madsim: `cargo sim --test cluster`. `DTASK_SEED=N`
+//! repeats one seed and prints every event. `DTASK_SEEDS=FIRST..END` runs a range of seeds.
 #![cfg(madsim)]
 
 use std::sync::Mutex;
@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dtask_sim::shells::run::{Outcome, Sabotage, run_seed};
 use dtask_sim::shells::seen::Seen;
 
-/// Seeds of the test command.
+/// The seeds that run unless the environment selects others.
 const SEEDS: std::ops::Range<u64> = 0..120;
-/// Seeds that run a second time.
+/// The number of seeds that run twice to detect nondeterminism.
 const TWICE: u64 = 4;
 
 fn hunted() -> std::ops::Range<u64> {
@@ -27,7 +27,7 @@ fn hunted() -> std::ops::Range<u64> {
     }
 }
 
-/// Runs seeds on as many threads as there are cores, in the order of the seeds.
+/// Runs seeds on one thread per core, and returns the outcomes in the order of the seeds.
 fn run_all(seeds: impl IntoIterator<Item = u64>, verbose: bool) -> Vec<Outcome> {
     let seeds: Vec<u64> = seeds.into_iter().collect();
     let (next, outcomes) = (AtomicU64::new(0), Mutex::new(Vec::new()));
@@ -48,7 +48,7 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, verbose: bool) -> Vec<Outcome> 
 }
 
 #[test]
-fn no_seed_breaks_an_invariant_and_every_fault_is_met() {
+fn default_seeds_pass_and_reach_every_probe() {
     let single = std::env::var("DTASK_SEED").is_ok();
     let seeds = hunted();
     let outcomes = run_all(seeds.clone(), single);
@@ -71,7 +71,7 @@ fn no_seed_breaks_an_invariant_and_every_fault_is_met() {
         panic!("{}", outcome.report);
     }
     let missed = seen.missed();
-    // Other seeds, or a few of them, need not meet everything.
+    // Only the default seeds must reach every coverage probe.
     assert!(seeds != SEEDS || missed.is_empty(), "never met: {missed:?}");
 }
 
@@ -85,7 +85,7 @@ fn the_same_seed_gives_the_same_trace_twice() {
 }
 
 #[test]
-fn no_known_failure_returns() {
+fn regression_seeds_pass() {
     let text = include_str!("../seeds/shells.txt");
     let lines = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
     let seeds = lines.map(|line| {
@@ -97,18 +97,18 @@ fn no_known_failure_returns() {
     }
 }
 
-/// The id of the violation by which a broken shell is caught within some seeds.
+/// Runs a few seeds with a sabotaged host, and returns the id of the first violated invariant.
 fn caught(sabotage: Sabotage) -> Option<&'static str> {
     (0..12).find_map(|seed| run_seed(seed, sabotage, false).failure.map(|it| it.id))
 }
 
 #[test]
-fn a_host_that_says_persisted_before_the_sync_is_caught() {
+fn persisted_before_fsync_is_caught() {
     assert_eq!(caught(Sabotage::PersistedBeforeSync), Some("S4"));
 }
 
 #[test]
-fn a_history_task_that_says_stored_before_the_commit_is_caught() {
+fn stored_before_commit_is_caught() {
     let id = caught(Sabotage::StoredBeforeCommit);
     // Nodes refuse to read from a database that lacks tasks they have dropped from memory, so
     // a client's read can time out (L2) before the history is compared.

@@ -1,5 +1,5 @@
-//! The first gate: the same seed gives the same trace in two processes. Before it holds, no other
-//! result counts.
+//! Checks that a seed gives the same trace in every process. All other simulator results depend on
+//! it.
 #![cfg(not(madsim))]
 
 use std::process::Command;
@@ -8,9 +8,10 @@ use dtask_sim::run::{differing, run_seed};
 use dtask_sim::world::Sabotage;
 use dtask_sim::world::config::{Config, Profile};
 
-/// Seeds whose hashes are committed: `dtask-sim hashes --seeds 20 > sim/seeds/golden.txt`.
+/// The committed trace hashes. Refresh them with `dtask-sim hashes --seeds 20 >
+/// sim/seeds/golden.txt`.
 const GOLDEN: &str = include_str!("../seeds/golden.txt");
-/// Seeds that run in a second process.
+/// The number of seeds that also run in a second process.
 const TWICE: usize = 8;
 
 fn hashes(seeds: usize) -> String {
@@ -23,7 +24,7 @@ fn hashes(seeds: usize) -> String {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace_in_two_processes_and_as_committed() {
+fn traces_match_across_processes_and_the_golden_hashes() {
     let golden: Vec<_> = GOLDEN.lines().collect();
     assert_eq!(golden.len(), 20);
     let (first, second) = (hashes(golden.len()), hashes(TWICE));
@@ -34,14 +35,14 @@ fn the_same_seed_gives_the_same_trace_in_two_processes_and_as_committed() {
     for (committed, now) in golden.iter().zip(first.lines()) {
         assert_eq!(
             *committed, now,
-            "behaviour has changed: if that is meant, refresh sim/seeds/golden.txt and say so in \
+            "behaviour has changed: if that is intended, refresh sim/seeds/golden.txt and say so in \
              the commit"
         );
     }
 }
 
 #[test]
-fn a_trace_that_its_seed_does_not_give_again_is_told() {
+fn differing_trace_is_reported() {
     let config = Config::draw(1, Profile::Calm);
     let hash = run_seed(config.clone(), Sabotage::Honest, false).hash;
     let seen = [(config.clone(), hash), (config, !hash)];

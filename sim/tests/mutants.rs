@@ -1,51 +1,49 @@
-//! The seeded bugs fit the sources: a patch that no longer applies proves nothing about the
-//! checkers, and whoever moved the code it breaks is the one who can move the patch along.
+//! Quick checks of the seeded bugs that need no build with them: `cargo xtask mutants` runs them.
 #![cfg(not(madsim))]
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim is a folder of the workspace")
-}
+use dtask_sim::mutants::catalog::ALL;
+use dtask_sim::mutants::{name, recorded};
 
-fn patches() -> Vec<PathBuf> {
-    let mut patches: Vec<PathBuf> = fs::read_dir(workspace().join("sim/mutants"))
-        .expect("the seeded bugs are in sim/mutants")
-        .map(|entry| entry.expect("a folder that can be read").path())
-        .collect();
-    patches.sort();
-    patches
-}
+const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// What git says against `patch`, if anything. git passes over files outside its folder without
-/// an error, so that each file it looked at is counted too.
-fn objection(patch: &Path) -> Option<String> {
-    let text = fs::read_to_string(patch).expect("a patch is text");
-    let files: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("+++ b/")).collect();
-    let output = Command::new("git")
-        .args(["apply", "--check", "--verbose"])
-        .arg(patch)
-        .current_dir(workspace())
-        .env("LC_ALL", "C")
-        .output()
-        .expect("git runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let looked_at =
-        |file: &&str| said.lines().any(|line| line == format!("Checking patch {file}..."));
-    let fits = output.status.success() && !files.is_empty() && files.iter().all(looked_at);
-    (!fits).then(|| format!("{}: {said}", patch.display()))
+/// Concatenates the files under `path`, without whitespace.
+fn sources(path: &Path) -> String {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| sources(&entry.path())).collect(),
+        Err(_) => fs::read_to_string(path).unwrap_or_default().split_whitespace().collect(),
+    }
 }
 
 #[test]
-fn every_seeded_bug_applies_to_the_sources() {
-    let patches = patches();
-    assert!(!patches.is_empty(), "no seeded bugs");
-    let mut wrong = Vec::new();
-    for patch in &patches {
-        assert_eq!(patch.extension().and_then(|it| it.to_str()), Some("patch"), "{patch:?}");
-        wrong.extend(objection(patch));
+fn every_bug_has_exactly_one_switch_in_core() {
+    let core = sources(&Path::new(WORKSPACE).join("core/src"));
+    for bug in ALL {
+        assert_eq!(core.matches(&format!("Bug::{bug:?}.is_on()")).count(), 1, "{bug:?}");
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn every_bug_has_a_recorded_seed() {
+    let mut bugs: Vec<String> = ALL.iter().copied().map(name).collect();
+    bugs.sort();
+    let recorded: Vec<String> = recorded().expect("a valid seeds file").into_keys().collect();
+    assert_eq!(recorded, bugs, "run `cargo xtask mutants --record`");
+}
+
+#[test]
+fn no_default_build_enables_seeded_bugs() {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--offline", "--workspace", "--invert", "dtask-core"])
+        .args(["--depth", "0", "--format", "{p} features={f}"])
+        .current_dir(WORKSPACE)
+        .output()
+        .expect("cargo runs");
+    let tree = String::from_utf8_lossy(&output.stdout);
+    assert!(tree.starts_with("dtask-core"), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut features = tree.lines().filter_map(|line| line.rsplit_once("features="));
+    assert!(features.all(|(_, features)| !features.contains("seeded-bugs")), "{tree}");
 }

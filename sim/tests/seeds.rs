@@ -1,15 +1,16 @@
-//! The World's gates after determinism: regressions, the canary, and a few seeds.
+//! Runs a few simulator seeds, the seeds that once failed, and the canary.
 #![cfg(not(madsim))]
 
 use dtask_sim::run::{Plan, exit_code, report, run, run_seed};
 use dtask_sim::world::Sabotage;
 use dtask_sim::world::config::{Config, Profile};
 
-/// Seeds of an unoptimised run: `cargo xtask test` runs hundreds, optimised.
+/// Few seeds, because this build is barely optimized. `cargo xtask test` runs hundreds in a release
+/// build.
 const SEEDS: u64 = 16;
 
 #[test]
-fn no_seed_breaks_an_invariant() {
+fn first_seeds_pass() {
     let plan = Plan {
         first: 0,
         count: SEEDS,
@@ -27,7 +28,7 @@ fn no_seed_breaks_an_invariant() {
 }
 
 #[test]
-fn no_known_failure_returns() {
+fn regression_seeds_pass() {
     let text = include_str!("../seeds/regressions.txt");
     for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let mut words = line.split_whitespace();
@@ -42,7 +43,7 @@ fn no_known_failure_returns() {
 }
 
 #[test]
-fn a_host_that_lies_about_its_disk_is_caught() {
+fn persisted_before_fsync_is_caught() {
     let plan = Plan {
         first: 0,
         count: 64,
@@ -53,7 +54,8 @@ fn a_host_that_lies_about_its_disk_is_caught() {
         sabotage: Sabotage::PersistedBeforeSync,
     };
     let summary = run(&plan, |_, _| {});
-    let (_, outcome) = summary.failures.first().expect("the lie is caught within 64 seeds");
+    let (_, outcome) =
+        summary.failures.first().expect("the missing fsync is caught within 64 seeds");
     let violation = outcome.failure.as_ref().expect("a failure names its violation");
     assert_eq!(exit_code(violation), dtask_sim::run::EXIT_SAFETY, "{violation}");
 }

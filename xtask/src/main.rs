@@ -31,7 +31,9 @@ Commands:
       --out DIR               Directory for the packages [default: target/dist]
       --check-full            Also test every package and installation from git (requires root)
   rehearse                  Run the Compose and Kubernetes files' commands from the unpacked image
-  mutants [NN…]             Check that the simulator catches each seeded bug in sim/mutants
+  mutants [NAME…]           Check that the simulator catches all or the named seeded bugs
+      --list                  List the bugs
+      --record                Save newly found seeds in sim/seeds/mutants.txt
   matrix [CASE…]            Inject real faults into the release binaries and print a summary
       --list                  List the cases
       --short                 Run only the cases that `test real` runs

@@ -138,9 +138,11 @@ pub(crate) fn quick() -> Result<()> {
     schedule::run(QUICK, false)
 }
 
-/// Runs the seeded bugs, all or the named ones.
+/// Runs the seeded bugs, all or the named ones. The build has its own target directory, so that
+/// no binary in `target/release` ever contains them.
 pub(crate) fn mutants(which: &[&str]) -> Result<()> {
-    let mut words = vec!["run", "--release", "--quiet", "--package", "dtask-sim", "--", "mutants"];
+    let mut words = vec!["run", "--release", "--quiet", "--package", "dtask-sim"];
+    words.extend(["--features", "seeded-bugs", "--target-dir", "target/mutants", "--", "mutants"]);
     words.extend(which);
     check(cargo(&words))
 }

@@ -1,0 +1,73 @@
+//! The list of seeded bugs, with a description of each.
+
+use dtask_core::seeded_bugs::Bug;
+
+macro_rules! catalog {
+    ($($bug:ident: $description:literal,)+) => {
+        /// Every seeded bug, grouped by area.
+        pub const ALL: &[Bug] = &[$(Bug::$bug),+];
+
+        /// Describes the faulty behavior. The match makes a bug without an entry a compile error.
+        pub const fn describe(bug: Bug) -> &'static str {
+            match bug {
+                $(Bug::$bug => $description,)+
+            }
+        }
+    };
+}
+
+catalog! {
+    // Raft and storage
+    FollowerRepliesBeforeFsync: "A follower or candidate sends messages before its log is durable.",
+    VoteNotPersisted: "A node does not write its vote to disk.",
+    NodeIdReused: "A new member gets the id of a removed one.",
+    DirectoryNotSynced: "A restarted node trusts file names that were never synced.",
+    FeatureLevelIgnored: "The leader writes entries at its binary's level, not the cluster's.",
+    SnapshotLosesOpenCount: "Loading a snapshot does not count a queue's open attempts.",
+    SnapshotOutrunsDisk: "A snapshot is buffered in memory when the disk is slow.",
+    SnapshotDropsWaiters: "Installing a snapshot never replies to clients whose task finished.",
+    WrongClockStampsEntries: "A leader with a wrong clock stamps entries with it.",
+    DivergenceIgnored: "A node ignores that its digest differs from the majority's.",
+
+    // Leases and workers
+    RenewedLeaseEndsEarly: "A renewal extends a lease by half its duration.",
+    ShortestLeaseAfterElection: "A new leader gives every open attempt the shortest lease.",
+    ReportAckedBeforeCommit: "The leader acknowledges a worker's report before it commits.",
+    ResultOvertakesOutput: "A worker reports a result before an attached reader has all output.",
+    TimeoutLeaksSlot: "A worker loses a slot whenever a handler times out.",
+    DrainingWorkerGetsWork: "The leader assigns attempts to a worker that is draining.",
+
+    // Requests
+    ResendCreatesSecondTask: "A marked resend of a deleted task creates it again.",
+    RequestIdForgotten: "A repeated request with an idempotency key executes again.",
+    StaleRevisionAccepted: "An update applies although the task has a newer revision.",
+    LastRevokeNotEnforced: "A node keeps accepting the last access token after its revocation.",
+    FullKeyNotReported: "A run that waits for its concurrency key shows another wait reason.",
+
+    // Dispatch
+    OpenIgnoresPause: "An attempt that was planned before a cluster pause still opens.",
+    RateLimitDrifts: "A rate limit counts from the latest start, so early starts add up.",
+    KeyNotWokenOnClose: "The next run of a concurrency key is not queued when an attempt ends.",
+    FullKeyBlocksOldestRun: "A run with a full concurrency key hides the older runs behind it.",
+    LostAttemptSkipsBackoff: "A lost attempt is retried without its backoff.",
+    EditChangesStartedRun: "An update replaces the payload of a run that has started.",
+    QueueTimeoutCountsPause: "`queue_timeout` keeps counting while the queue is paused.",
+
+    // Schedules and workflows
+    FireAllRunsOnlyLatest: "The `fire_all` misfire policy runs only the latest missed fire time.",
+    FloodDelaysFires: "Schedules do not fire while other entries are in flight.",
+    RunOverlapsStoppingRun: "A run starts while the previous one is still stopping.",
+    BackfillCountsAsOverlap: "A backfilled run holds up the schedule's regular runs.",
+    StepWaitsForOneDependency: "A step starts when its first dependency has finished.",
+    CheckpointLost: "A checkpoint does not reach the next attempt.",
+    EveryFailureNotifies: "Every failure of a streak creates a notification.",
+
+    // History and disaster recovery
+    HistoryBacklogUnbounded: "The history backlog grows beyond its limit.",
+    GapSkipsTaskRewrite: "Tasks are not written again after a gap in history.",
+    DroppedHistoryLooksStored: "The doctor takes dropped changes for a working database.",
+    RecoveryDropsLogTail: "Recovery drops entries that the node did not know to be committed.",
+    RestoreReusesTokens: "A restored cluster reuses fencing tokens.",
+    RestoreRerunsFinishedTask: "A restored cluster keeps a task that history shows as finished.",
+    SupersededClusterRuns: "A cluster keeps running after a restore claims its database.",
+}
