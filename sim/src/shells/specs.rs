@@ -5,7 +5,9 @@ use dtask_core::rng::Rng;
 use dtask_proto::v1;
 
 use crate::world::config::log_uniform;
-use crate::world::worker::KINDS;
+
+/// The task types of the workload. The last one is for the liveness phase.
+pub(super) const KINDS: [&str; 4] = ["alpha", "beta", "gamma", "fresh"];
 
 /// When a task runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

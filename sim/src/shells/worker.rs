@@ -13,10 +13,10 @@ use dtask_process::work::{self, Handlers, TaskError, TaskHandle, WorkConfig};
 use super::books::Witness;
 use super::cluster::{self, Cluster};
 use super::seen;
+use super::specs::KINDS;
 use crate::check::Violation;
 use crate::check::effects::RunKey;
 use crate::world::config::{around, log_uniform};
-use crate::world::worker::KINDS;
 
 /// How long a worker that drains waits for its handlers.
 const DRAIN: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! B1: queues and counters stay within their bounds, looked at every few seconds.
+//! Periodic checks of the safety phase, mainly B1: queues and counters stay within their limits.
 
 use dtask_core::limits;
 
@@ -6,18 +6,18 @@ use super::World;
 use super::event::Event;
 use crate::check::{Verdict, hold};
 
-/// How often the safety phase looks at what is too dear to look at after every step.
+/// The interval of the checks that are too expensive to run after every event.
 const LOOK_MICROS: u64 = 3_000_000;
-/// Groups of writes that may wait for a log thread: far above what a turn a tick can make.
+/// The most writes that may wait for a log thread. A correct node stays far below it.
 const LOG_QUEUE_MAX: usize = 20_000;
 
-/// Entries that may follow, and the time that may pass, before what waits for history is within its
-/// bound again (P9.5): a burst of reports is a burst of entries, and a drop takes a commit.
+/// How many entries and how much time may pass before the history backlog is within its limit again
+/// (P9.5). A burst of reports is a burst of entries, and dropping changes takes a commit.
 const OVER_ENTRIES_MAX: u64 = 200;
 const OVER_MICROS_MAX: u64 = 10_000_000;
 
 impl World {
-    /// Looks, in whatever phase the run is.
+    /// Runs the periodic checks of the current phase.
     pub(super) fn sample(&mut self) -> Verdict {
         if self.healed {
             return self.liveness_look();
@@ -30,7 +30,8 @@ impl World {
         self.chain.s10_everything_unfinished_is_awaited()
     }
 
-    /// S6: what a node derives from its state (ready lists, timers, indexes, sums) fits it.
+    /// S6: the structures that a node derives from its state (ready queues, timers, indexes, sums)
+    /// match that state.
     pub(super) fn s6_derived_structures_fit(&self, node: usize) -> Verdict {
         let Some(driver) = &self.nodes[node].driver else { return Ok(()) };
         let audit = driver.machine().state().audit();
@@ -38,13 +39,12 @@ impl World {
         Ok(())
     }
 
-    /// Begins to look.
     pub(super) fn samples_begin(&mut self) {
         self.agenda.push(LOOK_MICROS, Event::Sample);
     }
 
-    /// B1: what waits for history goes beyond its bound for no longer than it takes to let the
-    /// oldest of it go. Looked at whenever the log grows.
+    /// B1: the history backlog exceeds its limit only for as long as it takes to drop its oldest
+    /// changes. Checked whenever the log grows.
     pub(super) fn b1_history_is_bounded(&mut self) -> Verdict {
         let (bytes, len) = (self.chain.state().outbox_bytes(), self.chain.len());
         let max = self.config.history.outbox_bound();
@@ -61,7 +61,7 @@ impl World {
         Ok(())
     }
 
-    /// B1: what waits anywhere is bounded.
+    /// B1: pending writes, live tasks and the attempts of each worker stay within their limits.
     pub(super) fn b1_within_bounds(&self) -> Verdict {
         for (place, node) in self.nodes.iter().enumerate() {
             let waiting = node.log.waiting();

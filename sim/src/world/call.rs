@@ -1,5 +1,5 @@
-//! Callers' questions on their way: asked at a node, forwarded once when it does not lead, answered
-//! or given up.
+//! Client requests in flight. A request goes to one node, is forwarded once if that node is not the
+//! leader, and ends with a reply or a timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,33 +14,47 @@ use super::client::Purpose;
 use super::event::{Event, Life};
 use super::trace::Probe;
 
-/// A node that is asked aside has this long to say something.
+/// The timeout of a request that only tests how one node responds.
 const ASIDE_PATIENCE_MICROS: u64 = 5_000_000;
 
-/// A question on its way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Which client asks, and what for.
     pub client: usize,
-    /// What the client will do with the answer.
     pub purpose: Purpose,
-    /// Kept for the forward.
     pub request: Request,
-    /// Where it was asked.
+    /// The node that the client sent it to.
     pub node: usize,
-    /// The node that forwards, in this life.
+    /// The node process that forwarded it to the leader.
     pub via: Option<Life>,
-    /// How often it was tried.
+    /// How many earlier tries there were.
     pub tries: u32,
-    /// How often its node looked at history for it.
+    /// How often its node has read the history database for it.
     pub looks: u32,
-    /// With whose pass it is asked.
+    /// The principal that sends it, or `None` as in an unauthenticated cluster.
     pub by: Option<Arc<Asker>>,
-    /// Term that the World's newest known leader had when it was asked.
+    /// When the client sent it, in true time.
     pub asked_at: u64,
 }
 
-/// All questions on their way.
+impl Call {
+    /// The first try of a call, without a principal.
+    pub fn new(client: usize, purpose: Purpose, request: Request, node: usize, now: u64) -> Self {
+        Self {
+            client,
+            purpose,
+            request,
+            node,
+            via: None,
+            tries: 0,
+            looks: 0,
+            by: None,
+            asked_at: now,
+        }
+    }
+}
+
+/// The requests in flight, by ticket.
 #[derive(Debug, Default)]
 pub struct Calls {
     next: u64,
@@ -59,12 +73,10 @@ impl Calls {
         self.open.get_mut(&ticket)
     }
 
-    /// How many are on their way.
     pub fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// Tells whether a submit of this id is on its way.
     pub fn has_submit_of(&self, id: &str) -> bool {
         self.open.values().any(|call| match &call.request {
             Request::Submit(tasks) | Request::Resubmit(tasks) => {
@@ -74,22 +86,23 @@ impl Calls {
         })
     }
 
-    /// Tells whether another with the same request id is on its way.
+    /// Whether a request with the same request id is in flight.
     pub fn has_one_like(&self, request: &Request) -> bool {
         let id = id_of(request);
         id.is_some() && self.open.values().any(|call| id_of(&call.request) == id)
     }
 
-    /// Tells whether none is.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 }
 
 impl World {
-    /// A client asks a node; the answer, or its absence, comes back to the client. Without
-    /// `patience` it waits for ever.
+    /// Sends a request. Its reply or its timeout comes back to the client. Without `patience` there
+    /// is no timeout.
     pub(super) fn call(&mut self, call: Call, patience: Option<u64>) {
+        self.record_specs(&call.request);
+        self.mirror_call(&call);
         let (node, request) = (call.node, call.request.clone());
         let place = self.nodes.len() + self.workers.len();
         let ticket = self.calls.add(call);
@@ -102,24 +115,25 @@ impl World {
         }
     }
 
-    /// Asks a certain node, only to see what it says.
+    /// Tells the checkers of the specs in a request before it is sent (S8, B1).
+    fn record_specs(&mut self, request: &Request) {
+        match request {
+            Request::Submit(tasks) | Request::Resubmit(tasks) => {
+                tasks.iter().for_each(|task| self.promises.invoked(task));
+                let sizes = tasks.iter().map(|it| it.id.len() + it.name.len() + it.payload.len());
+                self.largest_submit = self.largest_submit.max(sizes.sum());
+            }
+            Request::Update { task, .. } => self.promises.invoked(task),
+            _ => {}
+        }
+    }
+
+    /// Sends a request to `node` only so that the checkers see the reply. It is not retried.
     pub(super) fn aside(&mut self, node: usize, request: Request) {
-        let (purpose, asked_at) = (Purpose::Aside, self.at);
-        let call = Call {
-            client: 0,
-            purpose,
-            request,
-            node,
-            via: None,
-            tries: 0,
-            looks: 0,
-            by: None,
-            asked_at,
-        };
+        let call = Call::new(0, Purpose::Aside, request, node, self.at);
         self.call(call, Some(ASIDE_PATIENCE_MICROS));
     }
 
-    /// A question arrives at a node.
     pub(super) fn ask_arrives(
         &mut self,
         node: usize,
@@ -150,7 +164,9 @@ impl World {
         self.node_feed(node, Input::Ask { ticket, request: *request, by });
     }
 
-    /// A node answers: the host forwards a refusal by a node that does not lead, once.
+    /// Handles a node's reply as the runtime does: it forwards the request once if the node is not
+    /// the leader, or reads history if the task has left memory. Other replies are checked and
+    /// sent.
     pub(super) fn answer_leaves(&mut self, node: usize, ticket: Ticket, reply: Reply) {
         if self.outputs.awaits(ticket) {
             return self.piece_leaves(node, ticket, reply);
@@ -207,7 +223,7 @@ impl World {
         }
     }
 
-    /// An answer arrives at the caller, unless the node that forwarded has died.
+    /// Delivers a reply to the client, unless the node that forwarded the request has died.
     pub(super) fn answer_arrives(&mut self, ticket: Ticket, reply: Reply) {
         let Some(call) = self.calls.open.get(&ticket) else { return };
         if let Some(via) = call.via
@@ -220,7 +236,7 @@ impl World {
         self.client_answered(call, reply);
     }
 
-    /// A caller gives up: what happened is unknown to it.
+    /// Times out a request. The client does not know its outcome.
     pub(super) fn call_times_out(&mut self, ticket: Ticket) {
         let Some(call) = self.calls.open.remove(&ticket) else { return };
         self.note(201 + call.client as u32, "gives up", [ticket.0, 0, 0]);
@@ -231,10 +247,12 @@ impl World {
     }
 }
 
-/// A request's own id.
+/// The request id (idempotency key) of a request.
 pub(super) fn id_of(request: &Request) -> Option<&str> {
     match request {
-        Request::Trigger { request, .. } | Request::Cancel { request, .. } => request.as_deref(),
+        Request::Trigger { request, .. }
+        | Request::Cancel { request, .. }
+        | Request::Backfill { request, .. } => request.as_deref(),
         Request::Claim { request, .. } => Some(request),
         _ => None,
     }

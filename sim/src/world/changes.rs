@@ -1,345 +1,215 @@
-//! Callers who change, pause and resume tasks, and who let queues and the whole cluster stand still
-//! for a while, beside those who submit.
+//! Clients that change what exists: they edit, pause and backfill tasks, pause and limit queues,
+//! and manage access tokens and settings. Every pause and limit is lifted again later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use dtask_core::ask::{Rejection, Reply, Request, Seen, Stretch};
+use dtask_core::ask::{Rejection, Reply, Request, Seen};
 use dtask_core::id::Serial;
 use dtask_core::pass::Asker;
 use dtask_core::rng::Rng;
-use dtask_core::spec::{Misfire, NewTask, Overlap, Rate, Schedule};
+use dtask_core::spec::{NewTask, Rate, Schedule};
 use dtask_core::state::{Becomes, Missed, NewLimits};
-use dtask_core::time::Timestamp;
 
 use super::World;
 use super::call::Call;
-use super::client::{Purpose, draw_details, draw_recurrence, draw_rule};
-use super::config::{Profile as Bias, around, log_uniform, maybe};
+use super::client::Purpose;
+use super::config::{Config, Profile, around, log_uniform};
 use super::event::Event;
-use super::worker::{KEYS, KINDS, QUEUES};
+use super::names::pick;
+use super::operations::Operation;
 
-/// Tries of a change before its caller forgets it; what was paused is resumed at the healing.
+/// How often a change is tried. A pause whose resume is given up ends at the healing.
 const TRIES_MAX: u32 = 30;
-/// What goes on at once, when everybody is to go on.
+/// How many pauses and limits are lifted at a time after the healing.
 const RESUMED_AT_ONCE: usize = 16;
-/// Newest tasks that callers still think of.
-const FRESH: usize = 6;
-
-/// No limit.
+/// The limits of a queue that was never limited.
 const LIFTED: NewLimits =
     NewLimits { concurrency: Becomes::Lifted, rate: Becomes::Lifted, per_key: Becomes::Is(1) };
 
-/// What comes next.
-#[derive(Clone, Debug)]
+/// A kind of change that recurs at random times.
+#[derive(Clone, Copy, Debug)]
 pub enum Change {
-    /// Somebody changes a task.
     Edit,
-    /// Somebody pauses a task, for a while.
     Pause,
-    /// Somebody pauses a queue or the cluster, for a while.
-    Valve,
-    /// Somebody makes up for fire times of the past.
+    PauseQueue,
     Backfill,
-    /// Somebody limits a queue, for a while.
     Limit,
-    /// Somebody makes a pass, or takes one back.
-    Pass,
-    /// A client reads or changes the cluster's settings.
+    AccessToken,
     Settings,
-    /// Something is asked for, after so many tries.
-    Ask(Box<Request>, u32),
 }
 
-/// Those who change what exists; each kind of change with even odds.
+/// Each [`Change`] in order, with the range of its mean interval in a dense seed, in milliseconds.
+const CHANGES: [(Change, u64, u64); 7] = [
+    (Change::Edit, 100, 2_000),
+    (Change::Pause, 300, 5_000),
+    (Change::PauseQueue, 4_000, 30_000),
+    (Change::Backfill, 700, 10_000),
+    (Change::Limit, 1_000, 15_000),
+    (Change::AccessToken, 400, 5_000),
+    (Change::Settings, 1_000, 10_000),
+];
+
+/// The state of the clients that make changes.
 #[derive(Debug)]
 pub struct Editors {
-    rng: Rng,
-    /// Mean time between two edits, two pauses of tasks, two of queues; zero is never.
-    edit_every: u64,
-    pause_every: u64,
-    valve_every: u64,
-    backfill_every: u64,
-    limit_every: u64,
-    pass_every: u64,
-    settings_every: u64,
-    settings: Rng,
-    /// Says whether a cluster that goes on skips what it has missed.
-    skips: Rng,
-    /// What passes are drawn from.
-    pub(super) passes: Rng,
-    /// Everybody who ever had one.
+    pub(super) rng: Rng,
+    /// The mean interval of each [`Change`], in microseconds. Zero disables it.
+    intervals: [u64; CHANGES.len()],
+    /// A principal for every access token that was ever requested, oldest first.
     pub(super) holders: Vec<Arc<Asker>>,
-    /// The longest pause.
+    /// The longest pause, in microseconds.
     pause_max: u64,
-    /// Tasks that are paused at the healing stay so, and count as late nowhere.
+    /// Tasks that are paused at the healing stay paused, and must not count as overdue.
     leaves_tasks: bool,
-    made: u64,
-    /// What tasks were last asked to become.
+    /// The spec of the latest update that was sent for each task.
     asked: BTreeMap<Box<str>, NewTask>,
 }
 
 impl Editors {
-    /// Draws what they do in a seed.
-    pub fn draw(mut rng: Rng, bias: Bias) -> Self {
-        let mut limits = rng.fork("limits");
-        let limit_every =
-            if bias == Bias::Calm { 0 } else { maybe(&mut limits, 1_000_000, 20_000_000) };
-        let mut passes = rng.fork("passes");
-        let pass_every = maybe(&mut passes, 300_000, 10_000_000);
-        let mut settings = rng.fork("settings");
-        let settings_every =
-            if bias == Bias::Calm { 0 } else { maybe(&mut settings, 1_000_000, 15_000_000) };
-        let mut every = |low, high| if bias == Bias::Calm { 0 } else { maybe(&mut rng, low, high) };
+    pub fn draw(mut rng: Rng, config: &Config) -> Self {
+        let (quarters, scale) = match config.profile {
+            Profile::Calm => (0, 0),
+            _ if config.mix.is_dense => (3, 1_000),
+            _ => (2, 2_000),
+        };
+        let intervals = CHANGES.map(|(_, low, high)| {
+            if rng.chance(quarters, 4) { scale * log_uniform(&mut rng, low, high) } else { 0 }
+        });
         Self {
-            edit_every: every(50_000, 3_000_000),
-            pause_every: every(200_000, 10_000_000),
-            valve_every: every(3_000_000, 40_000_000),
-            backfill_every: every(500_000, 20_000_000),
-            limit_every,
-            pass_every,
-            settings_every,
-            settings,
-            passes,
+            intervals,
             holders: Vec::new(),
-            pause_max: log_uniform(&mut rng, 100_000, 15_000_000),
+            pause_max: log_uniform(&mut rng, 1_000_000, 15_000_000),
             leaves_tasks: rng.chance(1, 2),
-            skips: rng.fork("skips"),
             rng,
-            made: 0,
             asked: BTreeMap::new(),
         }
     }
 
-    /// Limits for a queue: mostly tight ones.
-    fn limits(&mut self) -> NewLimits {
-        let rng = &mut self.rng;
-        let mut new = NewLimits::default();
-        if rng.chance(2, 3) {
-            new.concurrency = Becomes::Is(1 + rng.below(4) as u32);
-        }
-        if rng.chance(1, 2) {
-            let (starts, period_ms) = (1 + rng.below(50) as u32, log_uniform(rng, 100, 10_000));
-            new.rate = Becomes::Is(Rate { starts, period_ms });
-        }
-        if rng.chance(1, 2) {
-            new.per_key = [Becomes::Lifted, Becomes::Is(2), Becomes::Is(3)][rng.below(3) as usize];
-        }
-        new
-    }
-
-    /// Another spec for a task; now and then the one that it has.
-    fn edit(&mut self, mut task: NewTask, wall: i64, payload_max: u64) -> NewTask {
-        let rng = &mut self.rng;
-        self.made += 1;
-        if rng.chance(1, 8) {
-            return task;
-        }
-        if rng.chance(2, 3) {
-            let size = log_uniform(rng, 1, payload_max) as usize;
-            let text = format!("edit {}{:size$}", self.made, "");
-            task.payload = Bytes::from(text.into_bytes());
-        }
-        if rng.chance(1, 4) {
-            task.profile.kind = KINDS[rng.below(3) as usize].into();
-        }
-        if rng.chance(1, 4) {
-            task.profile.queue = QUEUES[rng.below(2) as usize].into();
-        }
-        if rng.chance(1, 4) {
-            task.profile.retry.max_retries = rng.below(4) as u16;
-            task.profile.run_timeout_ms = log_uniform(rng, 500, 30_000);
-        }
-        if rng.chance(1, 4) {
-            task.priority = rng.below(10) as u8;
-        }
-        if rng.chance(1, 8) {
-            task.profile.key = KEYS[rng.below(3) as usize].into();
-            task.profile.debounce = task.profile.debounce.filter(|_| !task.profile.key.is_empty());
-        }
-        if rng.chance(1, 8) {
-            task.name = format!("name {}", self.made).into();
-        }
-        match &mut task.schedule {
-            Schedule::Recurring(recurrence) => {
-                if rng.chance(1, 3) {
-                    recurrence.rule = draw_rule(rng, wall);
-                    recurrence.details = draw_details(rng, &recurrence.rule, wall);
-                }
-                if rng.chance(1, 4) {
-                    let other = draw_recurrence(rng, recurrence.rule.clone(), wall);
-                    **recurrence = other;
-                } else if rng.chance(1, 8) {
-                    (recurrence.misfire, recurrence.overlap) = (Misfire::FireOnce, Overlap::Allow);
-                }
-            }
-            Schedule::Now | Schedule::At(_) => {
-                if rng.chance(1, 3) {
-                    let late = rng.below(20_000_000) as i64 - 2_000_000;
-                    task.schedule = Schedule::At(Timestamp::from_micros(wall + late));
-                } else if rng.chance(1, 30) {
-                    // It cannot become that.
-                    let rule = draw_rule(rng, wall);
-                    task.schedule = Schedule::Recurring(Box::new(draw_recurrence(rng, rule, wall)));
-                }
-            }
-        }
-        task
+    /// The spec of the latest update of `task`, or `task` itself.
+    pub(super) fn latest(&self, task: NewTask) -> NewTask {
+        self.asked.get(&task.id).cloned().unwrap_or(task)
     }
 }
 
 impl World {
     /// Schedules the first change of each kind.
     pub(super) fn editors_begin(&mut self) {
-        let changes = [Change::Edit, Change::Pause, Change::Valve, Change::Backfill, Change::Limit];
-        for change in changes.into_iter().chain([Change::Pass, Change::Settings]) {
+        for (change, ..) in CHANGES {
             self.change_later(change);
         }
     }
 
     fn change_later(&mut self, change: Change) {
-        let editors = &mut self.editors;
-        let (every, rng) = match change {
-            Change::Edit => (editors.edit_every, &mut editors.rng),
-            Change::Pause => (editors.pause_every, &mut editors.rng),
-            Change::Valve => (editors.valve_every, &mut editors.rng),
-            Change::Backfill => (editors.backfill_every, &mut editors.rng),
-            Change::Limit => (editors.limit_every, &mut editors.rng),
-            Change::Pass => (editors.pass_every, &mut editors.passes),
-            Change::Settings => (editors.settings_every, &mut editors.settings),
-            Change::Ask(..) => return,
-        };
-        if every > 0 {
-            let at = self.at + 1 + around(rng, every);
+        let interval = self.editors.intervals[change as usize];
+        if interval > 0 {
+            let at = self.at + 1 + around(&mut self.editors.rng, interval);
             self.agenda.push(at, Event::Change(change));
         }
     }
 
-    /// A change comes.
     pub(super) fn change(&mut self, change: Change) {
         if self.healed {
             return;
         }
-        self.change_later(change.clone());
-        match change {
-            Change::Edit => self.somebody_edits(),
-            Change::Pause => {
-                let Some(NewTask { id, schedule, .. }) = self.draw_known() else { return };
-                let rng = &mut self.editors.rng;
-                let missed = if rng.chance(1, 2) { Missed::Skip } else { Missed::Run };
-                let resume = Request::Resume { id: id.clone(), missed, past: None };
-                // A resume also revives a schedule that was cancelled by mistake.
-                let stop = match matches!(schedule, Schedule::Recurring(_)) && rng.chance(1, 3) {
-                    true => Request::Cancel { id, run: None, request: None, retry: false },
-                    false => Request::Pause { id, note: "to look at it".into() },
-                };
-                self.for_a_while(stop, resume);
-            }
-            Change::Valve => {
-                let place = self.editors.rng.below(3) as usize;
-                let queue: Box<str> = [QUEUES[0], QUEUES[1], ""][place].into();
-                let open = match queue.is_empty() && self.editors.skips.chance(1, 2) {
-                    true => Request::SkipAhead,
-                    false => Request::Valve { queue: queue.clone(), pause: None },
-                };
-                self.for_a_while(Request::Valve { queue, pause: Some("".into()) }, open);
-            }
-            Change::Backfill => self.somebody_backfills(),
-            Change::Limit => {
-                let queue: Box<str> = QUEUES[self.editors.rng.below(2) as usize].into();
-                let new = self.editors.limits();
-                let lift = Request::Limit { queue: queue.clone(), new: LIFTED };
-                self.for_a_while(Request::Limit { queue, new }, lift);
-            }
-            Change::Pass => {
-                let request = self.draw_pass();
-                self.ask_for_change(request, 0);
-            }
-            Change::Settings => {
-                let request = super::settings::draw_request(&mut self.editors.settings);
-                self.ask_for_change(request, 0);
-            }
-            Change::Ask(request, tries) => self.ask_for_change(*request, tries),
-        }
-    }
-
-    /// Fire times of the last minute; now and then it is stopped on the way.
-    fn somebody_backfills(&mut self) {
-        let Some(NewTask { id, .. }) = self.draw_known() else { return };
-        let wall = self.true_wall();
+        self.change_later(change);
         let rng = &mut self.editors.rng;
-        let from = Timestamp::from_micros(wall - rng.below(60_000_000) as i64);
-        let to = if rng.chance(1, 2) { Timestamp::MAX } else { from.plus_micros(10_000_000) };
-        let range = Stretch { from, to, parallel: 1 + rng.below(3) as u32, dry_run: false };
-        let range = (!rng.chance(1, 6)).then_some(range);
-        let request = Request::Backfill { id, range, request: None, retry: false };
-        self.ask_for_change(request, 0);
+        let who = rng.below(self.config.load.clients as u64) as usize;
+        let (queue, heads) = (pick(rng, &self.config.names.queues), rng.chance(1, 2));
+        let request = match change {
+            Change::Edit => return self.change_task(who, Operation::Edit, heads),
+            Change::Pause => return self.change_task(who, Operation::Pause, heads),
+            Change::Backfill => return self.change_task(who, Operation::Backfill, true),
+            Change::PauseQueue => self.draw_queue_pause(if heads { "" } else { queue }),
+            Change::Limit => self.draw_queue_limit(queue),
+            Change::AccessToken => self.draw_pass(),
+            Change::Settings => super::settings::draw_request(rng),
+        };
+        self.ask(who, request, Purpose::Change, 0);
     }
 
-    /// Asks for something, and later for its end.
-    fn for_a_while(&mut self, begin: Request, end: Request) {
-        let long = log_uniform(&mut self.editors.rng, 10_000, self.editors.pause_max);
-        self.agenda.push(self.at + long, Event::Change(Change::Ask(Box::new(end), 0)));
-        self.ask_for_change(begin, 0);
-        if self.editors.rng.chance(1, 4) {
-            let at = self.at + 1 + self.editors.rng.below(long);
-            let look = Request::Queues { stale: self.editors.rng.chance(1, 4) };
-            self.agenda.push(at, Event::Change(Change::Ask(Box::new(look), 0)));
+    fn change_task(&mut self, who: usize, operation: Operation, wants_schedule: bool) {
+        let task = self.draw_known(who, wants_schedule);
+        if let Some(request) = task.and_then(|task| self.draw_operation(who, operation, task)) {
+            self.ask(who, request, operation.purpose(), 0);
         }
     }
 
-    /// A task that a client knows: most often one of its newest, or one that recurs.
-    fn draw_known(&mut self) -> Option<NewTask> {
-        let client = self.editors.rng.below(self.config.load.clients as u64) as usize;
-        let (known, rng) = (&self.clients[client].known, &mut self.editors.rng);
-        let recurs = |task: &&NewTask| matches!(task.schedule, Schedule::Recurring(_));
-        let recurring: Vec<&NewTask> = known.iter().filter(recurs).collect();
-        if !recurring.is_empty() && rng.chance(1, 2) {
-            return Some(recurring[rng.below(recurring.len() as u64) as usize].clone());
-        }
-        let newest = if rng.chance(3, 4) { known.len().saturating_sub(FRESH) } else { 0 };
-        let among = &known[newest..];
-        among.get(rng.below(among.len().max(1) as u64) as usize).cloned()
-    }
-
-    /// Somebody has looked at a task, perhaps a while ago, and gives it another spec; perhaps another
-    /// one has looked as well.
-    fn somebody_edits(&mut self) {
-        let Some(task) = self.draw_known() else { return };
-        let found = self.chain.ledger().find(&task.id);
-        let (serial, newest) = found.map_or((0, 1), |(serial, task)| (serial, task.revision));
+    /// Draws an update with a current, stale, future or missing revision. Sometimes a second client
+    /// updates the same revision concurrently.
+    pub(super) fn draw_update(&mut self, who: usize, task: NewTask) -> Request {
+        let found = self.lookup(&task.id);
+        let (serial, newest) = found.map_or((0, 1), |view| (view.serial, view.revision));
         let rng = &mut self.editors.rng;
-        let revision = match rng.below(8) {
-            0 | 1 => None,
-            2 => Some(newest.saturating_sub(1).max(1)),
+        let revision = match rng.below(16) {
+            0..=3 => None,
+            4 | 5 => Some(newest.saturating_sub(1).max(1)),
+            6 => Some(newest + 1),
             _ => Some(newest),
         };
-        let serial = rng.chance(1, 2).then_some(Serial(serial));
-        let seen = Seen { serial, revision };
-        let callers = if rng.chance(1, 4) { 2 } else { 1 };
-        let latest = self.editors.asked.get(&task.id).filter(|_| self.editors.rng.chance(2, 3));
-        let base = latest.cloned().unwrap_or(task);
-        for _ in 0..callers {
-            let (wall, most) = (self.true_wall(), self.config.load.payload_max);
-            let task = self.editors.edit(base.clone(), wall, most);
-            self.promises.invoked(&task);
-            self.editors.asked.insert(task.id.clone(), task.clone());
-            self.ask_for_change(Request::Update { task: Box::new(task), seen }, 0);
+        let serial = Serial(serial + u64::from(rng.chance(1, 16)));
+        let seen = Seen { serial: rng.chance(1, 2).then_some(serial), revision };
+        let (has_rival, fields) = (rng.chance(1, 4), pick(rng, &[0, 1, 1, 1, 2, 2, 3, 6]));
+        let base = if rng.chance(2, 3) { self.editors.latest(task) } else { task };
+        if has_rival {
+            let task = Box::new(self.specs(who).edit(base.clone(), 2));
+            self.ask(who, Request::Update { task, seen }, Purpose::Change, 0);
+        }
+        let task = self.specs(who).edit(base, fields);
+        self.editors.asked.insert(task.id.clone(), task.clone());
+        Request::Update { task: Box::new(task), seen }
+    }
+
+    /// Draws a pause of a task, and schedules its resume.
+    pub(super) fn draw_pause(&mut self, NewTask { id, schedule, .. }: NewTask) -> Request {
+        let missed = pick(&mut self.editors.rng, &[Missed::Skip, Missed::Run]);
+        self.undo_later(Request::Resume { id: id.clone(), missed, past: None });
+        // A resume also reactivates a schedule that was cancelled by mistake.
+        match matches!(schedule, Schedule::Recurring(_)) && self.editors.rng.chance(1, 3) {
+            true => Request::Cancel { id, run: None, request: None, retry: false },
+            false => Request::Pause { id, note: draw_note(&mut self.editors.rng) },
         }
     }
 
-    fn ask_for_change(&mut self, request: Request, tries: u32) {
-        let node = self.editors.rng.below(self.nodes.len() as u64) as usize;
-        let patience = log_uniform(&mut self.editors.rng, 200_000, 8_000_000);
-        let (client, purpose, asked_at) = (0, Purpose::Change, self.at);
-        let by = if self.healed { None } else { self.editors.draw_caller() };
-        let call =
-            Call { client, purpose, request, node, via: None, tries, looks: 0, by, asked_at };
-        self.call(call, Some(patience));
+    /// Draws a pause of `queue`, or of the cluster if the name is empty, and schedules its resume.
+    pub(super) fn draw_queue_pause(&mut self, queue: &str) -> Request {
+        let resume = match queue.is_empty() && self.editors.rng.chance(1, 2) {
+            true => Request::SkipAhead,
+            false => Request::Valve { queue: queue.into(), pause: None },
+        };
+        self.undo_later(resume);
+        Request::Valve { queue: queue.into(), pause: Some(draw_note(&mut self.editors.rng)) }
     }
 
-    /// An answer, or none: what may not have been done is asked for again.
+    /// Draws mostly tight limits for `queue`, and schedules their removal.
+    pub(super) fn draw_queue_limit(&mut self, queue: &str) -> Request {
+        let rng = &mut self.editors.rng;
+        let (starts, period_ms) = (log_uniform(rng, 1, 50) as u32, log_uniform(rng, 100, 10_000));
+        let (concurrency, per_key) = (1 + rng.below(4) as u32, 1 + rng.below(3) as u32);
+        let new = NewLimits {
+            concurrency: draw_limit(rng, concurrency),
+            rate: draw_limit(rng, Rate { starts, period_ms }),
+            per_key: draw_limit(rng, per_key),
+        };
+        if rng.chance(3, 4) {
+            self.undo_later(Request::Limit { queue: queue.into(), new: LIFTED });
+        }
+        Request::Limit { queue: queue.into(), new }
+    }
+
+    /// Schedules the request that ends a pause or a limit, and sometimes a read before it.
+    fn undo_later(&mut self, undo: Request) {
+        let rng = &mut self.editors.rng;
+        let length = log_uniform(rng, 50_000, self.editors.pause_max);
+        let read = Request::Queues { stale: rng.chance(1, 4) };
+        let read = rng.chance(1, 4).then(|| (1 + rng.below(length), read));
+        for (delay, request) in read.into_iter().chain([(length, undo)]) {
+            let call = Call::new(0, Purpose::Change, request, 0, self.at);
+            self.agenda.push(self.at + delay, Event::Again(Box::new(call)));
+        }
+    }
+
+    /// Handles a reply, or `None` after a timeout. A change that may not have happened is retried.
     pub(super) fn change_answered(&mut self, call: Call, reply: Option<&Reply>) {
         let again = match reply {
             None => true,
@@ -355,13 +225,12 @@ impl World {
         };
         if again && call.tries < TRIES_MAX {
             let at = self.at + 1 + self.editors.rng.below(500_000);
-            let change = Change::Ask(Box::new(call.request), call.tries + 1);
-            self.agenda.push(at, Event::Change(change));
+            self.agenda.push(at, Event::Again(Box::new(call)));
         }
     }
 
-    /// After the healing everybody goes on, but for tasks in seeds that leave them: whatever is paused
-    /// by the log is resumed, until nothing is.
+    /// After the healing, lifts the pauses and limits that the log shows, a few at a time. Some
+    /// seeds leave tasks paused.
     pub(super) fn everybody_goes_on(&mut self) {
         let Some(leader) = self.nodes.iter().position(|node| node.leads_since.is_some()) else {
             return;
@@ -381,10 +250,19 @@ impl World {
         }
     }
 
-    /// Whether nothing is left to go on.
+    /// Whether every pause and limit that the healing should lift is gone.
     pub(super) fn everybody_has_gone_on(&self) -> bool {
         let ledger = self.chain.ledger();
         let tasks = self.editors.leaves_tasks || ledger.paused().all(|task| task.deleted);
         tasks && ledger.valves().next().is_none() && ledger.limited().next().is_none()
     }
+}
+
+fn draw_note(rng: &mut Rng) -> Box<str> {
+    pick(rng, &["", "maintenance", "incident"]).into()
+}
+
+fn draw_limit<T: Copy>(rng: &mut Rng, value: T) -> Becomes<T> {
+    let (same, set) = (Becomes::Same, Becomes::Is(value));
+    pick(rng, &[same, same, Becomes::Lifted, set, set, set])
 }

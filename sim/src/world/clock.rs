@@ -1,40 +1,40 @@
-//! The clocks of one machine: a monotonic one that may run fast or slow, and a wall clock that is
-//! off, drifts and steps. True time is the World's own, in microseconds since its beginning.
+//! The clocks of one simulated machine: a monotonic clock that may run fast or slow, and a wall
+//! clock with skew, drift and steps. *True time* is the simulator's own time, in microseconds since
+//! the start of the run.
 
 use std::time::Duration;
 
 use dtask_core::rng::Rng;
 use dtask_core::time::{Instant, Now, Timestamp};
 
-use super::config::ClockFaults;
+use super::faults::ClockFaults;
 use crate::check::calendar;
 
-/// True wall time at the World's beginning: a minute before Europe's clocks change, in spring or in
-/// autumn, so that every seed crosses a gap or a fold.
+/// The possible wall times at the start of a run: 1 minute before a European daylight saving
+/// change, so that every seed crosses a gap or a fold.
 pub const EPOCHS: [i64; 2] = [calendar::SPRING - 60_000_000, calendar::AUTUMN - 60_000_000];
 
-/// The two clocks of one machine.
+/// The monotonic clock and the wall clock of one machine.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    /// Reading of the monotonic clock at true time zero: never comparable between lives.
+    /// The monotonic reading at true time 0. It changes with every restart.
     mono_base: u64,
     /// How much faster the monotonic clock runs than true time, in parts per million.
     mono_ppm: i64,
-    /// True wall time at true time zero, in microseconds since 1970.
+    /// The true wall time at true time 0, in microseconds since 1970.
     epoch: i64,
-    /// How far the wall clock is off at true time zero, in microseconds; moved by steps.
+    /// The wall clock's error at true time 0, in microseconds. Steps change it.
     wall_offset: i64,
     /// How much faster the wall clock runs than true time, in parts per million.
     wall_ppm: i64,
 }
 
 impl Clock {
-    /// A clock that is exact.
     pub const fn exact(epoch: i64) -> Self {
         Self { mono_base: 1_000_000, mono_ppm: 0, epoch, wall_offset: 0, wall_ppm: 0 }
     }
 
-    /// A clock with errors within the drawn bounds.
+    /// A clock with random errors within the limits of `faults`.
     pub fn drawn(rng: &mut Rng, epoch: i64, faults: &ClockFaults) -> Self {
         let ClockFaults { mono_ppm, skew_ms, drift_ppm, .. } = *faults;
         Self {
@@ -46,17 +46,14 @@ impl Clock {
         }
     }
 
-    /// Both readings at true time `at`.
     pub fn now(&self, at: u64) -> Now {
         Now { mono: self.mono(at), wall: self.wall(at) }
     }
 
-    /// The monotonic reading at true time `at`.
     pub fn mono(&self, at: u64) -> Instant {
         Instant::from_micros(self.mono_base + scaled(at, self.mono_ppm))
     }
 
-    /// The wall reading at true time `at`.
     pub fn wall(&self, at: u64) -> Timestamp {
         Timestamp::from_micros(self.epoch + self.wall_offset + scaled(at, self.wall_ppm) as i64)
     }
@@ -69,18 +66,17 @@ impl Clock {
         ((micros * 1_000_000 + rate - 1) / rate) as u64
     }
 
-    /// Moves the wall clock.
     pub fn step(&mut self, micros: i64) {
         self.wall_offset += micros;
     }
 
-    /// Sets the wall clock right again and stops its drift.
+    /// Corrects the wall clock and stops its drift.
     pub fn heal(&mut self) {
         self.wall_offset = 0;
         self.wall_ppm = 0;
     }
 
-    /// Begins another life of the process: readings of the old one are not comparable.
+    /// Gives the monotonic clock a new origin, as a restart does.
     pub fn reboot(&mut self, rng: &mut Rng) {
         self.mono_base = 1_000_000 + rng.below(1_000_000_000);
     }

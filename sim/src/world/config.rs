@@ -1,219 +1,85 @@
-//! What a seed draws before its first event: fault classes, their intensities, the cluster's size,
-//! tiny bounds, the workload. Everything else follows from these and the seed.
+//! The configuration that a seed draws before its first event: cluster size, faults, small limits
+//! and workload. The rest of the run follows from it and the seed.
 
 use dtask_core::limits;
 use dtask_core::rng::Rng;
 
 use super::clock::EPOCHS;
+use super::faults::{
+    ClockFaults, DiskFaults, HistoryFaults, MemberFaults, NetFaults, ProcessFaults, WorkerFaults,
+    clock, disk, history, members, net, process, worker,
+};
+use super::mix::Mix;
+use super::names::Names;
 pub use super::profile::Profile;
 
 /// The shortest and the usual lease, in microseconds.
 const LEASE_MICROS: (u64, u64) =
     (limits::LEASE_TTL_MIN.as_micros() as u64, limits::LEASE_TTL.as_micros() as u64);
 
-/// Everything drawn for one seed.
+/// The configuration of one run.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The seed.
     pub seed: u64,
-    /// The bias.
     pub profile: Profile,
-    /// Scheduler nodes: 1, 3 or 5.
+    /// The number of founding nodes: 1, 3 or 5.
     pub nodes: usize,
-    /// Worker processes.
     pub workers: usize,
-    /// Slots of each worker, at most.
+    /// The most slots that a worker has.
     pub slots_max: u64,
     /// Length of the safety phase, in microseconds.
     pub safety_micros: u64,
     /// Mean time between backups, in microseconds; zero means none.
     pub backup_every: u64,
-    /// Who comes and goes.
     pub members: MemberFaults,
-    /// The network's faults.
     pub net: NetFaults,
-    /// The processes' faults.
     pub process: ProcessFaults,
-    /// The disks' faults.
     pub disk: DiskFaults,
-    /// The clocks' faults.
     pub clock: ClockFaults,
-    /// The workers' faults.
     pub worker: WorkerFaults,
-    /// The database's faults.
     pub history: HistoryFaults,
-    /// What clients do.
     pub load: Load,
+    pub mix: Mix,
+    pub names: Names,
     /// The log is compacted beyond this many bytes.
     pub snapshot_log_bytes: u64,
     /// Snapshot bytes that may wait for a disk.
     pub snapshot_ahead_bytes: u64,
     /// Digests are compared at indexes divisible by this.
     pub digest_every: u64,
-    /// Bytes of proposals on their way (P8.4).
+    /// The limit on uncommitted proposals, in bytes (P8.4).
     pub inflight_bytes: usize,
-    /// What the attempts of one turn may weigh.
+    /// The limit on the attempts that a leader sends in one event-loop iteration, in bytes.
     pub handout_bytes: usize,
-    /// Workers fall behind with what is said to them.
+    /// Whether workers' connections sometimes become backlogged.
     pub clogs: bool,
-    /// Bytes of a log segment.
     pub segment_bytes: u64,
     /// True wall time at the beginning, in microseconds since 1970.
     pub epoch: i64,
-    /// Bytes of a piece of a snapshot.
+    /// The size of a snapshot chunk.
     pub piece_bytes: u64,
-    /// The longest time from an input to the end of its turn, in microseconds.
+    /// The longest time from an input to the end of its event-loop iteration, in microseconds.
     pub turn_micros: u64,
-    /// How many ended ids the cluster keeps (P8.2).
+    /// The capacity of the deduplication table for finished ids (P8.2).
     pub ended_ids_max: u64,
 }
 
-/// Changes of the membership.
-#[derive(Clone, Debug, Default)]
-pub struct MemberFaults {
-    /// Mean time between the operator's wishes, in microseconds; zero means that the founders stay among
-    /// themselves.
-    pub change_every: u64,
-    /// Machines beside the founders'.
-    pub machines: usize,
-}
-
-/// Faults of the network.
-#[derive(Clone, Debug, Default)]
-pub struct NetFaults {
-    /// The usual delay, in microseconds.
-    pub delay_micros: u64,
-    /// Messages lost, in a thousand.
-    pub drop_permille: u64,
-    /// Messages delivered twice, in a thousand.
-    pub duplicate_permille: u64,
-    /// Messages delayed by up to a second, in a thousand: they arrive out of order.
-    pub spike_permille: u64,
-    /// Partitions: mean time between them, in microseconds; zero means none.
-    pub partition_every: u64,
-    /// How long one lasts, at most.
-    pub partition_max: u64,
-    /// Some cut one direction only.
-    pub one_way: bool,
-}
-
-/// Faults of the scheduler processes.
-#[derive(Clone, Debug, Default)]
-pub struct ProcessFaults {
-    /// Mean time between crashes, in microseconds; zero means none.
-    pub crash_every: u64,
-    /// A crashed node is down for at most this long.
-    pub down_max: u64,
-    /// Crashes of all nodes at once are among them.
-    pub power_loss: bool,
-    /// Crashes that strike between two effects of a turn are among them.
-    pub between_effects: bool,
-    /// Mean time between pauses, in microseconds; zero means none.
-    pub pause_every: u64,
-    /// How long one lasts, at most.
-    pub pause_max: u64,
-}
-
-/// Faults of the disks.
-#[derive(Clone, Debug, Default)]
-pub struct DiskFaults {
-    /// The usual sync, in microseconds.
-    pub sync_micros: u64,
-    /// Syncs that take up to five seconds, in ten thousand.
-    pub slow_per_10k: u64,
-    /// Syncs that fail, in ten thousand.
-    pub fail_per_10k: u64,
-    /// Groups of writes that meet a full disk, in ten thousand.
-    pub full_per_10k: u64,
-    /// A crash is a power loss: unsynced sectors are lost.
-    pub lossy: bool,
-    /// What a disk takes of snapshot files in a second; zero: all of it at once.
-    pub file_bytes_per_second: u64,
-    /// Deaths after which a bit has rotted in what was synced, in a hundred.
-    pub rot_percent: u64,
-}
-
-/// Faults of the clocks.
-#[derive(Clone, Debug, Default)]
-pub struct ClockFaults {
-    /// The wall clocks are off by at most this, in milliseconds.
-    pub skew_ms: u64,
-    /// The wall clocks drift by at most this, in parts per million.
-    pub drift_ppm: u64,
-    /// The monotonic clocks' rates differ by at most this, in parts per million.
-    pub mono_ppm: u64,
-    /// Mean time between steps, in microseconds; zero means none.
-    pub step_every: u64,
-    /// The largest step, in microseconds.
-    pub step_max: u64,
-}
-
-/// Faults of the workers.
-#[derive(Clone, Debug, Default)]
-pub struct WorkerFaults {
-    /// Mean time between deaths of worker processes, in microseconds; zero means none.
-    pub death_every: u64,
-    /// Mean time between lost connections, in microseconds; zero means none.
-    pub reset_every: u64,
-    /// Mean time between pauses of worker processes, in microseconds; zero means none.
-    pub pause_every: u64,
-    /// Handlers that never end by themselves, in a thousand.
-    pub hang_permille: u64,
-    /// Handlers that fail, in a thousand.
-    pub fail_permille: u64,
-    /// Mean time between shutdowns (draining), in microseconds; zero means none.
-    pub drain_every: u64,
-    /// How long the leases of the first workers last, in microseconds.
-    pub lease_micros: u64,
-    /// Deaths after which the watchdog lives on and says so, in a hundred.
-    pub heirs_percent: u64,
-}
-
-/// Faults of the database.
-#[derive(Clone, Debug, Default)]
-pub struct HistoryFaults {
-    /// Mean time between outages, in microseconds; zero means none.
-    pub outage_every: u64,
-    /// How long one lasts, at most.
-    pub outage_max: u64,
-    /// Transactions whose acknowledgement is lost, in a thousand.
-    pub ack_lost_permille: u64,
-    /// Transactions that fail, in a thousand.
-    pub fail_permille: u64,
-    /// The usual transaction, in microseconds.
-    pub commit_micros: u64,
-    /// Transactions and opens that take seconds, in a thousand: their sender may be deposed by then.
-    pub slow_permille: u64,
-    /// A partition is soon followed by broken connections to the database.
-    pub resets: bool,
-    /// Mean time between backups and restores of them, in microseconds; zero means none.
-    pub restore_every: u64,
-    /// Mean time between losses of the database, in microseconds; zero means none.
-    pub replace_every: u64,
-    /// What may wait for history, in bytes (P9.5); zero means the product's own bound.
-    pub outbox_bytes_max: u64,
-    /// How long the database stays away after the healing, in microseconds.
-    pub stays_away: u64,
-}
-
-/// What clients do.
+/// The clients' request rate and the size of their tasks.
 #[derive(Clone, Debug, Default)]
 pub struct Load {
-    /// Clients that run at once.
     pub clients: usize,
     /// Mean time between a client's operations, in microseconds.
     pub think_micros: u64,
-    /// Weights: submit now, submit at, submit recurring, batch, repeat, conflict, cancel, get,
-    /// wait, trigger, delete, list.
+    /// The weights of a client's operations: submit now, submit delayed, submit a schedule, submit
+    /// a batch, resend, conflict, cancel, get, wait, trigger, delete, other reads.
     pub weights: [u64; 12],
     /// Handlers run for at most this long, in microseconds.
     pub handler_max: u64,
-    /// Payloads up to this many bytes.
+    /// The largest payload, in bytes.
     pub payload_max: u64,
 }
 
 impl Config {
-    /// Draws everything.
     pub fn draw(seed: u64, profile: Profile) -> Self {
         let rng = &mut Rng::new(seed).fork("config");
         let mut config = Self {
@@ -232,11 +98,13 @@ impl Config {
             worker: worker(rng),
             history: history(rng),
             load: load(rng),
+            mix: Mix::draw(&mut Rng::new(seed).fork("mix"), profile),
+            names: Names::draw(&mut Rng::new(seed).fork("names")),
             snapshot_log_bytes: log_uniform(rng, 2_000, 400_000),
             snapshot_ahead_bytes: limits::SNAPSHOT_AHEAD_BYTES_MAX as u64,
             digest_every: limits::DIGEST_EVERY,
             inflight_bytes: limits::INFLIGHT_BYTES_MAX,
-            // In every fifth seed nearly each waits for a turn of its own.
+            // In every fifth seed, nearly every attempt is sent in an iteration of its own.
             handout_bytes: if seed % 5 == 4 { 0 } else { limits::HANDOUT_BYTES_MAX },
             clogs: seed % 7 == 3,
             segment_bytes: log_uniform(rng, 8_192, 131_072),
@@ -250,18 +118,38 @@ impl Config {
             },
         };
         config.bias(rng);
+        config.densify(&mut Rng::new(seed).fork("dense"));
         config.later(&mut Rng::new(seed).fork("later"));
         let rng = &mut Rng::new(seed).fork("backups");
         config.backup_every =
             if rng.chance(1, 6) { log_uniform(rng, 2_000_000, 20_000_000) } else { 0 };
         config.members = members(&mut Rng::new(seed).fork("members"), profile);
         config.files(&mut rng.fork("snapshot files"));
-        // Drawn apart: what older seeds drew stays as it was.
+        // Separate generators keep a new draw from changing the other values of a seed.
         config.history.bounds(&mut rng.fork("history bounds"), profile);
         config
     }
 
-    /// Draws of their own, so that what older ones gave stays as it was.
+    /// Makes a dense seed use every operation, and usually gives it workers and failing handlers,
+    /// without which most features never take effect.
+    fn densify(&mut self, rng: &mut Rng) {
+        const WEIGHTS_MIN: [u64; 12] = [20, 8, 10, 0, 3, 3, 4, 8, 2, 10, 2, 10];
+        if !self.mix.is_dense {
+            return;
+        }
+        for (weight, least) in self.load.weights.iter_mut().zip(WEIGHTS_MIN) {
+            *weight = least.max(*weight);
+        }
+        // All clients together send 3 to 25 requests per second.
+        let clients = self.load.clients as u64;
+        self.load.think_micros = self.load.think_micros.clamp(clients * 40_000, clients * 300_000);
+        if rng.chance(3, 4) {
+            self.workers = self.workers.max(2);
+            self.worker.fail_permille = self.worker.fail_permille.max(rng.range(100, 500));
+        }
+    }
+
+    /// Draws the proposal limit, the digest interval and the workers' lease settings.
     fn later(&mut self, rng: &mut Rng) {
         if self.profile != Profile::Calm && rng.chance(1, 2) {
             self.inflight_bytes = log_uniform(rng, 4_000, 400_000) as usize;
@@ -269,7 +157,7 @@ impl Config {
         if self.profile != Profile::Calm {
             self.digest_every = log_uniform(rng, 4, 64);
         }
-        // Mostly the shortest: then more of them end within a seed's time.
+        // Usually the shortest lease, so that more leases expire during a run.
         self.worker.lease_micros = LEASE_MICROS.0;
         if self.profile != Profile::Calm && rng.chance(1, 4) {
             self.worker.lease_micros = rng.range(LEASE_MICROS.0, LEASE_MICROS.1);
@@ -279,7 +167,7 @@ impl Config {
         }
     }
 
-    /// Disks that take their time for a snapshot, and how far it may be ahead of them.
+    /// Draws the disk's speed for snapshots, and how far a snapshot may run ahead of the disk.
     fn files(&mut self, rng: &mut Rng) {
         if self.profile != Profile::Calm {
             self.disk.file_bytes_per_second = maybe(rng, 50_000, 50_000_000);
@@ -331,7 +219,7 @@ impl Config {
                 self.history.outage_max = 20_000_000;
                 self.history.ack_lost_permille = rng.below(300);
                 self.history.fail_permille = rng.below(300);
-                // Two leaders in turn, and in fact at once, write the same database.
+                // A deposed leader and its successor can then write to the database concurrently.
                 self.history.slow_permille = rng.below(200);
                 self.history.resets = true;
                 self.nodes = [3, 3, 5][rng.below(3) as usize];
@@ -375,85 +263,6 @@ impl Config {
     }
 }
 
-/// In most seeds nobody comes or goes.
-fn members(rng: &mut Rng, profile: Profile) -> MemberFaults {
-    let odds = if profile == Profile::Elections { 2 } else { 5 };
-    if profile == Profile::Calm || !rng.chance(1, odds) {
-        return MemberFaults::default();
-    }
-    let change_every = log_uniform(rng, 1_500_000, 12_000_000);
-    MemberFaults { change_every, machines: 1 + rng.below(4) as usize }
-}
-
-/// Each class of faults is drawn with even odds; then its intensity.
-fn net(rng: &mut Rng) -> NetFaults {
-    NetFaults {
-        delay_micros: log_uniform(rng, 200, 20_000),
-        drop_permille: maybe(rng, 1, 300),
-        duplicate_permille: maybe(rng, 1, 200),
-        spike_permille: maybe(rng, 1, 100),
-        partition_every: maybe(rng, 3_000_000, 60_000_000),
-        partition_max: log_uniform(rng, 500_000, 30_000_000),
-        one_way: rng.chance(1, 2),
-    }
-}
-
-fn process(rng: &mut Rng) -> ProcessFaults {
-    ProcessFaults {
-        crash_every: maybe(rng, 2_000_000, 60_000_000),
-        down_max: log_uniform(rng, 100_000, 30_000_000),
-        power_loss: rng.chance(1, 2),
-        between_effects: rng.chance(1, 2),
-        pause_every: maybe(rng, 3_000_000, 60_000_000),
-        pause_max: log_uniform(rng, 100_000, 60_000_000),
-    }
-}
-
-fn disk(rng: &mut Rng) -> DiskFaults {
-    DiskFaults {
-        sync_micros: log_uniform(rng, 80, 20_000),
-        slow_per_10k: maybe(rng, 1, 100),
-        fail_per_10k: maybe(rng, 1, 20),
-        full_per_10k: maybe(rng, 1, 20),
-        lossy: rng.chance(1, 2),
-        file_bytes_per_second: 0,
-        rot_percent: maybe(rng, 1, 40),
-    }
-}
-
-fn clock(rng: &mut Rng) -> ClockFaults {
-    ClockFaults {
-        skew_ms: maybe(rng, 1, 600_000),
-        drift_ppm: maybe(rng, 1, 500),
-        mono_ppm: maybe(rng, 10, 50_000),
-        step_every: maybe(rng, 5_000_000, 60_000_000),
-        step_max: log_uniform(rng, 1_000, 86_400_000_000),
-    }
-}
-
-fn worker(rng: &mut Rng) -> WorkerFaults {
-    WorkerFaults {
-        death_every: maybe(rng, 3_000_000, 60_000_000),
-        reset_every: maybe(rng, 3_000_000, 60_000_000),
-        pause_every: maybe(rng, 5_000_000, 60_000_000),
-        hang_permille: maybe(rng, 1, 200),
-        fail_permille: maybe(rng, 10, 700),
-        drain_every: maybe(rng, 10_000_000, 60_000_000),
-        ..WorkerFaults::default()
-    }
-}
-
-fn history(rng: &mut Rng) -> HistoryFaults {
-    HistoryFaults {
-        outage_every: maybe(rng, 5_000_000, 60_000_000),
-        outage_max: log_uniform(rng, 500_000, 60_000_000),
-        ack_lost_permille: maybe(rng, 1, 200),
-        fail_permille: maybe(rng, 1, 200),
-        commit_micros: log_uniform(rng, 500, 100_000),
-        ..HistoryFaults::default()
-    }
-}
-
 fn load(rng: &mut Rng) -> Load {
     let weights = weights(rng, 40);
     Load {
@@ -465,7 +274,8 @@ fn load(rng: &mut Rng) -> Load {
     }
 }
 
-/// How often clients do what, each kind with even odds; submits always, up to `more` above 20.
+/// Draws the weights of [`Load`]. Each is 0 in half of the seeds, except that of plain submits,
+/// which is 20 plus up to `more`.
 pub(crate) fn weights(rng: &mut Rng, more: u64) -> [u64; 12] {
     let mut weights = [0; 12];
     for weight in &mut weights {
@@ -475,12 +285,12 @@ pub(crate) fn weights(rng: &mut Rng, more: u64) -> [u64; 12] {
     weights
 }
 
-/// Zero with even odds, else log-uniform.
+/// Returns 0 half of the time, and otherwise a log-uniform number.
 pub(crate) fn maybe(rng: &mut Rng, low: u64, high: u64) -> u64 {
     if rng.chance(1, 2) { log_uniform(rng, low, high) } else { 0 }
 }
 
-/// A number whose magnitude is uniform: drawn by powers of two, in integers only.
+/// Draws a number whose order of magnitude is uniform, without floating point.
 pub fn log_uniform(rng: &mut Rng, low: u64, high: u64) -> u64 {
     let ratio = high / low.max(1);
     let octaves = 64 - ratio.leading_zeros().min(63);
@@ -489,7 +299,7 @@ pub fn log_uniform(rng: &mut Rng, low: u64, high: u64) -> u64 {
     rng.range(floor, (floor * 2).min(high + 1)).min(high)
 }
 
-/// A waiting time with mean about `mean`: geometric by octaves, so in integers.
+/// Draws a waiting time with a mean of about `mean` and a long tail.
 pub fn around(rng: &mut Rng, mean: u64) -> u64 {
     let span = rng.below(2 * mean.max(1));
     if rng.chance(1, 8) { span * 3 } else { span }

@@ -1,5 +1,5 @@
-//! How nodes' hosts use the history database: opening with retries, one transaction at a time,
-//! acknowledgements that may be lost.
+//! How a node's host uses the history database: it connects with retries, sends one transaction at
+//! a time, and may lose an acknowledgment.
 
 use dtask_core::id::ClusterId;
 use dtask_core::limits::OUTBOX_BYTES_MAX;
@@ -9,20 +9,21 @@ use dtask_core::state::outbox::HistoryBatch;
 
 use super::World;
 use super::backup::HEIR;
-use super::config::{HistoryFaults, Profile, around, log_uniform};
+use super::config::{Profile, around, log_uniform};
 use super::event::{Event, Life};
+use super::faults::HistoryFaults;
 use super::history::Aborted;
 use super::trace::Probe;
 use crate::check::gaps::s18_a_gap_is_what_was_lost;
 use crate::check::history::{s18_a_run_is_one_occasion, s18_rows_are_committed};
 
-/// How long a host waits before it tries to open the database again.
+/// The wait before a host tries to connect again.
 const RETRY_MICROS: u64 = 500_000;
-/// What a host says of a database that it cannot use.
+/// The error that a host reports for an unavailable database.
 const AWAY: &str = "the database is away";
 
 impl HistoryFaults {
-    /// Backups and bounds so tiny that they bite.
+    /// Draws restores, replacements and a backlog limit that is small enough to be reached.
     pub(super) fn bounds(&mut self, rng: &mut Rng, profile: Profile) {
         let odds = match profile {
             Profile::Calm => return,
@@ -36,7 +37,7 @@ impl HistoryFaults {
             self.outbox_bytes_max = log_uniform(rng, 4_000, 200_000);
             self.outage_every = log_uniform(rng, 2_000_000, 20_000_000);
             self.outage_max = 60_000_000;
-            // Longer than L3's bound.
+            // Longer than L3's time limit.
             if rng.chance(1, 4) {
                 self.stays_away = log_uniform(rng, 420_000_000, 600_000_000);
             }
@@ -46,7 +47,7 @@ impl HistoryFaults {
         }
     }
 
-    /// What may wait for history (P9.5).
+    /// The limit of the history backlog, in bytes (P9.5).
     pub const fn outbox_bound(&self) -> u64 {
         match self.outbox_bytes_max {
             0 => OUTBOX_BYTES_MAX,
@@ -56,10 +57,10 @@ impl HistoryFaults {
 }
 
 impl World {
-    /// The first opener of a database makes its epoch; of the first database this one.
+    /// The epoch of the first database. Each replacement gets the next one.
     const EPOCH: u64 = 77;
 
-    /// The host tries to open the database after `wait`.
+    /// Schedules a try to connect after `wait`.
     pub(super) fn history_reopen(&mut self, who: usize, wait: u64) {
         let host = &self.nodes[who];
         let Some(cluster) = host.history.wanted else { return };
@@ -69,7 +70,7 @@ impl World {
         self.agenda.push(at, Event::HistoryOpen(life, generation, cluster));
     }
 
-    /// A try to open the database ends.
+    /// Completes a try to connect.
     pub(super) fn history_open(&mut self, who: usize, generation: u32, cluster: ClusterId) {
         if self.nodes[who].history.generation != generation {
             return;
@@ -88,6 +89,7 @@ impl World {
                 self.probe_cursor(who, through);
                 self.settled.database_holds(epoch, through);
                 self.node_feed(who, Input::HistoryReady { epoch, through });
+                self.steer_after_fault(Some(who));
             }
             Err(_) if let Some((HEIR, epoch)) = self.history.claim() => {
                 self.node_feed(who, Input::HistoryForeign { owner: HEIR, epoch });
@@ -97,7 +99,7 @@ impl World {
         }
     }
 
-    /// A batch is on its way to the database.
+    /// Sends a batch of changes to the database.
     pub(super) fn history_store(&mut self, who: usize, batch: Box<HistoryBatch>) {
         let host = &self.nodes[who];
         if host.history.wanted.is_none() {
@@ -110,14 +112,14 @@ impl World {
         self.agenda.push(at, Event::HistoryStore(life, generation, batch));
     }
 
-    /// Now and then the database, or the way to it, is slow.
+    /// Draws the extra delay of an occasionally slow database or network.
     fn history_slow(&mut self) -> u64 {
         let permille = self.config.history.slow_permille;
         let slow = permille > 0 && self.rng.history.chance(permille, 1_000);
         if slow { log_uniform(&mut self.rng.history, 50_000, 4_000_000) } else { 0 }
     }
 
-    /// Every connection breaks. What was sent may still be stored; nobody is told.
+    /// Breaks every connection. A batch in flight may still commit, but its sender never finds out.
     pub(super) fn history_reset(&mut self) {
         self.note(0, "database connections break", [0, 0, 0]);
         for who in 0..self.nodes.len() {
@@ -130,7 +132,7 @@ impl World {
         }
     }
 
-    /// A transaction reaches the database: also one whose sender has died or was deposed.
+    /// Executes a transaction, even if its sender has died or was deposed.
     pub(super) fn history_commits(&mut self, life: Life, generation: u32, batch: &HistoryBatch) {
         let faults = &self.config.history;
         let fails = self.history.down_until > self.at
@@ -170,8 +172,8 @@ impl World {
             }
             Err(Aborted::Cursor) => {
                 self.probes.hit(Probe::CursorConflict);
-                // A writer that finds its batch stored, by itself or by another leader, says where
-                // the cursor stands.
+                // If the batch is already stored, by this leader or another, the writer reports the
+                // cursor's position.
                 let found = self.history.through();
                 if found >= batch.through { Ok((batch.epoch, found)) } else { Err(()) }
             }
@@ -180,8 +182,8 @@ impl World {
         self.agenda.push(at, Event::HistoryDone(life, generation, result));
     }
 
-    /// The operator backs the database up, or restores an older backup. Transactions under way meet
-    /// what they find.
+    /// Backs the database up, or restores the latest backup. Transactions in flight run against the
+    /// result.
     pub(super) fn history_restore(&mut self) {
         if self.rng.history.chance(1, 2) {
             self.history.back_up();
@@ -194,8 +196,7 @@ impl World {
         }
     }
 
-    /// The operator has lost the database and gives an empty one. Transactions under way meet that;
-    /// hosts notice at once, or by their next transaction.
+    /// Replaces the database by an empty one. Hosts notice at once, or with their next transaction.
     pub(super) fn history_replace(&mut self) {
         self.note(0, "database lost", [self.history.through(), 0, 0]);
         self.history.lose();
@@ -204,7 +205,7 @@ impl World {
         }
     }
 
-    /// The host learns how its transaction ended.
+    /// Tells the node the outcome of its transaction.
     pub(super) fn history_done(
         &mut self,
         who: usize,
@@ -227,7 +228,8 @@ impl World {
         }
     }
 
-    /// P9.3: a node that leads by its own word hears of changes that it has not applied.
+    /// Counts the case of P9.3: a node that believes it leads sees stored changes that it has not
+    /// applied.
     fn probe_cursor(&mut self, who: usize, through: u64) {
         let Some(driver) = &self.nodes[who].driver else { return };
         let node = driver.machine();

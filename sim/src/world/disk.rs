@@ -1,9 +1,8 @@
-//! One machine's disk: files with a live image (what the process sees) and a durable one (what a
-//! power loss leaves), and a directory whose entries are durable only after its own sync.
+//! A simulated disk. Each file has a live image, which the process sees, and a durable image, which
+//! survives a power loss. Directory entries are durable only after a directory sync.
 //!
-//! A power loss keeps any subset of the 512-byte sectors written since the last sync, and any
-//! prefix or subset of the directory's changes. A killed process loses nothing that it wrote, but
-//! what it had not synced stays at risk.
+//! A power loss keeps any subset of the unsynced 512-byte sectors and directory changes. A killed
+//! process loses nothing that it wrote, but its unsynced data stays at risk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +24,7 @@ enum DirChange {
     Rename(String, String),
 }
 
-/// A disk.
+/// One machine's files and their single directory.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     inodes: Vec<Inode>,
@@ -35,8 +34,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates an empty file, or empties an existing one: that stays the same file (O_TRUNC), so
-    /// that its name never means another one after a power loss.
+    /// Creates an empty file, or truncates an existing one. As with `O_TRUNC` the inode stays, so
+    /// the name cannot refer to another file after a power loss.
     pub fn create(&mut self, name: &str) {
         if self.exists(name) {
             return self.truncate(name, 0);
@@ -47,12 +46,11 @@ impl Disk {
         self.changes.push(DirChange::Link(name.to_owned(), inode));
     }
 
-    /// Tells whether the file exists.
     pub fn exists(&self, name: &str) -> bool {
         self.live.contains_key(name)
     }
 
-    /// Writes at `offset`; the file grows as needed and is created when it does not exist.
+    /// Writes at `offset`, creating or extending the file as needed.
     pub fn write(&mut self, name: &str, offset: u64, data: &[u8]) {
         if !self.exists(name) {
             self.create(name);
@@ -70,13 +68,12 @@ impl Disk {
         }
     }
 
-    /// Appends.
     pub fn append(&mut self, name: &str, data: &[u8]) {
         let end = self.read(name).map_or(0, <[u8]>::len);
         self.write(name, end as u64, data);
     }
 
-    /// Cuts or extends with zeros.
+    /// Sets the length. An extension is filled with zeros.
     pub fn truncate(&mut self, name: &str, len: u64) {
         let Some(&inode) = self.live.get(name) else { return };
         let inode = &mut self.inodes[inode];
@@ -88,17 +85,17 @@ impl Disk {
         }
     }
 
-    /// What the process sees.
+    /// The file's live image.
     pub fn read(&self, name: &str) -> Option<&[u8]> {
         self.live.get(name).map(|&inode| self.inodes[inode].live.as_slice())
     }
 
-    /// The names that the process sees, ascending.
+    /// The live file names, in ascending order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.live.keys().map(String::as_str)
     }
 
-    /// Makes a file's content durable (not its name).
+    /// Makes a file's content durable, but not its name.
     pub fn sync(&mut self, name: &str) {
         let Some(&inode) = self.live.get(name) else { return };
         let inode = &mut self.inodes[inode];
@@ -110,13 +107,12 @@ impl Disk {
         dirty.clear();
     }
 
-    /// Makes the directory durable.
     pub fn sync_dir(&mut self) {
         self.changes.clear();
         self.durable.clone_from(&self.live);
     }
 
-    /// Renames, replacing what had the new name.
+    /// Renames a file, replacing any file with the new name.
     pub fn rename(&mut self, from: &str, to: &str) {
         if let Some(inode) = self.live.remove(from) {
             self.live.insert(to.to_owned(), inode);
@@ -124,14 +120,13 @@ impl Disk {
         }
     }
 
-    /// Removes a name.
     pub fn remove(&mut self, name: &str) {
         if self.live.remove(name).is_some() {
             self.changes.push(DirChange::Unlink(name.to_owned()));
         }
     }
 
-    /// Tells whether the file's content and name would survive a power loss as they are.
+    /// Whether the file's current content and name would survive a power loss.
     pub fn is_durable(&self, name: &str) -> bool {
         match self.live.get(name) {
             Some(inode) => {
@@ -141,14 +136,14 @@ impl Disk {
         }
     }
 
-    /// What a failed fsync leaves: the kernel forgets that the sectors were dirty, and keeps or
-    /// drops what was in them.
+    /// Simulates a failed fsync: the kernel marks the sectors clean, and keeps or drops each one's
+    /// data.
     pub fn fail_sync(&mut self, name: &str, rng: &mut Rng) {
         let Some(&inode) = self.live.get(name) else { return };
         lose(&mut self.inodes[inode], rng, 1, 2);
     }
 
-    /// Flips a bit of what lies on the platter. `false` when nothing lies there.
+    /// Flips a bit in both images. Returns `false` if there is no durable byte at that offset.
     pub fn rot(&mut self, name: &str, place: u64, bit: u32) -> bool {
         let Some(&inode) = self.live.get(name) else { return false };
         let Inode { live, durable, .. } = &mut self.inodes[inode];
@@ -162,7 +157,7 @@ impl Disk {
         true
     }
 
-    /// Power loss: any subset of what was not synced survives. Returns how many sectors were lost.
+    /// Simulates a power loss. Returns how many sectors were lost.
     pub fn lose_power(&mut self, rng: &mut Rng) -> usize {
         let keep_dir = rng.below(3);
         let kept = rng.below(self.changes.len() as u64 + 1) as usize;
@@ -178,7 +173,7 @@ impl Disk {
             }
         }
         let mut lost = 0;
-        // All, none, a prefix or a random half of the sectors: the extremes matter most.
+        // Keeps no sector, a prefix, a random half or nearly all. The extremes matter most.
         let mode = rng.below(4);
         let used: BTreeSet<usize> = names.values().copied().collect();
         for place in used {
@@ -214,7 +209,8 @@ impl DirChange {
     }
 }
 
-/// Keeps each dirty sector `parts` times in `whole`; the rest falls back to the durable image.
+/// Keeps each dirty sector with a probability of `parts` in `whole`. The others revert to the
+/// durable image.
 fn lose(inode: &mut Inode, rng: &mut Rng, parts: u64, whole: u64) -> usize {
     let dirty = std::mem::take(&mut inode.dirty);
     let kept: Vec<u32> = dirty.iter().copied().filter(|_| rng.chance(parts, whole)).collect();
@@ -222,7 +218,7 @@ fn lose(inode: &mut Inode, rng: &mut Rng, parts: u64, whole: u64) -> usize {
     dirty.len() - kept.len()
 }
 
-/// Keeps a prefix of the dirty sectors: the torn tail.
+/// Keeps a prefix of the dirty sectors, which gives a torn tail.
 fn lose_tail(inode: &mut Inode, rng: &mut Rng) -> usize {
     let dirty = std::mem::take(&mut inode.dirty);
     let count = rng.below(dirty.len() as u64 + 1) as usize;
@@ -281,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_file_that_was_emptied_and_synced_is_whole_or_not_there() {
+    fn renamed_synced_file_is_complete_or_absent() {
         for seed in 0..200 {
             let mut disk = Disk::default();
             let rng = &mut Rng::new(seed);

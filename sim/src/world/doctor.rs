@@ -1,5 +1,5 @@
-//! L11: `dtask cluster doctor` names each fault that lasts, and nothing else. It is asked at each look after
-//! the healing, and held against what the World knows that it has done.
+//! L11: `dtask cluster doctor` reports every lasting fault and nothing else. After the healing, its
+//! findings are compared periodically with the faults that the simulator has injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use super::trace::Probe;
 use crate::check::members::Part;
 use crate::check::{Verdict, hold};
 
-/// How long it may take until a fault is named, and until one that is over is no longer.
+/// How long the doctor may take to report a fault, or to stop reporting one.
 const NAMED_MICROS: u64 = 14_000_000;
 
-/// For so long a dead node may still be heard, by duplicates.
+/// How long duplicates of a dead node's messages can still arrive.
 const ECHO_MICROS: u64 = 20_000_000;
 
-/// A fault, and whose.
+/// A fault that the doctor can report, with the index of the affected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ill {
     NoLeader,
@@ -32,17 +32,16 @@ enum Ill {
     NoSpare,
 }
 
-/// What is wrong, and what was.
+/// When each fault was present.
 #[derive(Debug, Default)]
 pub(super) struct Chart {
-    /// Since when it is certain.
+    /// Since when each fault has certainly been present.
     since: BTreeMap<Ill, u64>,
-    /// When there was last a reason to name it.
+    /// When the doctor last had a reason to report each fault.
     last: BTreeMap<Ill, u64>,
 }
 
 impl World {
-    /// L11.
     pub(super) fn l11_the_doctor_is_right(&mut self) -> Verdict {
         let (certain, arguable) = self.ills();
         let Some(named) = self.diagnose() else { return Ok(()) };
@@ -52,7 +51,7 @@ impl World {
         chart.last.extend(certain.iter().chain(&arguable).map(|ill| (*ill, at)));
         for ill in certain {
             let mut since = *chart.since.entry(ill).or_insert(at);
-            // Each leader has to find out by itself.
+            // Each new leader must detect these again.
             if matches!(ill, Ill::Silent(_) | Ill::NoSpare | Ill::History) {
                 since = since.max(led.unwrap_or(at));
             }
@@ -81,7 +80,7 @@ impl World {
         Ok(())
     }
 
-    /// What must be named in time, and what may be.
+    /// Returns the faults that must be reported in time, and those that may be reported.
     fn ills(&self) -> (Vec<Ill>, Vec<Ill>) {
         let (table, state) = (self.chain.members().now(), self.chain.state());
         let is_up = |who: &usize| self.nodes.get(*who).is_some_and(|node| node.is_up());
@@ -101,10 +100,10 @@ impl World {
         let Some((odd, (who, _))) = self.odd.and_then(|odd| Some((odd, odd.struck?))) else {
             return (certain, arguable);
         };
-        // It may not keep up.
+        // The faulty node may fall behind.
         arguable.extend((odd.kind != Kind::Clock).then_some(Ill::NoSpare));
         match odd.kind {
-            // Nobody can ask a node that is dead.
+            // A dead node cannot be asked for its clock or its disk.
             Kind::Clock | Kind::Disk if !is_up(&who) => {}
             Kind::Clock => certain.push(Ill::Clock(who)),
             Kind::Disk => certain.push(Ill::Disk),
@@ -118,7 +117,7 @@ impl World {
         (certain, arguable)
     }
 
-    /// As the command line does: asks the leader, and each node that lives of itself.
+    /// Runs the doctor as the CLI does: it asks the leader, and each live node about itself.
     fn diagnose(&self) -> Option<BTreeSet<Ill>> {
         let place = |id: NodeId| id.0 as usize - 1;
         let ask = |who: usize| -> Option<ClusterView> {
@@ -161,7 +160,7 @@ impl World {
         Some(signs.ailments().into_iter().map(ill).collect())
     }
 
-    /// Time passes until what is wrong now must have been named.
+    /// Runs the cluster until the current faults must have been reported.
     pub(super) fn doctor_watches(&mut self) -> Verdict {
         self.l11_the_doctor_is_right()?;
         let until = self.at + NAMED_MICROS;

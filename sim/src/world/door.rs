@@ -1,61 +1,63 @@
-//! Whom doors let in: callers make passes and take them back, and no door knows less than what its node
-//! has told (S22).
+//! Access tokens: clients create, use and revoke them, and each node's authentication layer must
+//! know at least what the node has acknowledged (S22).
 
 use std::sync::Arc;
 
 use dtask_core::ask::{Reply, Request};
+use dtask_core::namespace;
 use dtask_core::pass::{Asker, Pass, Role};
+use dtask_core::rng::Rng;
+use dtask_core::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
+use dtask_core::spec::steps;
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::changes::Editors;
+use super::config::log_uniform;
+use super::names::{Names, pick, subset};
 use super::trace::Probe;
-use super::worker::{KINDS, QUEUES};
 use crate::check::{Verdict, hold};
 
-/// Few names, so that they meet again.
-const NAMES: [&str; 3] = ["ci", "office", "worker-7"];
-
-impl Editors {
-    /// In whose name something is asked for: mostly nobody's, sometimes that of one of the last who got a
-    /// pass, which may be taken back or was never made.
-    pub(super) fn draw_caller(&mut self) -> Option<Arc<Asker>> {
-        let newest = self.holders.len().saturating_sub(4);
-        let among = &self.holders[newest..];
-        if among.is_empty() || !self.passes.chance(1, 3) {
-            return None;
-        }
-        if self.passes.chance(1, 8) {
-            return Some(Arc::new(Asker { name: Box::default(), hash: None }));
-        }
-        among.get(self.passes.below(among.len() as u64) as usize).cloned()
-    }
-}
+/// The names of access tokens. There are few, so that a revoked token's name is reused.
+const NAMES: [&str; 4] = ["ci", "ci2", "CI", "office"];
 
 impl World {
-    /// A new pass, or the end of one. Each has a token of its own.
-    pub(super) fn draw_pass(&mut self) -> Request {
-        let rng = &mut self.editors.passes;
-        let name: Box<str> = NAMES[rng.below(3) as usize].into();
-        let role = Role::ALL[rng.below(Role::ALL.len() as u64) as usize];
-        let mut hash = [0; 32];
-        hash[..8].copy_from_slice(&rng.next_u64().to_le_bytes());
-        let made_at = Timestamp::default();
-        let mut some = |words: &[&str]| -> Vec<Box<str>> {
-            let confined = rng.chance(1, 3) && role != Role::Admin;
-            words.iter().filter(|_| confined && rng.chance(1, 2)).map(|&word| word.into()).collect()
-        };
-        let (kinds, queues) = (some(&KINDS), some(&QUEUES));
-        let pass = Pass { hash, role, kinds, queues, inside: false, made_at, until: None };
-        let pass = rng.chance(1, 2).then(|| Box::new(pass));
-        if pass.is_some() {
-            let holder = Asker { name: Box::clone(&name), hash: Some(hash) };
-            self.editors.holders.push(Arc::new(holder));
+    /// Draws the principal for 1 in `one_in` requests: the cluster key, an access token that
+    /// exists, or a recent one that may have been revoked or never created.
+    pub(super) fn draw_caller(&mut self, one_in: u64) -> Option<Arc<Asker>> {
+        let (holders, rng) = (&self.editors.holders, &mut self.editors.rng);
+        if holders.is_empty() || !rng.chance(1, one_in) {
+            return None;
         }
-        Request::Pass { name, pass }
+        let grants = self.chain.state().passes();
+        let exists =
+            |it: &&Arc<Asker>| grants.get(&it.name).is_some_and(|own| Some(own.hash) == it.hash);
+        let existing: Vec<_> = holders.iter().filter(exists).collect();
+        Some(match rng.below(8) {
+            0 => Arc::new(Asker { name: Box::default(), hash: None }),
+            2.. if !existing.is_empty() => Arc::clone(pick(rng, &existing)),
+            _ => pick(rng, &holders[holders.len().saturating_sub(4)..]),
+        })
     }
 
-    /// S22: who asks for a pass, or for its end, hears that it is done once the door knows.
+    /// Draws the creation or the revocation of an access token.
+    pub(super) fn draw_pass(&mut self) -> Request {
+        let (now, rng) = (self.workload_now(), &mut self.editors.rng);
+        let name: Box<str> = pick(rng, &NAMES).into();
+        let exists = self.chain.state().passes().contains_key(&name);
+        if rng.chance(if exists { 7 } else { 1 }, 8) {
+            return Request::Pass { name, pass: None };
+        }
+        let grant = draw_grant(rng, &self.config.names, now);
+        let holder = Arc::new(Asker { name: name.clone(), hash: Some(grant.hash) });
+        if let Some(until) = grant.until {
+            self.steer_at_expiry(&holder, until);
+        }
+        self.editors.holders.push(holder);
+        Request::Pass { name, pass: Some(Box::new(grant)) }
+    }
+
+    /// S22: a node acknowledges a token's creation or revocation only once its authentication layer
+    /// has the change.
     pub(super) fn s22_a_door_knows_before_its_caller(
         &mut self,
         who: usize,
@@ -69,18 +71,20 @@ impl World {
         let Some(driver) = &host.driver else { return Ok(()) };
         let wanted = pass.as_ref().map(|pass| pass.hash);
         let hash = |passes: &dtask_core::pass::Passes| passes.get(name).map(|pass| pass.hash);
-        // Others may change it in the same turn, before and after: then its end is looked at.
+        // Other requests may change the same name in this event-loop iteration. Then only the check
+        // at its end applies.
         let passes = driver.machine().state().passes();
         let agreed = hash(passes) == wanted && host.passes_told < 2;
         let knows = hash(&host.door) == wanted;
-        hold!("S22", knows || !agreed, "node {} has told of {name}, and not its door", who + 1);
+        hold!("S22", knows || !agreed, "node {} acknowledged token {name} too early", who + 1);
         if pass.is_none() {
             self.probes.hit(Probe::PassEnded);
         }
         Ok(())
     }
 
-    /// S22: after each turn a door lets in whom the node's state names.
+    /// S22: after each event-loop iteration, the authentication layer has exactly the tokens in the
+    /// node's state.
     pub(super) fn s22_a_door_is_up_to_date(&self, who: usize) -> Verdict {
         let host = &self.nodes[who];
         let Some(driver) = &host.driver else { return Ok(()) };
@@ -88,11 +92,41 @@ impl World {
         hold!(
             "S22",
             *agreed == host.door,
-            "the door of node {} lets in {:?}, agreed are {:?}",
+            "node {} accepts the tokens {:?}, but its state has {:?}",
             who + 1,
             host.door.keys(),
             agreed.keys()
         );
         Ok(())
     }
+}
+
+/// Draws mostly generous grants, so that a refusal usually has a single cause.
+fn draw_grant(rng: &mut Rng, names: &Names, now: Timestamp) -> Pass {
+    let any = pick(rng, &Role::ALL);
+    let role = pick(rng, &[Role::Submit, Role::Operate, Role::Operate, any, any]);
+    let mut hash = [0; 32];
+    hash[..8].copy_from_slice(&rng.next_u64().to_le_bytes());
+    let (mut kinds, mut queues, mut inside) = (Vec::new(), Vec::new(), false);
+    if role != Role::Admin && rng.chance(1, 2) {
+        kinds = subset(rng, &[&names.kinds[..], &[steps::KIND, NOTIFY_KIND]].concat(), (2, 3));
+        kinds.extend(rng.chance(1, 3).then(|| "*".into()));
+    }
+    if role != Role::Admin && rng.chance(1, 2) {
+        let home = namespace::of(pick(rng, &names.queues));
+        let notify = namespace::whole(home, NOTIFY_QUEUE);
+        let mut own = names.queues.to_vec();
+        own.retain(|queue| namespace::of(queue) == home);
+        own.push(&notify);
+        // A token from before there were namespaces has a slash in its queues but is outside.
+        inside = !home.is_empty() && rng.chance(7, 8);
+        queues = match inside && rng.chance(1, 2) {
+            true => vec![format!("{home}/*").into()],
+            false => subset(rng, &own, (3, 4)),
+        };
+        inside &= !queues.is_empty();
+    }
+    let lifetime = rng.chance(1, 3).then(|| log_uniform(rng, 500_000, 15_000_000));
+    let until = lifetime.map(|micros| now.plus_micros(micros as i64));
+    Pass { hash, role, kinds, queues, inside, made_at: Timestamp::default(), until }
 }

@@ -1,23 +1,29 @@
-//! What a node's edge does about a task that has ended and left memory: it reads history and asks
-//! again with what it found (P8.5).
+//! Models what the API layer adds to a request. If a task has finished and left memory, it reads
+//! history and repeats the request with the result (P8.5). It also supplies the outcomes of
+//! upstream tasks and of a workflow's steps.
 
+use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply, Request, StoredTask};
 use dtask_core::id::{RunNumber, Ticket};
+use dtask_core::spec::{Fate, Handed, Profile, Recalled, steps};
+use dtask_core::state::view::TaskView;
 use dtask_core::state::{RunInput, Wish};
 
 use super::World;
 use super::config::around;
 use super::event::Event;
+use super::script::result_of;
 use super::trace::Probe;
 
-/// Looks at history for one question: each may be overtaken by others' commands.
+/// How often history is read for one request. Other commands can overtake each read.
 const LOOKS_MAX: u32 = 3;
-/// How long a look takes; a slow one lets others come between.
+/// The duration of a read. A slow one lets other commands come in between.
 const LOOK_MICROS: u64 = 3_000;
 const SLOW_LOOK_MICROS: u64 = 4_000_000;
 
 impl World {
-    /// The node does not hold the task. `None` when it is asked again, else the answer to give.
+    /// Handles a reply that the task is not in memory. Returns the reply for the client, or `None`
+    /// if the request is repeated with the task's row.
     pub(super) fn edge_looks(
         &mut self,
         node: usize,
@@ -32,7 +38,7 @@ impl World {
         else {
             return Some(Reply::NotLive { stored, ended });
         };
-        // P8.6: a database that is away, or behind, proves nothing.
+        // P8.6: a database that is unavailable or behind proves nothing.
         let behind = self.history.down_until > self.at || self.history.through() < stored;
         if behind || call.looks == LOOKS_MAX {
             self.probes.hit(Probe::EdgeHistoryAway);
@@ -44,7 +50,7 @@ impl World {
             return Some(Reply::Rejected(Rejection::NotFound { id: id.clone() }));
         };
         let before_gap = self.history.gaps().any(|gap| gap.to > row.number);
-        // In a gap its end may be lost for good.
+        // If there is a gap, the task's end may be lost permanently.
         if !row.view.status.is_terminal() && !before_gap {
             return Some(away());
         }
@@ -58,8 +64,8 @@ impl World {
         None
     }
 
-    /// The leader does not know the run that `ticket` retries. Asks again if history has it, and tells
-    /// whether it did.
+    /// Handles a retry of a run that the leader does not know. Returns whether the request was
+    /// repeated with the run's row from history.
     pub(super) fn edge_looks_for_run(&mut self, node: usize, ticket: Ticket) -> bool {
         let Some(call) = self.calls.get_mut(ticket) else { return false };
         let mut request = call.request.clone();
@@ -81,6 +87,58 @@ impl World {
         let at = self.at + 1 + around(&mut self.rng.history, LOOK_MICROS);
         self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), call.via.is_some()));
         true
+    }
+
+    /// Adds the outcomes of finished upstream tasks to a trigger or to a repeated submit (P18.6).
+    pub(super) fn recall_upstreams(&self, request: &mut Request, tries: u32) {
+        match request {
+            Request::Submit(tasks) | Request::Resubmit(tasks) if tries > 0 => {
+                tasks.iter_mut().for_each(|task| task.recalled = self.upstreams(&task.profile));
+            }
+            Request::Trigger { id, recalled, .. } => {
+                *recalled =
+                    self.lookup(id).map_or(Vec::new(), |task| self.upstreams(&task.profile));
+            }
+            _ => {}
+        }
+    }
+
+    /// The step table for a retry of `workflow`, in which steps that succeeded in its latest run
+    /// are taken over (P18.5). Returns `None` if that is no step or every step.
+    pub(super) fn steps_for_retry(&self, workflow: &TaskView) -> Option<Bytes> {
+        let token = workflow.last_run.as_ref().filter(|run| run.status.is_terminal())?.token?;
+        let mut table = steps::read(&workflow.payload).ok()?;
+        let success = |name: &str| {
+            let outcome = self.outcome_of(&steps::id_of(&workflow.id, token, name));
+            outcome.filter(|outcome| outcome.fate == Fate::Succeeded)
+        };
+        let taken = steps::to_take_over(&table, |name| success(name).is_some());
+        if taken.is_empty() || taken.len() == table.len() {
+            return None;
+        }
+        for step in table.iter_mut().filter(|step| taken.contains(&step.name)) {
+            (step.work.taken_over, step.work.payload) = (success(&step.name), Bytes::new());
+        }
+        steps::table(&table).ok()
+    }
+
+    fn upstreams(&self, task: &Profile) -> Recalled {
+        let ids = task.conditions().after.iter();
+        ids.filter_map(|id| Some((id.clone(), self.outcome_of(id)?))).collect()
+    }
+
+    /// How a task finished. A database that is behind or has gaps may hold an outdated row.
+    fn outcome_of(&self, id: &str) -> Option<Handed> {
+        let state = self.chain.state();
+        let is_exact =
+            self.history.through() >= state.stored() && self.history.gaps().next().is_none();
+        let task = self.lookup(id).filter(|_| is_exact || state.find(id).is_some())?;
+        let run = task.last_run.as_ref();
+        let fate = task.status.fate(run.map_or("", |run| &run.reason))?;
+        let token = run.and_then(|run| run.token);
+        // The result of a workflow is its graph, which the simulator does not reproduce.
+        let result = token.filter(|_| !task.profile.has_steps()).map(result_of);
+        Some(Handed::new(fate, token, result.as_deref()))
     }
 }
 

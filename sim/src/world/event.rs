@@ -1,5 +1,4 @@
-//! What can happen next, and the one heap that orders it: by true time, then by the order of
-//! scheduling.
+//! The simulator's events, and the queue that orders them by true time and then by insertion.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -14,140 +13,130 @@ use dtask_core::worker::{ConnectionId, Input as WorkerInput};
 
 use super::call::Call;
 use super::changes::Change;
+use super::steering::FollowUp;
 use crate::check::effects::RunKey;
 
-/// One life of a machine: events that outlive it are dropped.
+/// One incarnation of a node or worker process. Its events are dropped once it has died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
-    /// Which node or worker, from 0.
+    /// The index of the node or worker.
     pub who: usize,
-    /// Which of its lives.
+    /// How often that process has been started.
     pub life: u32,
 }
 
-/// An event of the World.
+/// Something that happens at one instant of true time.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A node's turn ends.
+    /// A node's event-loop iteration ends.
     NodeTurn(Life),
-    /// A node's deadline.
+    /// A node's timer fires.
     NodeWake(Life),
-    /// A node's pause ends.
     NodeResume(Life),
-    /// A node's log thread finished a group.
+    /// A node's log thread has synced a batch.
     LogSynced(Life),
-    /// A node's log thread has had nothing to do since its log ended at this offset.
+    /// A node's log thread may have been idle since its log ended at this offset.
     LogIdle(Life, u64),
-    /// A node's snapshot thread has done what it was at.
+    /// A node's snapshot thread has finished a job.
     SnapshotJob(Life),
-    /// A peer's message arrives.
+    /// A peer's message arrives at this node.
     Peer(usize, Box<Envelope>),
-    /// A peer turned out to be unreachable.
+    /// A node learns that a peer is unreachable.
     Unreachable(Life, NodeId),
-    /// The next piece of a snapshot transfer arrives, or its end is known.
+    /// The next chunk of this snapshot transfer is sent.
     Transfer(Life, u64),
-    /// A caller's question arrives.
+    /// A request arrives at this node. The flag tells whether it was forwarded.
     Ask(usize, Ticket, Box<Request>, bool),
-    /// An answer arrives at the caller.
+    /// A reply arrives at its client.
     Answer(Ticket, Box<Reply>),
-    /// The reader of an attempt's output sees whether its stream stands.
+    /// The reader of an attempt's output checks its stream.
     ReaderLooks(Token),
-    /// What a caller says arrives at its node.
+    /// An input from a client's stream arrives at a node.
     CallerSays(Life, Box<Input>),
-    /// A piece of output arrives at its reader.
+    /// A chunk of output arrives at its reader.
     Piece(Ticket, Box<Reply>),
-    /// A caller has waited long enough.
     CallTimeout(Ticket),
-    /// A client does its next operation.
+    /// This client sends its next request.
     ClientStep(usize),
-    /// Somebody changes what exists.
     Change(Change),
-    /// A client asks again.
+    /// A client sends a request that is aimed at a recent event.
+    FollowUp(FollowUp),
+    /// A client sends a scheduled request or retry.
     Again(Box<Call>),
-    /// The operator asks again for a change of the membership.
+    /// The operator retries a membership change.
     MembersAgain,
     /// A worker's frame arrives at a node.
     ToNode(Life, SessionId, Box<WorkerFrame>),
-    /// A node notices that a worker is behind with what is said to it, or is no longer.
+    /// A node notices that a worker's connection is backlogged, or no longer is.
     SessionBehind(Life, SessionId, bool),
     /// A node notices that a worker's connection ended.
     SessionGone(Life, SessionId),
-    /// A worker's connection request arrives at a node.
+    /// A worker's connection request arrives at this node.
     Connect(Life, ConnectionId, usize),
-    /// A connection stands.
+    /// A worker's connection is established.
     Connected(Life, ConnectionId),
     /// A worker notices that its connection ended.
     Disconnected(Life, ConnectionId),
     /// A node's frame arrives at a worker.
     ToWorker(Life, ConnectionId, Box<LeaderFrame>),
-    /// A worker's turn ends.
+    /// A worker's event-loop iteration ends.
     WorkerTurn(Life),
-    /// A worker's deadline.
+    /// A worker's timer fires.
     WorkerWake(Life),
-    /// A worker's pause ends.
     WorkerResume(Life),
     /// A handler reaches its next stage.
     HandlerDue(Life, Token, u32),
-    /// What a handler said while its worker was frozen is read.
+    /// A worker receives what a handler reported while the worker was frozen.
     HandlerSaid(Life, Box<WorkerInput>),
-    /// The watchdog of a worker looks at its deadline.
+    /// A worker's watchdog checks its deadline.
     Watchdog(Life),
-    /// The watchdog of a worker that has died kills what it left running, and may tell so.
+    /// A dead worker's watchdog kills these handlers. The flag tells whether it then reports the
+    /// death.
     Orphans(Life, Vec<(RunKey, Token)>, bool),
-    /// A try to open the database ends.
+    /// A try to connect to the history database completes.
     HistoryOpen(Life, u32, ClusterId),
-    /// A transaction ends.
+    /// A transaction reaches the history database.
     HistoryStore(Life, u32, Box<HistoryBatch>),
-    /// Its acknowledgement arrives.
+    /// A transaction's outcome arrives: the epoch and the last stored change, or a failure.
     HistoryDone(Life, u32, Result<(u64, u64), ()>),
-    /// The operator strikes.
     Fault(Fault),
-    /// One more submit of a flood.
+    /// The overload phase sends its next submit.
     Flood,
-    /// Checkers that sample.
+    /// The periodic checks run.
     Sample,
 }
 
-/// What the operator does.
+/// A fault that the operator injects, or another of its actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Kills a node, or all.
+    /// Kills one node or all.
     Crash,
-    /// Starts a node that is down.
     Restart(usize),
-    /// Cuts links.
     Partition,
-    /// Stops a node for a while.
+    /// Freezes a node for a while.
     Pause,
-    /// Moves a node's wall clock.
     ClockStep,
-    /// Gives a node another program.
+    /// Installs another release on a node.
     Program,
-    /// Changes who belongs to the cluster.
+    /// Changes the membership.
     Members,
-    /// Takes a backup.
     Backup,
-    /// Kills a worker.
     WorkerDeath,
-    /// Starts a worker that is down.
     WorkerStart(usize),
     /// Breaks a worker's connection.
     WorkerReset,
-    /// Stops a worker for a while.
     WorkerPause,
-    /// Asks a worker to shut down.
     WorkerDrain,
-    /// Takes the database away.
     HistoryOutage,
     /// Breaks every connection to the database.
     HistoryReset,
-    /// Backs the database up, or restores it from the last backup.
+    /// Backs the database up, or restores its latest backup.
     HistoryRestore,
-    /// Loses the database, and gives an empty one.
+    /// Replaces the database by an empty one.
     HistoryReplace,
     /// Ends the safety phase.
     Heal,
-    /// Puts one node out of order for good, some time after the healing.
+    /// Gives one node a permanent fault, some time after the healing.
     Odd,
 }
 
@@ -178,7 +167,7 @@ impl Ord for Scheduled {
     }
 }
 
-/// The heap.
+/// The queue of future events.
 #[derive(Debug, Default)]
 pub struct Agenda {
     heap: BinaryHeap<Reverse<Scheduled>>,
@@ -186,23 +175,19 @@ pub struct Agenda {
 }
 
 impl Agenda {
-    /// Schedules an event.
     pub fn push(&mut self, at: u64, event: Event) {
         self.order += 1;
         self.heap.push(Reverse(Scheduled { at, order: self.order, event }));
     }
 
-    /// Takes the next event.
     pub fn pop(&mut self) -> Option<(u64, Event)> {
         self.heap.pop().map(|Reverse(next)| (next.at, next.event))
     }
 
-    /// How many events wait.
     pub fn len(&self) -> usize {
         self.heap.len()
     }
 
-    /// Tells whether nothing will ever happen again.
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()
     }

@@ -1,5 +1,5 @@
-//! A node's snapshot thread: pieces of files, their syncs and removals one after the other, at the
-//! disk's pace. A crash performs a part of what was under way.
+//! A node's simulated snapshot thread. It writes, syncs and removes snapshot files in order, at the
+//! disk's speed. A crash completes only a part of the current job.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -17,7 +17,6 @@ use super::store::{finish_ops, perform, perform_some};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
-/// What the thread is asked.
 #[derive(Debug)]
 enum Job {
     Write { index: u64, data: Bytes },
@@ -25,19 +24,19 @@ enum Job {
     Abort { index: u64 },
 }
 
-/// The snapshot thread.
+/// The jobs of one node's snapshot thread.
 #[derive(Debug, Default)]
 pub struct SnapshotThread {
-    /// The first one is under way.
+    /// The first job is in progress.
     jobs: VecDeque<Job>,
-    /// Bytes that wait for the disk.
+    /// Bytes that are queued for the disk.
     waiting: u64,
-    /// Bytes that the disk took in this life.
+    /// Bytes written since the process started.
     taken: u64,
 }
 
 impl SnapshotThread {
-    /// The process dies.
+    /// Completes a random part of the current job, and drops the others.
     pub fn crash(&mut self, disk: &mut Disk, rng: &mut Rng) {
         match mem::take(self).jobs.pop_front() {
             Some(Job::Write { index, data }) => {
@@ -51,7 +50,6 @@ impl SnapshotThread {
 }
 
 impl World {
-    /// A part of a snapshot file was handed over.
     pub(super) fn snapshot_write(&mut self, who: usize, index: u64, data: Bytes) {
         self.nodes[who].files.waiting += data.len() as u64;
         if let Err(violation) = self.b1_snapshots_wait_for_the_disk(who) {
@@ -60,7 +58,8 @@ impl World {
         self.snapshot_job(who, Job::Write { index, data });
     }
 
-    /// B1: what waits for a slow disk is no more than one walk and one peer may be ahead of it.
+    /// B1: the bytes queued for a slow disk stay within the allowance of one local snapshot and one
+    /// from a peer.
     fn b1_snapshots_wait_for_the_disk(&mut self, who: usize) -> Verdict {
         let (waiting, max) = (self.nodes[who].files.waiting, self.config.snapshot_ahead_bytes);
         if waiting >= max {
@@ -75,12 +74,10 @@ impl World {
         Ok(())
     }
 
-    /// The file is complete.
     pub(super) fn snapshot_finish(&mut self, who: usize, index: u64) {
         self.snapshot_job(who, Job::Finish { index });
     }
 
-    /// The file is not wanted.
     pub(super) fn snapshot_abort(&mut self, who: usize, index: u64) {
         self.snapshot_job(who, Job::Abort { index });
     }
@@ -106,7 +103,6 @@ impl World {
         self.agenda.push(self.at + 1 + long, Event::SnapshotJob(life));
     }
 
-    /// What was under way is done.
     pub(super) fn snapshot_job_done(&mut self, who: usize) {
         let host = &mut self.nodes[who];
         let Some(job) = host.files.jobs.pop_front() else { return };

@@ -1,5 +1,5 @@
-//! A flood of new work, once all else is well: more submits than the cluster may have on its way. What
-//! is not new work must not wait behind it (P8.4): reports and fire times have a bound (L8).
+//! The overload phase, in which clients submit more than the cluster may have in flight. Reports
+//! and fire times must not wait behind the new work (P8.4, L8).
 
 use std::collections::BTreeMap;
 
@@ -15,57 +15,54 @@ use super::event::{Event, Life};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
-/// Only where what may be on its way is at most this is the flood large enough to fill it.
+/// The flood is large enough only for proposal limits up to this.
 const INFLIGHT_MAX: usize = 60_000;
-/// It begins so long after the first leader: a sync that was slow before the healing is over.
+/// The delay after the first leader, by which any slow sync from before the healing has ended.
 const AFTER_MICROS: u64 = 6_000_000;
-/// How long it lasts.
 const FLOOD_MICROS: u64 = 5_000_000;
-/// A sync takes this long meanwhile, so that what is on its way stays there.
+/// The duration of a sync during the flood, so that proposals stay in flight.
 const SYNC_MICROS: u64 = 30_000;
-/// Between two submits.
+/// The time between two submits.
 const EVERY_MICROS: u64 = 4_000;
-/// L8's bound: a commit takes some syncs and delays, and what is on its way is at most one bound.
+/// L8's time limit. A commit takes a few syncs and network delays, and waits behind at most one
+/// proposal limit of data.
 const WAIT_MICROS: u64 = 2_000_000;
-/// One in so many of its tasks runs at once, the others much later.
+/// One in this many tasks is due at once. The others are due after `LATER_MICROS`.
 const RUNS_ONE_IN: u64 = 8;
-/// How much later.
 const LATER_MICROS: i64 = 10_000_000_000;
 
-/// The newest refusal counts as an overload for this long.
+/// The cluster counts as overloaded for this long after a refusal.
 const REFUSED_MICROS: u64 = 100_000;
-/// Fire times that are watched at once.
+/// How many fire times are watched at once.
 const FIRES_MAX: usize = 64;
 
-/// The flood of a seed.
+/// The state of the overload phase.
 #[derive(Debug, Default)]
 pub struct Flood {
-    /// When it ends, once it has begun.
+    /// When the flood ends, once it is scheduled.
     until: Option<u64>,
-    /// Tasks asked for.
+    /// The number of tasks submitted.
     made: u64,
-    /// The usual sync.
+    /// The sync duration to restore afterward.
     sync_micros: u64,
-    /// When new work was refused last.
     refused_at: u64,
-    /// Reports on their way to the leader, and since when.
+    /// Unacknowledged reports, and when each was first sent.
     reports: BTreeMap<Token, u64>,
-    /// Fire times that are due, and since when.
+    /// Fire times that are due, and when each was first seen.
     fires: BTreeMap<(Serial, Timestamp), u64>,
 }
 
 impl World {
-    /// Whether this seed has a flood: where little may be on its way.
     const fn is_floodable(&self) -> bool {
         self.config.inflight_bytes <= INFLIGHT_MAX
     }
 
-    /// Whether the flood is over, or there is none.
+    /// Whether the flood is over, or the seed has none.
     pub(super) fn flood_is_over(&self) -> bool {
         !self.is_floodable() || self.flood.until.is_some_and(|until| self.at > until)
     }
 
-    /// The healed core leads: the flood begins.
+    /// Schedules the flood, once the healed cluster has a leader.
     pub(super) fn flood_begins(&mut self) {
         if self.is_floodable() {
             self.flood.until = Some(self.at + AFTER_MICROS + FLOOD_MICROS);
@@ -73,7 +70,7 @@ impl World {
         }
     }
 
-    /// One more submit, and a look at what must not wait behind it.
+    /// Checks L8 and sends the next submit.
     pub(super) fn flood_goes_on(&mut self) -> Verdict {
         if self.flood.made == 0 {
             self.note(0, "a flood begins", [0, 0, 0]);
@@ -103,13 +100,10 @@ impl World {
             recalled: Vec::new(),
             trace: dtask_core::spec::Trace::default(),
         };
-        self.promises.invoked(&task);
-        self.largest_submit = self.largest_submit.max(task.id.len() + task.payload.len());
         self.aside(node, Request::Submit(vec![task]));
         Ok(())
     }
 
-    /// A node answers what was asked aside.
     pub(super) fn flood_answered(&mut self, reply: &Reply) {
         if matches!(reply, Reply::Rejected(Rejection::Full { .. })) {
             self.flood.refused_at = self.at;
@@ -120,10 +114,10 @@ impl World {
         self.flood.refused_at > 0 && self.at - self.flood.refused_at < REFUSED_MICROS
     }
 
-    /// A worker says something to a node.
+    /// Records the reports that a worker sends to the leader.
     pub(super) fn flood_hears_worker(&mut self, node: Life, frame: &WorkerFrame) {
         let host = &self.nodes[node.who];
-        // A process that is gone hears nothing.
+        // A frame for a dead process is never acknowledged.
         let watched = !self.flood_is_over() && host.leads_since.is_some() && host.life == node.life;
         if let WorkerFrame::Reports(reports) = frame
             && watched
@@ -135,7 +129,7 @@ impl World {
         }
     }
 
-    /// A node says something to a worker.
+    /// Removes the reports that the leader acknowledges.
     pub(super) fn flood_hears_leader(&mut self, frame: &LeaderFrame) {
         let LeaderFrame::Acknowledged(ranges) = frame else { return };
         let before = self.flood.reports.len();
@@ -147,13 +141,13 @@ impl World {
         }
     }
 
-    /// Leadership ends or begins: what was on its way begins anew.
+    /// Restarts the measurements after a leader change.
     pub(super) fn flood_sees_another_leader(&mut self) {
         self.flood.reports.clear();
         self.flood.fires.clear();
     }
 
-    /// L8: a report is agreed in time, whatever new work there is.
+    /// L8: a report is committed in time despite the overload.
     fn l8_reports_do_not_wait(&self) -> Verdict {
         for (token, since) in &self.flood.reports {
             let waits = self.at - since;
@@ -162,7 +156,7 @@ impl World {
         Ok(())
     }
 
-    /// L8: a fire time is taken in time, whatever new work there is.
+    /// L8: a fire time is consumed in time despite the overload.
     fn l8_fires_do_not_wait(&mut self) -> Verdict {
         if !self.nodes.iter().any(|node| node.leads_since.is_some()) {
             return Ok(());

@@ -1,5 +1,5 @@
-//! L6: when all is well, no slot of a worker stands free beside a due run that fits it, and no fire
-//! time waits, also when nothing else goes on.
+//! L6: in a healthy cluster, no worker's slot stays free while a matching run is due, and no fire
+//! time waits, even if nothing else happens.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,30 @@ use dtask_core::time::Timestamp;
 use super::World;
 use crate::check::{Verdict, hold};
 
-/// L6's bound: a plan that waits for the one before, and its commit, take a tenth of it.
+/// L6's time limit. Waiting for the previous plan and committing take a tenth of it.
 const LATE_MICROS: u64 = 2_000_000;
-/// All is well so long after the healing, when syncs and connections from before are over, …
+/// The time after the healing until earlier slow syncs and broken connections are over.
 const HEALED_MICROS: u64 = 8_000_000;
-/// … and so long after a leader woke, when its workers have come back.
+/// The time after an election until workers have reconnected.
 const LED_MICROS: u64 = 5_000_000;
-/// A worker that was heard so lately is connected: heartbeats come every three seconds.
+/// A worker counts as connected for this long after its last frame. Heartbeats come every 3 s.
 const HEARD_MICROS: u64 = 4_000_000;
-/// How far replicated time may be behind what is known of it here: a clock within P6.2's second.
+/// How far replicated time may lag behind true time: the 1 s of clock error that P6.2 allows, and a
+/// margin.
 const STAMP_MICROS: i64 = 1_250_000;
 
-/// What stands idle.
+/// The state of the L6 check.
 #[derive(Debug, Default)]
 pub struct Idle {
-    /// Workers with a free slot beside a due run: since when, and their newest attempt then.
+    /// Workers with a free slot while a matching run is due: since when, and their latest attempt
+    /// at that time.
     workers: BTreeMap<InstanceId, (u64, Token)>,
-    /// When the newest stamp of the log was first seen.
+    /// When the log's latest timestamp was first seen, and that timestamp.
     stamped: (u64, Timestamp),
 }
 
 impl World {
-    /// L6, looked at in the liveness phase. `calm` says that nothing else is being tried.
+    /// Checks L6 in the liveness phase. `calm` is false while a degraded node is being tested.
     pub(super) fn l6_no_slot_stands_idle(&mut self, calm: bool) -> Verdict {
         let stamped = self.chain.ledger().at();
         if self.idle.stamped.1 != stamped {
@@ -87,7 +89,7 @@ impl World {
         Ok(())
     }
 
-    /// L6: a fire time is taken when it comes.
+    /// L6: a fire time is consumed promptly.
     fn l6_no_fire_time_waits(&self, now: Timestamp) -> Verdict {
         let late = now.plus_micros(-(LATE_MICROS as i64));
         let waits = self.chain.ledger().fire_times().find(|(_, next)| *next < late);
@@ -95,8 +97,8 @@ impl World {
         Ok(())
     }
 
-    /// A moment that the leader's stamp has reached. While its clock is behind the log, replicated
-    /// time runs at half speed (P6.1), from the newest entry or the leader's beginning.
+    /// A time that the leader's replicated time has certainly reached. While its clock is behind
+    /// the log, replicated time runs at half speed (P6.1) from the latest entry or the election.
     pub(super) fn replicated_now(&self, led: u64) -> Timestamp {
         let (seen, stamped) = self.idle.stamped;
         let wall = Timestamp::from_micros(self.true_wall());

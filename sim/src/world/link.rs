@@ -1,4 +1,5 @@
-//! Connections of workers to nodes: made, broken, and noticed late.
+//! Connections between workers and nodes. They keep frames in order, break as a whole, and either
+//! end may notice the break late.
 
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
@@ -10,28 +11,27 @@ use super::event::{Event, Life};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
-/// How long a worker stays behind with what is said to it.
+/// The longest time that a connection stays backlogged.
 const CLOG_MICROS_MAX: u64 = 400_000;
 
-/// A connection as both ends know it.
+/// A worker's connection to a node.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// The worker's name for it.
+    /// The worker's id for the connection.
     pub connection: ConnectionId,
-    /// The node at the other end.
     pub node: Life,
-    /// The node's name for it.
+    /// The node's id for the connection.
     pub session: SessionId,
-    /// Frames keep their order: when the last one to the node arrives.
+    /// When the latest frame to the node arrives. The next one arrives after it.
     pub to_node: u64,
-    /// … and the last one to the worker.
+    /// When the latest frame to the worker arrives.
     pub to_worker: u64,
-    /// Frames vanish; both ends will notice.
+    /// Frames are dropped, and both ends will notice.
     pub broken: bool,
 }
 
 impl World {
-    /// The connection is no more at the worker's side; the node may notice late.
+    /// Closes the connection at the worker. After an abrupt end, the node may notice late.
     pub(super) fn worker_unlink(&mut self, who: usize, abrupt: bool) {
         let Some(link) = self.workers[who].link.take() else { return };
         let late = if abrupt && self.rng.net.chance(1, 4) {
@@ -43,7 +43,7 @@ impl World {
         self.agenda.push(at, Event::SessionGone(link.node, link.session));
     }
 
-    /// Both ends learn that the connection broke, each in its time.
+    /// Breaks the connection. Each end notices after its own delay.
     pub(super) fn link_break(&mut self, who: usize) {
         let life = self.workers[who].life;
         let Some(link) = &mut self.workers[who].link else { return };
@@ -67,7 +67,7 @@ impl World {
         self.worker_feed(who, Input::Disconnected { connection });
     }
 
-    /// The request travels; a machine that is down or cut off refuses or says nothing.
+    /// Sends a connection request. It fails after a delay if the node is unreachable.
     pub(super) fn worker_connect(
         &mut self,
         life: Life,
@@ -88,7 +88,6 @@ impl World {
         }
     }
 
-    /// A connection request arrives at a node.
     pub(super) fn connect_arrives(&mut self, life: Life, connection: ConnectionId, node: usize) {
         let worker = &self.workers[life.who];
         if worker.life != life.life || worker.wanted != Some(connection) {
@@ -144,7 +143,7 @@ impl World {
         self.agenda.push(at, Event::ToNode(node, session, Box::new(frame)));
     }
 
-    /// A node says something to a worker.
+    /// Checks a node's frame and sends it to the worker.
     pub(super) fn tell_worker(&mut self, who: usize, session: SessionId, frame: LeaderFrame) {
         let verdict = self
             .l9_a_wrong_state_takes_no_session(who, &frame)
@@ -186,7 +185,7 @@ impl World {
         self.agenda.push(at, Event::ToWorker(life, connection, Box::new(frame)));
     }
 
-    /// S43: attempts do not pile up for a worker that is behind; only one that is to be killed goes at once.
+    /// S43: a worker with a backlogged connection is sent only attempts that must be killed.
     fn s43_who_is_behind_gets_nothing(
         &self,
         who: usize,
@@ -205,7 +204,6 @@ impl World {
         Ok(())
     }
 
-    /// A node ends a worker's connection.
     pub(super) fn close_session(&mut self, who: usize, session: SessionId) {
         let Some((life, connection)) = self.nodes[who].sessions.remove(&session) else { return };
         self.nodes[who].offers.ends(session);
@@ -216,7 +214,7 @@ impl World {
     }
 }
 
-/// What a frame from a leader is called in a trace.
+/// The name of a leader's frame in the trace.
 pub(super) fn leader_frame(frame: &LeaderFrame) -> &'static str {
     use LeaderFrame as F;
     match frame {

@@ -1,5 +1,6 @@
-//! The liveness phase: after the healing the core must lead (L1), answer fresh questions and run
-//! fresh tasks (L2), end what is due (L3), empty its history lag (L4) and agree (L5).
+//! The liveness phase. After the healing, the healed nodes (the *core*) must elect a leader (L1),
+//! accept and run new (*fresh*) tasks (L2), finish the due tasks (L3), empty the history backlog
+//! (L4) and converge (L5).
 
 use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply, Request};
@@ -10,57 +11,56 @@ use super::World;
 use super::call::Call;
 use super::client::Purpose;
 use super::event::Event;
-use super::worker::{KINDS, QUEUES};
+use super::names::FRESH_KIND;
 use super::wrong::FRAGILE;
 use crate::check::{Verdict, hold};
 
-/// L1's bound: ten of the longest election timeouts to elect a leader, and as long again until it
-/// has woken: it may first have to send its only follower a snapshot.
+/// L1's time limit: 10 of the longest election timeouts, and as long again until the leader is
+/// ready. It may first have to send a snapshot to its only follower.
 const LEAD_MICROS: u64 = 20_000_000;
-/// L2's bound.
+/// L2's time limit.
 const FRESH_MICROS: u64 = 30_000_000;
-/// How many fresh tasks L2 demands.
+/// How many fresh tasks L2 requires.
 const FRESH_TASKS: u32 = 10;
-/// L4's bound.
+/// L4's time limit.
 const LAG_MICROS: u64 = 60_000_000;
-/// L3's bound: leases, run timeouts, all retries and their waits, twice over because replicated
-/// time may run at half speed (P6.1), and room for a queue.
+/// L3's time limit. It covers leases, run timeouts and all retries with their backoff, doubled
+/// because replicated time may run at half speed (P6.1), and time in the queue.
 const DUE_MICROS: u64 = 400_000_000;
-/// The pause before a fresh question is asked again.
+/// The wait before a request for a fresh task is retried.
 const FRESH_PAUSE_MICROS: u64 = 100_000;
-/// Looks for a moment at which history lags by nothing, once all goals are reached.
+/// After all goals are reached, how many more checks wait for an empty history backlog.
 const LAG_LOOKS: u32 = 40;
-/// How often the phase looks.
+/// The interval of the checks.
 const LOOK_MICROS: u64 = 250_000;
 
-/// What the liveness phase has seen.
+/// Which goals of the liveness phase have been reached.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// When a leader was first seen after the healing.
     led_at: Option<u64>,
-    /// Fresh tasks by number: whether they have been seen to succeed.
+    /// Whether each fresh task has been seen to succeed.
     fresh: Vec<bool>,
-    /// Change number that history must reach, and since when.
+    /// The change number that history must reach.
     lag_goal: Option<u64>,
-    /// History reached it.
+    /// History has reached `lag_goal`.
     lag_zero: bool,
-    /// Everything due has ended.
+    /// Every run that was due has finished.
     due_over: bool,
-    /// The log's length that all core nodes must reach.
+    /// The log index that all core nodes must apply.
     apply_goal: Option<u64>,
-    /// They did.
+    /// All core nodes have reached `apply_goal`.
     agreed: bool,
-    /// Looks since all goals were reached.
+    /// The number of checks since all goals were reached.
     idle: u32,
 }
 
 impl World {
-    /// Sets the goals.
     pub(super) fn liveness_begins(&mut self) {
         self.progress = Progress::default();
     }
 
-    /// Looks at the goals; ends the run when all are reached.
+    /// Checks the goals, and ends the run when all are reached.
     pub(super) fn liveness_look(&mut self) -> Verdict {
         let since = self.at - self.healed_at;
         self.l1_a_leader(since)?;
@@ -75,7 +75,7 @@ impl World {
         self.l11_the_doctor_is_right()?;
         let seats = self.l10_free_seats_are_taken(since)?;
         let lull = self.lull_goes_on(odd)? && seats;
-        // Where nothing is dispatched for good the later ones wait.
+        // A cluster without a majority of equal states never runs the later fresh tasks.
         if lull && odd && self.has_settled() && (self.is_split() || !self.has_fresh_open()) {
             let exact = self.history.through() == self.chain.changes();
             self.over = exact || self.progress.idle >= LAG_LOOKS;
@@ -87,7 +87,7 @@ impl World {
         Ok(())
     }
 
-    /// The goals that stand at the beginning are reached.
+    /// Whether L1 to L5 hold, the flood is over and all pauses are lifted.
     pub(super) fn has_settled(&self) -> bool {
         let progress = &self.progress;
         let fresh = progress.fresh.get(..FRESH_TASKS as usize);
@@ -96,12 +96,12 @@ impl World {
         fresh && calm && progress.lag_zero && progress.agreed && progress.due_over
     }
 
-    /// Some fresh task is not known to have succeeded.
+    /// Whether any fresh task is not yet known to have succeeded.
     pub(super) fn has_fresh_open(&self) -> bool {
         self.progress.fresh.iter().any(|&done| !done)
     }
 
-    /// L1: a leader within ten election timeouts.
+    /// L1: a leader is elected within 10 election timeouts.
     fn l1_a_leader(&mut self, since: u64) -> Verdict {
         if self.progress.led_at.is_some() {
             return Ok(());
@@ -119,12 +119,12 @@ impl World {
         Ok(())
     }
 
-    /// L2: fresh submits, reads and runs within 30 s of a leader.
+    /// L2: fresh tasks are accepted and run within 30 s of the election.
     fn l2_fresh_tasks_run(&self) -> Verdict {
         let Some(led_at) = self.progress.led_at else { return Ok(()) };
         // P9.5: new work may be refused until history is back.
         let led_at = led_at.max(self.history.down_until);
-        // Without spare workers they stand in line behind what the clients left.
+        // Without spare workers, they queue behind the clients' remaining tasks.
         let bound = if self.alone { DUE_MICROS } else { FRESH_MICROS };
         let first = self.progress.fresh.len().min(FRESH_TASKS as usize);
         let open: Vec<usize> = (0..first).filter(|&number| !self.progress.fresh[number]).collect();
@@ -146,9 +146,9 @@ impl World {
         }
     }
 
-    /// L3: what was due has ended.
+    /// L3: the runs that were due at the healing finish.
     fn l3_due_tasks_end(&mut self, since: u64) -> Verdict {
-        // Looking through all records is dear: now and then, and at the end.
+        // Scanning all records is expensive, so only every 8th check does it.
         if self.progress.due_over || !(since / LOOK_MICROS).is_multiple_of(8) {
             return Ok(());
         }
@@ -163,7 +163,7 @@ impl World {
         Ok(())
     }
 
-    /// L4: history holds, within 60 s, everything that had happened when it came back.
+    /// L4: within 60 s of becoming available, history holds everything that happened before.
     fn l4_history_catches_up(&mut self) -> Verdict {
         let back = self.healed_at.max(self.history.down_until);
         if self.progress.led_at.is_none() || self.progress.lag_zero || self.at < back {
@@ -181,7 +181,7 @@ impl World {
         Ok(())
     }
 
-    /// L5: every core node applies what the log held; digests are compared at every index (S6).
+    /// L5: every core node applies the whole log. S6 compares the digests at every index.
     fn l5_all_agree(&mut self, since: u64) -> Verdict {
         if self.progress.led_at.is_none() || self.progress.agreed {
             return Ok(());
@@ -203,7 +203,7 @@ impl World {
         Ok(())
     }
 
-    /// One more task, so that there is something to agree on.
+    /// Submits another fresh task, with a payload that a degraded node corrupts.
     pub(super) fn fragile_submit(&mut self) {
         let number = self.progress.fresh.len() as u32;
         if number >= FRESH_TASKS {
@@ -212,7 +212,7 @@ impl World {
         }
     }
 
-    /// One more task, which runs when its schedule says.
+    /// Submits another fresh task with the given schedule.
     pub(super) fn later_submit(&mut self, id: Box<str>, schedule: Schedule) {
         let number = self.progress.fresh.len() as u32;
         self.progress.fresh.push(false);
@@ -241,11 +241,9 @@ impl World {
             recalled: Vec::new(),
             trace: dtask_core::spec::Trace::default(),
         };
-        self.promises.invoked(&task);
         self.ask(0, Request::Submit(vec![task]), Purpose::Fresh(number), 0);
     }
 
-    /// An answer to a fresh question.
     pub(super) fn fresh_answered(&mut self, number: u32, call: &Call, reply: Reply) {
         let id: Box<str> = match &call.request {
             Request::Submit(tasks) | Request::Resubmit(tasks) => tasks[0].id.clone(),
@@ -253,7 +251,7 @@ impl World {
             _ => return,
         };
         match reply {
-            // Perhaps it ran; a caller who must know that it does takes another id.
+            // The task may have run. To be sure of a run, the client uses another id.
             Reply::Submitted(results) if results.contains(&Err(Rejection::Forgotten)) => {
                 self.fresh_submit(number, format!("{id}-again").into());
             }
@@ -261,7 +259,7 @@ impl World {
                 self.ask(0, Request::Wait { id, run: None }, Purpose::Fresh(number), 0);
             }
             Reply::Task(view) if view.status == TaskStatus::Succeeded => self.fresh_done(number),
-            // It has ended and left memory.
+            // The task has finished and left memory.
             Reply::NotLive { .. } if matches!(call.request, Request::Wait { .. }) => {
                 self.fresh_done(number);
             }
@@ -275,13 +273,14 @@ impl World {
         }
     }
 
-    /// Asks again, elsewhere, a little later.
+    /// Retries a request at another node after a short wait.
     pub(super) fn fresh_again(&mut self, call: Call) {
         let call = super::requests::marked(call);
         self.agenda.push(self.at + FRESH_PAUSE_MICROS, Event::Again(Box::new(call)));
     }
 
-    /// What the worker of the liveness phase runs or, where there is none, the others do.
+    /// The profile of fresh tasks. The second spare worker runs them or, without spare workers, the
+    /// others do.
     pub(super) fn fresh_profile(&self) -> Profile {
         let retry = Retry {
             max_retries: 3,
@@ -290,7 +289,9 @@ impl World {
             backoff_max_ms: 100,
             no_retry_exit: Vec::new(),
         };
-        let (kind, queue) = if self.alone { (KINDS[0], QUEUES[0]) } else { (KINDS[3], "fresh") };
+        let names = &self.config.names;
+        let (kind, queue) =
+            if self.alone { (names.kinds[0], names.queues[0]) } else { (FRESH_KIND, "fresh") };
         let about = About::default();
         Profile {
             kind: kind.into(),

@@ -1,6 +1,6 @@
-//! After everything else, a lull: first nothing happens but that some tasks fall due (L6), then,
-//! where no spare worker hides what the faults left behind, those that lived through them are
-//! filled to the capacity that they state (L14).
+//! The idle period at the end of the liveness phase. First, a few tasks fall due in an otherwise
+//! idle cluster (L6). Then, if no spare workers hide damage from the faults, the surviving workers
+//! must fill all of their slots (L14).
 
 use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply, Request};
@@ -14,54 +14,52 @@ use super::client::Purpose;
 use super::config::Profile as Bias;
 use super::event::Event;
 use super::trace::Probe;
-use super::worker::{KINDS, QUEUES};
 use crate::check::{Violation, hold};
 
-/// Tasks that fall due one by one, and the time between them.
+/// How many tasks fall due, and the time between them.
 const TIMERS: i64 = 3;
 const BETWEEN_MICROS: i64 = 1_500_000;
-/// They have ended long before this, even where replicated time runs at half speed.
+/// The time limit for those tasks. It is generous even if replicated time runs at half speed.
 const QUIET_MICROS: u64 = 120_000_000;
-/// Handlers that fill a slot run for so long, …
+/// How long a handler that fills a slot runs.
 pub const FILL_MICROS: u64 = 15_000_000;
-/// … and L14's bound is below that: all of them run at once.
+/// L14's time limit. It is below [`FILL_MICROS`], so all of these handlers must run at once.
 const FILLED_MICROS: u64 = 10_000_000;
-/// A worker that was asked to shut down before the healing has come back by then.
+/// The time until a worker that was draining at the healing has restarted.
 const BACK_MICROS: u64 = 60_000_000;
-/// Between two tries to submit them.
+/// The wait before a refused batch is submitted again.
 const AGAIN_MICROS: u64 = 100_000;
-/// The payload of tasks that fill slots.
+/// The payload of the tasks that fill slots.
 pub const FILL: &[u8] = b"fills a slot";
 
-/// How far the lull is.
+/// The stage of the idle period. Each active stage holds the time at which it began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lull {
-    /// Something else still goes on.
+    /// Earlier phases are still running.
     #[default]
     Before,
-    /// Nothing happens but that tasks fall due, since then.
+    /// Waiting for the delayed tasks to fall due and finish.
     Quiet(u64),
-    /// Workers come back, since then.
+    /// Waiting for all workers to connect.
     Gathering(u64),
-    /// Slots are being filled, since then.
+    /// Waiting for all slots to fill.
     Filling(u64),
-    /// All was seen.
     Over,
 }
 
 impl Lull {
-    /// It ends at its bound also where the check of that bound is left out.
+    /// Ends the stage at its time limit, even if the check of that limit is disabled.
     const fn within(self, long: u64, bound: u64) -> Self {
         if long <= bound { self } else { Self::Over }
     }
 }
 
 impl World {
-    /// Goes on with the lull, once nothing else does. True when there is nothing more to see.
+    /// Advances the idle period. Returns whether it is over.
     pub(super) fn lull_goes_on(&mut self, calm: bool) -> Result<bool, Violation> {
         let quiet = calm && self.has_settled() && !self.has_fresh_open();
         self.lull = match self.lull {
-            // Where no majority is right nothing is dispatched.
+            // Without a majority of equal states, nothing is dispatched.
             Lull::Before if self.is_split() || self.config.profile == Bias::Calm => Lull::Over,
             Lull::Before if quiet => {
                 self.timers_begin();
@@ -72,7 +70,7 @@ impl World {
             Lull::Quiet(since) => {
                 let long = self.at - since;
                 hold!("L6", long <= QUIET_MICROS, "tasks of the lull are open after {long} us");
-                // Where that check is left out, they would be waited for without end.
+                // If that check is disabled, the run must still end.
                 self.over |= long > QUIET_MICROS;
                 Lull::Quiet(since)
             }
@@ -83,7 +81,7 @@ impl World {
         Ok(self.lull == Lull::Over)
     }
 
-    /// Tasks that nothing but time makes due.
+    /// Submits the tasks that only the passing of time makes due.
     fn timers_begin(&mut self) {
         self.note(0, "a lull begins", [0, 0, 0]);
         let wall = Timestamp::from_micros(self.true_wall());
@@ -94,8 +92,8 @@ impl World {
         }
     }
 
-    /// Waits until each worker is back, and gives them more than they can run at once: as many
-    /// tasks of each class as there are slots that serve it.
+    /// Waits until every worker is connected, then submits enough tasks to fill them: for one class
+    /// that each worker serves, as many as there are slots for that class.
     fn workers_gather(&mut self, since: u64) -> Result<Lull, Violation> {
         let leader = self.nodes.iter().position(|node| node.leads_since.is_some());
         let offers = leader.map(|leader| &self.nodes[leader].offers);
@@ -108,16 +106,20 @@ impl World {
             hold!("L14", self.at - since <= BACK_MICROS, "worker {name} does not come back");
             return Ok(Lull::Gathering(since).within(self.at - since, BACK_MICROS));
         }
-        for (queue, kind) in
-            QUEUES.iter().flat_map(|queue| KINDS[..3].iter().map(move |k| (queue, k)))
-        {
+        let mut unfilled: Vec<usize> = (0..self.spare).collect();
+        for (class, (queue, kind)) in self.config.names.classes().enumerate() {
+            let before = unfilled.len();
+            unfilled.retain(|&who| !self.workers[who].serves(queue, kind));
+            if unfilled.len() == before {
+                continue;
+            }
             let serving = self.workers[..self.spare].iter().filter(|it| it.serves(queue, kind));
             let slots: u32 = serving.map(|worker| worker.config.slots).sum();
-            let (queue, kind) = ((*queue).into(), (*kind).into());
+            let (queue, kind) = (queue.into(), kind.into());
             let profile = Profile { queue, kind, run_timeout_ms: 60_000, ..self.fresh_profile() };
             let tasks: Vec<NewTask> = (0..slots)
                 .map(|slot| NewTask {
-                    id: format!("fill-{}-{}-{slot}", profile.queue, profile.kind).into(),
+                    id: format!("fill-{class}-{slot}").into(),
                     name: "".into(),
                     payload: Bytes::from_static(FILL),
                     priority: 5,
@@ -127,25 +129,19 @@ impl World {
                     trace: dtask_core::spec::Trace::default(),
                 })
                 .collect();
-            for task in &tasks {
-                self.promises.invoked(task);
-            }
-            let each = tasks.iter().map(|task| task.id.len() + task.payload.len());
-            self.largest_submit = self.largest_submit.max(each.sum());
             self.ask(0, Request::Submit(tasks), Purpose::Fill, 0);
         }
         Ok(Lull::Filling(self.at))
     }
 
-    /// What became of tasks that are to fill slots.
     pub(super) fn fill_answered(&mut self, call: Call, reply: &Reply) {
         match reply {
-            // Whether they are there is unknown, and so whether slots can be filled (P8.2).
+            // It is unknown whether the tasks exist, and so whether the slots can be filled (P8.2).
             Reply::Submitted(results) if results.contains(&Err(Rejection::Forgotten)) => {
                 self.lull = Lull::Over;
             }
             Reply::Submitted(_) => {}
-            // Nothing was done.
+            // Nothing was accepted, so the retry needs no mark.
             Reply::Rejected(Rejection::Full { .. }) => {
                 self.agenda.push(self.at + AGAIN_MICROS, Event::Again(Box::new(call)));
             }
@@ -153,7 +149,7 @@ impl World {
         }
     }
 
-    /// L14: at some moment every slot runs something.
+    /// L14: at some time, every slot runs a handler.
     fn l14_workers_can_be_filled(&mut self, since: u64) -> Result<Lull, Violation> {
         let running = |worker: &super::WorkerHost| worker.handlers.len() as u32;
         let workers = &self.workers[..self.spare];
@@ -182,10 +178,10 @@ impl World {
         Ok(Lull::Filling(since).within(self.at - since, FILLED_MICROS))
     }
 
-    /// Whether those that lived through the faults do without spare workers: in half of the seeds
-    /// where each class of what clients ask for has slots enough for all schedules, which go on.
+    /// Whether the liveness phase does without spare workers. That is so in 2 of 3 seeds in which
+    /// every class has enough slots for the schedules, which keep firing.
     pub(super) fn workers_suffice(&self) -> bool {
-        let odds = Rng::new(self.config.seed).fork("no spare workers").chance(1, 2);
+        let odds = Rng::new(self.config.seed).fork("no spare workers").chance(2, 3);
         if self.config.profile == Bias::Calm || !odds {
             return false;
         }
@@ -195,8 +191,7 @@ impl World {
             let serving = workers.iter().filter(|it| it.serves(queue, kind));
             serving.map(|worker| worker.config.slots).sum()
         };
-        let classes =
-            QUEUES.iter().flat_map(|queue| KINDS[..3].iter().map(move |kind| (queue, kind)));
+        let classes = self.config.names.classes();
         classes.map(|(queue, kind)| slots(queue, kind)).all(|it| it > 0 && schedules <= 4 * it)
     }
 }

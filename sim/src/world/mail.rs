@@ -1,5 +1,5 @@
-//! What nodes say to each other: judged as it leaves, lost or late on the way, and heard by whatever life is
-//! there.
+//! Messages between nodes. Each is checked when it is sent, may be lost, delayed or duplicated, and
+//! is delivered to the incarnation that is running when it arrives.
 
 use dtask_core::consensus::{Body, Envelope};
 use dtask_core::id::NodeId;
@@ -55,14 +55,14 @@ impl World {
         }
     }
 
-    /// P13.6: a host sends to those whom its node names, and where they are.
+    /// P13.6: a host sends only to the peers that its node lists, and reaches them only at their
+    /// current address.
     fn has_link(&self, who: usize, to: NodeId) -> bool {
         let there = self.enrolment.address(to);
         let addresses = self.nodes[who].links.get(&to);
         addresses.is_some_and(|all| all.contains(&there))
     }
 
-    /// A peer's message arrives, at whatever life is there.
     pub(super) fn peer_arrives(&mut self, who: usize, mut envelope: Box<Envelope>) {
         let at = self.at;
         let host = &mut self.nodes[who];

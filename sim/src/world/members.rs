@@ -1,6 +1,5 @@
-//! The operator changes who belongs to the cluster (P13): machines join, are removed, and lose their disks
-//! for good. He asks for one thing at a time, again and again until it is answered for certain;
-//! a second one may come in between.
+//! Membership changes (P13): machines join, are removed and lose their disks. The operator requests
+//! one change at a time and retries it until its outcome is known. A second operator may interfere.
 
 use std::collections::BTreeSet;
 
@@ -21,48 +20,46 @@ use crate::check::durable::Image;
 use crate::check::members::{Part, Table};
 use crate::check::{Verdict, hold};
 
-/// L10's bound: a learner keeps up for some seconds before it votes, and two may have to.
+/// L10's time limit. A learner must keep up for some seconds before it votes, and two may have to.
 const SEAT_MICROS: u64 = 60_000_000;
-/// Entries that a voter may lack while another one's disk is lost.
+/// How many entries a voter may lag when another voter's disk is lost.
 const BEHIND_MAX: u64 = 100;
-/// How long the operator waits for an answer.
+/// The timeout of the operator's requests.
 const PATIENCE_MICROS: u64 = 5_000_000;
 
-/// What the operator wants, and whom he has lost.
+/// The state of the operator that changes the membership.
 #[derive(Debug)]
 pub(super) struct Enrolment {
     rng: Rng,
-    /// What is asked for.
+    /// The request in progress.
     wish: Option<Request>,
-    /// Machines that never come back as who they were: the disk is gone, or they were switched off.
+    /// Machines that never return with their old identity, because their disk was wiped.
     lost: BTreeSet<usize>,
-    /// A second operator has wanted a removal, and nobody knows what became of that.
+    /// A second operator has requested a removal whose outcome is unknown.
     rival: bool,
-    /// Where all nodes listen.
+    /// The port on which all nodes listen.
     port: u32,
-    /// How many ids were given when that changed: each node is told where those are.
+    /// How many node ids existed when the port last changed. Every node is configured with their
+    /// addresses.
     pub(super) moved: usize,
 }
 
 impl Enrolment {
-    /// Nothing is wanted yet.
     pub(super) const fn new(rng: Rng) -> Self {
         Self { rng, wish: None, lost: BTreeSet::new(), rival: false, port: 7171, moved: 0 }
     }
 
-    /// Where a node is reached.
     pub(super) fn address(&self, id: NodeId) -> Box<str> {
         format!("n{id}:{}", self.port).into()
     }
 }
 
 impl World {
-    /// Whether anybody may come or go in this seed.
     pub(super) const fn members_change_at_all(&self) -> bool {
         self.config.members.change_every > 0
     }
 
-    /// The operator wants something else of the membership, unless he still waits for the last thing.
+    /// Starts a random membership change, unless the previous one is still in progress.
     pub(super) fn members_change(&mut self) {
         let formed = self.nodes[..self.config.nodes]
             .iter()
@@ -118,7 +115,7 @@ impl World {
         }
     }
 
-    /// All machines stop, and come back at other addresses than those that are agreed (P13.6).
+    /// Restarts all machines at addresses that differ from the committed ones (P13.6).
     fn all_move(&mut self, given: usize) {
         (0..self.nodes.len()).for_each(|who| self.strike(who));
         self.enrolment.port += 1;
@@ -126,21 +123,23 @@ impl World {
         self.probes.hit(Probe::Moved);
     }
 
-    /// Whether its disk is gone, or there never was a machine for this id.
+    /// Whether the node's disk is gone, or no machine ever had this id.
     fn is_lost(&self, place: usize) -> bool {
         let born = self.nodes.get(place).is_some_and(|node| node.image.is_formed());
         !born || self.nodes[place].rotten || self.enrolment.lost.contains(&place)
     }
 
-    /// Whether the others go on without it for good. Whoever is down by chance comes back.
+    /// Whether the other voters keep a quorum without this node. Crashed nodes count, since they
+    /// restart.
     fn may_go(&self, table: &Table, place: usize) -> bool {
         let rest: Vec<usize> = table.all(Part::Votes).filter(|voter| *voter != place).collect();
         let living = rest.iter().filter(|voter| !self.is_lost(**voter)).count();
         living > rest.len() / 2
     }
 
-    /// Whether its disk may be lost: one at a time, never where two voters are left or one of the others has
-    /// much to catch up with, nor that of a sole founder, who would form a cluster anew.
+    /// Whether the node's disk may be wiped. Only one is wiped at a time, never with only 2 voters
+    /// or while another voter lags far behind, and never that of a sole founder, which would form a
+    /// new cluster.
     pub(super) fn may_lose(&self, table: &Table, place: usize) -> bool {
         let members = || table.all(Part::Votes).chain(table.all(Part::Learns));
         let near = |who: usize| self.nodes[who].applied + BEHIND_MAX >= self.chain.len();
@@ -154,7 +153,7 @@ impl World {
             && table.all(Part::Votes).count() > 2
     }
 
-    /// Whether so many voters live and are near the log's end that something can be agreed.
+    /// Whether enough voters are up and near the end of the log to commit.
     pub(super) fn a_majority_keeps_up(&self) -> bool {
         let table = self.chain.members().now();
         let keeps_up = |who: &usize| {
@@ -164,7 +163,7 @@ impl World {
         2 * table.all(Part::Votes).filter(keeps_up).count() > table.all(Part::Votes).count()
     }
 
-    /// A machine comes back with an empty disk, and as the node that it was to be at first.
+    /// Restarts a machine with an empty disk and its original node id.
     fn disk_is_lost(&mut self, who: usize) {
         self.node_crash(who, true);
         self.enrolment.lost.insert(who);
@@ -173,39 +172,27 @@ impl World {
         host.lost = Some(std::mem::take(&mut host.image));
         host.applied = 0;
         self.note(who as u32 + 1, "loses its disk", [0, 0, 0]);
-        // Nobody starts a machine that joined before it has joined again.
+        // A machine that joined is not restarted, because it would have to join again.
         if who < self.config.nodes {
             self.agenda.push(self.at + 1_000_000, Event::Fault(Fault::Restart(who)));
         }
     }
 
-    /// Asks for what is wanted, at any node.
+    /// Sends the current request to a random node.
     fn members_ask(&mut self) {
         let Some(request) = self.enrolment.wish.clone() else { return };
         let node = self.enrolment.rng.below(self.nodes.len() as u64) as usize;
-        let (client, purpose, asked_at) = (0, Purpose::Member, self.at);
-        let call = Call {
-            client,
-            purpose,
-            request,
-            node,
-            via: None,
-            tries: 0,
-            looks: 0,
-            by: None,
-            asked_at,
-        };
+        let call = Call::new(0, Purpose::Member, request, node, self.at);
         self.call(call, Some(PATIENCE_MICROS));
     }
 
-    /// The pause before another try is over.
     pub(super) fn members_ask_again(&mut self) {
         if !self.healed {
             self.members_ask();
         }
     }
 
-    /// An answer, or none.
+    /// Handles a reply, or `None` after a timeout.
     pub(super) fn members_answered(&mut self, call: &Call, reply: Option<&Reply>) {
         if self.healed || self.enrolment.wish.as_ref() != Some(&call.request) {
             return;
@@ -237,7 +224,7 @@ impl World {
         }
     }
 
-    /// A machine with an empty disk has been let in, and begins.
+    /// Starts a machine with an empty disk that the cluster has admitted.
     fn machine_joins(&mut self, incarnation: Incarnation, joined: &Joined) {
         let who = joined.id.0 as usize - 1;
         let Some(host) = self.nodes.get_mut(who) else { return };
@@ -259,7 +246,7 @@ impl World {
         self.node_start(who);
     }
 
-    /// S23: a node may be switched off in the very instant in which its removal is told as done.
+    /// S23: a node may be switched off at the instant at which its removal is acknowledged.
     fn machine_may_go(&mut self, who: usize) -> Verdict {
         hold!(
             "S23",
@@ -269,7 +256,7 @@ impl World {
         );
         if self.enrolment.rng.chance(1, 2) && self.nodes.get(who).is_some() {
             self.node_crash(who, true);
-            // Somebody may switch it on again, long after any farewell.
+            // It may be switched on again, long after it could be told of its removal.
             self.nodes[who].halted |= self.enrolment.rng.chance(1, 2);
             let back = self.at + self.enrolment.rng.below(60_000_000);
             self.agenda.push(back, Event::Fault(Fault::Restart(who)));
@@ -278,7 +265,8 @@ impl World {
         Ok(())
     }
 
-    /// A node halts for what became of its place: true when that is so.
+    /// Handles a node that halts because it was removed or wiped. Returns false for any other
+    /// reason.
     pub(super) fn halts_for_its_place(&mut self, who: usize, reason: &str) -> bool {
         let refused =
             reason.contains("a different data directory") || reason.contains("is not a member");
@@ -296,8 +284,8 @@ impl World {
         true
     }
 
-    /// Who lives on after the healing: every member, for a step may be on its way that nobody has applied.
-    /// Who was removed and may still be needed runs beside them.
+    /// Chooses the core: every member, since a change may be in flight that no node has applied,
+    /// and any removed node whose vote may still be needed.
     pub(super) fn members_heal(&mut self) {
         let table = self.chain.members().now();
         for who in 0..self.nodes.len() {
@@ -315,13 +303,13 @@ impl World {
         self.core = (0..self.nodes.len()).filter(|&who| !self.nodes[who].halted).collect();
     }
 
-    /// Whether it has been removed: then it need not follow the others.
+    /// Whether the node has been removed, so that it need not keep up.
     pub(super) fn is_gone(&self, who: usize) -> bool {
         self.members_change_at_all() && self.chain.members().now().part(who) == Some(Part::Gone)
     }
 
-    /// L10: a free seat is taken by a learner that lives, once the others must not wait for it alone. True
-    /// when there is none.
+    /// L10: a live learner takes a free voter seat, unless it alone would make the number of voters
+    /// even. Returns whether no seat is left to fill.
     pub(super) fn l10_free_seats_are_taken(
         &self,
         since: u64,

@@ -1,8 +1,9 @@
-//! The World: every machine of a cluster on one event heap, with our own disk, network, clocks,
-//! workers, database, clients and operator. No async, no threads: a run is a function of its seed.
+//! The simulator. It runs a whole cluster on one event queue, with simulated disks, network,
+//! clocks, worker processes, history database, clients and operator. A run is a function of its
+//! seed.
 //!
-//! It hosts the machines exactly as the runtime does (feed what arrived, end the turn, perform the
-//! effects in order) and hands everything that leaves them to the checkers.
+//! It hosts the state machines as the runtime does: it feeds them inputs, ends the event-loop
+//! iteration (`turn`) and performs the effects in order. The checkers see every output.
 
 mod backup;
 pub mod bounds;
@@ -10,15 +11,15 @@ pub mod call;
 pub mod changes;
 pub mod client;
 pub mod clock;
-mod conditions;
 pub mod config;
-mod context;
+mod coverage;
 pub mod database;
 pub mod disk;
 mod doctor;
 mod door;
 mod edge;
 pub mod event;
+pub mod faults;
 pub mod files;
 pub mod flood;
 mod heir;
@@ -30,28 +31,38 @@ pub mod live;
 pub mod lull;
 mod mail;
 mod members;
+pub mod mix;
+pub mod names;
 pub mod net;
 pub mod node;
 pub mod odd;
+mod operations;
 pub mod operator;
 pub mod output;
 pub mod patience;
 pub mod profile;
 pub mod programs;
+mod quota;
+mod reads;
 mod reasons;
 mod recovery;
 mod requests;
 pub mod rot;
+mod schedules;
 pub mod script;
 mod settings;
+mod specs;
+mod steering;
 pub mod store;
 pub mod trace;
 pub mod transfer;
+mod validate;
 pub mod watchdog;
 mod words;
 pub mod worker;
 pub mod wrong;
 
+use dtask_core::ask::Reply;
 use dtask_core::consensus::{Body, Envelope};
 use dtask_core::rng::Rng;
 use dtask_core::time::Timestamp;
@@ -75,6 +86,7 @@ use self::output::Outputs;
 use self::patience::Patience;
 use self::programs::Programs;
 use self::recovery::Recovery;
+use self::steering::Steering;
 use self::trace::{Line, Probes, Trace};
 use self::transfer::Transfers;
 use self::worker::WorkerHost;
@@ -86,17 +98,16 @@ use crate::check::settled::Settled;
 use crate::check::told::Told;
 use crate::check::wire::Wire;
 
-/// A break of the World's own host, for the canary: a build that lies must be caught.
+/// A deliberate bug in the simulator's own host, which the checkers must catch (the canary).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sabotage {
-    /// None.
     #[default]
     Honest,
-    /// `Persisted` is answered before the sync has happened.
+    /// The host reports `Persisted` before the sync.
     PersistedBeforeSync,
 }
 
-/// Generators of their own for each part, so that a new draw here does not move another there.
+/// One random generator for each component, so that a new draw in one does not affect the others.
 #[derive(Debug)]
 struct Chances {
     operator: Rng,
@@ -110,7 +121,8 @@ struct Chances {
     clog: Rng,
 }
 
-/// A cluster and everything around it.
+/// A simulated cluster with its environment and its checkers. `at` is the current true time, and a
+/// parameter `who` is the index of a node, worker or client.
 pub struct World {
     config: Config,
     sabotage: Sabotage,
@@ -124,17 +136,18 @@ pub struct World {
     recovery: Recovery,
     chart: Chart,
     editors: Editors,
+    steering: Steering,
     counted: crate::check::counted::Counted,
     workers: Vec<WorkerHost>,
-    /// The first of the two workers that start with the liveness phase.
+    /// The index of the first of the 2 spare workers, which start with the liveness phase.
     spare: usize,
-    /// They do not: those that lived through the faults go on without them.
+    /// The liveness phase runs without the spare workers.
     alone: bool,
     clients: Vec<Client>,
     calls: Calls,
     outputs: Outputs,
     history: HistoryDb,
-    /// The entry and the moment at which what waits for history went beyond its bound.
+    /// The log length and the time at which the history backlog exceeded its limit.
     over_bound: Option<(u64, u64)>,
     transfers: Transfers,
     trace: Trace,
@@ -147,46 +160,45 @@ pub struct World {
     told: Told,
     healed: bool,
     healed_at: u64,
-    /// Replicated time at the healing.
+    /// The replicated time at the healing.
     heal_time: Timestamp,
     core: Vec<usize>,
-    /// The node that something stays wrong with after the healing.
+    /// The permanent fault that a node gets after the healing.
     odd: Option<Odd>,
-    /// More new work than there may be, after the healing.
     flood: Flood,
     progress: Progress,
     idle: Idle,
     lull: Lull,
     patience: Patience,
-    /// Bytes of the largest submit so far.
+    /// The reply that the quota phase is waiting for.
+    quota_reply: Option<Reply>,
+    /// The size of the largest submit so far, in bytes.
     largest_submit: usize,
     over: bool,
     failure: Option<Violation>,
 }
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The violated invariant, if any.
     pub failure: Option<Violation>,
-    /// Hash of the whole trace.
+    /// The hash of the whole trace.
     pub hash: u64,
-    /// Events in it.
+    /// The number of events in the trace.
     pub events: u64,
     /// Simulated time, in microseconds.
     pub simulated: u64,
-    /// The probes.
     pub probes: Probes,
     /// The last lines of the trace.
     pub tail: String,
-    /// Entries committed.
+    /// The number of committed entries.
     pub entries: u64,
-    /// Submits acknowledged.
+    /// The number of acknowledged submits.
     pub acknowledged: usize,
 }
 
 impl World {
-    /// Everything at rest, as the configuration draws it.
+    /// Creates the machines, none of which is running yet.
     pub fn new(config: Config, sabotage: Sabotage) -> Self {
         let root = Rng::new(config.seed);
         let mut machines = root.fork("machines");
@@ -197,7 +209,7 @@ impl World {
         let spare = config.workers;
         let workers: Vec<WorkerHost> =
             (0..spare + 2).map(|place| WorkerHost::drawn(place, &config, &mut machines)).collect();
-        // The last one never gives up.
+        // The last client never times out (L15).
         let clients = (0..=config.load.clients)
             .map(|client| Client::new(root.fork(&format!("client {client}"))))
             .collect();
@@ -220,9 +232,10 @@ impl World {
             },
             programs: Programs::draw(&mut root.fork("programs"), config.profile, nodes.len()),
             enrolment: Enrolment::new(root.fork("enrolment")),
-            recovery: Recovery { rng: root.fork("recovery"), kept: None },
+            recovery: Recovery::new(root.fork("recovery")),
             chart: Chart::default(),
-            editors: Editors::draw(root.fork("editors"), config.profile),
+            editors: Editors::draw(root.fork("editors"), &config),
+            steering: Steering::draw(root.fork("steering"), &config),
             workers,
             spare,
             alone: false,
@@ -252,6 +265,7 @@ impl World {
             idle: Idle::default(),
             lull: Lull::default(),
             patience: Patience::default(),
+            quota_reply: None,
             largest_submit: 0,
             over: false,
             failure: None,
@@ -264,7 +278,7 @@ impl World {
         self.trace.verbose = true;
     }
 
-    /// Runs both phases, or until an invariant fails.
+    /// Runs all phases, or until an invariant is violated.
     pub fn run(mut self) -> Outcome {
         for node in 0..self.config.nodes {
             let at = self.rng.operator.below(500_000);
@@ -282,8 +296,10 @@ impl World {
         self.samples_begin();
         self.run_until(|world| world.over);
         if self.failure.is_none()
-            && let Err(violation) =
-                self.judge_end().and_then(|()| self.s30_it_gives_place_to_its_heir())
+            && let Err(violation) = self
+                .judge_end()
+                .and_then(|()| self.s30_it_gives_place_to_its_heir())
+                .and_then(|()| self.b1_namespace_stays_within_quota())
         {
             self.violate(violation);
         }
@@ -337,6 +353,7 @@ impl World {
             Event::CallTimeout(ticket) => self.call_times_out(ticket),
             Event::ClientStep(client) => self.client_step(client),
             Event::Change(change) => self.change(change),
+            Event::FollowUp(follow_up) => self.follow_up(follow_up),
             Event::Again(call) => self.client_asks_again(*call),
             Event::MembersAgain => self.members_ask_again(),
             Event::Connect(life, connection, node) => self.connect_arrives(life, connection, node),
@@ -392,7 +409,7 @@ fn envelope_name(envelope: &Envelope) -> &'static str {
     }
 }
 
-/// Three numbers for the trace: recipient or sender, a hash of what is said, and how much.
+/// The trace's numbers for a message: its recipient, a hash of its content, and its size.
 fn envelope_numbers(envelope: &Envelope) -> [u64; 3] {
     let mut hash = envelope.from.0.0;
     let size = match &envelope.body {

@@ -1,5 +1,5 @@
-//! Scheduler processes: the `Node` machine and its host: turns, wake-ups, effects in their order,
-//! and crashes between any two of them.
+//! The simulated host of a scheduler node. It runs the `Node` state machine's event-loop iterations
+//! (`turn`s) and timers, performs its effects in order, and can crash between any two of them.
 
 use std::collections::BTreeMap;
 
@@ -25,88 +25,83 @@ use super::transfer::Held;
 use crate::check::age::Turns;
 use crate::check::chain::Said;
 use crate::check::durable::Image;
+use crate::check::duties::Duties;
 use crate::check::offers::Offers;
 
-/// A scheduler process and its host.
+/// A scheduler process, its machine, and what the checkers track about it.
 pub struct NodeHost {
-    /// Rises with each start.
+    /// How often the process has been started.
     pub life: u32,
     /// `None` while the process is down.
     pub driver: Option<Driver<Node>>,
-    /// Its clocks.
     pub clock: Clock,
-    /// Its disk.
     pub disk: Disk,
-    /// Its log thread.
     pub log: LogThread,
-    /// Its snapshot thread.
     pub files: SnapshotThread,
-    /// Bytes of peers' snapshots on their way to its disk.
+    /// Received snapshot bytes that are not yet on its disk.
     pub held: Held,
-    /// What its disk holds for certain, by the checkers' own books.
+    /// What is certainly durable on its disk, according to the checkers.
     pub image: Image,
-    /// The same of a disk that was lost. Nobody who has it ever votes again, so what it held counts as
-    /// held: the others need all that are left.
+    /// The image of a disk that was wiped. Its owner never votes again, so its contents still count
+    /// as held: a quorum then needs all remaining nodes.
     pub lost: Option<Image>,
-    /// The entries that it wrote.
+    /// The log entries that it has written.
     pub said: Said,
-    /// The last applied index that it told of.
+    /// The latest applied index that it has reported.
     pub applied: u64,
-    /// When it told of that.
+    /// When it reported `applied`.
     pub applied_at: u64,
-    /// Frozen before this moment.
     pub paused_until: u64,
-    /// What arrives while it is frozen.
+    /// Events that arrived while it was paused.
     pub backlog: Vec<Event>,
-    /// When its turn ends, if one is open.
+    /// When its current iteration ends.
     pub turn_at: Option<u64>,
-    /// When it will be woken.
     pub wake_at: Option<u64>,
-    /// Dies after performing this many further effects.
+    /// It crashes after performing this many more effects.
     pub fuse: Option<u32>,
-    /// Connections of workers.
     pub sessions: BTreeMap<SessionId, (Life, ConnectionId)>,
-    /// Whom it keeps links to, and where.
+    /// The peers that it connects to, with their addresses.
     pub links: Links,
-    /// Whom its door lets in.
+    /// The access tokens that its authentication layer accepts.
     pub door: Passes,
-    /// How often it was told so in this turn.
+    /// How often the node updated those tokens in this iteration.
     pub passes_told: u32,
-    /// What workers told it.
+    /// What workers have told it about themselves.
     pub offers: Offers,
-    /// In which order it lets runs start.
+    /// The order in which it starts runs (L12, L13).
     pub turns: Turns,
-    /// The last session id given.
+    /// The checker of its housekeeping while it leads.
+    pub duties: Duties,
+    /// The latest session id that it assigned.
     pub next_session: u64,
-    /// The database as this host uses it.
     pub history: HistoryClient,
-    /// Group, cluster and sender as its envelopes name them, for pieces of snapshots.
+    /// The group, cluster and sender of its messages, which snapshot chunks reuse.
     pub header: Option<Envelope>,
-    /// The next wake-up comes whatever the machine's deadline says.
+    /// The next wake-up is delivered even if the state machine's deadline has not passed.
     pub rouse: bool,
-    /// Turns in a row that ended with a deadline that had passed (B4).
+    /// Consecutive iterations that ended with a deadline in the past (B4).
     pub spins: u32,
-    /// It last refused new work for load.
+    /// When it last refused new work because of overload.
     pub refused_at: u64,
-    /// It leads, by its own word, since then.
+    /// Since when it has considered itself the leader.
     pub leads_since: Option<u64>,
-    /// A synced bit of its log has flipped.
+    /// A bit has flipped in the synced part of its log.
     pub rotten: bool,
-    /// It has found that and starts no more.
+    /// It has halted and does not restart.
     pub halted: bool,
 }
 
-/// A host's use of the database.
+/// The state of a host's connection to the history database.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HistoryClient {
-    /// Whose database the node wants open.
+    /// The cluster for which the node wants the database open.
     pub wanted: Option<ClusterId>,
-    /// Rises with each opening, so that answers of an older one are dropped.
+    /// Counts connections, so that replies on an earlier one are dropped.
     pub generation: u32,
 }
 
 impl NodeHost {
-    /// A node that is down, with an empty disk.
+    /// A node that is down and has an empty disk.
     pub fn drawn(config: &Config, rng: &mut Rng) -> Self {
         Self {
             life: 0,
@@ -132,6 +127,7 @@ impl NodeHost {
             passes_told: 0,
             offers: Offers::default(),
             turns: Turns::default(),
+            duties: Duties::default(),
             next_session: 0,
             history: HistoryClient::default(),
             header: None,
@@ -144,28 +140,28 @@ impl NodeHost {
         }
     }
 
-    /// What it has acknowledged to hold.
+    /// The durable image on which its acknowledgments rest.
     pub fn vouches(&self) -> &Image {
         self.lost.as_ref().unwrap_or(&self.image)
     }
 
-    /// Tells whether the process runs.
     pub const fn is_up(&self) -> bool {
         self.driver.is_some()
     }
 }
 
-/// B4: so many turns may end with a deadline that has passed: a walk over a state takes some.
+/// B4: how many consecutive iterations may end with a deadline in the past. Writing a snapshot
+/// takes many.
 pub(super) const SPINS_MAX: u32 = 2_000;
 
-/// The index of the node that an address names.
+/// The index of the node at an address.
 pub(super) fn node_of(address: &str) -> Option<usize> {
     let number: usize = address.strip_prefix('n')?.split(':').next()?.parse().ok()?;
     number.checked_sub(1)
 }
 
 impl World {
-    /// Kills a node. `power` loses what was not synced.
+    /// Kills a node. With `power`, unsynced data may be lost.
     pub(super) fn node_crash(&mut self, who: usize, power: bool) {
         let host = &mut self.nodes[who];
         if host.driver.take().is_none() {
@@ -192,15 +188,20 @@ impl World {
         }
         let sessions = std::mem::take(&mut self.nodes[who].sessions);
         for (life, connection) in sessions.into_values() {
-            // A killed process resets its connections; a dead machine says nothing for a while.
+            // A killed process resets its connections at once, but a machine without power stays
+            // silent.
             let late = if power { self.rng.net.below(10_000_000) } else { self.net.delay() };
             self.agenda.push(self.at + late, Event::Disconnected(life, connection));
         }
         self.note(who as u32 + 1, "node dies", [u64::from(power), lost as u64, 0]);
     }
 
-    /// Feeds a node and opens its turn.
+    /// Feeds an input to a node, and schedules the end of its iteration.
     pub(super) fn node_feed(&mut self, who: usize, input: Input) {
+        self.judge_input(who, &input);
+        if let Input::Ask { request, .. } = &input {
+            self.probes.cover(request);
+        }
         let (at, turn) = (self.at, self.rng.turn.below(self.config.turn_micros));
         let host = &mut self.nodes[who];
         let Some(driver) = &mut host.driver else { return };
@@ -212,7 +213,8 @@ impl World {
         }
     }
 
-    /// An event of a node's life; dropped when that life is over, kept while it is frozen.
+    /// Handles a node's event. It is dropped if that incarnation has died, and deferred while the
+    /// node is paused.
     pub(super) fn node_event(&mut self, life: Life, event: Event) {
         let at = self.at;
         let host = &mut self.nodes[life.who];
@@ -234,6 +236,7 @@ impl World {
                     self.agenda.push(at, event);
                 }
                 self.note(who as u32 + 1, "resumes", [0, 0, 0]);
+                self.steer_after_fault(Some(who));
                 self.nodes[who].wake_at = Some(at);
                 self.nodes[who].rouse = true;
                 self.agenda.push(at, Event::NodeWake(life));
@@ -299,7 +302,7 @@ impl World {
         self.node_turn(who);
     }
 
-    /// Ends a node's turn and performs its effects.
+    /// Ends a node's iteration and performs its effects.
     pub(super) fn node_turn(&mut self, who: usize) {
         let at = self.at;
         let host = &mut self.nodes[who];
@@ -394,6 +397,7 @@ impl World {
         let (kind, number) = match note {
             Note::Leading { term } => {
                 self.nodes[who].leads_since = Some(self.at);
+                self.steer_after_fault(Some(who));
                 self.flood_sees_another_leader();
                 if self.is_mistaken(who)
                     && let Err(violation) = self.l9_a_wrong_state_does_not_lead(who)
@@ -412,6 +416,7 @@ impl World {
             }
             Note::Following { term, .. } => {
                 if self.nodes[who].leads_since.take().is_some() {
+                    self.steer_after_fault(Some(who));
                     self.flood_sees_another_leader();
                 }
                 ("follows", *term)
@@ -420,6 +425,7 @@ impl World {
             Note::Applied { index } => ("has applied", *index),
             Note::LeaseExpired { token, .. } => {
                 self.lease_expired(*token);
+                self.steer_after_fault(None);
                 ("ends a lease", token.0)
             }
             Note::Failed { run, .. } => ("lets a run fail", run.0.into()),
@@ -433,6 +439,7 @@ impl World {
             }
             Note::SnapshotInstalled { index } => {
                 self.probes.hit(Probe::SnapshotInstalled);
+                self.steer_after_fault(Some(who));
                 ("installed a snapshot", *index)
             }
             Note::Diverged { index } => {
@@ -447,7 +454,8 @@ impl World {
                 }
                 ("hands leadership on", to.0)
             }
-            // S18: the World has one database and one log, so they belong together.
+            // S18: the simulator's database always belongs to its log, so the node must not refuse
+            // it.
             Note::HistoryRefused { text } => {
                 self.fail("S18", format!("node {}: {text}", who + 1));
                 return;

@@ -1,5 +1,6 @@
-//! One node that something goes wrong with for good, once all else is well, or all states but one:
-//! no bound can be named for it among other faults, yet the cluster must get by (L9).
+//! Degraded nodes (L9). Once the cluster is healthy, one node gets a permanent fault, or the states
+//! of all but one diverge. This has its own phase because no time limit would hold among other
+//! faults.
 
 use dtask_core::time::Timestamp;
 
@@ -8,60 +9,60 @@ use super::config::log_uniform;
 use super::event::{Event, Fault};
 use crate::check::{Violation, hold};
 
-/// After the healing it is quiet for this long before the fault: the nodes know each other again.
+/// The quiet time between the healing and the fault, in which the nodes reconnect.
 const AFTER_MICROS: u64 = 6_000_000;
-/// L9's bound: to be told apart, and some tries to hand leadership to one that is caught up.
+/// L9's time limit: enough to detect the fault, and for several tries to transfer leadership to a
+/// node that has caught up.
 pub const BOUND_MICROS: u64 = 15_000_000;
-/// How far beyond true time a stamp may be for all that a node can know of it: P6.2's second, and
-/// half of the longest round trip that counts.
+/// How far a timestamp may be ahead of true time before a node can know: the 1 s of P6.2, and half
+/// of the longest round trip that counts.
 const STAMP_MICROS: i64 = 1_250_000;
-/// What goes wrong.
+/// The kind of permanent fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The wall clock, by more than all others may tolerate (P6.2).
+    /// The wall clock is off by more than the other nodes tolerate (P6.2).
     Clock,
-    /// A bit between the network and the log: the node's state is another one (P5.3).
+    /// A bit flips between the network and the log, so the node's state diverges (P5.3).
     State,
-    /// The same on all but one of the nodes that are up, each in its own way: no majority is right.
+    /// All running nodes but one diverge, each differently, so no majority agrees.
     Split,
-    /// The disk: each sync takes longer than an election timeout (P3.9).
+    /// Each sync takes longer than an election timeout (P3.9).
     Disk,
 }
 
-/// The node, and what the World remembers to judge it.
+/// A permanent fault, and what the checkers track about it.
 #[derive(Clone, Copy, Debug)]
 pub struct Odd {
-    /// What.
     pub kind: Kind,
-    /// Which node, once it has been struck, and when that was.
+    /// The affected node and the time, once the fault is injected.
     pub struck: Option<(usize, u64)>,
-    /// Another one that was struck with it.
+    /// The second affected node of a split.
     pub also: Option<usize>,
-    /// A flipped bit has reached one of them.
+    /// When a flipped bit first reached an affected node.
     pub flipped: Option<u64>,
-    /// The last entry that one of them took for another one.
+    /// The index of the latest corrupted entry.
     pub mistaken: u64,
-    /// Whose state is the log's again, behind that entry: a bit for each node.
+    /// One bit for each node whose state has matched the log's again since that entry.
     pub right: u32,
-    /// Which of them said that its state is wrong, and when.
+    /// The node that reported its own divergence, and when.
     pub told: Option<(usize, u64)>,
-    /// What it was asked.
+    /// How many requests the node has been sent.
     pub asked: u64,
-    /// One of the struck installed a snapshot since: of others' making, it is right again.
+    /// An affected node has since installed a snapshot from another node, which repaired its state.
     pub restored: bool,
-    /// Attempts that were opened until everybody knew that no majority is right.
+    /// How many attempts had been opened when all nodes had to know of the split.
     pub opened: Option<u64>,
-    /// The newest stamp that was seen, and a moment before which it was not.
+    /// A time at which the log's latest timestamp was not yet seen, and that timestamp.
     stamped: (u64, i64),
-    /// The last look.
+    /// The time of the latest check.
     looked: u64,
 }
 
 impl World {
-    /// Where every voter lives on, one of them may be struck: the others must lead.
+    /// Schedules the fault, if all voters are healed so that another can lead.
     pub(super) fn plan_odd(&mut self) {
         let voters = self.config.nodes;
-        // Without history new work is refused in the end, and L9 asks for new work.
+        // L9 needs new work, which is eventually refused while history is unavailable.
         let refusing = self.config.history.stays_away > 0;
         if self.members_change_at_all()
             || voters < 3
@@ -93,7 +94,7 @@ impl World {
         self.agenda.push(self.at + after, Event::Fault(Fault::Odd));
     }
 
-    /// Something goes wrong with the leader, or with another node.
+    /// Injects the fault into the leader or another node.
     pub(super) fn odd_strikes(&mut self) {
         let Some(kind) = self.odd.map(|odd| odd.kind) else { return };
         if !self.flood_is_over() {
@@ -107,7 +108,7 @@ impl World {
         }
         let hits_leader = self.rng.odd.chance(3, 4);
         let who = match kind {
-            // A leader hears no entries.
+            // A leader receives no entries that could be corrupted.
             Kind::State if leader == Some(other) => (other + 1) % self.config.nodes,
             Kind::State | Kind::Split => other,
             Kind::Clock | Kind::Disk if hits_leader => leader.unwrap_or(other),
@@ -134,8 +135,8 @@ impl World {
         }
     }
 
-    /// L9: a node that is not fit does not go on leading, no entry is stamped with a wrong clock
-    /// (P6.2), a wrong state is told apart (P5.3). True once there is nothing more to see.
+    /// L9: a degraded node stops leading, no entry is stamped with a wrong clock (P6.2), and a
+    /// diverged state is detected (P5.3). Returns whether the phase is over.
     pub(super) fn l9_the_odd_one_does_not_lead(&mut self) -> Result<bool, Violation> {
         let Some(mut odd) = self.odd else { return Ok(true) };
         let (seen, before) = odd.stamped;
@@ -157,7 +158,8 @@ impl World {
         );
         let over = match kind {
             Kind::Clock => {
-                // Time that faults before the healing drove ahead goes on by itself (P6.1).
+                // If earlier faults moved replicated time ahead, it keeps advancing from there
+                // (P6.1).
                 let right = self.config.epoch + self.at as i64;
                 hold!(
                     "L9",

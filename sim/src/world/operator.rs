@@ -1,4 +1,5 @@
-//! The operator, who is chaos in the safety phase and order in the liveness phase.
+//! The simulated operator. It injects faults during the safety phase, and then *heals* a quorum of
+//! nodes to start the liveness phase.
 
 use dtask_core::ask::Request;
 use dtask_core::worker::Input as WorkerInput;
@@ -6,11 +7,12 @@ use dtask_core::worker::Input as WorkerInput;
 use super::World;
 use super::config::{around, log_uniform};
 use super::event::{Event, Fault, Life};
+use super::names::FRESH_KIND;
 use super::trace::Probe;
-use super::worker::{KINDS, WorkerHost};
+use super::worker::WorkerHost;
 
 impl World {
-    /// Schedules the first fault of each drawn class.
+    /// Schedules the first fault of each enabled class, and the healing.
     pub(super) fn operator_begins(&mut self) {
         for fault in [
             Fault::Crash,
@@ -62,7 +64,7 @@ impl World {
         }
     }
 
-    /// The operator strikes.
+    /// Performs an action, and schedules the next one of its class.
     pub(super) fn fault(&mut self, fault: Fault) {
         match fault {
             Fault::Heal => return self.heal(),
@@ -110,7 +112,8 @@ impl World {
             }
             (Fault::WorkerDrain, Some(who)) => {
                 let within = std::time::Duration::from_micros(self.rng.operator.below(20_000_000));
-                // By the cluster's word, which may come too late or never, or by a signal.
+                // The drain is requested through the cluster, which may deliver it late or never,
+                // or by a signal.
                 if within.as_micros().is_multiple_of(2)
                     && let Some(node) = self.leading()
                 {
@@ -129,7 +132,7 @@ impl World {
         self.nodes.iter().position(|node| node.leads_since.is_some())
     }
 
-    /// The leader is hit as often as all others together.
+    /// Draws a node. Half of the time it is the leader.
     fn draw_node(&mut self, nodes: u64) -> usize {
         match self.leading() {
             Some(leader) if self.rng.operator.chance(1, 2) => leader,
@@ -151,7 +154,7 @@ impl World {
         }
     }
 
-    /// A node dies now and comes back later.
+    /// Crashes a node and schedules its restart.
     pub(super) fn strike(&mut self, node: usize) {
         if !self.nodes[node].is_up() {
             return;
@@ -170,7 +173,7 @@ impl World {
         let until = self.at + long;
         let one_way = self.config.net.one_way && self.rng.operator.chance(1, 2);
         let places = self.nodes.len() + self.workers.len() + 1;
-        // One side is drawn: a single machine now and then, else any subset.
+        // One side of the partition is a single node or a random subset of all machines.
         let side: Vec<bool> = if self.rng.operator.chance(1, 2) {
             let lonely = self.draw_node(self.nodes.len() as u64);
             (0..places).map(|place| place == lonely).collect()
@@ -191,8 +194,8 @@ impl World {
             }
         }
         self.note(0, "partition", [long, u64::from(one_way), 0]);
-        // The broken switch carried the database too: whoever led opens it anew, perhaps beside its
-        // successor and before it knows of it.
+        // The failed switch also carried the database connections. The old leader reconnects,
+        // possibly alongside a successor that it does not know of yet.
         if self.config.history.resets {
             let at = self.at + 1 + self.rng.operator.below(1_000_000);
             self.agenda.push(at, Event::Fault(Fault::HistoryReset));
@@ -237,8 +240,8 @@ impl World {
         self.note(node as u32 + 1, "clock steps", [micros as u64, 0, 0]);
     }
 
-    /// The safety phase is over: a random core (a quorum) is healed, every other fault becomes
-    /// permanent, and the core must converge.
+    /// Ends the safety phase. A random quorum (the *core*) is healed and must converge. The other
+    /// nodes stay down.
     fn heal(&mut self) {
         self.healed = true;
         self.healed_at = self.at;
@@ -249,15 +252,15 @@ impl World {
         let quorum = self.config.nodes / 2 + 1;
         let spare = (self.config.nodes - quorum) as u64;
         let core = quorum + self.rng.operator.below(spare + 1) as usize;
-        // P4.1: who has not met every voter cannot go on without one of them; such a stall is no
-        // finding, so while there is one, all are healed.
+        // P4.1: a node that has not met every voter cannot continue without them. That stall is not
+        // a bug, so all nodes are healed in that case.
         let formed = self.nodes.iter().all(|node| node.image.is_formed());
         let trims = formed && !self.members_change_at_all();
         while trims && nodes.len() > core {
             let out = self.rng.operator.below(nodes.len() as u64) as usize;
             let out = nodes.swap_remove(out);
             self.node_crash(out, false);
-            // Its life is over for good.
+            // Drops the node's pending events.
             self.nodes[out].life += 1;
         }
         nodes.sort_unstable();
@@ -266,7 +269,7 @@ impl World {
             self.members_heal();
         }
         self.net.heal();
-        // P9.5: what was accepted goes on without history, for longer than L3's bound.
+        // P9.5: accepted tasks must run without history, even for longer than L3's time limit.
         self.history.down_until = match self.config.history.stays_away {
             0 => 0,
             long => self.at + long,
@@ -301,12 +304,12 @@ impl World {
             host.paused_until = 0;
             let life = Life { who, life: host.life };
             self.agenda.push(self.at, Event::NodeResume(life));
-            // It may be looked at before it moves.
+            // L15 may be checked before the node handles that event.
             self.patience.thaws(self.at, who);
         }
     }
 
-    /// Every worker comes back, and the two spare ones start unless they are not needed.
+    /// Restarts or resumes every worker, and starts the 2 spare workers if they are needed.
     fn heal_workers(&mut self) {
         self.alone = self.workers_suffice();
         let until = if self.alone { self.spare } else { self.workers.len() };
@@ -319,9 +322,10 @@ impl World {
                 self.agenda.push(self.at, Event::WorkerResume(life));
             }
             if who >= self.spare {
-                // One serves what the clients left behind, one nothing but the fresh tasks.
-                let (old, new) = KINDS.split_at(3);
-                let kinds = if who == self.spare { old } else { new };
+                // One spare worker runs the clients' remaining tasks, and the other only fresh
+                // tasks.
+                let kinds =
+                    if who == self.spare { &self.config.names.kinds[..] } else { &[FRESH_KIND] };
                 let fresh = WorkerHost::fresh(who, &self.config, &self.rng.client, kinds);
                 self.workers[who] = fresh;
             }

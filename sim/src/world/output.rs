@@ -1,6 +1,5 @@
-//! What handlers print, and who reads it (P7.9). In a quarter of the seeds some attempts are
-//! attached: each has a reader that asks again, at any node, for as long as the attempt lasts, and
-//! knows which byte belongs where.
+//! Live output of handlers, and its readers (P7.9, S28). In 25% of the seeds, some attempts have an
+//! attached reader. It reconnects to any node until the attempt ends, and verifies every byte.
 
 use std::collections::BTreeMap;
 
@@ -19,17 +18,17 @@ use super::event::{Event, Life};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
-/// Callers' tickets stay far below.
+/// Readers' tickets start here, far above those of other clients.
 const TICKETS: u64 = 1 << 40;
-/// A handler that hangs has nothing more to say at some time.
+/// The most that a handler prints. It limits the output of one that hangs.
 const PRINTED_MAX: u64 = 10_000;
-/// Bytes that go to one pipe before the other's turn comes.
+/// The output switches between stdout and stderr at multiples of this many bytes.
 const STRETCH: u64 = 700;
-/// A reader that has heard nothing for longer may have been given up: the worker waits 30 s by a clock
-/// of its own.
+/// A reader that has received nothing for this long may have been dropped. The worker waits 30 s by
+/// its own clock.
 const AWAY_MICROS: u64 = 20_000_000;
 
-/// All output that somebody reads.
+/// The attached attempts and their readers.
 #[derive(Debug)]
 pub struct Outputs {
     enabled: bool,
@@ -39,27 +38,27 @@ pub struct Outputs {
     readers: BTreeMap<Ticket, Token>,
 }
 
-/// The output of an attached attempt.
+/// The output of one attached attempt, and the position of its reader.
 #[derive(Debug)]
 struct Output {
-    /// The worker.
+    /// The index of the worker.
     who: usize,
     task: Box<str>,
     written: u64,
-    /// Its handler has ended by itself.
+    /// The handler has finished by itself.
     over: bool,
-    /// Someone wanted the handler or its worker to end.
+    /// The handler or its worker was told to stop, so output may be missing.
     cut: bool,
-    /// The reader has everything before this.
+    /// The reader has received everything before this offset.
     place: u64,
-    /// When it last got a piece.
+    /// When the reader last received a chunk.
     heard: u64,
-    /// The node to ask next, if one was named.
+    /// The leader that a node has redirected the reader to.
     hint: Option<usize>,
     stream: Option<Stream>,
 }
 
-/// A reader's call, which keeps its order and breaks as a whole.
+/// A reader's stream, which keeps its order and breaks as a whole.
 #[derive(Debug)]
 struct Stream {
     ticket: Ticket,
@@ -81,25 +80,24 @@ impl Outputs {
         }
     }
 
-    /// Whether this answer is for a reader.
+    /// Whether `ticket` belongs to a reader.
     pub(super) fn awaits(&self, ticket: Ticket) -> bool {
         ticket.0 > TICKETS && self.enabled
     }
 
-    /// The handler of `token` is asked to end, or killed.
+    /// Records that the handler of `token` was signaled.
     pub(super) fn cut(&mut self, token: Token) {
         if let Some(output) = self.read.get_mut(&token) {
             output.cut = true;
         }
     }
 
-    /// A worker dies or drains.
+    /// Records that a worker died or is draining.
     pub(super) fn cut_all_of(&mut self, who: usize) {
         let of = self.read.values_mut().filter(|output| output.who == who);
         of.for_each(|output| output.cut = true);
     }
 
-    /// The handler of `token` has ended.
     pub(super) fn over(&mut self, token: Token, by_itself: bool) {
         if let Some(output) = self.read.get_mut(&token) {
             output.over = by_itself;
@@ -107,22 +105,21 @@ impl Outputs {
     }
 }
 
-/// The byte that belongs there.
+/// The byte that a handler prints at `offset`.
 const fn byte_at(token: Token, offset: u64) -> u8 {
     (mix(token.0 ^ (offset / 8 * 0x1_0001)) >> (offset % 8 * 8)) as u8
 }
 
-/// The pipe that it is written to.
 const fn pipe_at(offset: u64) -> Pipe {
     if offset / STRETCH % 3 == 1 { Pipe::Stderr } else { Pipe::Stdout }
 }
 
 impl World {
-    /// A handler starts: perhaps someone reads along. Tells whether.
+    /// Draws whether a starting handler gets an attached reader, and returns that.
     pub(super) fn output_begins(&mut self, who: usize, token: Token, task: &str) -> bool {
         let outputs = &mut self.outputs;
-        // A slot is taken until its reader has come. Later few are, so that a backlog ends within L3's
-        // bound.
+        // An attached attempt holds its slot until its reader connects. After the healing there are
+        // few, so that a backlog finishes within L3's time limit.
         let odds = if self.healed { 32 } else { 2 };
         if !outputs.enabled || !outputs.rng.chance(1, odds) {
             return false;
@@ -139,13 +136,13 @@ impl World {
             stream: None,
         };
         outputs.read.insert(token, output);
-        // `dtask run` asks as soon as its submit is answered.
+        // `dtask run` connects as soon as its submit is acknowledged.
         let at = self.at + around(&mut outputs.rng, 500_000);
         self.agenda.push(at, Event::ReaderLooks(token));
         true
     }
 
-    /// What the handler writes next.
+    /// Draws the handler's next write.
     pub(super) fn output_written(&mut self, token: Token) -> Option<WorkerInput> {
         let outputs = &mut self.outputs;
         let output = outputs.read.get_mut(&token)?;
@@ -159,7 +156,7 @@ impl World {
         Some(WorkerInput::Output { token, pipe: pipe_at(from), data })
     }
 
-    /// A reader sees whether its stream stands, and asks for another.
+    /// Checks a reader's stream, and opens another if it is broken.
     pub(super) fn reader_looks(&mut self, token: Token) {
         let outputs = &mut self.outputs;
         let Some(output) = outputs.read.get_mut(&token) else { return };
@@ -202,7 +199,8 @@ impl World {
         self.agenda.push(to_node, Event::CallerSays(node, Box::new(ask)));
     }
 
-    /// What a caller says arrives at its node, if that still lives; a frozen one hears it when it thaws.
+    /// Delivers an input from a client's stream, unless the node has died. A paused node receives
+    /// it when it resumes.
     pub(super) fn caller_says(&mut self, node: Life, input: Box<Input>) {
         let host = &mut self.nodes[node.who];
         if !host.is_up() || host.life != node.life {
@@ -215,7 +213,7 @@ impl World {
         self.node_feed(node.who, *input);
     }
 
-    /// A piece leaves a node.
+    /// Sends a node's reply on a reader's stream.
     pub(super) fn piece_leaves(&mut self, node: usize, ticket: Ticket, reply: Reply) {
         let client = self.nodes.len() + self.workers.len();
         let token = self.outputs.readers.get(&ticket);
@@ -228,7 +226,7 @@ impl World {
         }
     }
 
-    /// A piece arrives at its reader.
+    /// S28: checks a reply that arrives at a reader.
     pub(super) fn piece_arrives(&mut self, ticket: Ticket, reply: Reply) -> Verdict {
         let Some(&token) = self.outputs.readers.get(&ticket) else { return Ok(()) };
         let Some(output) = self.outputs.read.get_mut(&token) else { return Ok(()) };
@@ -270,7 +268,7 @@ impl World {
                     self.probes.hit(Probe::OutputRead);
                 }
             }
-            // It has left memory: nobody tells its reader more.
+            // The task has left memory, so no more output can arrive.
             Reply::NotLive { .. } => {
                 self.outputs.read.remove(&token);
                 self.outputs.readers.remove(&ticket);
@@ -287,7 +285,7 @@ impl World {
         Ok(())
     }
 
-    /// The attempt ended by its worker's word, and nobody had asked for that.
+    /// Whether the attempt ended with its worker's own report, without a stop request.
     fn ended_well(&self, task: &str, token: Token) -> bool {
         let state = self.chain.state();
         let attempts = state.find(task).map(|task| state.attempt_views(task));

@@ -1,5 +1,5 @@
-//! L15: a node that runs answers what it is asked within a bound, whatever goes on around it, so
-//! that a caller who never gives up does not wait for nothing. Some callers here never do.
+//! L15: a running node replies to every request within a time limit, whatever faults surround it.
+//! One client has no timeouts, so a lost reply would block it forever.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,23 @@ use dtask_core::id::{RunNumber, Ticket};
 use dtask_core::spec::Schedule;
 
 use super::World;
+use super::call::Call;
 use super::client::Purpose;
 use super::event::Event;
 use super::trace::Probe;
 use crate::check::ledger::Ledger;
 use crate::check::{Verdict, hold};
 
-/// L15's bound of a read, and of a wait once what it waits for is over: three seconds of patience
-/// with the others, by a clock that may be slow, and room for a turn.
+/// L15's time limit for a read, and for a wait after its task has finished. The node waits 3 s for
+/// its peers by a clock that may be slow, and needs one more event-loop iteration.
 const READ_MICROS: u64 = 4_000_000;
-/// L15's bound of a change: it may wait for some slow syncs, and for a leader to find that it is
-/// none.
+/// L15's time limit for a write, which may wait for several slow syncs and for a leader to notice
+/// that it was deposed.
 const CHANGE_MICROS: u64 = 20_000_000;
-/// Mean time between questions of the caller who never gives up.
+/// The mean time between requests of the client without timeouts.
 const THINK_MICROS: u64 = 1_500_000;
 
-/// Questions that nodes have not answered.
+/// The requests that nodes have received and not yet replied to.
 #[derive(Debug, Default)]
 pub struct Patience {
     asked: BTreeMap<(usize, Ticket), Asked>,
@@ -39,11 +40,11 @@ struct Asked {
 enum What {
     Read,
     Change,
-    /// For the end of a task's run, or of the task.
+    /// A wait for a task or one of its runs to finish.
     End {
         id: Box<str>,
         run: Option<RunNumber>,
-        /// The log's length when the end was first seen in it, and the moment.
+        /// The log's length and the time when it first showed the end.
         over: Option<(u64, u64)>,
     },
 }
@@ -58,7 +59,6 @@ impl What {
 }
 
 impl Patience {
-    /// A node is asked.
     pub fn asked(&mut self, at: u64, node: usize, ticket: Ticket, request: &Request) {
         let what = match request {
             Request::Wait { id, run } => What::End { id: id.clone(), run: *run, over: None },
@@ -89,23 +89,23 @@ impl Patience {
             | Request::Limit { .. }
             | Request::Transfer { .. }
             | Request::Pass { .. } => What::Change,
-            // They wait until those who stay can go on, or for a disk.
+            // These can wait indefinitely for a quorum, a disk or output.
             Request::Members(_) | Request::Backup | Request::Follow { .. } => return,
         };
         self.asked.insert((node, ticket), Asked { since: at, what });
     }
 
-    /// A node answers, or its caller has gone.
+    /// Removes a request that was replied to or abandoned.
     pub fn over(&mut self, node: usize, ticket: Ticket) {
         self.asked.remove(&(node, ticket));
     }
 
-    /// A node dies, and with it what it was asked.
+    /// Removes the requests of a node that died.
     pub fn dies(&mut self, node: usize) {
         self.asked.retain(|(other, _), _| *other != node);
     }
 
-    /// A node was frozen until now.
+    /// Restarts the time limits of a node that was paused until now.
     pub fn thaws(&mut self, at: u64, node: usize) {
         for (_, asked) in self.asked.iter_mut().filter(|((other, _), _)| *other == node) {
             asked.since = at;
@@ -117,7 +117,7 @@ impl Patience {
 }
 
 impl World {
-    /// L15, looked at in both phases.
+    /// Checks L15, in both the safety and the liveness phase.
     pub(super) fn l15_who_is_asked_answers(&mut self) -> Verdict {
         let commits = self.a_majority_keeps_up();
         let (at, ledger, len) = (self.at, self.chain.ledger(), self.chain.len());
@@ -128,14 +128,15 @@ impl World {
             }
             let (since, bound) = match &mut asked.what {
                 What::Read => (asked.since, READ_MICROS),
-                // One is dead and another is sent a large snapshot: nothing can be agreed.
+                // Nothing can commit, for example while one node is dead and another receives a
+                // large snapshot.
                 What::Change if !commits => {
                     asked.since = at;
                     continue;
                 }
                 What::Change => (asked.since, CHANGE_MICROS),
                 What::End { id, run, over } => {
-                    // The id may have been deleted and submitted anew before the node looked.
+                    // The id may have been deleted and resubmitted before the node saw the request.
                     *over = has_ended(ledger, id, *run).then(|| over.unwrap_or((len, at)));
                     match over {
                         Some((len, since)) if host.applied >= *len => (*since, READ_MICROS),
@@ -160,7 +161,7 @@ impl World {
         Ok(())
     }
 
-    /// The caller who never gives up asks something.
+    /// Sends the next request of the client without timeouts.
     pub(super) fn patient_caller_asks(&mut self) {
         let who = self.clients.len() - 1;
         let others = self.config.load.clients as u64;
@@ -169,6 +170,9 @@ impl World {
         let (other, pick, what) = (rng.below(others) as usize, rng.next_u64(), rng.below(10));
         let run = rng.chance(1, 3).then(|| RunNumber(1 + rng.below(3) as u32));
         self.agenda.push(self.at + 1 + think, Event::ClientStep(who));
+        if what < 2 {
+            return self.wait_on_every_node(who);
+        }
         let known = &self.clients[other].known;
         let id = known.get(pick as usize % known.len().max(1)).map(|task| task.id.clone());
         let request = match (what, id) {
@@ -180,21 +184,27 @@ impl World {
                 let (ids, filter) = (None, Box::default());
                 Request::Tasks { ids, filter, cursor: 0, limit: 10, stale: false }
             }
-            (9, _) => {
-                let task = self.draw_task(who, Schedule::Now);
-                self.largest_submit = self.largest_submit.max(task.id.len() + task.payload.len());
-                self.promises.invoked(&task);
-                Request::Submit(vec![task])
-            }
+            (9, _) => Request::Submit(vec![self.draw_task(who, Schedule::Now)]),
             _ => Request::Workers,
         };
         self.probes.hit(Probe::PatientCaller);
         self.ask(who, request, Purpose::Patient, 0);
     }
+
+    /// Waits on every node for a running task. A node that then falls behind has a waiter whose task
+    /// finishes in the part of the log that a snapshot replaces.
+    fn wait_on_every_node(&mut self, who: usize) {
+        let running = self.chain.ledger().unfinished().filter(|(_, run)| run.open.is_some());
+        let Some(id) = running.last().map(|(_, run)| run.id.clone()) else { return };
+        for node in 0..self.nodes.len() {
+            let request = Request::Wait { id: id.clone(), run: None };
+            self.call(Call::new(who, Purpose::Patient, request, node, self.at), None);
+        }
+    }
 }
 
-/// Whether there is nothing more to wait for, by the log. An id that was deleted and submitted anew
-/// names several tasks, and the caller may wait for one that is still stopping.
+/// Whether the log shows that the wait is over. A deleted and resubmitted id names several tasks,
+/// and the client may be waiting for one that is still stopping.
 fn has_ended(ledger: &Ledger, id: &str, run: Option<RunNumber>) -> bool {
     let over =
         |(serial, done)| done || run.is_some_and(|run| ledger.has_ended(serial, run) == Some(true));

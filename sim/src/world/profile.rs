@@ -1,34 +1,34 @@
-//! Where a seed looks first.
+//! The profiles that bias a seed's faults toward one area.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A bias of the draw towards one area.
+/// The area on which a seed concentrates its faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Profile {
-    /// Each fault class with even odds.
+    /// No bias: each fault class is enabled in half of the seeds.
     #[default]
     Swarm,
-    /// Short partitions and crashes just after a vote or an append was sent.
+    /// Short partitions, and crashes just after a vote or an append was sent.
     Elections,
     /// Power losses, failed syncs, full disks.
     Disk,
-    /// Snapshots every few entries, followers left behind.
+    /// Frequent snapshots, and followers that fall behind.
     Snapshot,
-    /// Workers that hang, die, lose their connection; long pauses.
+    /// Workers that hang, die, disconnect or pause for long.
     Leases,
-    /// The database away, restored from older backups, its acknowledgements lost, tiny bounds.
+    /// Outages and restores of the history database, lost acknowledgments and small backlog limits.
     History,
-    /// Many recurring tasks.
+    /// Many schedules and triggers.
     Cron,
     /// Clocks that step and drift.
     Clock,
-    /// No faults at all: for measuring.
+    /// No faults, for measurements.
     Calm,
 }
 
 impl Profile {
-    /// Every profile that hunts.
+    /// The profiles that inject faults.
     pub const HUNTING: [Self; 8] = [
         Self::Swarm,
         Self::Elections,
@@ -40,7 +40,7 @@ impl Profile {
         Self::Clock,
     ];
 
-    /// Its name on the command line.
+    /// The profile's name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Swarm => "swarm",

@@ -1,5 +1,5 @@
-//! Programs that know different feature levels (P15.1–P15.3): nodes are given another one in any
-//! order, and back, while the cluster works. The level above today's exists in tests alone.
+//! Rolling upgrades and rollbacks (P15.1 to P15.3). Nodes switch between releases with different
+//! feature levels in any order, under load. The level above the current one exists only in tests.
 
 use dtask_core::member::{FIRST, Levels, REHEARSAL};
 use dtask_core::rng::Rng;
@@ -10,19 +10,18 @@ use super::event::{Event, Fault};
 use super::trace::Probe;
 use crate::check::levels::raises_above;
 
-/// Release 0.1.0.
+/// The feature levels of release 0.1.0.
 const OLD: Levels = Levels { from: FIRST, to: FIRST };
-/// This release.
 const CURRENT: Levels = Levels::OWN;
 /// The next release, which opens the state of every earlier one.
 const NEW: Levels = Levels { from: FIRST, to: REHEARSAL };
 /// A release that no longer opens older state.
 const NEXT: Levels = Levels { from: REHEARSAL, to: REHEARSAL };
 
-/// Which programs the nodes run.
+/// The releases that the nodes run.
 #[derive(Clone, Debug)]
 pub struct Programs {
-    /// By node.
+    /// The feature levels of each node's release.
     pub now: Vec<Levels>,
     /// Mean time between changes, in microseconds; zero means none.
     pub change_every: u64,
@@ -43,7 +42,7 @@ impl Programs {
 }
 
 impl World {
-    /// The operator installs another program on a node, and starts it.
+    /// Installs a random release on a node and restarts it.
     pub(super) fn change_program(&mut self, who: usize) {
         let levels = [OLD, CURRENT, CURRENT, NEW, NEXT][self.rng.operator.below(5) as usize];
         self.install(who, levels);
@@ -64,8 +63,8 @@ impl World {
         self.agenda.push(self.at + down, Event::Fault(Fault::Restart(who)));
     }
 
-    /// L7: a node halts when its program does not know the cluster's level, and for no other reason.
-    /// Then the operator installs the program that it names.
+    /// L7: a node may halt only if its release does not support the cluster's feature level, or if
+    /// it is not a member. The operator then installs a release that does.
     pub(super) fn node_halts(&mut self, who: usize, reason: &str) {
         if self.halts_for_its_place(who, reason) {
             return;

@@ -1,5 +1,5 @@
-//! S27 for what only a leader knows: what it says that a task lacks is what its workers told it. The
-//! reasons that follow from the log are the ledger's (`check/ledger/reasons.rs`).
+//! S27 for the wait reasons that only a leader knows: they must match what its workers told it.
+//! `check/ledger/reasons.rs` checks the reasons that follow from the log.
 
 use dtask_core::state::view::{TaskView, WaitCode};
 
@@ -8,11 +8,12 @@ use super::trace::Probe;
 use crate::check::offers::Offer;
 use crate::check::{Verdict, answers, hold};
 
-/// An answer is as old as its question, and what a node hears may wait for its turn for so long.
+/// The tolerance for a reply that is as old as its request, and for inputs that wait for the end of
+/// an event-loop iteration.
 const HEARD_MICROS: u64 = 2_000_000;
 
 impl World {
-    /// Judges the reason in a node's answer.
+    /// Checks the wait reason in a node's reply.
     pub(super) fn judge_reason(&mut self, who: usize, view: &TaskView) -> Verdict {
         let host = &self.nodes[who];
         answers::s27_a_waiting_task_has_a_reason(&view.id, view, host.leads_since.is_some())?;
@@ -22,7 +23,7 @@ impl World {
         let (profile, slots) = (&*view.profile, view.profile.conditions().needs.slots());
         let serves = |offer: &Offer| offer.serves(&profile.queue, &profile.kind);
         let fits = |offer: &Offer| offer.fits(profile) && slots <= offer.hello.slots;
-        // Of these the leader must know; of the others it may.
+        // The leader must know of these workers, and may know of the others.
         let sure = host.offers.connected().map(|(_, offer)| offer).filter(|offer| {
             let since = offer.welcomed_at.filter(|at| Some(*at) > host.leads_since);
             offer.drains_since.is_none()
@@ -36,7 +37,7 @@ impl World {
                 host.offers.all().any(serves) && !sure.into_iter().any(fits)
             }
             WaitCode::NoFreeSlot => host.offers.all().any(fits),
-            // It is said in the turn in which a node is elected, too.
+            // A node also gives this reason in the iteration in which it is elected.
             WaitCode::NoLeader => host.leads_since.is_none_or(|at| at + HEARD_MICROS > self.at),
             _ => return Ok(()),
         };
@@ -53,7 +54,7 @@ impl World {
         Ok(())
     }
 
-    /// A reason was found right.
+    /// Counts a wait reason that was verified.
     pub(super) fn probe_reason(&mut self, code: WaitCode) {
         self.probes.hit(match code {
             WaitCode::NotDue => Probe::WaitsNotDue,
@@ -70,7 +71,7 @@ impl World {
             WaitCode::RateLimit => Probe::WaitsForRate,
             WaitCode::KeyLimit => Probe::WaitsForKey,
             WaitCode::NoLeader => Probe::WaitsForLeader,
-            // All programs of the World have the same time zones.
+            // All simulated releases have the same time zone tables.
             WaitCode::UnknownCalendar => return,
         });
     }

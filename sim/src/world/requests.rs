@@ -1,106 +1,119 @@
-//! Requests with an id of their own, and how clients repeat them (P8.3).
+//! Draws the requests that can carry an idempotency key (a *request id*), and repeats them (P8.3).
 
 use bytes::Bytes;
-use dtask_core::ask::Request;
+use dtask_core::ask::{Request, Stretch};
 use dtask_core::id::RunNumber;
+use dtask_core::namespace;
+use dtask_core::spec::steps;
 use dtask_core::state::Wish;
+use dtask_core::time::Timestamp;
 
+use super::World;
 use super::call::{Call, id_of};
-use super::client::Client;
+use super::names::pick;
+use super::schedules::draw_time;
 
-impl Client {
-    /// A trigger or a retry, of a task that lives or ended long ago; or an earlier one once more.
-    pub(super) fn draw_trigger(&mut self, who: usize, id: Box<str>, forgets: bool) -> Request {
-        if let Some(asked) = self.asked.clone().filter(|_| self.rng.chance(1, 4)) {
-            return marked_request(asked);
-        }
-        let wish = match self.rng.below(4) {
-            0 | 1 => Wish::Trigger,
-            2 => Wish::RetryLatest,
-            _ => Wish::Retry(RunNumber(1 + self.rng.below(3) as u32)),
+impl World {
+    /// Draws a trigger or a retry. The task may have finished long ago.
+    pub(super) fn draw_trigger(&mut self, who: usize, id: Box<str>) -> Request {
+        let view = self.lookup(&id);
+        let run = self.draw_run(who, &id);
+        let request = self.draw_request_id(who, &id);
+        let rng = &mut self.clients[who].rng;
+        let wish = pick(rng, &[Wish::Trigger, Wish::Trigger, Wish::RetryLatest, Wish::Retry(run)]);
+        let beside = rng.chance(1, 4);
+        let workflow = view.filter(|view| *view.profile.kind == *steps::KIND);
+        // The API refuses a payload for a workflow, but an edit can overtake its check.
+        let has_payload = rng.chance(1, if workflow.is_some() { 32 } else { 4 });
+        let payload = match workflow {
+            _ if has_payload => Some(Bytes::from(format!("only run {}", rng.below(4)))),
+            Some(view) if wish != Wish::Trigger => self.steps_for_retry(&view),
+            Some(_) | None => None,
         };
-        let request = self.draw_request_id(who, forgets);
-        let beside = self.rng.chance(1, 4);
-        let payload = self.rng.chance(1, 4).then(|| Bytes::from_static(b"only this once"));
-        let past = None;
-        self.keep(Request::Trigger {
-            id,
-            wish,
-            beside,
-            payload,
-            request,
-            retry: false,
-            past,
-            recalled: Vec::new(),
-            stored_run: None,
-        })
+        let (recalled, past, stored_run) = Default::default();
+        let retry = false;
+        Request::Trigger { id, wish, beside, payload, request, retry, past, recalled, stored_run }
     }
 
-    /// A cancel, or an earlier request once more.
-    pub(super) fn draw_cancel(&mut self, who: usize, id: Box<str>, forgets: bool) -> Request {
-        if let Some(asked) = self.asked.clone().filter(|_| self.rng.chance(1, 4)) {
-            return marked_request(asked);
+    /// Draws a cancel of a task or of one of its runs.
+    pub(super) fn draw_cancel(&mut self, who: usize, id: Box<str>) -> Request {
+        let run = self.clients[who].rng.chance(1, 3).then(|| self.draw_run(who, &id));
+        let request = self.draw_request_id(who, &id);
+        Request::Cancel { id, run, request, retry: false }
+    }
+
+    /// Draws a backfill of up to the last minute, or the request to stop one.
+    pub(super) fn draw_backfill(&mut self, who: usize, id: Box<str>) -> Request {
+        let now = self.workload_now();
+        let is_active = self.lookup(&id).is_some_and(|view| view.backfill.is_some());
+        let rng = &mut self.clients[who].rng;
+        let from = draw_time(rng, now, -60, 0);
+        let to = pick(rng, &[Timestamp::MAX, from.plus_micros(10_000_000)]);
+        let (parallel, dry_run) = (1 + rng.below(3) as u32, rng.chance(1, 8));
+        let stops = rng.chance(1, if is_active { 2 } else { 12 });
+        let range = (!stops).then_some(Stretch { from, to, parallel, dry_run });
+        let request = if dry_run { None } else { self.draw_request_id(who, &id) };
+        Request::Backfill { id, range, request, retry: false }
+    }
+
+    /// Draws a claim of a new or recent request id, with the same content or another.
+    pub(super) fn draw_claim(&mut self, who: usize, task: &str) -> Request {
+        let client = &mut self.clients[who];
+        client.requests += u64::from(client.requests == 0 || client.rng.chance(1, 2));
+        let number = client.requests - client.rng.below(client.requests.min(4));
+        let request = namespace::whole(namespace::of(task), &format!("r{who}-{number}")).into();
+        Request::Claim { request, content: client.rng.below(2) }
+    }
+
+    /// Returns either `request` or a repeat of the client's latest request that had a request id.
+    pub(super) fn or_repeat(&mut self, who: usize, request: Request) -> Option<Request> {
+        let client = &mut self.clients[who];
+        let Some(earlier) = client.asked.clone().filter(|_| client.rng.chance(1, 5)) else {
+            if id_of(&request).is_some() {
+                client.asked = Some(request.clone());
+            }
+            return Some(request);
+        };
+        // If ids are evicted early, the unmarked original must not arrive after the repeat (P8.2).
+        (!self.forgets() || !self.calls.has_one_like(&earlier)).then(|| marked_request(earlier))
+    }
+
+    /// Draws one of a task's latest runs, or the next one, which does not exist yet.
+    pub(super) fn draw_run(&mut self, who: usize, id: &str) -> RunNumber {
+        let runs = self.lookup(id).map_or(1, |view| view.runs_count);
+        let back = pick(&mut self.clients[who].rng, &[0, 1, 1, 1, 2, 2, 3, 8]);
+        RunNumber((runs + 1).saturating_sub(back).max(1))
+    }
+
+    /// Draws no request id, a new one, or one that another request has used. It is usually in the
+    /// namespace of `task`.
+    fn draw_request_id(&mut self, who: usize, task: &str) -> Option<Box<str>> {
+        let may_reuse = !self.forgets();
+        let client = &mut self.clients[who];
+        if client.rng.chance(1, 2) {
+            return None;
         }
-        let request = self.draw_request_id(who, forgets);
-        self.keep(Request::Cancel { id, run: None, request, retry: false })
-    }
-
-    /// A claim: a new one, a repeat, or another content under an id that may stand for anything.
-    pub(super) fn draw_claim(&mut self, who: usize) -> Request {
-        self.requests += u64::from(self.requests == 0 || self.rng.chance(1, 2));
-        let number = 1 + self.rng.below(self.requests.min(4));
-        let request = format!("r{who}-{}", self.requests + 1 - number).into();
-        Request::Claim { request, content: self.rng.below(2) }
-    }
-
-    /// A new id, none, or where nothing is forgotten too soon one that stands for something else.
-    fn draw_request_id(&mut self, who: usize, forgets: bool) -> Option<Box<str>> {
-        let named = self.rng.chance(1, 2);
-        let known = !forgets && self.requests > 0 && self.rng.chance(1, 6);
-        self.requests += u64::from(named && !known);
-        named.then(|| format!("r{who}-{}", self.requests).into())
-    }
-
-    fn keep(&mut self, request: Request) -> Request {
-        if id_of(&request).is_some() {
-            self.asked = Some(request.clone());
-        }
-        request
+        let reuses = may_reuse && client.requests > 0 && client.rng.chance(1, 4);
+        client.requests += u64::from(!reuses);
+        let home = if client.rng.chance(7, 8) { namespace::of(task) } else { "" };
+        Some(namespace::whole(home, &format!("r{who}-{}", client.requests)).into())
     }
 }
 
-/// The same question, as its caller asks it when it does not know what became of it (P8.2).
+/// Marks a call as a resend, whose first outcome the client does not know (P8.2).
 pub(super) fn marked(call: Call) -> Call {
     Call { request: marked_request(call.request), ..call }
 }
 
-fn marked_request(request: Request) -> Request {
+fn marked_request(mut request: Request) -> Request {
+    if let Request::Trigger { retry, .. }
+    | Request::Cancel { retry, .. }
+    | Request::Backfill { retry, .. } = &mut request
+    {
+        *retry = true;
+    }
     match request {
         Request::Submit(tasks) => Request::Resubmit(tasks),
-        Request::Trigger {
-            id,
-            wish,
-            beside,
-            payload,
-            recalled,
-            request,
-            retry: _,
-            past,
-            stored_run,
-        } => Request::Trigger {
-            id,
-            wish,
-            beside,
-            payload,
-            request,
-            retry: true,
-            past,
-            recalled,
-            stored_run,
-        },
-        Request::Cancel { id, run, request, retry: _ } => {
-            Request::Cancel { id, run, request, retry: true }
-        }
         other => other,
     }
 }

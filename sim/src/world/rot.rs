@@ -1,13 +1,15 @@
-//! Bits that rot at rest: one flips in what a marker vouches for while its node is down. The node
-//! must find it, name it and stay away (P4.4); the cluster goes on without it.
+//! Bit rot. While a node is down, a bit flips in log data that an idle marker covers. The node must
+//! detect it and refuse to start (P4.4, S25), and the cluster continues without it.
 
 use super::World;
 use super::trace::Probe;
 
 impl World {
-    /// A node has died with `vouched` bytes of a segment before a marker. Never so many rot that
-    /// no quorum would be left, and none before every node knows the voters: a cluster that waits
-    /// for a voter's incarnation (P4.1) waits for ever for one that has halted.
+    /// May flip a bit in the log of a crashed node. `vouched` is the segment and the length that
+    /// its idle marker covers.
+    ///
+    /// A quorum always stays intact. No bit flips before every node knows the voters, because a
+    /// cluster would wait forever for a halted voter's incarnation (P4.1).
     pub(super) fn rot(&mut self, who: usize, vouched: Option<(String, u64)>) {
         let rotten = self.nodes.iter().filter(|node| node.rotten).count();
         let may = match self.members_change_at_all() {
@@ -30,7 +32,7 @@ impl World {
         }
     }
 
-    /// S25: damage to what was synced is found before use.
+    /// S25: recovery detects the corruption of synced data.
     pub(super) fn rot_is_met(&mut self, who: usize) {
         match self.find_log(who) {
             Err(found) => {

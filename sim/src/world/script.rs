@@ -1,10 +1,10 @@
-//! Scripted handlers: they take time, fail, hang, ignore signals, and leave effects in a store
-//! outside.
+//! Scripted task handlers. They take time, fail, hang, ignore signals, and have a side effect that
+//! S11 checks.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::frame::Assignment;
+use dtask_core::frame::{Assignment, Progress};
 use dtask_core::id::Token;
 use dtask_core::worker::{Ending, Input, Signal};
 
@@ -12,34 +12,38 @@ use super::World;
 use super::config::{around, log_uniform};
 use super::event::{Event, Life};
 use super::lull::{FILL, FILL_MICROS};
+use super::steering::Cause;
 use super::trace::Probe;
 use crate::check::effects::RunKey;
 
-/// A handler's script.
+/// The script of one running handler.
 #[derive(Clone, Debug)]
 pub struct HandlerRun {
-    /// Whose.
     pub key: RunKey,
-    /// How it will end when nobody interferes.
+    /// How it ends unless it is killed.
     pub ending: Ending,
-    /// Never ends by itself.
+    /// It runs until it is killed.
     pub hangs: bool,
-    /// Ignores SIGTERM.
+    /// It ignores SIGTERM.
     pub deaf: bool,
-    /// Stages of an older script are void.
     pub script: u32,
-    /// Length, in microseconds.
+    /// Its duration, in microseconds.
     pub length: u64,
-    /// Someone reads what it prints.
+    /// It has an attached reader.
     pub attached: bool,
 }
 
-/// Stages of a handler.
+/// The stages of a handler, which `Event::HandlerDue` carries.
 const STARTED: u32 = 0;
 const EFFECT: u32 = 1;
 const END: u32 = 2;
 pub(super) const KILLED: u32 = 3;
 const PRINT: u32 = 4;
+
+/// The result of the attempt `token`, if it succeeds.
+pub(super) fn result_of(token: Token) -> Bytes {
+    format!("done {token}").into()
+}
 
 impl World {
     pub(super) fn handler_start(&mut self, who: usize, assignment: &Assignment) {
@@ -59,7 +63,7 @@ impl World {
             return;
         }
         let attached = self.output_begins(who, token, &assignment.task_id);
-        let polls = self.has_conditions() && token.0.is_multiple_of(4);
+        let polls = self.config.mix.is_dense && token.0.is_multiple_of(4);
         let config = &self.config;
         let host = &mut self.workers[who];
         let rng = &mut host.rng;
@@ -80,7 +84,7 @@ impl World {
                 ..Ending::failure("scripted", rng.chance(7, 8))
             }
         } else {
-            Ending::success(Bytes::from(format!("done {token}")))
+            Ending { conclusive: token.0.is_multiple_of(5), ..Ending::success(result_of(token)) }
         };
         let deaf = rng.chance(1, 4);
         let run = HandlerRun { key, ending, hangs, deaf, script: 0, length, attached };
@@ -88,6 +92,8 @@ impl World {
         let life = Life { who, life: host.life };
         let slow = rng.below(2_000);
         self.agenda.push(at + 1 + slow, Event::HandlerDue(life, token, STARTED));
+        let until_end = if token.0.is_multiple_of(4) { 0 } else { slow + length };
+        self.steer_at_task(&assignment.task_id, Cause::Attempt, until_end);
     }
 
     pub(super) fn handler_due(&mut self, who: usize, token: Token, stage: u32) {
@@ -114,8 +120,12 @@ impl World {
                 if !self.outside.effect(&run.key, token) {
                     self.fail("S11", format!("{token} has an effect after a newer one had"));
                 }
-                if self.has_conditions() && token.0.is_multiple_of(3) {
+                if self.config.mix.is_dense && token.0.is_multiple_of(3) {
                     self.handler_says(who, Input::Saved { token, data: token.to_string().into() });
+                }
+                if self.config.mix.is_dense && token.0.is_multiple_of(7) {
+                    let progress = Progress::new(50, "halfway");
+                    self.handler_says(who, Input::Progress { token, progress });
                 }
                 if !run.hangs {
                     self.agenda.push(at + run.length / 2, Event::HandlerDue(life, token, END));
@@ -136,7 +146,7 @@ impl World {
         }
     }
 
-    /// A handler tells its worker something; a frozen one reads it when it thaws.
+    /// Passes a handler's input to its worker. A frozen worker receives it when it resumes.
     fn handler_says(&mut self, who: usize, input: Input) {
         let at = self.at;
         let host = &mut self.workers[who];

@@ -1,28 +1,33 @@
-//! The updates of the cluster's settings that simulated clients send.
+//! Draws the updates of the cluster's settings that clients send.
 
 use dtask_core::ask::Request;
 use dtask_core::rng::Rng;
+use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Event, SettingsUpdate, Targets};
 
 use super::config::log_uniform;
+use super::names::pick;
+use super::specs::draw_retention;
 
-/// A request that reads the settings, or changes some of them.
+/// Draws a request that reads the settings, or changes some of them.
 pub(super) fn draw_request(rng: &mut Rng) -> Request {
     if rng.chance(1, 8) {
         return Request::Settings { stale: rng.chance(1, 2) };
     }
-    let mut url = || rng.chance(5, 6).then(|| format!("secret:hook-{}", rng.below(3)).into());
+    let mut url = || rng.chance(3, 4).then(|| format!("secret:hook-{}", rng.below(9)).into());
     let tasks = Event::ALL.into_iter().filter_map(|event| Some((event, url()?))).collect();
     let targets = Targets { tasks, node: url() };
+    let retain_ms = rng.chance(1, 3).then(|| draw_retention(rng));
     Request::UpdateSettings(Box::new(SettingsUpdate {
         notify: match rng.below(8) {
             0 => Some(Targets::default()),
-            1 | 2 => None,
+            1..=3 => None,
             _ => Some(targets),
         },
         late_after_ms: rng.chance(1, 2).then(|| log_uniform(rng, 1_000, 10_000)),
-        node_fault_after_ms: Some(log_uniform(rng, 1_000, 5_000)),
-        ui_url: rng.chance(1, 4).then(|| "http://ui".into()),
-        ..SettingsUpdate::default()
+        node_fault_after_ms: rng.chance(3, 4).then(|| log_uniform(rng, 1_000, 5_000)),
+        ui_url: rng.chance(1, 3).then(|| pick(rng, &["http://ui", "http://ui/2", ""]).into()),
+        retain_ms,
+        retain_existing: retain_ms.is_some_and(|ms| ms != KEEP_FOREVER) && rng.chance(1, 3),
     }))
 }

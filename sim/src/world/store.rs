@@ -1,6 +1,6 @@
-//! The disk side of a node's host: its log thread (one group of writes, then the answer), and its
-//! start from what the disk holds. It performs the same operations in the same order as the
-//! runtime's log thread; a crash performs any prefix of what was under way.
+//! A node's simulated log thread, and the node's startup from its disk. The thread performs the
+//! same operations in the same order as the runtime's, one batch (*group*) at a time. A crash
+//! completes any prefix of them.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -19,56 +19,53 @@ use super::trace::Probe;
 use super::{Sabotage, World};
 use crate::check::{Verdict, Violation, hold};
 
-/// The group that every node serves.
+/// The Raft group of every node.
 pub(super) const GROUP: GroupId = GroupId(1);
 
-/// The log thread.
+/// The state of one node's log thread.
 #[derive(Debug, Default)]
 pub struct LogThread {
     writer: Option<Writer>,
     waiting: Vec<Persist>,
-    /// The newest number of the group under way (none: it is a marker), and what remains to be
-    /// done for it.
+    /// The batch in progress: the number of its last write, or `None` for an idle marker, and its
+    /// disk operations.
     group: Option<(Option<u64>, Vec<DiskOp>)>,
-    /// The log ends with a synced marker: its segment, and where the marker begins there.
+    /// The segment and offset of the synced idle marker, if the log ends with one.
     marked: Option<(u64, u64)>,
-    /// What each sync takes beyond the usual, in microseconds.
+    /// The extra duration of each sync on a degraded disk.
     pub slow_micros: u64,
 }
 
 impl LogThread {
-    /// Tells whether a sync is under way.
     pub const fn is_syncing(&self) -> bool {
         self.group.is_some()
     }
 
-    /// Bytes of the newest segment that a marker vouches for, if the log ends with one.
+    /// The segment's name and the length that an idle marker covers, if the log ends with one.
     pub fn vouched(&self) -> Option<(String, u64)> {
         let (number, end) = self.marked.filter(|_| !self.is_syncing())?;
         Some((File::Segment(number).name(), end))
     }
 
-    /// How many writes wait.
+    /// The number of queued writes.
     pub const fn waiting(&self) -> usize {
         self.waiting.len()
     }
 }
 
-/// Without a group for this long the log thread writes a marker, in microseconds (P4.2).
+/// The log thread writes a marker after being idle for this long (P4.2).
 const IDLE_MICROS: u64 = 20_000;
 
-/// The name of a finished snapshot file.
 pub fn snapshot_name(index: u64) -> String {
     File::Snapshot(index).name()
 }
 
-/// What makes a snapshot file count (P4.3): sync, rename, directory.
+/// The operations that make a snapshot file durable under its final name (P4.3).
 pub(crate) fn finish_ops(index: u64) -> [DiskOp; 3] {
     let (from, to) = (File::SnapshotTemp(index), File::Snapshot(index));
     [DiskOp::Sync { file: from }, DiskOp::Rename { from, to }, DiskOp::SyncDir]
 }
 
-/// Performs one operation.
 pub(crate) fn perform(disk: &mut Disk, op: &DiskOp) {
     match op {
         DiskOp::Create { file, len } => {
@@ -83,7 +80,7 @@ pub(crate) fn perform(disk: &mut Disk, op: &DiskOp) {
     }
 }
 
-/// The segment and the place of the last write to one.
+/// The segment and offset of the last write to a segment.
 fn last_write(ops: &[DiskOp]) -> Option<(u64, u64)> {
     ops.iter().rev().find_map(|op| match op {
         DiskOp::Write { file: File::Segment(number), offset, .. } => Some((*number, *offset)),
@@ -91,7 +88,7 @@ fn last_write(ops: &[DiskOp]) -> Option<(u64, u64)> {
     })
 }
 
-/// Performs a prefix, drawn with favour for all and nothing.
+/// Performs a random prefix of `ops`.
 pub(crate) fn perform_some(disk: &mut Disk, ops: &[DiskOp], rng: &mut Rng) {
     let count = rng.below(ops.len() as u64 + 1) as usize;
     for op in &ops[..count] {
@@ -99,7 +96,7 @@ pub(crate) fn perform_some(disk: &mut Disk, ops: &[DiskOp], rng: &mut Rng) {
     }
 }
 
-/// The log on a disk.
+/// Recovers the log from a disk. Returns `None` if there is no log.
 pub(super) fn find_log(disk: &Disk, node: NodeId) -> Result<Option<Found>, Violation> {
     let mut segments: BTreeMap<u64, &[u8]> = BTreeMap::new();
     let mut others = Vec::new();
@@ -118,8 +115,8 @@ pub(super) fn find_log(disk: &Disk, node: NodeId) -> Result<Option<Found>, Viola
 }
 
 impl World {
-    /// Starts a node from what its disk holds. Now and then, while crashes are drawn, it dies
-    /// again before it has said anything.
+    /// Starts a node from its disk. In seeds with crashes, it sometimes crashes again during
+    /// recovery.
     pub(super) fn node_start(&mut self, who: usize) {
         let host = &self.nodes[who];
         if host.is_up() || host.halted || (self.healed && !self.core.contains(&who)) {
@@ -141,7 +138,7 @@ impl World {
         }
     }
 
-    /// Reads the disk, opens the log and makes the machine; `false` when it died on the way.
+    /// Opens the log and creates the state machine. Returns `false` if the node crashed meanwhile.
     fn node_open(&mut self, who: usize) -> Result<bool, Violation> {
         let mut found = self.find_log(who)?;
         if found.is_none() {
@@ -171,7 +168,8 @@ impl World {
         find_log(&self.nodes[who].disk, NodeId(who as u64 + 1))
     }
 
-    /// Performs the operations of a start, or a prefix of them and a crash.
+    /// Performs the disk operations of a startup. Returns `false` if it crashed after a prefix of
+    /// them.
     fn perform_start(&mut self, who: usize, ops: &[DiskOp]) -> bool {
         let crashes = self.config.process.crash_every > 0 && !self.healed;
         let host = &mut self.nodes[who];
@@ -188,8 +186,8 @@ impl World {
         true
     }
 
-    /// S4: a log that was opened is durable as it was read: what a killed process had written and
-    /// not synced may be believed only after a sync.
+    /// S4: an opened log is durable as it was read. Data that a killed process wrote without
+    /// syncing may be trusted only after a sync.
     fn s4_what_was_read_is_durable(&self, who: usize) -> Verdict {
         let disk = &self.nodes[who].disk;
         for name in disk.names().filter(|name| matches!(File::parse(name), Some(File::Segment(_))))
@@ -232,6 +230,7 @@ impl World {
         }
         self.note(who as u32 + 1, "node starts", [u64::from(life.life), 0, 0]);
         self.agenda.push(self.at, Event::NodeWake(life));
+        self.steer_after_fault(Some(who));
         Ok(true)
     }
 
@@ -256,7 +255,7 @@ impl World {
         }
     }
 
-    /// A `Persist`: handed to the log thread.
+    /// Queues a `Persist` effect for the log thread.
     pub(super) fn log_write(&mut self, who: usize, persist: Persist) {
         if let Some(LogFact::Formed { voters, .. }) = &persist.fact {
             self.chain.formed(voters);
@@ -275,7 +274,7 @@ impl World {
         self.log_group(who);
     }
 
-    /// Writes what waits as one group (P4.5).
+    /// Writes all queued entries as one batch (P4.5).
     fn log_group(&mut self, who: usize) {
         let host = &mut self.nodes[who];
         if host.log.is_syncing() || host.log.waiting.is_empty() {
@@ -290,7 +289,7 @@ impl World {
         self.log_sync(who);
     }
 
-    /// No group came for a while: a marker says how far the log is durable (P4.2).
+    /// Writes an idle marker, which records how far the log is durable (P4.2).
     pub(super) fn log_idle(&mut self, who: usize, offset: u64) {
         let host = &mut self.nodes[who];
         if host.log.is_syncing() || !host.log.waiting.is_empty() {
@@ -305,12 +304,12 @@ impl World {
         self.log_sync(who);
     }
 
-    /// A sync begins.
+    /// Starts the sync of the current batch.
     fn log_sync(&mut self, who: usize) {
         self.nodes[who].log.marked = None;
         let disk = &self.config.disk;
         if self.rng.disk.chance(disk.full_per_10k, 10_000) {
-            // The disk takes a part of the group, then no more: a node without memory is a crash.
+            // A full disk takes only a part of the batch, and the node crashes.
             self.probes.hit(Probe::DiskFull);
             self.strike(who);
             return;
@@ -326,7 +325,7 @@ impl World {
         self.agenda.push(self.at + 1 + long, Event::LogSynced(life));
     }
 
-    /// The group is done, or its sync has failed.
+    /// Completes or fails the sync of the current batch.
     pub(super) fn log_synced(&mut self, who: usize) {
         let host = &mut self.nodes[who];
         let Some((n, ops)) = host.log.group.take() else { return };
@@ -357,8 +356,8 @@ impl World {
         self.log_group(who);
     }
 
-    /// S26: after a failed fsync nothing is acknowledged in that life: the process dies. The
-    /// kernel has forgotten that the sectors were dirty.
+    /// S26: a failed fsync kills the process before it acknowledges anything. The kernel has marked
+    /// the sectors clean.
     fn s26_failed_sync_is_death(&mut self, who: usize, ops: &[DiskOp]) {
         self.probes.hit(Probe::SyncFailed);
         self.note(who as u32 + 1, "fsync fails", [0, 0, 0]);
@@ -375,7 +374,7 @@ impl World {
         self.strike(who);
     }
 
-    /// A crash: a prefix of what was under way has been performed.
+    /// Completes a random prefix of the disk operations in progress at a crash.
     pub(super) fn log_crash(&mut self, who: usize) {
         let host = &mut self.nodes[who];
         let log = mem::take(&mut host.log);

@@ -1,5 +1,5 @@
-//! Snapshots on their way to a follower: the file is read piece by piece, in order, over a stream
-//! that may break. The follower's host takes a piece in when its disk has room for it.
+//! Snapshot transfers to followers. The file is sent in ordered chunks over a stream that may
+//! break. The follower's host accepts a chunk only when its disk is not too far behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use super::event::{Event, Life};
 use super::store::snapshot_name;
 use super::trace::Probe;
 
-/// One transfer.
+/// A snapshot transfer in progress.
 #[derive(Clone, Debug)]
 struct Transfer {
     to: NodeId,
     index: u64,
     term: u64,
     offset: u64,
-    /// When the last piece arrives.
+    /// When the latest chunk arrives.
     arrives: u64,
 }
 
-/// How long it takes to read a piece.
+/// The time to read one chunk.
 const PIECE_MICROS: u64 = 100;
-/// How long a stream that is held back waits before it looks again.
+/// How long a stream under backpressure waits before it tries again.
 const ROOM_MICROS: u64 = 2_000;
 
-/// How many bytes of snapshots have come in for a node and are still in its memory: each piece
-/// counts until nobody holds it any more.
+/// The bytes of received snapshot chunks that are still in a node's memory. A chunk counts until
+/// its last reference is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Held(Arc<AtomicU64>);
 
@@ -64,7 +64,7 @@ impl Drop for Piece {
     }
 }
 
-/// All transfers under way.
+/// The transfers in progress, by number.
 #[derive(Debug, Default)]
 pub struct Transfers {
     next: u64,
@@ -72,7 +72,6 @@ pub struct Transfers {
 }
 
 impl World {
-    /// The host begins to send its snapshot file.
     pub(super) fn transfer_start(&mut self, who: usize, to: NodeId, index: u64, term: u64) {
         self.transfers.next += 1;
         let number = self.transfers.next;
@@ -82,7 +81,7 @@ impl World {
         self.agenda.push(self.at + 1, Event::Transfer(life, number));
     }
 
-    /// The next piece leaves, or the end is reported.
+    /// Sends the next chunk, or reports the end of the transfer to the sender.
     pub(super) fn transfer_step(&mut self, who: usize, number: u64) {
         let Some(mut transfer) = self.transfers.open.remove(&number) else { return };
         let place = (transfer.to.0 as usize).wrapping_sub(1);
@@ -98,7 +97,7 @@ impl World {
         let passes = place < self.nodes.len()
             && self.net.passes(self.at, who, place)
             && self.nodes[place].is_up()
-            && !self.rng.net.chance(1, 200);
+            && (self.healed || !self.rng.net.chance(1, 200));
         let (Some(file), Some(header), true) = (file, header, passes) else {
             self.probes.hit(Probe::SnapshotBroken);
             let input = Input::SnapshotSent { to: transfer.to, delivered: false };
@@ -118,7 +117,7 @@ impl World {
         let last = piece.last;
         transfer.offset = to as u64;
         let envelope = Envelope { to: transfer.to, body: Body::Snapshot(piece), ..header };
-        // Pieces keep their order, and several are on their way at once.
+        // Several chunks are in flight at once, and keep their order.
         let at = (self.at + self.net.delay()).max(transfer.arrives + 1);
         transfer.arrives = at;
         self.agenda.push(at, Event::Peer(place, Box::new(envelope)));
@@ -132,7 +131,7 @@ impl World {
         }
     }
 
-    /// Whether a node that is up must not be sent a piece yet.
+    /// Whether a running node must not be sent another chunk yet.
     fn has_no_room(&mut self, place: usize) -> bool {
         let Some(host) = self.nodes.get(place).filter(|host| host.is_up()) else { return false };
         let held = host.held.bytes();

@@ -1,5 +1,5 @@
-//! The watchdog of each worker (P7.4): a process that goes on when its worker is frozen or dead. It
-//! knows one deadline and every handler, and it is late by a moment now and then.
+//! The watchdog of each worker (P7.4): a separate process that kills the handlers when the worker
+//! is frozen beyond its lease or dead. It acts after a random delay.
 
 use dtask_core::id::Token;
 use dtask_core::time::Instant;
@@ -11,14 +11,14 @@ use super::script::KILLED;
 use super::trace::Probe;
 use crate::check::effects::RunKey;
 
-/// How late a watchdog may be on a busy machine, in microseconds: within what P7.4 leaves between
-/// its deadline and the end of the lease (15 s / 1.05 - 13 s × 1.05 = 0.63 s).
+/// The longest delay of a watchdog on a busy machine, in microseconds. It is within the margin that
+/// P7.4 leaves between the deadline and the end of the lease (15 s / 1.05 - 13 s × 1.05 = 0.63 s).
 const LATE_MAX: u64 = 500_000;
-/// How long a dead worker's pipe may take to say so, in microseconds.
+/// The longest time until a watchdog notices that its worker's pipe has closed, in microseconds.
 const NOTICE_MAX: u64 = 100_000;
 
 impl World {
-    /// The worker moves the deadline.
+    /// Moves the watchdog's deadline, as the worker requests.
     pub(super) fn watchdog_told(&mut self, who: usize, until: Instant) {
         let at = self.at;
         if let Err(violation) = self.workers[who].fence.s11_the_watchdog_is_told_of_the_lease(until)
@@ -32,7 +32,7 @@ impl World {
         self.agenda.push(due, Event::Watchdog(Life { who, life: host.life }));
     }
 
-    /// A deadline has come that may have been moved since.
+    /// Kills the handlers, unless the deadline has been moved meanwhile.
     pub(super) fn watchdog_looks(&mut self, who: usize) {
         let host = &self.workers[who];
         if host.guard.is_none_or(|until| host.clock.mono(self.at) < until) {
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// The worker has died: its handlers are the watchdog's.
+    /// Hands the handlers of a dead worker to its watchdog.
     pub(super) fn worker_orphans(&mut self, who: usize) {
         let host = &mut self.workers[who];
         let left: Vec<(RunKey, Token)> = std::mem::take(&mut host.handlers)
@@ -69,7 +69,8 @@ impl World {
         self.agenda.push(at, Event::Orphans(Life { who, life: host.life }, left, speaks));
     }
 
-    /// The watchdog has noticed. Where it lives on (no whole machine has died), it tells so.
+    /// Kills the handlers of a dead worker. With `speaks`, the watchdog survived and reports the
+    /// death to the leader.
     pub(super) fn orphans_die(&mut self, who: usize, left: &[(RunKey, Token)], speaks: bool) {
         self.note(101 + who as u32, "watchdog kills", [left.len() as u64, 1, 0]);
         for (key, token) in left {

@@ -1,11 +1,12 @@
-//! What a node says to those who act on it, judged as it leaves: to workers, callers, followers and
-//! the log (S42, S43).
+//! Checks what a node sends to workers, clients and followers, and what it proposes, at the time
+//! that it does so. The recipients act on these messages (S42, S43).
 
 use dtask_core::ask::{Reply, Request};
 use dtask_core::consensus::RaftMessage;
 use dtask_core::effect::Effect;
 use dtask_core::frame::LeaderFrame;
 use dtask_core::id::{NodeId, Ticket};
+use dtask_core::state::command::entry::EntryRef;
 
 use super::World;
 use super::node::NodeHost;
@@ -13,7 +14,7 @@ use crate::check::Verdict;
 use crate::check::wire::is_leaders_word;
 
 impl World {
-    /// S33, S42 and S43, to a worker.
+    /// Checks a frame to a worker (S33, S42, S43).
     pub(super) fn judge_word_to_worker(&self, who: usize, frame: &LeaderFrame) -> Verdict {
         match frame {
             LeaderFrame::Acknowledged(ranges) if !self.is_mistaken(who) => {
@@ -30,7 +31,7 @@ impl World {
         }
     }
 
-    /// S42, to a follower.
+    /// Checks the commit index in a message to a follower (S42).
     pub(super) fn judge_word_to_follower(&mut self, who: usize, message: &RaftMessage) -> Verdict {
         if !is_leaders_word(message.kind) {
             return Ok(());
@@ -41,7 +42,7 @@ impl World {
         self.settled.s42_a_follower_may_apply(members, images, message.commit, term)
     }
 
-    /// S42 and S43, to a caller.
+    /// Checks a reply to a client (S42, S43).
     pub(super) fn judge_word_to_caller(
         &mut self,
         who: usize,
@@ -54,7 +55,8 @@ impl World {
         }
         let (host, ledger) = (&self.nodes[who], self.chain.ledger());
         if let Reply::Workers(views) = reply {
-            // The answer is as old as the question: the turn may have gone on since.
+            // The reply shows the state when the request arrived, and the node may have applied
+            // more since.
             let whole = host.applied == self.chain.len() && host.applied_at < self.at;
             let log = whole.then_some(ledger);
             return host.offers.s43_workers_are_shown_as_they_are(views, log);
@@ -63,7 +65,7 @@ impl World {
         self.settled.s42_a_caller_may_forget(ledger, ticket, request, reply)
     }
 
-    /// L12, L13, S23 and S43: what a leader puts into the log.
+    /// Checks the entries that a leader proposes (L12, L13, S23, S43).
     pub(super) fn judge_opens(&mut self, who: usize, effects: &[Effect]) -> Verdict {
         if self.nodes[who].leads_since.is_none() {
             return Ok(());
@@ -76,8 +78,13 @@ impl World {
                 self.chain.members().s23_who_votes_has_caught_up(&images, &step.data)?;
             }
             for entry in persist.entries.iter().filter(|entry| !entry.conf_change) {
-                // It may follow another by now, and write what that one says.
+                // The node may be a follower by now, and be writing another leader's entries.
                 if self.wire.leader_of(entry.term) == own {
+                    for command in
+                        EntryRef::parse(&entry.data).iter().flat_map(EntryRef::commands).flatten()
+                    {
+                        self.probes.cover(&command);
+                    }
                     let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());
                     host.offers.s43_attempts_fit_their_workers(self.at, ledger, &entry.data)?;
                     if let Some(driver) = &host.driver {

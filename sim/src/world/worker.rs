@@ -1,11 +1,12 @@
-//! Worker processes: the `Worker` machine, its clocks, its life and its deaths. Its one connection
-//! is in `link`, what its handlers do in `script`.
+//! The simulated host of a worker: it runs the `Worker` state machine, and starts and kills its
+//! process. Its connection and its handlers have their own modules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::machine::{Driver, Machine as _};
+use dtask_core::namespace;
 use dtask_core::rng::Rng;
 use dtask_core::time::Instant;
 use dtask_core::worker::{ConnectionId, Effect, Farewell, Input, Note, Worker, WorkerConfig};
@@ -14,89 +15,73 @@ use super::clock::Clock;
 use super::config::Config;
 use super::event::{Event, Life};
 use super::link::{Link, leader_frame};
+use super::names::{pick, subset, worker_labels, worker_name};
 use super::script::HandlerRun;
 use super::trace::Probe;
 use super::{World, node_of};
 use crate::check::fence::Fence;
 
-/// The types that the workload uses; the last is served by the worker of the liveness phase only.
-pub const KINDS: [&str; 4] = ["alpha", "beta", "gamma", "fresh"];
-
-/// The queues that the workload uses. What is in the second is weighed, as all in a namespace is.
-pub const QUEUES: [&str; 2] = ["default", "team/other"];
-
-/// The keys that clients give some tasks.
-pub const KEYS: [&str; 3] = ["", "one", "two"];
-
-/// A worker process and its host.
+/// A worker process, its machine, and what the checkers track about it.
 #[derive(Debug)]
 pub struct WorkerHost {
-    /// Rises with each start.
+    /// How often the process has been started.
     pub life: u32,
     /// `None` while the process is down.
     pub driver: Option<Driver<Worker>>,
-    /// Its clocks.
     pub clock: Clock,
-    /// Draws of its own.
     pub rng: Rng,
-    /// What it is told at each start, but for the instance.
+    /// The configuration for each start. Only the instance id changes.
     pub config: WorkerConfig,
-    /// Frozen before this moment.
     pub paused_until: u64,
-    /// What arrives while it is frozen.
+    /// Events that arrived while it was paused.
     pub backlog: Vec<Event>,
-    /// When its turn ends, if one is open.
+    /// When its current event-loop iteration ends.
     pub turn_at: Option<u64>,
-    /// When it will be woken.
     pub wake_at: Option<u64>,
-    /// The connection.
     pub link: Option<Link>,
-    /// Handlers that run.
     pub handlers: BTreeMap<Token, HandlerRun>,
-    /// What leaders answered it in this life.
+    /// The lease renewals that this incarnation has received (S11).
     pub fence: Fence,
-    /// What its watchdog was told last: when to kill them.
+    /// The deadline at which its watchdog kills the handlers.
     pub guard: Option<Instant>,
-    /// The connection that the worker waits for.
+    /// The connection that the worker is waiting for.
     pub wanted: Option<ConnectionId>,
-    /// The next wake-up comes whatever the machine's deadline says.
+    /// The next wake-up is delivered even if the state machine's deadline has not passed.
     pub rouse: bool,
-    /// Turns in a row that ended with a deadline that had passed (B4).
+    /// Consecutive iterations that ended with a deadline in the past (B4).
     pub spins: u32,
 }
 
 impl WorkerHost {
-    /// A worker that is down, with a configuration drawn for `place`.
+    /// A worker that is down, with random types, queues and slots.
     pub fn drawn(place: usize, config: &Config, rng: &mut Rng) -> Self {
         let mut rng = rng.fork(&format!("worker {place}"));
-        let mut kinds: Vec<Box<str>> =
-            KINDS[..3].iter().filter(|_| rng.chance(2, 3)).map(|&kind| kind.into()).collect();
+        let names = &config.names;
+        let mut kinds = subset(&mut rng, &names.kinds, (3, 4));
         if kinds.is_empty() {
-            kinds.push(KINDS[rng.below(3) as usize].into());
+            kinds.push(pick(&mut rng, &names.kinds).into());
         }
         let slots = 1 + rng.below(config.slots_max) as u32;
-        // Some serve one queue of the two that clients use.
-        let queues = match rng.fork("queues").below(8) {
-            0 => vec![QUEUES[0].into()],
-            1 => vec![QUEUES[1].into()],
-            _ => Vec::new(),
-        };
+        // Some serve only certain queues or namespaces.
+        let count = pick(&mut rng, &[0, 0, 0, 1, 2]);
+        let mut queues: Vec<_> = (0..count).map(|_| names.queue_pattern(&mut rng)).collect();
+        queues.dedup();
         let mut host = Self::new(place, config, rng, kinds, slots);
         host.config.queues = queues;
         host
     }
 
-    /// A worker that the liveness phase adds.
+    /// A spare worker for the liveness phase.
     pub fn fresh(place: usize, config: &Config, rng: &Rng, kinds: &[&str]) -> Self {
         let kinds = kinds.iter().map(|&kind| kind.into()).collect();
         Self::new(place, config, rng.fork(&format!("spare {place}")), kinds, 256)
     }
 
-    /// Whether it offers to run this.
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
         let WorkerConfig { kinds, queues, .. } = &self.config;
+        let wildcard = format!("{}/*", namespace::of(queue));
         let has = |list: &[Box<str>], it: &str| list.iter().any(|own| **own == *it);
-        has(kinds, kind) && (queues.is_empty() || has(queues, queue))
+        has(kinds, kind) && (queues.is_empty() || has(queues, queue) || has(queues, &wildcard))
     }
 
     fn new(place: usize, config: &Config, mut rng: Rng, kinds: Vec<Box<str>>, slots: u32) -> Self {
@@ -104,12 +89,12 @@ impl WorkerHost {
         let nodes = config.nodes + config.members.machines;
         let servers = (1..=nodes).map(|node| format!("n{node}:7171").into()).collect();
         let config = WorkerConfig {
-            name: format!("w{}", place + 1).into(),
+            name: worker_name(place),
             instance: InstanceId(0),
             slots,
             kinds,
             queues: Vec::new(),
-            labels: vec![format!("place={place}").into()],
+            labels: worker_labels(place),
             servers,
             lease: Duration::from_micros(config.worker.lease_micros),
             heir: false,
@@ -136,11 +121,12 @@ impl WorkerHost {
 }
 
 impl World {
-    /// Starts a worker process that is down.
+    /// Starts a worker process, unless it is running.
     pub(super) fn worker_start(&mut self, who: usize) {
         let at = self.at;
         if self.workers[who].config.heir {
-            // Two processes of one machine need no room for both here: the elder one is cut short.
+            // The host holds only one process, so a restart cuts the watchdog's failure report
+            // short.
             self.worker_ends(who);
         }
         let host = &mut self.workers[who];
@@ -161,7 +147,7 @@ impl World {
         self.agenda.push(at, Event::WorkerWake(life));
     }
 
-    /// Kills a worker process. What it started lives on until its watchdog notices.
+    /// Kills a worker process. Its handlers run until its watchdog notices.
     pub(super) fn worker_die(&mut self, who: usize) {
         if self.workers[who].driver.is_some() && !self.workers[who].config.heir {
             self.worker_orphans(who);
@@ -169,7 +155,7 @@ impl World {
         self.worker_ends(who);
     }
 
-    /// A worker's process is no more.
+    /// Cleans up after a worker process has exited.
     fn worker_ends(&mut self, who: usize) {
         let host = &mut self.workers[who];
         host.config.heir = false;
@@ -185,7 +171,7 @@ impl World {
         self.note(101 + who as u32, "worker dies", [0, 0, 0]);
     }
 
-    /// The watchdog has seen the last handler of a dead worker end, and speaks in its place.
+    /// Starts the watchdog's failure report, after it has killed a dead worker's handlers.
     pub(super) fn heir_starts(&mut self, who: usize) {
         let at = self.at;
         let host = &mut self.workers[who];
@@ -204,7 +190,7 @@ impl World {
         self.agenda.push(at, Event::WorkerWake(life));
     }
 
-    /// Feeds a worker and opens its turn.
+    /// Feeds an input to a worker, and schedules the end of its iteration.
     pub(super) fn worker_feed(&mut self, who: usize, input: Input) {
         let (at, turn) = (self.at, self.rng.turn.below(self.config.turn_micros));
         let host = &mut self.workers[who];
@@ -217,14 +203,15 @@ impl World {
         }
     }
 
-    /// An event of a worker's life; `false` when that life is over.
+    /// Handles a worker's event. It is dropped if that incarnation has died, and deferred while the
+    /// worker is paused.
     pub(super) fn worker_event(&mut self, life: Life, event: Event) {
         let at = self.at;
         let host = &mut self.workers[life.who];
         if host.driver.is_none() || host.life != life.life {
             return;
         }
-        // Handlers and the watchdog are processes of their own.
+        // Handlers and the watchdog are separate processes, which the pause does not affect.
         let apart = matches!(event, Event::HandlerDue(..) | Event::Watchdog(_));
         if host.paused_until > at && !apart && !matches!(event, Event::WorkerResume(_)) {
             host.backlog.push(event);
@@ -257,7 +244,8 @@ impl World {
                 if current == Some(connection) {
                     self.note(101 + who as u32, leader_frame(&frame), [connection.0, 0, 0]);
                     self.workers[who].fence.hears(&frame);
-                    // Attempts stand for bulk data, which may keep a session but no lease (S11).
+                    // Attempts stand in for bulk data, which may keep a session open but must not
+                    // extend a lease (S11).
                     let host = &mut self.workers[who];
                     if let (dtask_core::frame::LeaderFrame::Open(_), Some(driver)) =
                         (&*frame, &mut host.driver)
@@ -344,7 +332,7 @@ impl World {
             Effect::Guard { until } => self.watchdog_told(who, until),
             Effect::StartHandler(assignment) => self.handler_start(who, &assignment),
             Effect::SignalHandler { token, signal } => self.handler_signal(who, token, signal),
-            // What handlers print here always fits.
+            // Simulated output never fills the worker's buffer.
             Effect::Allow { .. } => {}
             Effect::Note(note) => self.worker_note(who, &note),
             Effect::Done(farewell) if self.workers[who].config.heir => {
@@ -355,7 +343,7 @@ impl World {
             }
             Effect::Done(farewell) => {
                 match farewell {
-                    // It leaves nothing behind.
+                    // A drained worker leaves no handlers behind.
                     Farewell::Drained => self.worker_ends(who),
                     Farewell::Unacknowledged { .. } | Farewell::Refused { .. } => {
                         self.worker_die(who);
@@ -370,7 +358,10 @@ impl World {
 
     fn worker_note(&mut self, who: usize, note: &Note) {
         let (kind, number) = match note {
-            Note::Joined { session, .. } => ("joined", session.0),
+            Note::Joined { session, .. } => {
+                self.steer_after_fault(None);
+                ("joined", session.0)
+            }
             Note::Parted { .. } => ("parted", 0),
             Note::Fenced { token } => ("fences itself", token.0),
             Note::Aborted { token } => ("aborts", token.0),

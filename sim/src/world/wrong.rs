@@ -1,5 +1,5 @@
-//! States that are not the log's (P5.3): a bit flips between the network and the log of one node, or
-//! of so many that no majority is right. What such a node must not do once it knows is judged here.
+//! Diverged states (P5.3, L9). A bit flips between the network and the log of one node, or of so
+//! many that no majority agrees. The checks here cover what a node must not do once it knows.
 
 use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply, Request};
@@ -12,18 +12,18 @@ use super::odd::{BOUND_MICROS, Kind, Odd};
 use super::trace::Probe;
 use crate::check::{Verdict, Violation, hold};
 
-/// A node that knows that its state is wrong is left without its leader for this long.
+/// How long the leader stays down after a node has detected its own divergence.
 const LEADERLESS_MICROS: u64 = 4_000_000;
-/// A split is looked at for this long after everybody must know of it.
+/// How long a split is observed after all nodes must know of it.
 const SPLIT_MICROS: u64 = 8_000_000;
-/// Between two looks for a moment at which a split may begin.
+/// The interval of the checks whether a split can start.
 const RETRY_MICROS: u64 = 1_000_000;
-/// The payload of tasks that a node with a wrong memory does not remember as they are.
+/// The payload in which a degraded node flips a bit.
 pub const FRAGILE: &[u8] = b"a payload that is easily mistaken";
 
 impl World {
-    /// Both followers go wrong, each in its own way; or one is gone for good and the other goes
-    /// wrong. Nothing is dispatched from there on, so what is due has ended before.
+    /// Makes both followers diverge differently, or one diverge while the other stays down. Nothing
+    /// is dispatched afterward, so this waits until the due tasks have finished.
     pub(super) fn states_split(&mut self, leader: Option<usize>) {
         let (Some(leader), true) = (leader, self.has_settled()) else {
             self.agenda.push(self.at + RETRY_MICROS, Event::Fault(Fault::Odd));
@@ -36,7 +36,7 @@ impl World {
             self.note(second as u32 + 1, "memory goes wrong", [0, 0, 0]);
         } else {
             self.node_crash(second, false);
-            // Its life is over for good.
+            // Drops the node's pending events.
             self.nodes[second].life += 1;
         }
         if let Some(odd) = &mut self.odd {
@@ -45,7 +45,7 @@ impl World {
         }
     }
 
-    /// A message on its way into a node: what it says of fragile tasks is mistaken by the odd one.
+    /// Flips a bit in each [`FRAGILE`] payload of a message that a degraded node receives.
     pub(super) fn mistake(&mut self, who: usize, envelope: &mut Envelope) {
         let Some(odd) = &mut self.odd else { return };
         let Some(bit) = odd.flips(who) else { return };
@@ -62,8 +62,9 @@ impl World {
         }
     }
 
-    /// What a node mistook may leave its memory before anybody is sure of it, when few ended ids are kept.
-    /// Its state is the log's then, and nobody can tell it apart until it mistakes something else.
+    /// Notices that a node's state matches the log's again. If few finished ids are kept, the
+    /// corrupted task can leave memory before the divergence is confirmed, and nothing is
+    /// detectable until the next flip.
     pub(super) fn mistakes_may_pass(&mut self, who: usize) {
         let Some(driver) = &self.nodes[who].driver else { return };
         let state = driver.machine().state();
@@ -80,12 +81,12 @@ impl World {
         }
     }
 
-    /// Whether this node's state may be another one than the log's.
+    /// Whether the node's state may differ from the log's.
     pub(super) fn is_mistaken(&self, who: usize) -> bool {
         self.odd.is_some_and(|odd| odd.flipped.is_some() && odd.flips(who).is_some())
     }
 
-    /// A node has installed a snapshot.
+    /// Records that a node has installed a snapshot, which repairs its state.
     pub(super) fn mistakes_are_gone(&mut self, who: usize) {
         if let Some(odd) = &mut self.odd
             && odd.flipped.is_some()
@@ -95,17 +96,16 @@ impl World {
         }
     }
 
-    /// Whether no majority is right.
+    /// Whether the seed makes so many nodes diverge that no majority agrees.
     pub(super) fn is_split(&self) -> bool {
         self.odd.is_some_and(|odd| odd.kind == Kind::Split)
     }
 
-    /// Whether this node has said that its state is wrong.
     fn knows_it_is_wrong(&self, who: usize) -> bool {
         self.odd.and_then(|odd| odd.told).is_some_and(|(node, _)| node == who)
     }
 
-    /// A node says that its state is wrong.
+    /// Handles a node's report that its state has diverged.
     pub(super) fn told_of_divergence(&mut self, who: usize) {
         let mistook = |odd: &&mut Odd| odd.mistaken > 0 && odd.flips(who).is_some();
         let Some(odd) = self.odd.as_mut().filter(mistook) else {
@@ -118,7 +118,7 @@ impl World {
             return;
         }
         self.probes.hit(Probe::Diverged);
-        // The others elect somebody; a node that is told never leads.
+        // Forces an election, which the diverged node must not win.
         let mut others = (0..self.config.nodes).filter(|&node| node != who);
         if let Some(leader) = others.find(|&node| self.nodes[node].leads_since.is_some()) {
             self.node_crash(leader, false);
@@ -127,14 +127,15 @@ impl World {
         }
     }
 
-    /// L9: once it knows, a node with a wrong state does not lead.
+    /// L9: a node that knows of its divergence does not lead.
     pub(super) fn l9_a_wrong_state_does_not_lead(&self, who: usize) -> Verdict {
         let knows = self.knows_it_is_wrong(who);
         hold!("L9", !knows, "node {} leads although it knows that its state is wrong", who + 1);
         Ok(())
     }
 
-    /// L9: once it knows, a node with a wrong state says of it no more than that it is elsewhere.
+    /// L9: a node that knows of its divergence only redirects or refuses requests, apart from
+    /// reporting the cluster's status.
     pub(super) fn l9_a_wrong_state_answers_nothing(
         &mut self,
         who: usize,
@@ -179,7 +180,7 @@ impl World {
         Ok(())
     }
 
-    /// L9: once it knows, a node with a wrong state takes no worker's session.
+    /// L9: a node that knows of its divergence accepts no worker session.
     pub(super) fn l9_a_wrong_state_takes_no_session(
         &self,
         who: usize,
@@ -195,7 +196,7 @@ impl World {
         Ok(())
     }
 
-    /// L9: a node learns in time that its state is wrong. True once there is nothing more to see.
+    /// L9: a node detects its divergence in time. Returns whether the phase is over.
     pub(super) fn l9_a_wrong_state_is_told(
         &mut self,
         who: usize,
@@ -214,8 +215,8 @@ impl World {
         Ok(odd.told.is_some_and(|(_, told)| self.at - told > 2 * LEADERLESS_MICROS))
     }
 
-    /// L9: where no majority is right, nothing is dispatched. True once there is nothing more to
-    /// see.
+    /// L9: nothing is dispatched unless a majority agrees on the state. Returns whether the phase
+    /// is over.
     pub(super) fn l9_a_split_cluster_dispatches_nothing(&mut self) -> Result<bool, Violation> {
         let opened = self.chain.state().attempts_opened();
         let Some(odd) = &mut self.odd else { return Ok(true) };
@@ -242,7 +243,7 @@ impl World {
         Ok(over)
     }
 
-    /// Whatever a node is asked by those who believe in it.
+    /// Sends the degraded node the next kind of read.
     fn ask_the_odd_one(&mut self, node: usize) {
         let Some(odd) = &mut self.odd else { return };
         odd.asked += 1;
@@ -270,7 +271,7 @@ impl World {
 }
 
 impl Odd {
-    /// The bit that a node mistakes in what it hears, if it was struck so.
+    /// The mask of the bit that this node flips, if it is affected.
     fn flips(&self, who: usize) -> Option<u8> {
         match self.kind {
             Kind::Clock | Kind::Disk => None,

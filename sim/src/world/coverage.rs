@@ -1,0 +1,298 @@
+//! Counts which request variants, request and spec fields, and log commands the workload generates.
+//!
+//! The patterns here are exhaustive, so a new variant or field does not compile until it is listed.
+//! Each listed one is a required probe: `--probed-within` fails if no seed gives it a non-default
+//! value. An exempt field is bound to `_`, and an exempt variant follows `-`, with the reason.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dtask_core::ask::{MemberWish, Request, Seen, StoredTask, Stretch, TaskFilter};
+use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
+use dtask_core::member::Member;
+use dtask_core::pass::{Pass, Role};
+use dtask_core::spec::steps::{self, Step, Work};
+use dtask_core::spec::{
+    About, Backoff, Conditions, Day, Debounce, Details, DstFold, DstGap, Event, Handed, Misfire,
+    Needs, NewTask, OnFailure, Overlap, Profile, Rate, Recurrence, Retry, Rule, Schedule,
+    SettingsUpdate, Targets, Trace,
+};
+use dtask_core::state::view::TaskStatus;
+use dtask_core::state::{Becomes, Command, Missed, NewLimits, RunInput, Wish};
+use dtask_core::time::Timestamp;
+
+/// How often each variant occurred, and each field had a non-default value. A name is added with a
+/// count of 0 as soon as the value that contains it occurs.
+#[derive(Clone, Debug, Default)]
+pub struct Coverage(BTreeMap<&'static str, u64>);
+
+impl Coverage {
+    /// Adds another seed's counts.
+    pub fn add(&mut self, other: &Self) {
+        for (name, count) in other.counts() {
+            *self.0.entry(name).or_default() += count;
+        }
+    }
+
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        self.0.iter().map(|(name, count)| (*name, *count))
+    }
+
+    /// Returns the new count.
+    fn count(&mut self, name: &'static str, is_set: bool) -> u64 {
+        let count = self.0.entry(name).or_default();
+        *count += u64::from(is_set);
+        *count
+    }
+}
+
+/// A value whose variants and fields are counted.
+pub trait Cover {
+    /// Counts the parts of the value, and returns whether it differs from the default. A value with
+    /// parts of its own always does, since its parts are counted instead.
+    fn cover(&self, coverage: &mut Coverage) -> bool;
+}
+
+/// Implements [`Cover`] for each type from its patterns, each followed by the fields that it binds.
+macro_rules! cover {
+    ($($type:ty {
+        $($pattern:pat $(=> [$($field:ident),*])?,)*
+    } $(- { $($exempt:pat => $reason:literal,)* })?)*) => {$(
+        #[deny(unused_variables)]
+        impl Cover for $type {
+            fn cover(&self, coverage: &mut Coverage) -> bool {
+                let variant = match self {
+                    $($pattern => {
+                        $($(
+                            let is_set = $field.cover(coverage);
+                            let name = concat!(stringify!($field), " of ", stringify!($pattern));
+                            coverage.count(name, is_set);
+                        )*)?
+                        stringify!($pattern)
+                    })*
+                    $($($exempt => $reason,)*)?
+                };
+                if coverage.count(variant, true) == 1 {
+                    $(coverage.count(stringify!($pattern), false);)*
+                }
+                true
+            }
+        }
+    )*};
+}
+
+cover! {
+    Request {
+        Request::Submit(tasks) => [tasks],
+        Request::Resubmit(tasks) => [tasks],
+        Request::Task { id, stale } => [id, stale],
+        Request::Tasks { ids, filter, cursor, limit, stale } => [ids, filter, cursor, limit, stale],
+        Request::Upcoming { filter, after, limit, stale } => [filter, after, limit, stale],
+        Request::Attempts { id, whole, stale } => [id, whole, stale],
+        Request::Wait { id, run } => [id, run],
+        Request::Settings { stale } => [stale],
+        Request::Queues { stale } => [stale],
+        Request::Follow { id, token, offset, attached } => [id, token, offset, attached],
+        Request::Workers,
+        Request::Troubles,
+        Request::Cluster,
+        Request::Barrier,
+        Request::Backup,
+        Request::Members(change) => [change],
+        Request::Transfer { to } => [to],
+        Request::Dismiss { worker } => [worker],
+        Request::Cancel { id, run, request, retry } => [id, run, request, retry],
+        Request::Claim { request, content } => [request, content],
+        Request::Trigger { id, wish, beside, payload, recalled, request, retry, past, stored_run }
+            => [id, wish, beside, payload, recalled, request, retry, past, stored_run],
+        Request::Delete { id, cancel, past } => [id, cancel, past],
+        Request::Update { task, seen } => [task, seen],
+        Request::Pause { id, note } => [id, note],
+        Request::Resume { id, missed, past } => [id, missed, past],
+        Request::Backfill { id, range, request, retry } => [id, range, request, retry],
+        Request::Valve { queue, pause } => [queue, pause],
+        Request::SkipAhead,
+        Request::Limit { queue, new } => [queue, new],
+        Request::Pass { name, pass } => [name, pass],
+        Request::UpdateSettings(update) => [update],
+    }
+    MemberWish {
+        // `was` is exempt: only a node that already has an id sets it, and such a node never asks
+        // to join here.
+        MemberWish::Join { incarnation, was: _, member } => [incarnation, member],
+        MemberWish::Remove { node } => [node],
+        MemberWish::Seats { count } => [count],
+    }
+    TaskFilter {
+        TaskFilter {
+            statuses, kind, queue, name, owner, tags, created_after, created_before, recurring,
+            failing, unplanned, prefix,
+        } => [
+            statuses, kind, queue, name, owner, tags, created_after, created_before, recurring,
+            failing, unplanned, prefix
+        ],
+    }
+    Stretch { Stretch { from, to, parallel, dry_run } => [from, to, parallel, dry_run], }
+    Seen { Seen { serial, revision } => [serial, revision], }
+    // `view` is exempt: the cluster writes it, not the workload.
+    StoredTask { StoredTask { view: _, as_of, before_gap } => [as_of, before_gap], }
+    Wish { Wish::Trigger, Wish::RetryLatest, Wish::Retry(run) => [run], }
+    Missed { Missed::Skip, Missed::Run, }
+    NewLimits { NewLimits { concurrency, rate, per_key } => [concurrency, rate, per_key], }
+    Becomes<u32> { Becomes::<u32>::Same, Becomes::<u32>::Lifted, Becomes::<u32>::Is(n) => [n], }
+    Becomes<Rate> { Becomes::Same, Becomes::Lifted, Becomes::Is(rate) => [rate], }
+    Rate { Rate { starts, period_ms } => [starts, period_ms], }
+    Pass {
+        // `hash` is exempt because it is random, and `made_at` because the leader overwrites it.
+        Pass { hash: _, role, kinds, queues, inside, made_at: _, until }
+            => [role, kinds, queues, inside, until],
+    }
+    Role { Role::Worker, Role::Read, Role::Submit, Role::Operate, Role::Admin, Role::Metrics, }
+    SettingsUpdate {
+        SettingsUpdate {
+            notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing,
+        } => [notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing],
+    }
+    Targets { Targets { tasks, node } => [tasks, node], }
+
+    NewTask {
+        NewTask { id, name, payload, priority, schedule, profile, recalled, trace }
+            => [id, name, payload, priority, schedule, profile, recalled, trace],
+    }
+    Profile {
+        Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions }
+            => [kind, queue, retry, run_timeout_ms, key, debounce, about, conditions],
+    }
+    Retry {
+        Retry { max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit }
+            => [max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit],
+    }
+    Backoff { Backoff::Fixed, Backoff::Exponential, }
+    Debounce { Debounce::BufferOne, Debounce::BufferLatest { postpone_max_ms } => [postpone_max_ms], }
+    About { About { owner, tags } => [owner, tags], }
+    Conditions {
+        Conditions {
+            queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
+            late_after_ms, retain_ms, no_default_notify,
+        } => [
+            queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
+            late_after_ms, retain_ms, no_default_notify
+        ],
+    }
+    Needs {
+        Needs { require, prefer, more_slots, broadcast } => [require, prefer, more_slots, broadcast],
+    }
+    OnFailure { OnFailure::Skip, OnFailure::Run, OnFailure::Fail, OnFailure::Only, }
+    Event { Event::Failure, Event::Recovered, Event::Late, Event::Missed, Event::Overlap, }
+    Step { Step { name, after, on_failure, work } => [name, after, on_failure, work], }
+    Work {
+        Work { priority, profile, payload, taken_over } => [priority, profile, payload, taken_over],
+    }
+    // `fate` is exempt: it is read from history, not drawn.
+    Handed { Handed { fate: _, execution, output } => [execution, output], }
+    Schedule { Schedule::Now, Schedule::At(at) => [at], Schedule::Recurring(rule) => [rule], }
+    Recurrence {
+        Recurrence { rule, misfire, catch_up_ms, overlap, details }
+            => [rule, misfire, catch_up_ms, overlap, details],
+    }
+    Rule {
+        Rule::Every { period_ms, start } => [period_ms, start],
+        Rule::Cron { expr, zone, gap, fold } => [expr, zone, gap, fold],
+    }
+    DstGap { DstGap::Auto, DstGap::Skip, DstGap::Next, }
+    DstFold { DstFold::Auto, DstFold::First, DstFold::Second, DstFold::Both, }
+    Misfire { Misfire::Skip, Misfire::FireOnce, Misfire::FireAll, }
+    Overlap {
+        Overlap::Allow, Overlap::Skip, Overlap::BufferOne, Overlap::BufferLatest, Overlap::BufferAll,
+        Overlap::CancelRunning, Overlap::TerminateRunning,
+    }
+    Details {
+        Details {
+            starts_at, ends_at, except, max_runs, pause_after_failures, jitter_ms, from_finish,
+        } => [starts_at, ends_at, except, max_runs, pause_after_failures, jitter_ms, from_finish],
+    }
+    Day { Day { year, month, day } => [year, month, day], }
+
+    // The leader derives the fields of commands, so only the variants are counted.
+    Command<'_> {
+        Command::Create(_), Command::Open(_), Command::Close(_), Command::Fire(_),
+        Command::Backfill(_), Command::Cancel { .. }, Command::Claim { .. }, Command::TimeOut { .. },
+        Command::Trigger { .. }, Command::Again { .. }, Command::DeletePast { .. },
+        Command::Revive { .. }, Command::Update(_), Command::Pause { .. }, Command::Resume { .. },
+        Command::Valve { .. }, Command::SkipAhead, Command::Limit { .. }, Command::Delete { .. },
+        Command::RegisterInstance { .. }, Command::RetireInstance { .. },
+        Command::HistoryStored { .. }, Command::HistoryDropped { .. }, Command::SetAddresses { .. },
+        Command::Pass { .. }, Command::Settings(_), Command::Fault { .. }, Command::By(_),
+        Command::RaiseLevel(_), Command::Begin { .. }, Command::Save { .. },
+    } - {
+        Command::Reschedule(_) => "a reschedule, which needs nodes with different time zone tables",
+    }
+}
+
+/// Implements [`Cover`] for types without parts that are worth counting.
+macro_rules! cover_leaves {
+    ($($($type:ty),* => $is_set:expr;)*) => {$($(
+        impl Cover for $type {
+            fn cover(&self, _: &mut Coverage) -> bool {
+                let is_set: fn(&Self) -> bool = $is_set;
+                is_set(self)
+            }
+        }
+    )*)*};
+}
+
+cover_leaves! {
+    bool, u8, u16, u32, u64, i32, Timestamp, Token, Serial, RunNumber, NodeId, Incarnation, Trace,
+    Box<str>, std::sync::Arc<str> => |value| *value != Default::default();
+    TaskStatus, Member, RunInput => |_| true;
+}
+
+/// A payload may be the step table of a workflow.
+impl Cover for Bytes {
+    fn cover(&self, coverage: &mut Coverage) -> bool {
+        steps::read(self).unwrap_or_default().cover(coverage);
+        !self.is_empty()
+    }
+}
+
+impl<T: Cover> Cover for Option<T> {
+    fn cover(&self, coverage: &mut Coverage) -> bool {
+        self.as_ref().map(|value| value.cover(coverage)).is_some()
+    }
+}
+
+impl<T: Cover> Cover for Vec<T> {
+    fn cover(&self, coverage: &mut Coverage) -> bool {
+        for item in self {
+            item.cover(coverage);
+        }
+        !self.is_empty()
+    }
+}
+
+impl<T: Cover> Cover for Box<T> {
+    fn cover(&self, coverage: &mut Coverage) -> bool {
+        T::cover(self, coverage)
+    }
+}
+
+impl<A: Cover, B: Cover> Cover for (A, B) {
+    fn cover(&self, coverage: &mut Coverage) -> bool {
+        self.0.cover(coverage) | self.1.cover(coverage)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unseen_variants_and_default_fields_are_missed() {
+        let mut coverage = Coverage::default();
+        Request::Task { id: "a".into(), stale: false }.cover(&mut coverage);
+        let counts: BTreeMap<_, _> = coverage.counts().collect();
+        assert_eq!(counts["id of Request::Task { id, stale }"], 1);
+        assert_eq!(counts["stale of Request::Task { id, stale }"], 0);
+        assert_eq!(counts["Request::Barrier"], 0);
+    }
+}

@@ -1,0 +1,285 @@
+//! Draws the specs that clients submit, and edits of them. Every spec is one that the API accepts.
+
+use bytes::Bytes;
+use dtask_core::rng::Rng;
+use dtask_core::spec::conditions::KEEP_FOREVER;
+use dtask_core::spec::steps::{self, Step, Work};
+use dtask_core::spec::{
+    About, Backoff, Conditions, Debounce, Event, Misfire, Needs, NewTask, OnFailure, Overlap,
+    Profile, Retry, Rule, Schedule, Trace,
+};
+use dtask_core::time::Timestamp;
+use dtask_core::{limits, namespace};
+
+use super::config::{Config, log_uniform};
+use super::mix::Feature;
+use super::names::{LABELS, pick, subset};
+use super::schedules;
+use super::validate::assert_valid;
+
+pub(super) const OWNERS: [&str; 3] = ["ops", "ops2", "Ops"];
+pub(super) const TASK_NAMES: [&str; 3] = ["report", "report 2", "c0-1"];
+
+/// A generator of specs.
+pub(super) struct Specs<'a> {
+    pub(super) rng: &'a mut Rng,
+    pub(super) config: &'a Config,
+    /// The replicated time, around which due times are drawn.
+    pub(super) now: Timestamp,
+}
+
+impl Specs<'_> {
+    /// Draws a task that depends on the tasks `after`, unless it is a schedule.
+    pub(super) fn task(
+        &mut self,
+        id: Box<str>,
+        queue: &str,
+        schedule: Schedule,
+        after: Vec<Box<str>>,
+    ) -> NewTask {
+        let is_one_off = !matches!(schedule, Schedule::Recurring(_));
+        let mut conditions = self.step_conditions(is_one_off);
+        conditions.deadline_ms = self.duration_if(Feature::Deadline);
+        conditions.needs.broadcast = self.has(Feature::Broadcast);
+        conditions.retain_ms = self.has(Feature::Retain).then(|| draw_retention(self.rng));
+        (conditions.after, conditions.on_failure) = (after, pick(self.rng, &OnFailure::ALL));
+        self.draw_notifications(&mut conditions);
+        let mut profile = Profile {
+            kind: pick(self.rng, &self.config.names.kinds).into(),
+            queue: queue.into(),
+            retry: self.retry(),
+            run_timeout_ms: log_uniform(self.rng, 500, 30_000),
+            key: self.key(),
+            debounce: self.has(Feature::Debounce).then(|| self.debounce()),
+            about: self.about(),
+            conditions: conditions.boxed(),
+        };
+        let mut payload = self.payload();
+        if self.has(Feature::Workflow) {
+            payload = self.steps(namespace::of(&id), &profile, is_one_off);
+            profile.kind = steps::KIND.into();
+        }
+        let name = if self.rng.chance(1, 4) { pick(self.rng, &TASK_NAMES) } else { "" };
+        let task = NewTask {
+            id,
+            name: name.into(),
+            payload,
+            priority: self.rng.below(10) as u8,
+            schedule,
+            profile,
+            recalled: Vec::new(),
+            trace: if self.rng.chance(1, 3) { draw_trace(self.rng) } else { Trace::default() },
+        };
+        self.conform(task)
+    }
+
+    /// Draws `count` changes of single fields. A change may leave the field as it is.
+    pub(super) fn edit(&mut self, mut task: NewTask, count: u64) -> NewTask {
+        let queue = self.config.names.queue_for(self.rng, namespace::of(&task.id));
+        let other = self.task(task.id.clone(), queue, task.schedule.clone(), Vec::new());
+        let (new, wanted) = (&other.profile, other.profile.conditions());
+        let mut own = task.profile.conditions().clone();
+        for _ in 0..count {
+            let profile = &mut task.profile;
+            let has_table = *profile.kind == *steps::KIND || *new.kind == *steps::KIND;
+            match self.rng.below(26) {
+                0..=4 if has_table => {
+                    (task.payload, profile.kind) = (other.payload.clone(), new.kind.clone());
+                }
+                0..=3 => task.payload = other.payload.clone(),
+                4 => profile.kind = new.kind.clone(),
+                5 | 6 => profile.queue = new.queue.clone(),
+                7 => profile.retry = new.retry.clone(),
+                8 => profile.run_timeout_ms = new.run_timeout_ms,
+                9 => task.priority = other.priority,
+                10 => task.name = other.name.clone(),
+                11 => profile.key = new.key.clone(),
+                12 => profile.debounce = new.debounce,
+                13 => profile.about = new.about.clone(),
+                14 => own.queue_timeout_ms = wanted.queue_timeout_ms,
+                15 => own.deadline_ms = wanted.deadline_ms,
+                16 => (own.at_most_once, own.retain_ms) = (wanted.at_most_once, wanted.retain_ms),
+                17 => own.needs = wanted.needs.clone(),
+                18 => {
+                    (own.notify, own.late_after_ms) = (wanted.notify.clone(), wanted.late_after_ms);
+                    own.no_default_notify = wanted.no_default_notify;
+                }
+                // An update must refuse other upstream tasks (P18.6).
+                19 if self.rng.chance(1, 3) => own.after.clear(),
+                19 => own.on_failure = pick(self.rng, &OnFailure::ALL),
+                _ => schedules::edit(self.rng, &mut task.schedule, self.now),
+            }
+        }
+        task.profile.conditions = own.boxed();
+        self.conform(task)
+    }
+
+    /// Resolves the combinations of independently drawn fields that the API refuses.
+    pub(super) fn conform(&self, mut task: NewTask) -> NewTask {
+        let mut conditions = task.profile.conditions().clone();
+        if let Schedule::Recurring(recurrence) = &mut task.schedule {
+            (task.profile.debounce, task.trace) = Default::default();
+            conditions.after.clear();
+            // A schedule whose runs need several slots would keep workers from filling (L14).
+            conditions.needs.more_slots = 0;
+            if (recurrence.misfire, recurrence.overlap) == (Misfire::FireAll, Overlap::Skip) {
+                recurrence.overlap = Overlap::BufferAll;
+            }
+            let start = match recurrence.rule {
+                Rule::Every { start, .. } => start,
+                Rule::Cron { .. } => recurrence.details.starts_at,
+            };
+            if let (Some(start), Some(end)) = (start, &mut recurrence.details.ends_at) {
+                *end = start.max(*end);
+            }
+        }
+        if *task.profile.kind == *steps::KIND {
+            conditions.needs.broadcast = false;
+            let steps = steps::read(&task.payload).expect("a workflow has a step table");
+            let [step_key, other_key] = self.config.names.keys;
+            let is_used = steps.iter().any(|step| !step.work.profile.key.is_empty());
+            if is_used && *task.profile.key == *step_key {
+                task.profile.key = other_key.into();
+            }
+        }
+        if conditions.needs.broadcast {
+            task.payload.truncate(limits::BROADCAST_PAYLOAD_BYTES_MAX);
+        }
+        if conditions.after.is_empty() {
+            conditions.on_failure = OnFailure::default();
+        }
+        conditions.after.sort_unstable();
+        conditions.after.dedup();
+        task.profile.debounce = task.profile.debounce.filter(|_| !task.profile.key.is_empty());
+        task.profile.conditions = conditions.boxed();
+        assert_valid(&task);
+        task
+    }
+
+    fn has(&mut self, feature: Feature) -> bool {
+        self.config.mix.has(self.rng, feature)
+    }
+
+    fn duration_if(&mut self, feature: Feature) -> Option<u64> {
+        self.has(feature).then(|| log_uniform(self.rng, 1_000, 30_000))
+    }
+
+    fn payload(&mut self) -> Bytes {
+        let size = log_uniform(self.rng, 1, self.config.load.payload_max) as usize;
+        vec![b'a' + self.rng.below(26) as u8; size].into()
+    }
+
+    fn key(&mut self) -> Box<str> {
+        let key = if self.has(Feature::Key) { pick(self.rng, &self.config.names.keys) } else { "" };
+        key.into()
+    }
+
+    fn retry(&mut self) -> Retry {
+        let rng = &mut *self.rng;
+        let backoff_base_ms = log_uniform(rng, 10, 2_000);
+        Retry {
+            max_retries: rng.below(4) as u16,
+            backoff: pick(rng, &[Backoff::Fixed, Backoff::Exponential]),
+            backoff_base_ms,
+            backoff_max_ms: pick(rng, &[backoff_base_ms, 3 * backoff_base_ms, 8_000]),
+            no_retry_exit: pick::<&[i32]>(rng, &[&[], &[], &[], &[3], &[1, 3]]).to_vec(),
+        }
+    }
+
+    fn debounce(&mut self) -> Debounce {
+        match self.rng.below(3) {
+            0 => Debounce::BufferOne,
+            1 => Debounce::BufferLatest { postpone_max_ms: None },
+            _ => Debounce::BufferLatest { postpone_max_ms: Some(pick(self.rng, &[2_000, 5_000])) },
+        }
+    }
+
+    fn about(&mut self) -> About {
+        let owner = if self.rng.chance(1, 4) { pick(self.rng, &OWNERS) } else { "" };
+        About { owner: owner.into(), tags: draw_tags(self.rng) }
+    }
+
+    /// Each event gets a URL of its own, so that a notification sent to another event's URL shows.
+    fn draw_notifications(&mut self, conditions: &mut Conditions) {
+        conditions.no_default_notify = self.config.mix.is_dense && self.rng.chance(1, 16);
+        if !self.has(Feature::Notify) {
+            return;
+        }
+        // A cluster at feature level 1 refuses secrets and the newer events.
+        let is_level_2 = self.rng.chance(1, 2);
+        let scheme = if is_level_2 && self.rng.chance(1, 4) { "secret:" } else { "http://ops/" };
+        for event in Event::ALL {
+            if self.rng.chance(2, 3) && (is_level_2 || event.required_level().is_none()) {
+                conditions.notify.push((event, format!("{scheme}{}", event.name()).into()));
+            }
+        }
+        let has_late = conditions.url(Event::Late).is_some();
+        conditions.late_after_ms = has_late.then(|| log_uniform(self.rng, 1_000, 10_000));
+    }
+
+    /// Draws the conditions that a step can have as well as a task.
+    fn step_conditions(&mut self, is_one_off: bool) -> Conditions {
+        let mut needs = Needs::default();
+        if self.has(Feature::Labels) {
+            needs.require = subset(self.rng, &LABELS, (1, 3));
+            needs.prefer = subset(self.rng, &LABELS, (1, 3));
+        }
+        if is_one_off && self.has(Feature::Slots) {
+            needs.more_slots = 1 + self.rng.below(3) as u32;
+        }
+        Conditions {
+            queue_timeout_ms: self.duration_if(Feature::QueueTimeout),
+            at_most_once: self.has(Feature::AtMostOnce),
+            needs,
+            ..Conditions::default()
+        }
+    }
+
+    /// Draws the step table of a workflow in the namespace `home`.
+    fn steps(&mut self, home: &str, workflow: &Profile, is_one_off: bool) -> Bytes {
+        const NAMES: [&str; 6] = ["s1", "s10", "S1", "s1.0", "s", "t"];
+        let names = self.config.names;
+        let mut steps = Vec::new();
+        for (index, name) in NAMES.iter().enumerate().take(1 + self.rng.below(6) as usize) {
+            let after = subset(self.rng, &NAMES[..index], (1, 2));
+            let rule = if after.is_empty() { 0 } else { self.rng.below(4) as usize };
+            let retain_ms = workflow.conditions().retain_ms;
+            let profile = Profile {
+                kind: pick(self.rng, &names.kinds).into(),
+                queue: names.queue_for(self.rng, home).into(),
+                retry: self.retry(),
+                run_timeout_ms: workflow.run_timeout_ms,
+                // Steps use only one key, so two workflows cannot wait for each other's keys.
+                key: if self.rng.chance(1, 8) { names.keys[0] } else { "" }.into(),
+                debounce: None,
+                about: About::default(),
+                conditions: Conditions { retain_ms, ..self.step_conditions(is_one_off) }.boxed(),
+            };
+            let priority = self.rng.below(10) as u8;
+            let payload = format!("step {}", self.rng.below(1_000)).into();
+            let work = Work { priority, profile, payload, taken_over: None };
+            steps.push(Step {
+                name: (*name).into(),
+                after,
+                on_failure: OnFailure::ALL[rule],
+                work,
+            });
+        }
+        steps::table(&steps).expect("each step depends only on earlier ones")
+    }
+}
+
+pub(super) fn draw_retention(rng: &mut Rng) -> u64 {
+    pick(rng, &[KEEP_FOREVER, 3_600_000, 86_400_000])
+}
+
+pub(super) fn draw_tags(rng: &mut Rng) -> Vec<(Box<str>, Box<str>)> {
+    let names = subset(rng, &["tenant", "tenant2"], (1, 5));
+    names.into_iter().map(|name| (name, pick(rng, &["1", "10"]).into())).collect()
+}
+
+pub(super) fn draw_trace(rng: &mut Rng) -> Trace {
+    let number = rng.next_u64() | 1;
+    let parent = format!("00-{number:032x}-{number:016x}-01");
+    Trace::parse(&parent, pick(rng, &["", "sim=1"])).expect("the trace id is not 0")
+}
