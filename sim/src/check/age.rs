@@ -1,6 +1,5 @@
-//! In which order runs start (L12, L13), judged on every entry that a leader writes. Who has stood longer
-//! is told by when each run was first seen in line; only those seen at once go by the numbers that the
-//! state gave them.
+//! Checks the order in which runs start (L12, L13), on every entry that a leader writes. A run's
+//! age comes from when it was first seen queued. The state's sequence numbers only break ties.
 
 use std::collections::BTreeMap;
 
@@ -15,51 +14,52 @@ use super::ledger::Record;
 use super::offers::{Offer, Offers};
 use super::{Verdict, hold};
 
-/// So many starts in a row of workers that offer the same may pass over whoever has stood longest.
+/// How many consecutive starts on equivalent workers can overtake the oldest run.
 const PASSED_MAX: u32 = 16;
 
-/// What workers take: their types and queues.
+/// The types and queues that a worker serves.
 type Taken = (Vec<Box<str>>, Vec<Box<str>>);
 
-/// The starts of one leadership.
+/// The dispatch order within one leadership.
 #[derive(Clone, Debug, Default)]
 pub struct Turns {
     term: u64,
-    /// Whoever stands in line, by serial.
+    /// The queued runs, by serial.
     line: BTreeMap<u64, Standing>,
     looks: u64,
-    /// What the leader had applied at the last look.
+    /// The leader's applied index at the last scan.
     looked: u64,
-    /// The last two entries that started somebody. A plan fills no more, and waits until the one before
-    /// it is applied: what has not changed since the older one is as the leader saw it.
+    /// The last two entries that started runs. A plan fills at most two entries and waits until the
+    /// previous plan is applied, so anything unchanged since the older one is as the leader saw it.
     plans: [u64; 2],
-    /// Who started in entries that the leader has not applied, and by which.
+    /// Runs that start in entries that the leader has not yet applied, with the entry's index.
     started: BTreeMap<u64, u64>,
-    /// Starts in a row that passed over somebody who had stood longer.
+    /// The consecutive starts that overtook an older run.
     passed: BTreeMap<Taken, u32>,
 }
 
-/// Somebody in line.
+/// A run in a ready queue.
 #[derive(Clone, Debug)]
 struct Standing {
-    /// The number that it has there.
+    /// Its sequence number in the state.
     number: u64,
-    /// The look at which it was first seen; `None` when its queue was closed before.
+    /// The scan that first saw it, or `None` if its age is unknown.
     since: Option<u64>,
     priority: u8,
     queue: Box<str>,
     kind: Box<str>,
-    /// Workers alone decide when it starts, and none has it.
+    /// Whether it waits only for a worker.
     free: bool,
 }
 
 impl Turns {
-    /// A worker has introduced itself: the leader may count such ones anew.
+    /// A worker has connected, so the leader may restart its count for equivalent workers.
     pub fn begins(&mut self, hello: &Hello) {
         self.passed.remove(&taken(hello));
     }
 
-    /// An entry of the leader's, whose `state` says who stands in line; that they do is S32's.
+    /// Checks an entry that the leader writes. The queued runs come from its `state`, which S32
+    /// checks.
     pub fn take(
         &mut self,
         entry: &LogEntry,
@@ -88,7 +88,7 @@ impl Turns {
             });
             let Some(offer) = offers.of(instance) else { continue };
             let Some(own) = own.filter(|own| own.since.is_some()) else {
-                // It may have been the oldest.
+                // The run may have been the oldest.
                 self.begins(&offer.hello);
                 continue;
             };
@@ -110,7 +110,7 @@ impl Turns {
             for run in state.ready(class.class) {
                 let (serial, number) = (run.target.serial.0, run.sequence);
                 let known = before.get(&serial).filter(|it| it.number == number);
-                // One that was handed back has no age, and one with needs waits for other workers.
+                // A requeued run has no age, and a run with needs waits for other workers.
                 let has_age = *class.needs == Needs::default()
                     && !ledger.record(serial).is_some_and(Record::was_handed_back);
                 let new = (has_age && (seen || self.looks == 1)).then_some(self.looks);
@@ -128,7 +128,7 @@ impl Turns {
         self.looked = state.applied_index();
     }
 
-    /// Those who have stood longer than one that starts, and could have had its slot.
+    /// The runs that are older than `own` and could have used its slot.
     fn older<'a>(
         &'a self,
         own: &'a Standing,
@@ -142,8 +142,8 @@ impl Turns {
         })
     }
 
-    /// L13: a start passes over nobody who has stood longer and is as urgent. So keys take turns: whoever
-    /// follows one of its key comes behind all who stand there.
+    /// L13: a start overtakes no older run of equal or higher priority. The next run of a
+    /// concurrency key therefore queues behind the other keys.
     fn l13_nobody_as_urgent_is_passed(
         &self,
         serial: u64,
@@ -160,8 +160,8 @@ impl Turns {
         Ok(())
     }
 
-    /// L12: of seventeen starts of workers that offer the same one goes to whoever has stood longest of
-    /// those that they could run.
+    /// L12: at least 1 of every 17 starts on equivalent workers goes to the oldest run that they
+    /// can execute.
     fn l12_nobody_is_passed_for_ever(&mut self, own: &Standing, offer: &Offer) -> Verdict {
         let older = self.older(own, offer).next().map(|(serial, _)| *serial);
         let passed = self.passed.entry(taken(&offer.hello)).or_default();

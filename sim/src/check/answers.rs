@@ -1,5 +1,5 @@
-//! What a node answers, judged as it leaves: S4 for an acknowledged submit, S17's promise for a
-//! cancel, S27 for a view.
+//! Checks a node's replies as they leave: S4 for a submit, S17 for a cancel and S27 for a task
+//! view.
 
 use dtask_core::state::view::{TaskStatus, TaskView};
 
@@ -8,8 +8,8 @@ use super::durable::Image;
 use super::effects::Outside;
 use super::{Verdict, hold};
 
-/// S4: an acknowledged task is on the disks of a majority when the answer leaves. `who` is the
-/// place of the node that answers, `images` hold what is durable at each place.
+/// S4: an acknowledged task is on the disks of a quorum. `who` is the index of the replying node,
+/// and `images` has the durable contents of each node's disk.
 pub fn s4_an_acknowledged_task_is_durable(
     chain: &Chain,
     images: &[&Image],
@@ -28,7 +28,7 @@ pub fn s4_an_acknowledged_task_is_durable(
     Ok(())
 }
 
-/// S17: a task that is answered cancelled has no open attempt, and starts nothing any more.
+/// S17: a task that is reported as cancelled has no open attempt and starts no other.
 pub fn s17_a_cancelled_task_is_still(
     chain: &Chain,
     outside: &mut Outside,
@@ -43,8 +43,8 @@ pub fn s17_a_cancelled_task_is_still(
     Ok(())
 }
 
-/// S27: a live task that is not running has a reason to wait. Only the leader knows workers: a
-/// follower cannot tell why a ready task waits.
+/// S27: an unfinished task that is not running has a wait reason. Only the leader knows the
+/// workers, so a follower cannot tell why a ready task waits.
 pub fn s27_a_waiting_task_has_a_reason(id: &str, view: &TaskView, leads: bool) -> Verdict {
     let waits = match view.status {
         TaskStatus::Waiting => true,

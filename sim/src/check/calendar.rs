@@ -1,6 +1,6 @@
-//! A calendar of its own, for S15: the fire times of the few schedules that the workload draws,
-//! computed without the code under test. Every N seconds, every N minutes, and one time a day in
-//! UTC or in Paris, whose two changes of 2026 lie near the World's beginning.
+//! An independent calendar for S15. It covers only the rules that the workload generates: fixed
+//! periods, and one time a day in UTC or in Paris, where a simulation starts just before a daylight
+//! saving change of 2026.
 
 use dtask_core::spec::Rule;
 use dtask_core::time::Timestamp;
@@ -12,29 +12,22 @@ pub const SPRING: i64 = 1_774_746_000 * SECOND;
 /// 2026-10-25T01:00:00Z: Paris goes from 03:00 back to 02:00.
 pub const AUTUMN: i64 = 1_792_890_000 * SECOND;
 
-/// The schedules that the workload draws.
+/// One rule that yields fire times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Calendar {
     /// `start + k * period`, in microseconds.
-    Every {
-        /// The origin.
-        start: i64,
-        /// The period.
-        period: i64,
-    },
-    /// A time of day with these hours and minutes.
+    Every { start: i64, period: i64 },
+    /// The same time every day.
     Daily {
-        /// 0..=23.
         hour: i64,
-        /// 0..=59.
         minute: i64,
-        /// In Paris, with the rules of cron for fixed times; else in UTC.
+        /// Whether the time is in Paris, with cron's rules for fixed times, instead of UTC.
         paris: bool,
     },
 }
 
 impl Calendar {
-    /// Reads a rule; `None` for one that the workload does not draw. A period without an origin
+    /// Returns `None` for a rule that the workload does not generate. A period without an origin
     /// counts from `first`, its first fire time.
     pub fn of(rule: &Rule, first: Timestamp) -> Option<Self> {
         match rule {
@@ -62,7 +55,6 @@ impl Calendar {
         }
     }
 
-    /// The first fire time after `moment`.
     pub fn next_after(self, moment: Timestamp) -> Timestamp {
         let moment = moment.as_micros();
         let next = match self {
@@ -83,12 +75,12 @@ impl Calendar {
         Timestamp::from_micros(next)
     }
 
-    /// Tells whether `moment` is a fire time.
+    /// Whether `moment` is a fire time.
     pub fn names(self, moment: Timestamp) -> bool {
         self.next_after(moment.plus_micros(-1)) == moment
     }
 
-    /// How many fire times lie strictly between.
+    /// The number of fire times strictly between `low` and `high`.
     pub fn between(self, low: Timestamp, high: Timestamp) -> u64 {
         if let Self::Every { start, period } = self {
             let below = |moment: i64| (moment - 1 - start).div_euclid(period);
@@ -103,7 +95,7 @@ impl Calendar {
         count
     }
 
-    /// The last fire time strictly between.
+    /// The last fire time strictly between `low` and `high`.
     pub fn last_between(self, low: Timestamp, high: Timestamp) -> Option<Timestamp> {
         if let Self::Every { start, period } = self {
             let steps = (high.as_micros() - 1 - start).div_euclid(period);
@@ -124,7 +116,8 @@ fn step(field: &str) -> Option<i64> {
     if field == "*" { Some(1) } else { field.strip_prefix("*/")?.parse().ok() }
 }
 
-/// The instant of a civil time: a time in the gap becomes its end, one in the fold its first pass.
+/// Converts a local time to UTC. A time in the gap becomes the gap's end, and a time in the fold
+/// its first occurrence.
 fn utc(civil: i64, paris: bool) -> i64 {
     if !paris {
         return civil;

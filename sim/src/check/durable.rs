@@ -1,8 +1,6 @@
-//! What each node's disk holds for certain: S4 (nothing is claimed before it is durable) and S25's
-//! half that concerns crashes (recovery yields exactly something that was written).
-//!
-//! The image is kept beside the real bytes, from the `Persist` effects and the syncs that the
-//! World performed; the log's own codec is not trusted.
+//! Models what each node's disk certainly holds, to check that nothing is claimed before it is
+//! durable (S4) and that crash recovery yields what was written (S25). The model is built from
+//! `Persist` effects and syncs, without the log's own codec.
 
 use std::collections::VecDeque;
 
@@ -14,18 +12,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::wire::{is_leaders_word, kind};
 use super::{Verdict, Violation, hold};
 
-/// Entries by index, in few words each.
+/// A Raft log in which each entry is reduced to its term and hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
-    /// The snapshot that the log continues: (index, term).
+    /// The index and term of the snapshot that the log continues.
     snapshot: (u64, u64),
-    /// Index of the first entry.
     first: u64,
-    /// Term and hash of each entry.
+    /// The term and hash of each entry, from index `first`.
     entries: VecDeque<(u64, u64)>,
-    /// The hard state of the newest record.
     hard: HardState,
-    /// The cluster is formed.
+    /// Whether the disk records the founding voters.
     formed: bool,
 }
 
@@ -70,7 +66,8 @@ impl Marks {
         }
     }
 
-    /// A snapshot's term may be above the hard state's: then no vote was given in it (P4.3).
+    /// A snapshot's term can be above the hard state's, and the node has then not voted in it
+    /// (P4.3).
     fn raise(&mut self, term: u64) {
         if term > self.hard.term {
             self.hard.term = term;
@@ -91,7 +88,7 @@ impl Marks {
         }
     }
 
-    /// Tells whether `recovered` is what these marks say, but for the commit index.
+    /// Whether `recovered` is the same log, apart from the commit index.
     fn fits(&self, recovered: &Self) -> bool {
         let mut mine = self.clone();
         mine.raise(mine.snapshot.1);
@@ -109,7 +106,7 @@ impl Marks {
     }
 }
 
-/// A `Persist` in few words.
+/// A `Persist` effect with hashes in place of the entries' data.
 #[derive(Clone, Debug)]
 struct Mark {
     n: u64,
@@ -125,16 +122,15 @@ enum Fact {
     Reset(u64, u64),
 }
 
-/// One node's disk.
+/// The durable and pending writes of one node's disk.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
     durable: Marks,
-    /// Handed to the disk and not yet synced.
+    /// Writes that are not yet synced.
     pending: VecDeque<Mark>,
 }
 
 impl Image {
-    /// A `Persist` was handed to the disk.
     pub fn written(&mut self, persist: &Persist) {
         let fact = persist.fact.as_ref().map(|fact| match fact {
             LogFact::Formed { .. } => Fact::Formed,
@@ -149,18 +145,18 @@ impl Image {
         self.pending.push_back(Mark { n: persist.n, hard: persist.hard_state, entries, fact });
     }
 
-    /// The disk of a node that joined: it holds who formed the cluster from the first.
+    /// The disk of a node that joined, which records the founding voters from the start.
     pub fn joined() -> Self {
         let durable = Marks { formed: true, ..Marks::default() };
         Self { durable, pending: VecDeque::new() }
     }
 
-    /// Whether it holds who the voters are.
+    /// Whether the disk records the founding voters.
     pub const fn is_formed(&self) -> bool {
         self.durable.formed
     }
 
-    /// Every `Persist` up to and including `n` was synced.
+    /// Records that every `Persist` through number `n` is synced.
     pub fn synced(&mut self, n: u64) {
         while self.pending.front().is_some_and(|mark| mark.n <= n) {
             if let Some(mark) = self.pending.pop_front() {
@@ -169,9 +165,8 @@ impl Image {
         }
     }
 
-    /// S25: after a crash, recovery yields what was durable and then any number of the records
-    /// that were under way, never less and never a mixture. What it yields counts as durable from
-    /// then on, since opening the log syncs it.
+    /// S25: crash recovery yields the durable records and then zero or more pending ones, never
+    /// fewer and never a mixture. The result counts as durable, because opening the log syncs it.
     pub fn s25_recovery_yields_a_written_prefix(&mut self, recovered: &Recovered) -> Verdict {
         let found = Marks::from_recovered(recovered);
         let mut marks = std::mem::take(&mut self.durable);
@@ -205,8 +200,8 @@ impl Image {
         Ok(())
     }
 
-    /// S4: when a message leaves `from`, its disk holds what the message claims: the term; the
-    /// vote; the entries of an acknowledgement; a leader's own vote before any leader's word.
+    /// S4: the disk of `from` holds what its message claims: the term, the vote, the acknowledged
+    /// entries, and a leader's vote for itself.
     pub fn s4_claims_are_durable(
         &self,
         from: NodeId,
@@ -257,12 +252,12 @@ impl Image {
         Ok(())
     }
 
-    /// Tells whether the disk holds the entry.
+    /// Whether the entry is durable.
     pub fn holds(&self, index: u64, term: u64) -> bool {
         index < self.durable.snapshot.0 || self.durable.term_at(index) == Some(term)
     }
 
-    /// The last index on the disk.
+    /// The last durable index.
     pub fn last(&self) -> u64 {
         self.durable.last()
     }
@@ -284,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_before_the_sync_is_seen() {
+    fn acknowledgment_before_sync_is_caught() {
         let mut image = Image::default();
         image.written(&persist(1, 2, 1, 1..4));
         let message = RaftMessage {
@@ -300,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_other_than_the_durable_one_is_seen() {
+    fn vote_that_is_not_durable_is_caught() {
         let mut image = Image::default();
         image.written(&persist(1, 2, 3, 1..1));
         image.synced(1);
@@ -310,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_may_keep_records_under_way_but_loses_no_durable_one() {
+    fn recovery_may_keep_pending_records_but_loses_no_durable_one() {
         let mut image = Image::default();
         image.written(&persist(1, 1, 1, 1..3));
         image.written(&persist(2, 1, 1, 3..4));

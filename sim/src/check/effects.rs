@@ -1,5 +1,5 @@
-//! What handlers did outside: S11's half that users feel (never two live handlers of one run, no
-//! older token after a newer one), S17 and S8 at the moment a handler starts.
+//! Checks the handlers on workers: a run never has two live handlers, and no older attempt's side
+//! effect follows a newer one's (S11). It also checks S8, S17 and S60 when a handler starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,34 +9,35 @@ use dtask_core::id::{InstanceId, Token};
 use super::ledger::Ledger;
 use super::{Verdict, Violation, hold};
 
-/// Which run: the task's id and the run's number.
+/// A task's id and a run's number.
 pub type RunKey = (Box<str>, u32);
 
 #[derive(Clone, Copy, Debug)]
 struct Live {
     token: Token,
     instance: InstanceId,
-    /// The run's own serial: an id that was deleted names another task, while the old one's handler
-    /// may still be stopping.
+    /// The run's serial. A deleted task's id can name another task while its handler is still
+    /// stopping.
     serial: u64,
 }
 
-/// The world outside the scheduler.
+/// The handlers on all workers, and the external store that they write to.
 #[derive(Debug, Default)]
 pub struct Outside {
     live: BTreeMap<RunKey, Vec<Live>>,
-    /// By the run and its serial; without the log that tells it, zero.
+    /// The newest fencing token that the store accepted, by run and serial (0 if the serial is
+    /// unknown).
     newest: BTreeMap<(RunKey, u64), Token>,
     started: BTreeSet<(InstanceId, Token)>,
-    /// The run of each attempt that ever started.
+    /// The serial of the run of each attempt that started.
     runs: BTreeMap<Token, u64>,
     cancelled: BTreeSet<u64>,
 }
 
 impl Outside {
-    /// A worker's instance starts a handler: for an attempt that was agreed before the worker heard
-    /// of it (P7.2). `frozen` tells which instances are paused: their handlers stand still, and the
-    /// pause may outlast the lease.
+    /// Checks the start of a handler, whose attempt must already be committed (P7.2). `frozen`
+    /// tells which worker instances are paused: their handlers do nothing, and the pause can
+    /// outlast the lease.
     pub fn started(
         &mut self,
         ledger: &Ledger,
@@ -89,7 +90,7 @@ impl Outside {
         Ok(())
     }
 
-    /// A handler has ended, or died with its worker.
+    /// Records that a handler has returned or died with its worker.
     pub fn ended(&mut self, key: &RunKey, token: Token) {
         if let Some(live) = self.live.get_mut(key) {
             live.retain(|other| other.token != token);
@@ -99,7 +100,7 @@ impl Outside {
         }
     }
 
-    /// S11: an attempt that is agreed to be over has no live handler: the next one may begin.
+    /// S11: a closed attempt has no live handler, because the next attempt can begin.
     pub fn s11_what_is_over_does_not_run(&self, token: Token) -> Verdict {
         let live = self.live.values().flatten().find(|live| live.token == token);
         if let Some(Live { instance, .. }) = live {
@@ -109,7 +110,8 @@ impl Outside {
         Ok(())
     }
 
-    /// A handler writes to a store that compares tokens: tells whether the store took it.
+    /// Simulates a write to a store that compares fencing tokens. Returns whether the store accepts
+    /// it.
     pub fn effect(&mut self, key: &RunKey, token: Token) -> bool {
         let serial = self.runs.get(&token).copied().unwrap_or_default();
         let newest = self.newest.entry((key.clone(), serial)).or_default();
@@ -120,7 +122,7 @@ impl Outside {
         true
     }
 
-    /// A client was told that this creation of a task is cancelled.
+    /// Records that a client was told that the task with this serial is cancelled.
     pub fn cancel_acknowledged(&mut self, serial: u64) {
         self.cancelled.insert(serial);
     }

@@ -1,5 +1,5 @@
-//! What a worker tells its watchdog, by the questions of its own that were answered: S11's root in
-//! the worker, seen before a handler outlives its lease.
+//! Checks the deadlines that a worker gives its watchdog against the lease renewals that it has
+//! received. This finds a violation of S11 before a handler outlives its lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,19 +9,18 @@ use dtask_core::time::Instant;
 
 use super::{Verdict, hold};
 
-/// One life of a worker, by its own clock.
+/// The lease of one worker instance, by that worker's clock.
 #[derive(Clone, Debug, Default)]
 pub struct Fence {
     hello: Instant,
     heartbeats: BTreeMap<u64, Instant>,
-    /// When the newest question was sent that a leader has answered.
+    /// When the worker sent the newest message that a leader has answered.
     answered: Instant,
-    /// How long leases last, by the leader that answered.
+    /// The lease duration that the leader granted.
     lease: Duration,
 }
 
 impl Fence {
-    /// The worker says something.
     pub fn says(&mut self, now: Instant, frame: &WorkerFrame) {
         match frame {
             WorkerFrame::Hello(_) => {
@@ -35,7 +34,6 @@ impl Fence {
         }
     }
 
-    /// The worker hears something.
     pub fn hears(&mut self, frame: &LeaderFrame) {
         let sent = match frame {
             LeaderFrame::Welcome { lease_ttl_ms, .. } => {
@@ -48,8 +46,8 @@ impl Fence {
         self.answered = self.answered.max(sent.unwrap_or_default());
     }
 
-    /// S11: what runs ends before its lease does, by clocks that differ by a tenth: counted from the
-    /// sending of the newest answered question (P7.4).
+    /// S11: handlers are killed before their lease ends, counted from when the newest answered
+    /// message was sent and allowing for clocks that differ by 10% (P7.4).
     pub fn s11_the_watchdog_is_told_of_the_lease(&self, until: Instant) -> Verdict {
         let most = self.answered + self.lease * 9 / 10;
         hold!(

@@ -1,5 +1,5 @@
-//! What the history database may hold: S18, row by row as transactions commit, and exactly once it
-//! lags by nothing.
+//! S18: checks the rows of the history database as each transaction commits, and all of them once
+//! the backlog is empty.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::ledger::{End, Kind, Ledger};
 use super::{Verdict, Violation, hold};
 use crate::world::history::HistoryDb;
 
-/// S18: rows speak of committed attempts and tasks only, and of their real outcomes.
+/// S18: rows describe only committed tasks and attempts, with their real outcomes.
 pub fn s18_rows_are_committed(chain: &Chain, batch: &HistoryBatch) -> Verdict {
     let ledger = chain.ledger();
     for row in &batch.attempts {
@@ -40,7 +40,7 @@ pub fn s18_rows_are_committed(chain: &Chain, batch: &HistoryBatch) -> Verdict {
             row.view.id,
             row.view.serial
         );
-        // A row may be newer than the batch that brings it (P9.1), never newer than the log.
+        // A row can be newer than its batch (P9.1), but never newer than the log.
         let newest = chain.changes();
         hold!(
             "S18",
@@ -53,7 +53,7 @@ pub fn s18_rows_are_committed(chain: &Chain, batch: &HistoryBatch) -> Verdict {
     Ok(())
 }
 
-/// S18: a run's number names one occasion: no row of a run takes another's place.
+/// S18: a run number identifies one run, so no row replaces that of another run.
 pub fn s18_a_run_is_one_occasion(history: &HistoryDb, batch: &HistoryBatch) -> Verdict {
     for row in &batch.runs {
         let key = (&*row.task_id, row.incarnation, row.view.run);
@@ -69,9 +69,8 @@ pub fn s18_a_run_is_one_occasion(history: &HistoryDb, batch: &HistoryBatch) -> V
     Ok(())
 }
 
-/// S18 at lag zero: each closed attempt that history can know is one row with its outcome; no
-/// row is left that says otherwise. Only what lies in a gap that the database names may be missing,
-/// or older.
+/// S18 with an empty backlog: history matches the log. Only rows in a recorded gap can be missing
+/// or outdated.
 pub fn s18_history_is_exact(chain: &Chain, history: &HistoryDb) -> Verdict {
     if history.through() < chain.changes() {
         return Ok(());
@@ -89,6 +88,7 @@ pub fn s18_history_is_exact(chain: &Chain, history: &HistoryDb) -> Verdict {
     }
     let rows = history.attempts().map(|row| (row.view.token, row.view.outcome));
     s18_each_attempt_is_one_row(ledger, rows, |token| excuses.attempt(token))?;
+    s18_rows_are_current(ledger, history, &excuses)?;
     let line = |id: &str, serial| {
         let row = history.incarnation(id, serial)?;
         Some(TaskLine { status: row.view.status, deleted: row.deleted })
@@ -96,17 +96,38 @@ pub fn s18_history_is_exact(chain: &Chain, history: &HistoryDb) -> Verdict {
     s18_each_task_is_one_row(ledger, line, |id, serial| excuses.task(id, serial))
 }
 
-/// What a task's row says.
+/// S18 with an empty backlog: each row shows the latest state in every field, so no change went
+/// unrecorded. Without gaps, each run also has its row.
+fn s18_rows_are_current(ledger: &Ledger, history: &HistoryDb, excuses: &Excuses<'_>) -> Verdict {
+    let mut tasks = history.tasks().filter(|row| !excuses.task(&row.view.id, row.view.serial));
+    tasks.try_for_each(|row| ledger.s66_task_row_matches(row))?;
+    let mut attempts = history.attempts().filter(|row| !excuses.attempt(row.view.token));
+    attempts.try_for_each(|row| ledger.s66_attempt_row_matches(row))?;
+    if history.gaps().next().is_none() {
+        history.runs().try_for_each(|row| ledger.s66_run_row_matches(row))?;
+        for (serial, task) in ledger.records().filter(|(_, task)| !task.runs.is_empty()) {
+            let rows = history.runs_of(&task.id, serial).count();
+            hold!(
+                "S18",
+                rows == task.runs.len(),
+                "{} has {rows} of {} run rows",
+                task.id,
+                task.runs.len()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The fields of a task's row that every kind of test can read.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskLine {
-    /// How it stands.
     pub status: TaskStatus,
-    /// It was deleted.
     pub deleted: bool,
 }
 
-/// S18: each attempt of the log is exactly one row, with its outcome, and no row is of another.
-/// `rows` are (token, outcome; `None` while it runs). What is `excused` may be missing, or older.
+/// S18: each attempt in the log has exactly one row with its outcome (`None` while it runs), and
+/// there are no other rows. An `excused` row can be missing or outdated.
 pub fn s18_each_attempt_is_one_row(
     ledger: &Ledger,
     rows: impl Iterator<Item = (Token, Option<AttemptOutcome>)>,
@@ -118,7 +139,8 @@ pub fn s18_each_attempt_is_one_row(
         hold!("S18", ledger.attempt(token).is_some(), "a row of token {token}, never opened");
     }
     for (token, attempt) in ledger.attempts() {
-        // In a gap a row may be missing or say that the attempt runs, not that it ended otherwise.
+        // In a gap, a row can be missing or show the attempt as running, but cannot show another
+        // outcome.
         let older = matches!(known.get(&token), None | Some(None)) && excused(token);
         hold!(
             "S18",
@@ -131,8 +153,8 @@ pub fn s18_each_attempt_is_one_row(
     Ok(())
 }
 
-/// S18: each task of the log has a row that says how it ended. `row` finds the row of a creation
-/// by id and serial. What is `excused` may be missing, or older.
+/// S18: each task in the log has a row that shows how it finished. `row` finds a row by id and
+/// serial. An `excused` row can be missing or outdated.
 pub fn s18_each_task_is_one_row(
     ledger: &Ledger,
     row: impl Fn(&str, u64) -> Option<TaskLine>,
@@ -149,8 +171,7 @@ pub fn s18_each_task_is_one_row(
         let fits = match record.done {
             Some(End::Succeeded) => status == TaskStatus::Succeeded,
             Some(End::Failed) => status == TaskStatus::Failed,
-            // A stopped attempt's own failure, if it is final, counts as that.
-            Some(End::Cancelled) => matches!(status, TaskStatus::Cancelled | TaskStatus::Failed),
+            Some(End::Cancelled) => status == TaskStatus::Cancelled,
             Some(End::Replaced) => status == TaskStatus::Skipped,
             Some(End::Exhausted) => !matches!(status, TaskStatus::Waiting | TaskStatus::Ready),
             None => status != TaskStatus::Cancelled,

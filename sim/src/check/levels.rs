@@ -1,5 +1,5 @@
-//! S24: nothing on disk or wire above the state's feature level, and a level that rises only to what
-//! every member has announced (P15.1, P15.3).
+//! S24: nothing on disk or on the wire exceeds the state's feature level, which rises only to a
+//! level that every voter has announced (P15.1, P15.3).
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use dtask_core::state::command::entry::{EntryRef, Head};
 use dtask_core::state::{Applied, Command, RaiseLevel};
 
 use super::chain::Said;
-use super::members::{Part, Table};
+use super::members::{Members, Part, Table};
 use super::{Verdict, hold};
 
-/// The cluster's level by the log's own words.
-#[derive(Debug)]
+/// The cluster's feature level and the levels that nodes have announced, according to the log.
+#[derive(Clone, Debug)]
 pub struct Level {
     now: u32,
     announced: BTreeMap<NodeId, Levels>,
@@ -27,23 +27,23 @@ impl Default for Level {
 }
 
 impl Level {
-    /// Takes a command and its answer in.
+    /// Checks and applies a committed command.
     pub fn take(
         &mut self,
         index: u64,
         command: &Command<'_>,
         answer: Applied,
-        members: &Table,
+        members: &Members,
     ) -> Verdict {
         match command {
             Command::SetAddresses { node, levels, .. } if answer == Applied::Done => {
                 self.announced.insert(*node, *levels);
             }
             Command::RaiseLevel(RaiseLevel { to, .. }) if answer == Applied::Done => {
-                // Who has just joined may have come too late to be asked; it only learns.
+                // A learner that has just joined may have arrived too late to be considered.
                 let id = |place: usize| NodeId(place as u64 + 1);
                 let knows = |id: &NodeId| self.announced.get(id).is_some_and(|it| it.know(*to));
-                let other = members.all(Part::Votes).map(id).find(|id| !knows(id));
+                let other = members.now().all(Part::Votes).map(id).find(|id| !knows(id));
                 hold!(
                     "S24",
                     other.is_none() && *to == self.now + 1,
@@ -57,7 +57,7 @@ impl Level {
         Ok(())
     }
 
-    /// S24 when a node writes entries: the level that they need is the cluster's, or an older one.
+    /// S24: no entry that a node writes needs a higher level than the cluster's.
     pub fn s24_nothing_is_written_above_the_level(&self, who: usize, persist: &Persist) -> Verdict {
         for entry in persist.entries.iter().filter(|entry| !entry.conf_change) {
             let Some(Head { level, .. }) = Head::of(&entry.data) else { continue };
@@ -73,13 +73,19 @@ impl Level {
         Ok(())
     }
 
-    /// The level.
+    /// Whether every member has announced the next level, so that the leader must raise it.
+    pub fn may_rise(&self, members: &Table) -> bool {
+        let announced = |place: usize| self.announced.get(&NodeId(place as u64 + 1));
+        let mut all = members.all(Part::Votes).chain(members.all(Part::Learns));
+        all.all(|place| announced(place).is_some_and(|levels| levels.know(self.now + 1)))
+    }
+
     pub const fn now(&self) -> u32 {
         self.now
     }
 }
 
-/// Whether a node is about to apply an entry that raises the cluster above `known`.
+/// Whether a node has an unapplied entry that raises the cluster above the level `known`.
 pub fn raises_above(known: u32, said: &Said, applied: u64) -> bool {
     said.after(applied).any(|data| {
         let entry = EntryRef::parse(data).ok();

@@ -1,5 +1,5 @@
-//! S23: who belongs to the cluster, by the steps in the log and rules of its own: one change at a time, no
-//! id twice, and every node has the same table at the same index.
+//! S23: an independent model of membership. It changes one node at a time, reuses no node id, and
+//! is the same on every node at the same index.
 
 use std::collections::BTreeMap;
 
@@ -9,47 +9,44 @@ use dtask_core::id::{Incarnation, NodeId};
 use super::durable::Image;
 use super::{Verdict, hold};
 
-/// What a node is, or was.
+/// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// It only learns.
     Learns,
-    /// It votes.
     Votes,
-    /// It was removed.
     Gone,
 }
 
-/// Everybody who ever belonged to the cluster.
+/// Every node that has ever been a member, as of one log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
-    /// The entry that made it.
+    /// The index of the entry that produced this table.
     pub since: u64,
     changes: u64,
     confirmed: u64,
-    /// How many voters are wanted.
+    /// The desired number of voters.
     pub seats: u32,
     nodes: BTreeMap<NodeId, (Incarnation, Part)>,
 }
 
 impl Table {
-    /// Those with this part, as places.
+    /// The indexes (node id minus 1) of the nodes with this role.
     pub fn all(&self, part: Part) -> impl Iterator<Item = usize> + '_ {
         let of = move |(id, (_, is)): (&NodeId, &(_, Part))| (*is == part).then_some(place(*id));
         self.nodes.iter().filter_map(of)
     }
 
-    /// What a place is; `None` when nobody was ever there.
+    /// The role of the node with this index, or `None` if it was never a member.
     pub fn part(&self, place: usize) -> Option<Part> {
         self.nodes.get(&NodeId(place as u64 + 1)).map(|(_, part)| *part)
     }
 
-    /// Whether a majority knows of each change.
+    /// Whether a quorum is known to have every change.
     pub const fn is_confirmed(&self) -> bool {
         self.changes == self.confirmed
     }
 
-    /// How many ids were given.
+    /// The number of node ids that have been assigned.
     pub fn given(&self) -> usize {
         self.nodes.keys().next_back().map_or(0, |id| id.0 as usize)
     }
@@ -102,26 +99,24 @@ fn place(id: NodeId) -> usize {
     (id.0 as usize).wrapping_sub(1)
 }
 
-/// The tables of a cluster, in their order.
+/// Every membership table of the cluster, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct Members {
     tables: Vec<Table>,
 }
 
 impl Members {
-    /// The cluster is formed of these.
     pub fn formed(&mut self, founders: &[(NodeId, Incarnation)]) {
         let nodes = founders.iter().map(|(id, life)| (*id, (*life, Part::Votes))).collect();
         let seats = (founders.len() as u32 | 1).max(3);
         self.tables.push(Table { seats, nodes, ..Table::default() });
     }
 
-    /// The newest table.
     pub fn now(&self) -> Table {
         self.tables.last().cloned().unwrap_or_default()
     }
 
-    /// A step was agreed.
+    /// Applies a committed membership change.
     pub fn take(&mut self, index: u64, data: &[u8]) {
         let Some(Step { on, change }) = Step::decode(data) else { return };
         let mut next = self.now();
@@ -132,12 +127,13 @@ impl Members {
         }
     }
 
-    /// Whether a majority of those who stay knew at some time that this one was removed.
+    /// Whether a quorum of the remaining nodes has confirmed this node's removal.
     pub fn may_go(&self, place: usize) -> bool {
         self.tables.iter().any(|it| it.is_confirmed() && it.part(place) == Some(Part::Gone))
     }
 
-    /// S23: the table of node `who`, which has applied everything through `index`, is the log's.
+    /// S23: node `who`, which has applied the log through `index`, has the table that the log
+    /// gives.
     pub fn s23_all_have_one_table(&self, who: usize, index: u64, table: &Membership) -> Verdict {
         let Some(own) = self.tables.iter().rfind(|table| table.since <= index) else {
             return Ok(());
@@ -151,7 +147,8 @@ impl Members {
         Ok(())
     }
 
-    /// S23: a leader proposes that a learner votes only when its disk holds at least its own admission.
+    /// S23: a leader proposes to promote a learner only once that learner's disk holds its own
+    /// admission.
     pub fn s23_who_votes_has_caught_up(&self, images: &[&Image], step: &[u8]) -> Verdict {
         let Some(Step { change: Amendment::Promote(id), .. }) = Step::decode(step) else {
             return Ok(());
@@ -167,8 +164,8 @@ impl Members {
         Ok(())
     }
 
-    /// Whether a majority of those who decided on an entry have it on disk. A change counts from its apply
-    /// on, which may be behind the commit of the entries after it: that of the table before.
+    /// Whether a quorum has an entry on disk. A membership change takes effect when it is applied,
+    /// which can be after later entries are committed, so the previous table also counts.
     pub fn is_held(&self, images: &[&Image], index: u64, term: u64) -> bool {
         let before = self.tables.iter().rev().skip_while(|table| table.since >= index.max(1));
         before.take(2).any(|table| {

@@ -1,6 +1,5 @@
-//! The checkers: each invariant is one function with one id, judged from outside, by what the
-//! World saw leave a machine, what its disk holds and what the log says. docs/internals/invariants.md lists
-//! them.
+//! The checkers for the invariants in `docs/internals/invariants.md`. They observe from outside:
+//! the messages that leave a state machine, its disk, and the committed log.
 
 pub mod age;
 pub mod answers;
@@ -8,16 +7,20 @@ pub mod calendar;
 pub mod chain;
 pub mod counted;
 pub mod durable;
+pub mod duties;
 pub mod effects;
 pub mod fence;
 pub mod gaps;
 pub mod heritage;
 pub mod history;
+pub mod intents;
+mod leases;
 pub mod ledger;
 pub mod levels;
 pub mod members;
 pub mod offers;
 pub mod promises;
+pub mod reports;
 pub mod settled;
 pub mod standing;
 pub mod times;
@@ -28,17 +31,15 @@ pub mod wire;
 use std::fmt;
 use std::sync::OnceLock;
 
-/// A broken invariant.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which: `S4`, `L1`, … or `PANIC`.
+    /// The invariant's id, such as `S4` or `L1`, or `PANIC`.
     pub id: &'static str,
-    /// What was seen, with the numbers.
     pub detail: String,
 }
 
 impl Violation {
-    /// A violation of `id`.
     pub fn new(id: &'static str, detail: impl Into<String>) -> Self {
         Self { id, detail: detail.into() }
     }
@@ -50,14 +51,14 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a checker says.
+/// The result of a check.
 pub type Verdict = Result<(), Violation>;
 
-/// Invariants and files whose checks this process does without.
+/// The invariants and files whose checks this process skips.
 static LEFT_OUT: OnceLock<Vec<String>> = OnceLock::new();
 
-/// Lets checks pass, by their ids or the ends of their files' paths: to learn whether any other one
-/// sees a bug. The first call counts.
+/// Disables checks by invariant id or by the end of their file's path, to find out whether another
+/// checker also catches a bug. Only the first call has an effect.
 pub fn leave_out(checks: Vec<String>) {
     LEFT_OUT.get_or_init(|| checks);
 }

@@ -1,5 +1,5 @@
-//! What workers told a leader of themselves, and what the leader makes of it (S43): an attempt goes
-//! to a worker that said that it runs such, and has not said that it takes no more.
+//! S43: tracks what workers have told a node about themselves, and checks that the leader assigns
+//! attempts only to workers that offer their type and queue and are not draining.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,38 +11,37 @@ use dtask_core::spec::Profile;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::{Command, Start};
 
-use super::ledger::Ledger;
+use super::ledger::{Ledger, queue_matches};
 use super::{Verdict, Violation, hold};
 
-/// What was planned before a worker's word may still wait for raft to take it, for so long.
+/// How long a plan made before a worker's message can wait until Raft accepts it.
 const PLANNED_MICROS: u64 = 2_000_000;
+/// A connected worker sends a frame at least this often.
+const HEARD_MICROS: u64 = 4_000_000;
 
-/// What a worker told one node.
+/// What one worker has told one node. Times are in simulated microseconds.
 #[derive(Clone, Debug)]
 pub struct Offer {
-    /// Its introduction.
     pub hello: Hello,
-    /// It takes nothing new, since then.
     pub drains_since: Option<u64>,
-    /// Its first word behind the introduction, which it says once it is welcomed.
+    /// When its first frame after `Hello` arrived, which shows that it was welcomed.
     pub welcomed_at: Option<u64>,
-    /// Somebody has asked that it ends; it may not have heard.
+    /// Whether a client has asked it to drain. It may not know yet.
     pub dismissed: bool,
-    /// Its last word.
     pub heard_at: u64,
 }
 
-/// What one node was told, in this life.
+/// What all workers have told one node since that node started.
 #[derive(Clone, Debug, Default)]
 pub struct Offers {
     by_instance: BTreeMap<InstanceId, Offer>,
     sessions: BTreeMap<SessionId, InstanceId>,
-    /// Those of which the node knows that they are behind.
+    /// The sessions whose connections the node knows to be backlogged.
     pub behind: BTreeSet<SessionId>,
 }
 
 impl Offer {
-    /// Whether the worker runs what has this profile.
+    /// Whether the worker serves the profile's type and queue and has its required labels.
     pub fn fits(&self, profile: &Profile) -> bool {
         let has = |label| {
             self.hello.labels.contains(label) || **label == format!("worker={}", self.hello.name)
@@ -51,16 +50,20 @@ impl Offer {
             && profile.conditions().needs.require.iter().all(has)
     }
 
-    /// Whether it runs this type, in this queue.
+    /// Whether the worker fits the profile and has enough slots for it.
+    pub fn can_run(&self, profile: &Profile) -> bool {
+        self.fits(profile) && profile.conditions().needs.more_slots < self.hello.slots
+    }
+
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
         let has = |list: &[Box<str>], it: &str| list.iter().any(|own| **own == *it);
         let queues = &self.hello.queues;
-        has(&self.hello.kinds, kind) && (queues.is_empty() || has(queues, queue))
+        has(&self.hello.kinds, kind)
+            && (queues.is_empty() || queues.iter().any(|own| queue_matches(own, queue)))
     }
 }
 
 impl Offers {
-    /// A worker's frame arrives.
     pub fn hears(&mut self, at: u64, session: SessionId, frame: &WorkerFrame) {
         if let WorkerFrame::Hello(hello) = frame {
             let drains_since = hello.draining.then_some(at);
@@ -86,7 +89,7 @@ impl Offers {
         }
     }
 
-    /// The node was frozen until now, and what it had planned with it.
+    /// Restarts the tolerances after a pause of the node, which also delayed its plans.
     pub fn thaws(&mut self, at: u64) {
         for offer in self.by_instance.values_mut() {
             offer.drains_since = offer.drains_since.map(|_| at);
@@ -94,40 +97,52 @@ impl Offers {
         }
     }
 
-    /// The node was asked to let the workers of a name go.
+    /// Records a request to drain the workers with this name.
     pub fn dismisses(&mut self, name: &str) {
         for offer in self.by_instance.values_mut() {
             offer.dismissed |= *offer.hello.name == *name;
         }
     }
 
-    /// A worker has fallen behind, or caught up.
     pub fn is_behind(&mut self, session: SessionId, behind: bool) {
         self.behind.remove(&session);
         self.behind.extend(behind.then_some(session));
     }
 
-    /// A connection has ended.
     pub fn ends(&mut self, session: SessionId) {
         self.sessions.remove(&session);
     }
 
-    /// The workers that are connected.
     pub fn connected(&self) -> impl Iterator<Item = (InstanceId, &Offer)> {
         self.sessions.values().filter_map(|&instance| Some((instance, self.of(instance)?)))
     }
 
-    /// Those that ever were, too.
+    /// The workers that the leader must treat as able to take attempts at the time `at`.
+    pub fn available(&self, at: u64) -> impl Iterator<Item = &Offer> {
+        let sessions = self.sessions.iter().filter(|(session, _)| !self.behind.contains(session));
+        sessions.filter_map(|(_, instance)| self.of(*instance)).filter(move |offer| {
+            offer.drains_since.is_none()
+                && !offer.dismissed
+                && offer.heard_at + HEARD_MICROS > at
+                && offer.welcomed_at.is_some_and(|welcomed| welcomed + PLANNED_MICROS < at)
+        })
+    }
+
+    /// The instance of a session that has sent its `Hello`.
+    pub fn instance_of(&self, session: SessionId) -> Option<InstanceId> {
+        self.sessions.get(&session).copied()
+    }
+
+    /// Every worker that has ever connected.
     pub fn all(&self) -> impl Iterator<Item = &Offer> {
         self.by_instance.values()
     }
 
-    /// What an instance told.
     pub fn of(&self, instance: InstanceId) -> Option<&Offer> {
         self.by_instance.get(&instance)
     }
 
-    /// S43: each attempt that an entry of this leader's would open fits what its worker told it.
+    /// S43: each attempt that a leader's entry would open fits the offer of its worker.
     pub fn s43_attempts_fit_their_workers(
         &self,
         at: u64,
@@ -135,7 +150,7 @@ impl Offers {
         data: &Bytes,
     ) -> Verdict {
         let Ok(entry) = EntryRef::parse(data) else { return Ok(()) };
-        // The leader may have planned before it knew of an edit.
+        // The leader may have planned before it applied an edit.
         let of = |serial: u64, instance: InstanceId| {
             let record = ledger.record(serial)?;
             let fits = |profile: &&Profile| self.of(instance).is_some_and(|it| it.fits(profile));
@@ -154,6 +169,13 @@ impl Offers {
                 Ok(Command::Fire(fire)) => by(fire.target.serial.0, fire.open),
                 Ok(Command::Trigger { target, rerun }) => by(target.serial.0, rerun.open),
                 Ok(Command::Again { past, rerun }) => by(past.serial.0, rerun.open),
+                Ok(Command::Begin { target, workers }) => {
+                    let run = ledger.record(target.serial.0).filter(|run| run.former.is_empty());
+                    run.map_or(Ok(()), |run| {
+                        self.s43_broadcast_names_its_workers(at, &run.profile, &workers)
+                    })?;
+                    continue;
+                }
                 Ok(_) | Err(_) => (None, None),
             };
             let (Some(instance), Some(profile)) = (instance, profile) else { continue };
@@ -162,8 +184,8 @@ impl Offers {
         Ok(())
     }
 
-    /// S43: an attempt that is sent to a worker is of a type and a queue that it runs, whatever was
-    /// changed since it was planned.
+    /// S43: a worker receives only attempts of a type and queue that it serves, even if the task
+    /// was edited after the plan.
     pub fn s43_what_is_given_fits(&self, ledger: &Ledger, given: &Assignment) -> Verdict {
         let Some(attempt) = ledger.attempt(given.token) else { return Ok(()) };
         let run = ledger.record(attempt.serial);
@@ -178,6 +200,27 @@ impl Offers {
             given.token,
             offer.hello.kinds,
             offer.hello.queues
+        );
+        Ok(())
+    }
+
+    /// S43: a broadcast goes to every available worker that can run it, and to no worker that cannot.
+    fn s43_broadcast_names_its_workers(
+        &self,
+        at: u64,
+        profile: &Profile,
+        named: &[&str],
+    ) -> Verdict {
+        let is_able =
+            |offer: &&Offer| profile.conditions().needs.broadcast && offer.can_run(profile);
+        let name = |offer: &Offer| offer.hello.name.to_string();
+        let least: BTreeSet<_> = self.available(at).filter(is_able).map(name).collect();
+        let most: BTreeSet<_> = self.all().filter(is_able).map(name).collect();
+        let named: BTreeSet<_> = named.iter().map(|name| name.to_string()).collect();
+        hold!(
+            "S43",
+            least.is_subset(&named) && named.is_subset(&most),
+            "a broadcast goes to {named:?}; {least:?} are available and {most:?} can run it"
         );
         Ok(())
     }
@@ -209,8 +252,8 @@ impl Offers {
         Ok(())
     }
 
-    /// S43: what a leader shows of its workers is what they told it and, when it has applied the
-    /// whole log, what the log gave them.
+    /// S43: the leader's list of workers matches their messages. If it has applied the whole log,
+    /// `log` is given, and the numbers of attempts must also match.
     pub fn s43_workers_are_shown_as_they_are(
         &self,
         views: &[WorkerView],

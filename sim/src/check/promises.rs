@@ -1,4 +1,4 @@
-//! What clients were told, against what the log holds: S7, S8 and S9 at the edge, S17's promise.
+//! Compares what clients submitted and were told with the log (S7, S8, S9, S19, S29).
 
 use std::collections::BTreeMap;
 
@@ -10,38 +10,36 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::ledger::Ledger;
 use super::{Verdict, hold};
 
-/// A submit that was acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledged {
-    /// The serial that the client was told.
     pub serial: u64,
-    /// Which node said so first.
+    /// The index of the node that first acknowledged it.
     pub leader: usize,
-    /// When it said so first.
+    /// When it was first acknowledged.
     pub at: u64,
-    /// Somebody was told that it is new. A leader that was paused with the acknowledgements in its
-    /// mail says so after a later leader has answered a repeat, and is right.
+    /// Whether a reply has reported the task as new. A paused leader can correctly send that reply
+    /// after a later leader has answered a repeat.
     new: bool,
 }
 
-/// What clients asked for and were promised.
+/// The submits that clients sent, and the acknowledgments that they received.
 #[derive(Debug, Default)]
 pub struct Promises {
     invoked: BTreeMap<Box<str>, Vec<u64>>,
     acknowledged: BTreeMap<Box<str>, Acknowledged>,
-    /// Request ids that were answered, and when first.
+    /// When each request id was first acknowledged.
     requests: BTreeMap<Box<str>, u64>,
-    /// Serials of deleted tasks, and when the log first said so.
+    /// When each deletion was committed, by serial.
     deleted: BTreeMap<u64, u64>,
 }
 
 impl Promises {
-    /// A client is about to submit this.
+    /// Records a spec that a client is about to send.
     pub fn invoked(&mut self, task: &NewTask) {
         self.asked_for(&task.id, &task.payload);
     }
 
-    /// A client is about to submit a task of this id and payload.
+    /// Records the id and payload of a spec that a client is about to send.
     pub fn asked_for(&mut self, id: &str, payload: &[u8]) {
         let specs = self.invoked.entry(id.into()).or_default();
         let spec = xxh3_64(payload);
@@ -50,7 +48,7 @@ impl Promises {
         }
     }
 
-    /// S8: no phantom: a task in the log was asked for, with this payload.
+    /// S8: every task in the log was submitted with this payload.
     pub fn s8_created_was_invoked(&self, id: &str, payload: &[u8]) -> Verdict {
         let specs = self.invoked.get(id);
         hold!("S8", specs.is_some(), "task {id} exists and nobody asked for it");
@@ -59,13 +57,11 @@ impl Promises {
         Ok(())
     }
 
-    /// The log has deleted the task of this serial.
     pub fn deleted(&mut self, serial: u64, at: u64) {
         self.deleted.entry(serial).or_insert(at);
     }
 
-    /// S7 when an acknowledgement leaves: what a submit is told to be accepted can be read, unless
-    /// it was deleted after the caller had asked.
+    /// S7: a submit is not acknowledged for a task that was deleted before the client sent it.
     pub fn s7_what_is_accepted_can_be_read(
         &self,
         asked_at: u64,
@@ -81,8 +77,8 @@ impl Promises {
         Ok(())
     }
 
-    /// S7 and S9 when an acknowledgement leaves: the log holds the task, and each repeat says the
-    /// same serial. Returns who acknowledged it first, if it was before.
+    /// S7 and S9: an acknowledged task is in the log, and every repeat gets the same serial.
+    /// Returns the previous acknowledgment of the id, if any.
     pub fn acknowledged(
         &mut self,
         (leader, at): (usize, u64),
@@ -92,7 +88,7 @@ impl Promises {
     ) -> Result<Option<Acknowledged>, super::Violation> {
         let serial = accepted.serial;
         if !accepted.new && serial == 0 {
-            // A repeat of a task that has left memory: only its id is still known.
+            // A repeat for a task that has left memory, of which only the id is known.
             hold!("S9", ledger.find(id).is_some(), "{id} is said to repeat, and never was");
             return Ok(self.acknowledged.get(id).copied());
         }
@@ -103,7 +99,7 @@ impl Promises {
             "{id} is acknowledged as serial {serial}, which the log does not hold"
         );
         let before = self.acknowledged.get(id).copied();
-        // An answer about an earlier task of the id that was long on its way.
+        // A delayed reply about an earlier task with this id.
         if before.is_some_and(|before| before.serial > serial) {
             return Ok(before);
         }
@@ -123,7 +119,7 @@ impl Promises {
                 "{id} was acknowledged as new twice with serial {serial}"
             );
         }
-        // Another creation under an id whose reservation had passed counts from its own time.
+        // A new task under an expired id counts from its own acknowledgment.
         let same = before.filter(|before| before.serial == serial);
         let new = accepted.new || same.is_some_and(|before| before.new);
         let first = same.unwrap_or(Acknowledged { serial, leader, at, new });
@@ -132,7 +128,7 @@ impl Promises {
         Ok(before)
     }
 
-    /// S7 when the answer to a request with an id of its own leaves: the log holds the id.
+    /// S7: an acknowledged request id is in the log.
     pub fn s7_an_answered_request_is_in_the_log(
         &mut self,
         at: u64,
@@ -145,8 +141,8 @@ impl Promises {
         Ok(())
     }
 
-    /// S9 when a node says that the task does not allow it: a request id that was answered before
-    /// is recognised before the task is looked for.
+    /// S9: a request is not refused because of its task's state if its id was already acknowledged.
+    /// The id is looked up first.
     pub fn s9_an_answered_request_is_recognised(
         &self,
         asked_at: u64,
@@ -161,9 +157,9 @@ impl Promises {
         Ok(())
     }
 
-    /// S19, the part that needs no search: a linearizable read that began after a task was
-    /// acknowledged does not miss it while it is unfinished. The node that answers has applied
-    /// `applied`: of a task that runs again by a later entry it knows the end.
+    /// S19: a linearizable read that begins after a submit was acknowledged finds the task while it
+    /// is unfinished. The node has applied the log through `applied`, so it may not know of a later
+    /// rerun.
     pub fn s19_a_read_sees_what_was_acknowledged(
         &self,
         id: &str,
@@ -180,7 +176,7 @@ impl Promises {
         Ok(())
     }
 
-    /// S29: a backup has each unfinished task that was acknowledged before it was asked for.
+    /// S29: a backup has every unfinished task that was acknowledged before it was requested.
     pub fn s29_a_backup_has_what_was_accepted(
         &self,
         asked_at: u64,
@@ -197,8 +193,8 @@ impl Promises {
         Ok(())
     }
 
-    /// S7 at the end: each acknowledged task is in the final state unless the log ended it. `live`
-    /// tells whether the state holds the id, `stored` whether history does.
+    /// S7 at the end of a run: each acknowledged task is in the state (`live`), or has finished and
+    /// is in history (`stored`) or deleted.
     pub fn s7_nothing_acknowledged_is_lost(
         &self,
         ledger: &Ledger,
@@ -220,7 +216,7 @@ impl Promises {
         Ok(())
     }
 
-    /// How many submits were acknowledged.
+    /// The number of acknowledged task ids.
     pub fn count(&self) -> usize {
         self.acknowledged.len()
     }

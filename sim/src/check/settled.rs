@@ -1,5 +1,5 @@
-//! Whoever is told that something is settled may forget it (S42): what the log, a majority's disks
-//! or the database hold is looked up when the word leaves, for each kind of listener.
+//! S42: an acknowledgment is final, so its recipient can discard its own copy. Each kind is checked
+//! against the log, the disks or the database when it is sent.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +14,21 @@ use super::ledger::Ledger;
 use super::members::Members;
 use super::{Verdict, hold};
 
-/// What listeners said before they were told.
+/// The facts against which acknowledgments are checked.
 #[derive(Debug, Default)]
 pub struct Settled {
-    /// How an attempt ended, by its worker's word; and by the watchdog's, when the worker died before it
-    /// heard that its own was settled.
+    /// The outcomes reported for each attempt. The watchdog adds another if the worker dies before
+    /// its own report is acknowledged.
     reported: BTreeMap<Token, Vec<AttemptOutcome>>,
-    /// The task that a caller waits for, and how many runs it had when it was asked about.
+    /// For each wait, the task's serial and its number of runs when the request arrived.
     waits: BTreeMap<Ticket, (u64, u32)>,
-    /// The newest change that the database said it holds, by its epoch.
+    /// The newest change that the database has confirmed, by epoch.
     stored: BTreeMap<u64, u64>,
-    /// The newest index that a follower was told to be committed.
+    /// The highest commit index sent to a follower.
     committed: u64,
 }
 
 impl Settled {
-    /// A worker reports.
     pub fn worker_reports(&mut self, reports: &[Report]) {
         for report in reports {
             let said = self.reported.entry(report.token).or_default();
@@ -39,8 +38,7 @@ impl Settled {
         }
     }
 
-    /// A worker is told that these reports are settled: their attempts have ended by the log, as
-    /// reported or as lost before.
+    /// S42: an attempt whose report is acknowledged is closed in the log, as reported or as lost.
     pub fn s42_a_worker_may_forget(&self, ledger: &Ledger, ranges: &[(Token, Token)]) -> Verdict {
         for token in ranges.iter().flat_map(|(first, last)| first.0..=last.0).map(Token) {
             let logged = ledger.attempt(token).and_then(|attempt| attempt.outcome);
@@ -55,14 +53,13 @@ impl Settled {
         Ok(())
     }
 
-    /// A caller begins to wait for a task's end.
     pub fn caller_waits(&mut self, ticket: Ticket, id: &str, ledger: &Ledger) {
         if let Some((serial, _)) = ledger.find(id) {
             self.waits.entry(ticket).or_insert((serial, ledger.runs_of(serial)));
         }
     }
 
-    /// A caller is told that what it asked for is done, or over: the log says so.
+    /// S42: a cancel, delete or wait is acknowledged only once the log has its result.
     pub fn s42_a_caller_may_forget(
         &mut self,
         ledger: &Ledger,
@@ -76,8 +73,8 @@ impl Settled {
         let (id, serial) = (&view.id, view.serial);
         let over = record.done.is_some() || record.back_at > 0;
         match request {
-            // One with an id of its own may be a repeat, answered by what came after it.
-            Request::Cancel { request: None, .. } => {
+            // A cancel with a request id can be a repeat, whose reply shows a later state.
+            Request::Cancel { request: None, run: None, .. } => {
                 hold!(
                     "S42",
                     record.cancelled || over,
@@ -93,7 +90,7 @@ impl Settled {
             }
             Request::Wait { run, .. } => {
                 let run = run.or(view.last_run.as_ref().map(|run| run.run));
-                // A run that the task never had is over with the task.
+                // A wait for a run that never existed ends with the task.
                 let ended = match run.filter(|run| run.0 <= view.runs_count) {
                     Some(run) => ledger.has_ended(serial, run) == Some(true),
                     None => over,
@@ -110,13 +107,12 @@ impl Settled {
         Ok(())
     }
 
-    /// The database says what it holds.
     pub fn database_holds(&mut self, epoch: u64, through: u64) {
         let newest = self.stored.entry(epoch).or_default();
         *newest = through.max(*newest);
     }
 
-    /// The log lets changes go because they are stored: the database said so.
+    /// S42: changes are marked as stored only after the database has confirmed them.
     pub fn s42_the_log_may_forget(&self, epoch: u64, through: u64) -> Verdict {
         let said = self.stored.get(&epoch).copied().unwrap_or(0);
         hold!(
@@ -128,7 +124,7 @@ impl Settled {
         Ok(())
     }
 
-    /// A follower is told that an index is committed: a majority of disks hold its entry.
+    /// S42: the commit index sent to a follower is on the disks of a quorum.
     pub fn s42_a_follower_may_apply<'image>(
         &mut self,
         members: &Members,
@@ -148,7 +144,8 @@ impl Settled {
     }
 }
 
-/// Who waits for the latest run is not answered by one that had a successor when it asked.
+/// A wait for the latest run is not answered with a run that already had a successor when the
+/// request arrived.
 fn not_an_older_run((serial, runs): (u64, u32), view: &TaskView) -> Verdict {
     let told = view.last_run.as_ref().map_or(runs, |run| run.run.0);
     hold!(

@@ -9,7 +9,7 @@ use dtask_core::time::Timestamp;
 use super::{Verdict, hold};
 
 /// How each task looked after the last entry that changed it, by serial.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Times(BTreeMap<u64, Seen>);
 
 #[derive(Clone, Copy, Debug)]

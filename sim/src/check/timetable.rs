@@ -1,5 +1,5 @@
-//! The fire times of a schedule with all that its owner says of them: several calendars, a beginning, an
-//! end, and dates that do not count. Found by going from one to the next, without the code under test.
+//! Computes all fire times of a schedule, independently of `core`: several calendars, a start, an
+//! end and excluded dates.
 
 use dtask_core::spec::{Day, Recurrence, Rule};
 use dtask_core::time::Timestamp;
@@ -9,7 +9,7 @@ use super::calendar::{AUTUMN, Calendar, SPRING};
 const DAY: i64 = 86_400_000_000;
 const HOUR: i64 = 3_600_000_000;
 
-/// When a schedule fires.
+/// The fire times of one schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timetable {
     calendars: Vec<Calendar>,
@@ -20,7 +20,7 @@ pub struct Timetable {
 }
 
 impl Timetable {
-    /// Reads a schedule; `None` for one that the workload does not draw. A period without an origin
+    /// Returns `None` for a rule that the workload does not generate. A period without an origin
     /// counts from `first`, its first fire time.
     pub fn of(recurrence: &Recurrence, first: Timestamp) -> Option<Self> {
         let details = &recurrence.details;
@@ -44,7 +44,6 @@ impl Timetable {
         })
     }
 
-    /// The first fire time after `moment`.
     pub fn next_after(&self, moment: Timestamp) -> Option<Timestamp> {
         let mut at = moment;
         loop {
@@ -58,12 +57,12 @@ impl Timetable {
         }
     }
 
-    /// Tells whether `moment` is a fire time.
+    /// Whether `moment` is a fire time.
     pub fn names(&self, moment: Timestamp) -> bool {
         self.next_after(moment.plus_micros(-1)) == Some(moment)
     }
 
-    /// How many fire times lie strictly between.
+    /// The number of fire times strictly between `low` and `high`.
     pub fn between(&self, low: Timestamp, high: Timestamp) -> u64 {
         if let Some(plain) = self.plain() {
             return plain.between(low, high.min(self.until.plus_micros(1)));
@@ -71,7 +70,7 @@ impl Timetable {
         self.all(low, high).count() as u64
     }
 
-    /// The last fire time strictly between.
+    /// The last fire time strictly between `low` and `high`.
     pub fn last_between(&self, low: Timestamp, high: Timestamp) -> Option<Timestamp> {
         if let Some(plain) = self.plain() {
             return plain.last_between(low, high.min(self.until.plus_micros(1)));
@@ -84,7 +83,8 @@ impl Timetable {
         std::iter::successors(self.next_after(low), next).take_while(move |at| *at < high)
     }
 
-    /// A long outage of a short period is counted by division.
+    /// The only calendar, if nothing restricts it. Its fire times can be counted by division, which
+    /// matters after a long outage.
     fn plain(&self) -> Option<Calendar> {
         let plain = self.except.is_empty() && self.since < Timestamp::default();
         match self.calendars.as_slice() {
@@ -93,7 +93,7 @@ impl Timetable {
         }
     }
 
-    /// Whether the clocks of its zone show one of its dates.
+    /// Whether `at` falls on an excluded date in the schedule's time zone.
     fn is_excluded(&self, at: Timestamp) -> bool {
         let at = at.as_micros();
         let ahead = match self.paris {
@@ -109,7 +109,7 @@ impl Timetable {
     }
 }
 
-/// The date of a day since 1970, by counting.
+/// The year, month and day that is `days` days after 1970-01-01.
 fn date(mut days: i64) -> (i64, i64, i64) {
     let (mut year, mut month) = (1970, 1);
     loop {
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_has_its_date() {
+    fn day_numbers_convert_to_dates() {
         let days = [0, 31, 59, 365, 789, 20_541].map(date);
         let dates = [(1970, 1, 1), (1970, 2, 1), (1970, 3, 1), (1971, 1, 1), (1972, 2, 29)];
         assert_eq!(days[..5], dates);

@@ -1,5 +1,4 @@
-//! What callers were told of edits and pauses: it is in the log by then, and whoever asks later reads
-//! it (S19, S42).
+//! Checks that an acknowledged edit or pause is in the log (S42) and visible to later reads (S19).
 
 use std::collections::BTreeMap;
 
@@ -9,20 +8,20 @@ use dtask_core::state::view::TaskView;
 use super::ledger::Ledger;
 use super::{Verdict, hold};
 
-/// What somebody was told, and when first.
+/// The acknowledged edits and pauses, each with the time of its first acknowledgment.
 #[derive(Debug, Default)]
 pub struct Told {
-    /// By a task's serial: the newest revision.
+    /// The newest revision, by the task's serial.
     revisions: BTreeMap<u64, (u32, u64)>,
-    /// By a task's serial: the entry that paused it.
+    /// The index of the pausing entry, by the task's serial.
     paused: BTreeMap<u64, (u64, u64)>,
-    /// The same of queues; the empty name stands for the cluster.
+    /// The index of the pausing entry, by queue. The empty name stands for the cluster.
     valves: BTreeMap<Box<str>, (u64, u64)>,
 }
 
 impl Told {
-    /// A caller is told that what it asked for is done: the log says so, or whoever acts on it is
-    /// misled: what was paused starts something after all.
+    /// S42: an acknowledged edit or pause is in the log. Otherwise a paused task could still start
+    /// a run.
     pub fn s42_a_change_is_in_the_log(
         &mut self,
         at: u64,
@@ -69,7 +68,7 @@ impl Told {
         Ok(())
     }
 
-    /// S19: a read that begins after a change was acknowledged shows it.
+    /// S19: a read that begins after an edit or pause was acknowledged shows it.
     pub fn s19_a_read_sees_a_change(
         &self,
         asked_at: u64,
@@ -89,7 +88,7 @@ impl Told {
         Ok(())
     }
 
-    /// S19, for queues.
+    /// S19 for the pause of a queue.
     pub fn s19_a_read_sees_a_paused_queue(
         &self,
         asked_at: u64,
@@ -105,7 +104,7 @@ impl Told {
     }
 }
 
-/// The first word about a pause counts, until there is another one.
+/// Keeps the time of the first acknowledgment of each pause.
 fn note<K: Ord>(told: &mut BTreeMap<K, (u64, u64)>, what: K, since: u64, at: u64) {
     let held = told.entry(what).or_insert((since, at));
     if held.0 != since {

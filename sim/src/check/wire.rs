@@ -1,4 +1,4 @@
-//! What nodes may say to each other: S1, S2, S3, judged on every message that leaves.
+//! Checks S1, S2 and S3 on every Raft message that a node sends.
 
 use std::collections::BTreeMap;
 
@@ -7,38 +7,29 @@ use dtask_core::id::NodeId;
 
 use super::{Verdict, hold};
 
-/// raft-rs's numbers of the message types that checkers look at.
+/// The numbers that raft-rs gives its message types.
 pub mod kind {
-    /// Entries, from the leader.
     pub const APPEND: u8 = 3;
-    /// The answer to them.
     pub const APPEND_RESPONSE: u8 = 4;
-    /// A candidate asks.
     pub const VOTE: u8 = 5;
-    /// The answer to it.
     pub const VOTE_RESPONSE: u8 = 6;
-    /// A snapshot's metadata, from the leader.
     pub const SNAPSHOT: u8 = 7;
-    /// From the leader.
     pub const HEARTBEAT: u8 = 8;
-    /// The answer to it.
     pub const HEARTBEAT_RESPONSE: u8 = 9;
-    /// Hand over leadership.
+    /// Transfers leadership to the recipient.
     pub const TIMEOUT_NOW: u8 = 14;
-    /// A read's answer.
     pub const READ_INDEX_RESPONSE: u8 = 16;
-    /// A pre-candidate asks, in a term that it has not entered.
+    /// Carries a term that the sender has not entered.
     pub const PRE_VOTE: u8 = 17;
-    /// The answer to it.
     pub const PRE_VOTE_RESPONSE: u8 = 18;
 }
 
-/// Tells whether only a leader says this.
+/// Whether only a leader sends this type of message.
 pub const fn is_leaders_word(kind: u8) -> bool {
     matches!(kind, kind::APPEND | kind::SNAPSHOT | kind::HEARTBEAT | kind::TIMEOUT_NOW)
 }
 
-/// Listens to the wire across all lives of all nodes.
+/// The leaders, votes and terms seen in messages, across restarts.
 #[derive(Debug, Default)]
 pub struct Wire {
     leaders: BTreeMap<u64, NodeId>,
@@ -47,7 +38,6 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Judges a message from `from` to `to`.
     pub fn sent(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
         self.s3_terms_never_fall(from, to, message)?;
         self.s2_one_vote_a_term(from, to, message)?;
@@ -57,22 +47,21 @@ impl Wire {
         Ok(())
     }
 
-    /// S1: at most one node leads in a term. Returns whether `leader` is new in this term.
+    /// S1: at most one node leads in a term.
     pub fn s1_one_leader_a_term(&mut self, term: u64, leader: NodeId) -> Verdict {
         let known = *self.leaders.entry(term).or_insert(leader);
         hold!("S1", known == leader, "term {term} is led by node {known} and by node {leader}");
         Ok(())
     }
 
-    /// Who is known to have led in a term.
     pub fn leader_of(&self, term: u64) -> Option<NodeId> {
         self.leaders.get(&term).copied()
     }
 
-    /// S2: a node grants one candidate a term, across its lives.
+    /// S2: a node votes for at most one candidate per term, across restarts.
     fn s2_one_vote_a_term(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
         let grants = match message.kind {
-            // A candidate's request says that it voted for itself.
+            // A vote request implies that the candidate voted for itself.
             kind::VOTE => Some(from),
             kind::VOTE_RESPONSE if !message.reject => Some(to),
             _ => None,
@@ -88,9 +77,9 @@ impl Wire {
         Ok(())
     }
 
-    /// S3: the term that a node sends to another never falls, across its lives. (What one turn says
-    /// is sorted by recipient, so only each recipient hears it in order.) Pre-votes speak of terms
-    /// that nobody has entered.
+    /// S3: the term that a node sends to a peer never decreases, across restarts. A turn's messages
+    /// are sorted by recipient, so the order holds only per peer. Pre-votes carry terms that no
+    /// node has entered.
     fn s3_terms_never_fall(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
         if matches!(message.kind, kind::PRE_VOTE | kind::PRE_VOTE_RESPONSE) || message.term == 0 {
             return Ok(());
@@ -117,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn two_leaders_in_one_term_are_seen() {
+    fn two_leaders_in_one_term_are_caught() {
         let mut wire = Wire::default();
         assert!(wire.sent(NodeId(1), NodeId(2), &message(kind::HEARTBEAT, 3)).is_ok());
         let verdict = wire.sent(NodeId(2), NodeId(1), &message(kind::APPEND, 3));
@@ -125,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn two_votes_in_one_term_are_seen() {
+    fn two_votes_in_one_term_are_caught() {
         let mut wire = Wire::default();
         assert!(wire.sent(NodeId(3), NodeId(1), &message(kind::VOTE_RESPONSE, 3)).is_ok());
         let verdict = wire.sent(NodeId(3), NodeId(2), &message(kind::VOTE_RESPONSE, 3));
@@ -133,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_falling_term_is_seen() {
+    fn decreasing_term_is_caught() {
         let mut wire = Wire::default();
         assert!(wire.sent(NodeId(3), NodeId(1), &message(kind::APPEND_RESPONSE, 3)).is_ok());
         let verdict = wire.sent(NodeId(3), NodeId(1), &message(kind::HEARTBEAT_RESPONSE, 2));

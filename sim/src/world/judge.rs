@@ -1,26 +1,92 @@
-//! Where what happens meets the checkers: each turn's effects, each answer, each handler's start,
-//! each transaction, each restart.
+//! Passes the simulator's events to the checkers: each node's inputs and effects, each reply, each
+//! handler's start and the end of the run.
+
+mod probes;
 
 use dtask_core::ask::{Rejection, Reply, Request};
 use dtask_core::effect::{Effect, Note};
 use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Ticket, Token};
-use dtask_core::spec::AttemptOutcome;
+use dtask_core::node::Input;
 use dtask_core::state::view::TaskStatus;
 
 use super::World;
 use super::call::{Call, id_of};
 use super::node::NodeHost;
 use super::trace::Probe;
+use crate::check::duties::LeaderTurn;
 use crate::check::gaps::Excuses;
 use crate::check::ledger::{After, Meaning};
 use crate::check::{Verdict, answers, history, hold};
 
-/// A leader counts as new for this long.
-const NEW_LEADER_MICROS: u64 = 2_000_000;
+/// How long after healing, and after an election, clocks and connections count as reliable.
+const SETTLED_MICROS: u64 = 8_000_000;
 
 impl World {
-    /// Takes a turn's entries and applied indexes in, before its effects reach anyone.
+    /// Records the requests and worker frames that reach a node, for S65 and S68.
+    pub(super) fn judge_input(&mut self, who: usize, input: &Input) {
+        let host = &mut self.nodes[who];
+        let Some(state) = host.driver.as_ref().map(|driver| driver.machine().state()) else {
+            return;
+        };
+        match input {
+            Input::Ask { ticket, request, by } => self.chain.intents.on_request(
+                *ticket,
+                request,
+                by.as_deref(),
+                state.level(),
+                state.applied_index(),
+            ),
+            Input::Worker { session, frame } => {
+                self.chain.worker_messages.on_frame(frame, state.level());
+                if let Some(instance) = host.offers.instance_of(*session) {
+                    host.duties.on_frame(host.clock.mono(self.at), *session, instance, frame);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks a leader's housekeeping after a turn (S68, L16).
+    fn judge_duties(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+        let mut duties = std::mem::take(&mut self.nodes[who].duties);
+        let (host, now) = (&self.nodes[who], self.nodes[who].clock.mono(self.at));
+        let leader = host.driver.as_ref().map(|it| it.machine()).filter(|node| node.is_leading());
+        if let Some(node) = leader.filter(|_| !self.is_mistaken(who)) {
+            let led = self.at - host.leads_since.unwrap_or(self.at);
+            let is_settled = self.healed && led.min(self.at - self.healed_at) > SETTLED_MICROS;
+            let has_history = is_settled && self.history.down_until + SETTLED_MICROS < self.at;
+            let turn = LeaderTurn {
+                now,
+                at: self.at,
+                effects,
+                state: node.state(),
+                chain: &self.chain,
+                offers: &host.offers,
+                backlog_limit: self.config.history.outbox_bound(),
+                history_through: if has_history { self.history.through() } else { 0 },
+            };
+            duties.s68_nothing_is_early(&turn)?;
+            let is_idle =
+                host.applied == self.chain.len() && host.said.term(host.applied + 1).is_none();
+            // A degraded node can make the leader stop planning on purpose (L9).
+            if is_idle && self.odd.is_none() && duties.wants_sample(now) {
+                let time = self.chain.ledger().at();
+                let time = if is_settled { time.max(self.replicated_now(led)) } else { time };
+                let is_down = |place: usize| match self.nodes.get(place)?.is_up() {
+                    true => (is_settled && self.core.contains(&place)).then_some(false),
+                    false => Some(true),
+                };
+                duties.l16_nothing_stays_due(&turn, time, is_down)?;
+            }
+        } else {
+            duties.on_follower_turn(now);
+        }
+        self.nodes[who].duties = duties;
+        Ok(())
+    }
+
+    /// Checks the effects of a turn (event-loop iteration) before any of them is performed.
     pub(super) fn judge_turn(&mut self, who: usize, effects: &[Effect]) -> Verdict {
         for effect in effects {
             if let Effect::Persist(persist) = effect {
@@ -49,6 +115,7 @@ impl World {
                 Effect::Note(Note::Applied { index }) => applied = Some(*index),
                 Effect::Note(Note::SnapshotInstalled { index }) => {
                     self.mistakes_are_gone(who);
+                    self.nodes[who].applied_at = self.at;
                     self.nodes[who].applied = self.nodes[who].applied.max(*index);
                 }
                 _ => {}
@@ -88,6 +155,8 @@ impl World {
             }
         }
         self.judge_opens(who, effects)?;
+        self.judge_duties(who, effects)?;
+
         for effect in effects {
             if let Effect::Persist(persist) = effect {
                 self.chain.level().s24_nothing_is_written_above_the_level(who, persist)?;
@@ -102,7 +171,7 @@ impl World {
         self.judge_digest(who)
     }
 
-    /// B1: new work on its way takes three quarters of the bound at most, or is one submit (P8.4).
+    /// B1: new work in flight takes at most 75% of the limit, unless it is a single submit (P8.4).
     fn b1_new_work_leaves_room(&self, who: usize) -> Verdict {
         let host = &self.nodes[who];
         let new = host.said.new_work(host.applied);
@@ -131,7 +200,7 @@ impl World {
         Ok(())
     }
 
-    /// S6, on the state that the node itself shows.
+    /// S6 for the node's own state.
     fn judge_digest(&mut self, who: usize) -> Verdict {
         if self.is_mistaken(who) {
             self.mistakes_may_pass(who);
@@ -145,8 +214,8 @@ impl World {
         self.chain.s6_equal_index_equal_rates(who, state)
     }
 
-    /// S9: a marked re-send of a submit whose task was deleted makes nothing (P8.2), unless the end of
-    /// that task had to be forgotten.
+    /// S9: a marked resend for a deleted task creates nothing (P8.2), unless that task's id was
+    /// evicted.
     fn s9_a_marked_re_send_makes_nothing(&self, meaning: Meaning) -> Verdict {
         let Meaning::Created { serial, after: After::OwnDeletion, .. } = meaning else {
             return Ok(());
@@ -155,113 +224,12 @@ impl World {
         Ok(())
     }
 
-    fn probe_meaning(&mut self, who: usize, meaning: Meaning) {
-        let probe = match meaning {
-            Meaning::Nothing | Meaning::Repeated | Meaning::Conflict | Meaning::Stored { .. } => {
-                return;
-            }
-            Meaning::RepeatedAfterEdit => Probe::RepeatedAfterEdit,
-            Meaning::Edited { running, in_line, due } => {
-                let met = [
-                    (running, Probe::EditedRunning),
-                    (in_line, Probe::EditedInLine),
-                    (due, Probe::EditedDue),
-                ];
-                for (_, probe) in met.into_iter().filter(|(met, _)| *met) {
-                    self.probes.hit(probe);
-                }
-                return;
-            }
-            Meaning::EditOvertaken => Probe::EditOvertaken,
-            Meaning::Resumed { missed, retried } => {
-                if retried {
-                    self.probes.hit(Probe::RetryHeld);
-                }
-                if !missed {
-                    return;
-                }
-                Probe::ResumedAfterMisses
-            }
-            Meaning::PauseMet => Probe::PauseMet,
-            Meaning::SkippedAhead => Probe::SkippedAhead,
-            Meaning::Waits(code) => return self.probe_reason(code),
-            Meaning::LimitMet => {
-                let leads = self.nodes[who].leads_since;
-                let new = leads.is_some_and(|since| self.at - since < NEW_LEADER_MICROS);
-                if new { Probe::LimitKept } else { Probe::LimitMet }
-            }
-            Meaning::RequestRepeated => Probe::RequestRepeated,
-            Meaning::RequestReused => Probe::RequestReused,
-            Meaning::Created { serial, .. } if self.chain.ledger().is_at_its_bound(serial) => {
-                Probe::DebounceBound
-            }
-            Meaning::Created { after: After::Deletion, .. } => Probe::SubmittedAnew,
-            Meaning::Created { opened: true, .. } => Probe::OpenedAtOnce,
-            Meaning::Created { opened: false, .. } => return,
-            Meaning::Closed { token: _, outcome, retried } => {
-                match outcome {
-                    AttemptOutcome::TimedOut => self.probes.hit(Probe::TimedOut),
-                    AttemptOutcome::Interrupted => self.probes.hit(Probe::Interrupted),
-                    AttemptOutcome::Succeeded
-                    | AttemptOutcome::Failed
-                    | AttemptOutcome::Lost
-                    | AttemptOutcome::Cancelled => {}
-                }
-                if self.is_full_of_history() {
-                    self.probes.hit(Probe::ClosedBeyondBound);
-                }
-                if !retried {
-                    return;
-                }
-                Probe::Retried
-            }
-            Meaning::Fired { skipped } => {
-                let leads = self.nodes[who].leads_since;
-                if leads.is_some_and(|since| self.at - since < NEW_LEADER_MICROS) {
-                    self.probes.hit(Probe::FiredAfterElection);
-                }
-                if self.is_full_of_history() {
-                    self.probes.hit(Probe::FiredBeyondBound);
-                }
-                if skipped { Probe::FireSkipped } else { Probe::Fired }
-            }
-            Meaning::Triggered => Probe::Triggered,
-            Meaning::Backfilled => Probe::Backfilled,
-            Meaning::Rerun { from_history: false } => Probe::RanAgain,
-            Meaning::Rerun { from_history: true } => Probe::RanAgainFromHistory,
-            Meaning::Revived => Probe::Revived,
-            Meaning::StaleRow => Probe::StaleRow,
-            Meaning::CancelledWaiting => Probe::CancelledWaiting,
-            Meaning::CancelledRunning => Probe::CancelledRunning,
-            Meaning::CancelTooLate => Probe::CancelTooLate,
-            Meaning::StaleReport => Probe::StaleReportRefused,
-            Meaning::Deleted { serial } => {
-                self.promises.deleted(serial, self.at);
-                Probe::Deleted
-            }
-            Meaning::DeletedSince => Probe::DeletedSince,
-            Meaning::Dropped => Probe::ChangesDropped,
-            Meaning::Forbidden => Probe::Forbidden,
-            Meaning::Notified => Probe::Notified,
-            Meaning::NotifiedByDefault => Probe::NotifiedByDefault,
-            Meaning::TimeRanOut => Probe::TimeRanOut,
-            Meaning::UpstreamEnded => Probe::UpstreamEnded,
-            Meaning::Broadcast => Probe::Broadcast,
-            Meaning::StepsStopped => Probe::StepsStopped,
-            Meaning::StepBegan { cleans: true, .. } => Probe::CleanedUp,
-            Meaning::StepBegan { joins: true, .. } => Probe::StepJoins,
-            Meaning::StepBegan { .. } => return,
-        };
-        self.probes.hit(probe);
-    }
-
-    /// P9.5: new work is refused.
+    /// Whether the history backlog is so large that new work is refused (P9.5).
     pub(super) fn is_full_of_history(&self) -> bool {
         self.chain.state().outbox_bytes() > self.config.history.outbox_bound() / 4 * 3
     }
 
-    /// Judges an answer as it leaves a node: S4 and S7 for acknowledged submits, S17's promise, S27
-    /// for views.
+    /// Checks a reply as it leaves a node.
     pub(super) fn judge_answer(
         &mut self,
         who: usize,
@@ -274,6 +242,17 @@ impl World {
         }
         self.s22_a_door_knows_before_its_caller(who, &call.request, reply)?;
         self.judge_request(call, reply)?;
+        self.chain.intents.s65_acknowledged_change_is_committed(
+            ticket,
+            &call.request,
+            call.by.as_deref(),
+            reply,
+        )?;
+        // The reply is as old as the request, and the node may have applied more in the same turn.
+        if self.nodes[who].applied == self.chain.len() && self.nodes[who].applied_at < self.at {
+            self.chain.ledger().s66_reply_matches(&call.request, reply)?;
+            self.chain.ledger().s67_rejection_has_a_reason(&call.request, reply)?;
+        }
         self.judge_word_to_caller(who, ticket, &call.request, reply)?;
         match (&call.request, reply) {
             (Request::Submit(tasks) | Request::Resubmit(tasks), Reply::Submitted(results)) => {
@@ -299,6 +278,7 @@ impl World {
                         serial,
                     )?;
                     self.promises.s7_what_is_accepted_can_be_read(call.asked_at, id, accepted)?;
+                    self.chain.ledger().s66_acceptance_matches(id, accepted)?;
                     let before = self.promises.acknowledged(
                         (who, self.at),
                         &task.id,
@@ -344,7 +324,7 @@ impl World {
         Ok(())
     }
 
-    /// S7 and S9 of what carries a request id.
+    /// S7 and S9 for a request with an id.
     fn judge_request(&mut self, call: &Call, reply: &Reply) -> Verdict {
         let Some(request) = id_of(&call.request) else { return Ok(()) };
         let ledger = self.chain.ledger();
@@ -355,9 +335,9 @@ impl World {
                 }
                 self.promises.s7_an_answered_request_is_in_the_log(self.at, request, ledger)
             }
-            // Where ids are forgotten too soon, so are these.
+            // A small deduplication table also evicts request ids early.
             _ if self.forgets() => Ok(()),
-            // A repeat is told when its task was deleted since.
+            // A repeat is told if its task was deleted in the meantime.
             Reply::Rejected(Rejection::NotFound { id })
                 if ledger.find(id).is_some_and(|(_, task)| task.deleted) =>
             {
@@ -375,14 +355,14 @@ impl World {
         }
     }
 
-    /// S9, the other half of P8.2: only a marked re-send is refused because its id may have been
-    /// forgotten, and only when there were more ids than are kept.
+    /// S9: only a marked resend is refused because its id may have been evicted, and only if the
+    /// table has overflowed (P8.2).
     fn s9_only_a_re_send_is_forgotten(&self, call: &Call) -> Verdict {
         let marked = match &call.request {
             Request::Resubmit(_) => true,
-            Request::Trigger { request, retry, .. } | Request::Cancel { request, retry, .. } => {
-                *retry && request.is_some()
-            }
+            Request::Trigger { request, retry, .. }
+            | Request::Cancel { request, retry, .. }
+            | Request::Backfill { request, retry, .. } => *retry && request.is_some(),
             _ => false,
         };
         let kept = self.chain.ledger().ids_kept();
@@ -395,13 +375,14 @@ impl World {
         Ok(())
     }
 
-    /// Judges the start of a handler: P7.2 (agreed before the worker hears of it), S11, S17.
+    /// Checks the start of a handler: its attempt is committed (P7.2), and S11 and S17 hold.
     pub(super) fn judge_start(&mut self, instance: InstanceId, assignment: &Assignment) -> Verdict {
-        // No worker is excused, frozen, dead or cut off: its watchdog is not (P7.4).
+        // No worker is exempt, even if it is frozen, dead or cut off, because its watchdog is not
+        // (P7.4).
         self.outside.started(self.chain.ledger(), instance, assignment, |_| false)
     }
 
-    /// S11: a lease ended; the handler that had it is dead before (P7.4).
+    /// S11: when a lease expires, its handler is already dead (P7.4).
     pub(super) fn lease_expired(&mut self, token: Token) {
         if let Some(who) = self.workers.iter().position(|w| w.handlers.contains_key(&token)) {
             let what = format!("the lease of {token} ends while worker {} runs it", who + 1);
@@ -409,14 +390,14 @@ impl World {
         }
     }
 
-    /// S18: the newest creation of a task ended in a gap that the database names.
+    /// S18: whether the newest task with this id finished in a gap that the database records.
     fn is_excused(&self, id: &str) -> bool {
         let gaps = self.history.gaps().map(|gap| (gap.from, gap.to));
         let excuses = Excuses::new(gaps, self.chain.departed(), self.chain.state());
         self.chain.ledger().find(id).is_some_and(|(serial, _)| excuses.task(id, serial))
     }
 
-    /// What must hold at the very end: S7, S10, S18 and B1 in full.
+    /// Checks S6, S7, S10 and S18 in full at the end of a run.
     pub(super) fn judge_end(&self) -> Verdict {
         let (ledger, state) = (self.chain.ledger(), self.chain.state());
         self.promises.s7_nothing_acknowledged_is_lost(

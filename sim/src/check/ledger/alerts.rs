@@ -1,13 +1,13 @@
-//! What people are told about skipped fire times (S40) and about failing one-off tasks (S46).
+//! Checks notifications about skipped fire times (S40) and reports of failing one-off tasks (S46).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_core::ask::FailingType;
-use dtask_core::id::{RecordRef, Serial};
+
 use dtask_core::limits;
 use dtask_core::member::SECOND;
-use dtask_core::spec::{Conditions, Event, Overlap};
+use dtask_core::spec::{Event, Overlap};
 use dtask_core::state::{Fire, State};
 use dtask_core::time::Timestamp;
 
@@ -17,42 +17,37 @@ use crate::check::{Verdict, hold};
 /// A failure counts for at least this long.
 const WINDOW: Duration = Duration::from_secs(3_000);
 
-/// The ledger's records for both invariants.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Alerts {
-    /// The fire times that the current entry took.
-    taken: Vec<Taken>,
     /// Schedules and events whose current streak has had its notification.
     notified: BTreeSet<(u64, Event)>,
     /// Finished runs of one-off tasks, by queue and type.
     results: BTreeMap<(Box<str>, Box<str>), Results>,
 }
 
-#[derive(Debug)]
-struct Taken {
+/// What a fire time means for the `missed` and `overlap` streaks of its schedule.
+#[derive(Clone, Debug)]
+pub(super) struct Skip {
     task: u64,
-    conditions: Conditions,
-    /// `conditions` are the cluster's defaults.
-    is_default: bool,
     fire_time: Timestamp,
     missed: bool,
-    /// The unfinished run that costs the schedule a fire time.
-    blocker: Option<RecordRef>,
+    /// The serial of the unfinished run that costs the schedule a fire time.
+    blocker: Option<u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Results {
     failures: Vec<Timestamp>,
     has_success: bool,
 }
 
 impl Ledger {
-    /// Records a fire time, before its run is added.
-    pub(super) fn note_fire(&mut self, fire: &Fire<'_>) {
+    /// Classifies a fire time before its run is added. `None` if it affects no streak.
+    pub(super) fn classify_skip(&self, fire: &Fire<'_>) -> Option<Skip> {
         let (task, missed) = (fire.target.serial.0, fire.skip == Some("misfire"));
-        let Some(record) = self.records.get(&task).filter(|_| missed || fire.skip.is_none()) else {
-            return;
-        };
+        if self.level < SECOND || !missed && fire.skip.is_some() {
+            return None;
+        }
         let replaces = matches!(
             self.policy(task),
             Overlap::BufferLatest | Overlap::CancelRunning | Overlap::TerminateRunning
@@ -62,19 +57,8 @@ impl Ledger {
         let oldest = self.group(task).next();
         let blocker =
             oldest.filter(|(_, run)| !missed && (skips || replaces && run.began.is_some()));
-        let blocker =
-            blocker.map(|(serial, run)| RecordRef { slot: run.slot, serial: Serial(serial) });
-        let defaults = self.default_conditions(record);
-        let is_default = defaults.is_some();
-        let conditions = defaults.unwrap_or_else(|| record.profile.conditions().clone());
-        self.alerts.taken.push(Taken {
-            task,
-            conditions,
-            is_default,
-            fire_time: fire.fire_time,
-            missed,
-            blocker,
-        });
+        let blocker = blocker.map(|(serial, _)| serial);
+        Some(Skip { task, fire_time: fire.fire_time, missed, blocker })
     }
 
     /// A revived schedule starts without a streak.
@@ -82,36 +66,30 @@ impl Ledger {
         self.alerts.notified.retain(|(serial, _)| *serial != task);
     }
 
-    /// The notifications that the entry owes for its fire times, each as `TASK~EVENT`.
-    pub(super) fn owed_for_skips(&mut self, state: &State) -> Vec<String> {
-        let mut owed = Vec::new();
-        let taken = std::mem::take(&mut self.alerts.taken);
-        for it in taken.into_iter().filter(|_| state.level() >= SECOND) {
-            let notified = &mut self.alerts.notified;
-            if !it.missed {
-                notified.remove(&(it.task, Event::Missed));
-            }
-            let (event, is_late) = match it.blocker.and_then(|run| state.run_of(run)) {
-                Some((_, run)) => {
-                    let late_after = it.conditions.late_after_ms.unwrap_or(600_000);
-                    let age = it.fire_time.since(run.scheduled_for);
-                    (Event::Overlap, age >= Duration::from_millis(late_after))
-                }
-                None if it.missed => (Event::Missed, true),
-                None => {
-                    notified.remove(&(it.task, Event::Overlap));
-                    continue;
-                }
-            };
-            let fallback = it.conditions.url(Event::Late).filter(|_| is_late);
-            let url = it.conditions.url(event).or(fallback);
-            match url.filter(|_| notified.insert((it.task, event))) {
-                Some(url) if it.is_default => self.owe_default(it.task, event, url),
-                Some(_) => owed.push(format!("{}~{}", self.records[&it.task].id, event.name())),
-                None => {}
-            }
+    /// Expects the notification that starts a streak, or ends the streak.
+    pub(super) fn owe_for_skip(&mut self, Skip { task, fire_time, missed, blocker }: Skip) {
+        let record = &self.records[&task];
+        let defaults = self.default_conditions(record);
+        let conditions = defaults.clone().unwrap_or_else(|| record.profile.conditions().clone());
+        let notified = &mut self.alerts.notified;
+        if !missed {
+            notified.remove(&(task, Event::Missed));
         }
-        owed
+        let (event, number, is_late) = match blocker.map(|run| &self.records[&run].visible) {
+            Some(run) => {
+                let late_after = Duration::from_millis(conditions.late_after_ms.unwrap_or(600_000));
+                (Event::Overlap, run.number, fire_time.since(run.scheduled_for) >= late_after)
+            }
+            None if missed => (Event::Missed, record.runs.len() as u32, true),
+            None => {
+                notified.remove(&(task, Event::Overlap));
+                return;
+            }
+        };
+        let url = conditions.url(event).or(conditions.url(Event::Late).filter(|_| is_late));
+        if let Some(url) = url.filter(|_| notified.insert((task, event))) {
+            self.owe_notification(task, number, event, url, defaults.is_some());
+        }
     }
 
     /// S24: at level 1 no task names an event that release 0.1.0 cannot decode.
@@ -125,6 +103,11 @@ impl Ledger {
             hold!("S24", !is_new, "{} names a level 2 event at level 1", task.id);
         }
         Ok(())
+    }
+
+    /// Forgets the finished runs that S46 counts.
+    pub fn forget_results(&mut self) {
+        self.alerts.results.clear();
     }
 
     /// Records the end of a run.

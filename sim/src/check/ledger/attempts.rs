@@ -1,9 +1,12 @@
-//! Attempts open and close: S11–S14 and the waits between them.
+//! Checks the start and end of attempts, and the waits between them (S11 to S14).
 
 use dtask_core::id::{InstanceId, RecordRef, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Applied, Close};
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::record::AttemptResult;
+use super::views::failure_reason;
 use super::{Attempt, End, Entry, Ledger, Meaning, policy};
 use crate::check::{Verdict, Violation, hold};
 
@@ -45,6 +48,9 @@ impl Ledger {
             record.deadline().is_none_or(|end| entry.at < end),
             "token {token} opens {id} after its deadline"
         );
+        let is_registered =
+            instance == InstanceId::SCHEDULER || self.instances.contains_key(&instance);
+        hold!("S43", is_registered, "token {token} opens {id} on the unregistered {instance}");
         record.flow.saved = vec![record.flow.saved.pop().unwrap_or_default()];
         record.counted += 1;
         let most = 1 + u32::from(record.profile.retry.max_retries);
@@ -52,12 +58,23 @@ impl Ledger {
         record.open = Some(token);
         *self.open_by_instance.entry(instance).or_default() += 1;
         self.newest_of.insert(instance, token);
-        let attempt = Attempt { serial, instance, opened_at: entry.at, outcome: None };
+        record.visible.attempts += 1;
+        record.visible.last_token = Some(token);
+        let attempt = Attempt {
+            serial,
+            instance,
+            opened_at: entry.at,
+            outcome: None,
+            number: record.visible.attempts,
+            level: self.level,
+            stop: None,
+            result: None,
+        };
         self.attempts.insert(token, attempt);
         Ok(meaning)
     }
 
-    /// S11: tokens strictly increase.
+    /// S11: fencing tokens strictly increase.
     fn s11_tokens_increase(&mut self, token: Token) -> Verdict {
         let newest = self.newest_token;
         hold!("S11", token > newest, "token {token} is given after token {newest}");
@@ -84,6 +101,14 @@ impl Ledger {
             return Err(Violation::new("S8", format!("token {token} closes unknown {serial}")));
         };
         attempt.outcome = Some(close.outcome);
+        let is_lost = close.outcome == AttemptOutcome::Lost;
+        attempt.result = Some(AttemptResult {
+            text_hashes: [close.output, close.tail].map(xxh3_64),
+            error: close.error.into(),
+            exit_code: close.exit_code,
+            started_at: close.started_at,
+            finished_at: if is_lost { Some(entry.at) } else { close.finished_at },
+        });
         if let Some(open) = self.open_by_instance.get_mut(&attempt.instance) {
             *open -= 1;
         }
@@ -102,7 +127,8 @@ impl Ledger {
             close.outcome
         );
         let (least, most) = policy::waits(record, close);
-        // Where the jitter of a backoff decides, the state's word counts.
+        // The ledger does not know the backoff's jitter. Where that decides, either answer is
+        // accepted.
         let next = entry.at.plus_micros(if retried { least } else { most });
         let wanted = policy::goes_on(record, close);
         let given_up = wanted && (unknown || record.deadline().is_some_and(|end| end <= next));
@@ -130,14 +156,19 @@ impl Ledger {
             self.leave_queue(&profile);
             return Ok(Meaning::Closed { token, outcome: close.outcome, retried });
         }
+        let is_past_deadline = close.outcome == AttemptOutcome::TimedOut
+            && record.deadline().is_some_and(|end| end <= entry.at);
+        record.visible.reason = if unknown && !record.cancelled {
+            "outcome_unknown".into()
+        } else if given_up || is_past_deadline && !record.cancelled {
+            "deadline".into()
+        } else {
+            failure_reason(close.outcome, close.error)
+        };
         let end = match close.outcome {
-            _ if given_up => End::Failed,
             AttemptOutcome::Succeeded => End::Succeeded,
-            AttemptOutcome::Cancelled => End::Cancelled,
-            AttemptOutcome::Failed | AttemptOutcome::TimedOut | AttemptOutcome::Lost => {
-                if record.cancelled { End::Cancelled } else { End::Failed }
-            }
-            AttemptOutcome::Interrupted => End::Cancelled,
+            _ if failed => End::Failed,
+            _ => End::Cancelled,
         };
         self.leave_queue(&profile);
         self.end(serial, end, entry.at);
@@ -146,7 +177,7 @@ impl Ledger {
         Ok(Meaning::Closed { token, outcome: close.outcome, retried })
     }
 
-    /// S12: a token that is not the record's open attempt changes nothing.
+    /// S12: a fencing token that is not the run's open attempt changes nothing.
     fn s12_only_the_open_token_closes(
         &self,
         target: RecordRef,

@@ -1,11 +1,13 @@
-//! Backfills: each fire time of the range runs once, and the schedule's own go on as if there were none
-//! (S39).
+//! S39: a backfill runs each fire time of its range once, and does not affect the schedule's
+//! regular fire times.
 
+use dtask_core::limits::UNFINISHED_RUNS_MAX;
 use dtask_core::spec::Rule;
-use dtask_core::state::view::BackfillView;
+use dtask_core::state::view::{BackfillView, RunCause};
 use dtask_core::state::{Applied, Backfill, Fire};
+use dtask_core::time::Timestamp;
 
-use super::{Entry, Kind, Ledger, Meaning, Record};
+use super::{Entry, Kind, Ledger, Meaning, Record, Said};
 use crate::check::timetable::Timetable;
 use crate::check::{Violation, hold};
 
@@ -16,6 +18,13 @@ impl Ledger {
         backfill: &Backfill<'_>,
         answer: Applied,
     ) -> Result<Meaning, Violation> {
+        if let Some(key) = backfill.key {
+            let said = Said::Backfill(self.id_of(backfill.target.serial.0), key.content);
+            let meaning = self.request(entry.at, key.request, said, answer)?;
+            if meaning != Meaning::Nothing {
+                return Ok(meaning);
+            }
+        }
         if answer != Applied::Done {
             return Ok(Meaning::Nothing);
         }
@@ -39,7 +48,8 @@ impl Ledger {
             let past = new.end <= entry.at.plus_micros(1);
             hold!("S39", own && past, "{id} backfills up to {}, and fires at {next:?}", new.end);
             if next.is_none() && matches!(recurrence.rule, Rule::Every { start: None, .. }) {
-                // It fires no more: its latest fire time is one, perhaps by another rule; or any moment is.
+                // The schedule no longer fires, so the period's phase comes from its latest fire
+                // time, or else from the backfill.
                 let known = taken.last().copied().unwrap_or(new.next);
                 *timetable = Timetable::of(recurrence, known);
             }
@@ -51,7 +61,7 @@ impl Ledger {
         Ok(Meaning::Nothing)
     }
 
-    /// The second hand takes a fire time.
+    /// Applies a `Fire` command that advances a backfill cursor.
     pub(super) fn fire_again(
         &mut self,
         entry: Entry<'_>,
@@ -62,10 +72,7 @@ impl Ledger {
         let Applied::Fired { run, opened } = answer else {
             return self.refused((serial, fire.fire_time.as_micros().unsigned_abs()), answer);
         };
-        let under_way = self.unfinished().filter(|(_, run)| {
-            run.backfilled && matches!(run.kind, Kind::Run { parent } if parent == serial)
-        });
-        let under_way = under_way.count();
+        let under_way = self.backfill_runs(serial);
         let Some(Record { id, profile, kind: Kind::Recurring { timetable, hand, .. }, .. }) =
             self.records.get_mut(&serial)
         else {
@@ -100,15 +107,35 @@ impl Ledger {
         self.add(run, id, Kind::Run { parent: serial }, profile, time)?;
         if let Some(run) = self.records.get_mut(&run.serial.0) {
             (run.by_hand, run.beside, run.backfilled) = (true, true, true);
+            (run.visible.cause, run.visible.scheduled_for) = (RunCause::Backfill, time);
         }
-        self.number(serial, Some(run.serial.0));
+        self.add_run(serial, run.serial.0);
         if let Some(token) = opened {
             self.open(entry, run, token, fire.open.unwrap_or_default())?;
         }
         Ok(Meaning::Backfilled)
     }
 
-    /// Whether no run but those of a backfill is unfinished.
+    /// The number of a schedule's unfinished backfill runs.
+    fn backfill_runs(&self, task: u64) -> usize {
+        self.runs_left(task).iter().filter(|run| self.records[*run].backfilled).count()
+    }
+
+    /// The schedules whose backfill can create a run now, each with that run's fire time.
+    pub fn due_backfills(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        self.schedules.iter().filter(|_| self.valve("").is_none()).filter_map(|&serial| {
+            let Kind::Recurring { hand: Some(cursor), unfinished, .. } =
+                &self.records[&serial].kind
+            else {
+                return None;
+            };
+            let has_room = self.backfill_runs(serial) < cursor.parallel as usize
+                && unfinished.len() < UNFINISHED_RUNS_MAX / 2;
+            has_room.then_some((serial, cursor.next))
+        })
+    }
+
+    /// Whether a schedule has no unfinished run apart from backfill runs.
     pub(super) fn is_at_rest(&self, task: u64) -> bool {
         let backfilled = |run: &u64| self.records.get(run).is_none_or(|run| run.backfilled);
         self.runs_left(task).iter().all(backfilled)

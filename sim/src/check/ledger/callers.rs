@@ -1,285 +1,264 @@
-//! Whose commands take effect, and what is put on record of them: by a list of passes of its own (S22, S31).
-
-use std::collections::BTreeMap;
-use xxhash_rust::xxh3::xxh3_64;
+//! Checks which callers' commands take effect (S22) and the audit entries that they leave (S31),
+//! against the ledger's own table of access tokens.
 
 use dtask_core::id::RecordRef;
-use dtask_core::pass::{Pass, Role};
-use dtask_core::spec::Profile;
-use dtask_core::state::Rerun;
-use dtask_core::state::{Applied, Backfill, By, Command, Refusal, Start};
-use dtask_core::time::Timestamp;
+use dtask_core::pass::{Passes, Role};
+use dtask_core::spec::{Profile, steps};
+use dtask_core::state::{Act, Applied, By, Command, Refusal, RequestId, Start, Verb, Wish};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::Record;
-use super::{Entry, Kind, Ledger};
-use crate::check::{Verdict, hold};
+use super::access::Scope;
+use super::{Entry, Kind, Ledger, Record};
+use crate::check::{Verdict, Violation, hold};
 
-/// Whoever an entry speaks for.
-type Caller = (Box<str>, Option<[u8; 32]>);
-
-/// What is known of callers.
-#[derive(Debug, Default)]
+/// Access tokens, and the audit entries that the current log entry must produce.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Callers {
-    passes: BTreeMap<Box<str>, Pass>,
-    now: Option<Caller>,
-    /// Who did something in this entry, and to what.
-    acts: Vec<(Box<str>, Box<str>)>,
+    pub(super) passes: Passes,
+    /// Each `detail` is only the start of the expected text.
+    audit: Vec<Act>,
 }
 
-/// Roles in the order in which each includes those before it; a worker asks for nothing.
-const LADDER: [Role; 4] = [Role::Read, Role::Submit, Role::Operate, Role::Admin];
-
-impl Callers {
-    /// Another entry: nobody is named yet.
-    pub(super) fn begin(&mut self) {
-        self.now = None;
-    }
-
-    pub(super) fn speak(&mut self, by: Option<&By<'_>>) {
-        self.now = by.map(|by| (by.name.into(), by.hash));
-    }
-
-    /// A pass was made, or taken back.
-    fn pass(&mut self, name: &str, pass: Option<&Pass>) {
-        match pass {
-            Some(pass) => self.passes.insert(name.into(), pass.clone()),
-            None => self.passes.remove(name),
-        };
-    }
+/// Whether a token permits a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Permission {
+    Granted,
+    Denied,
+    /// The answer depends on whether a finished task is still in memory.
+    Unknown,
 }
 
-/// What a command wants to touch.
-struct Wish {
-    /// Something may start by it.
-    starts: bool,
-    least: Role,
-    profiles: Vec<Profile>,
-    /// A whole queue, or all of them.
-    queue: Option<Box<str>>,
-    /// What is written of it, if something is.
-    target: Option<Box<str>>,
-    /// As the task stands by the log, if it is in memory: nobody else can tell.
-    perhaps: Option<Profile>,
-}
+impl Permission {
+    const fn of(is_granted: bool) -> Self {
+        if is_granted { Self::Granted } else { Self::Denied }
+    }
 
-impl Wish {
-    fn of_queue(queue: &str) -> Self {
-        Self {
-            starts: false,
-            least: Role::Operate,
-            profiles: Vec::new(),
-            queue: Some(queue.into()),
-            target: Some(queue.into()),
-            perhaps: None,
+    const fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Denied, _) | (_, Self::Denied) => Self::Denied,
+            (Self::Unknown, _) | (_, Self::Unknown) => Self::Unknown,
+            (Self::Granted, Self::Granted) => Self::Granted,
         }
+    }
+
+    /// The permission that concerns `task`, which counts only while the task is in memory.
+    const fn if_in_memory(self, task: &Record) -> Self {
+        let may_be_absent = task.done.is_some() || task.back_at > 0;
+        if matches!(self, Self::Denied) && may_be_absent { Self::Unknown } else { self }
     }
 }
 
 impl Ledger {
-    /// S22: a command takes effect exactly when its caller's pass is valid at its index and reaches the
-    /// task as it is and as it becomes. Tells whether it was turned away.
-    pub(super) fn s22_a_caller_reaches_no_further(
+    /// S22: a command takes effect exactly when its caller's token is valid at its index and covers
+    /// the task before and after it. Returns whether the command was forbidden.
+    pub(super) fn s22_command_is_authorized(
         &mut self,
         entry: Entry<'_>,
         command: &Command<'_>,
         answer: Applied,
-    ) -> Result<bool, crate::check::Violation> {
-        let forbidden = answer == Applied::Refused(Refusal::Forbidden);
-        let Some((name, hash)) = self.callers.now.clone() else {
-            hold!("S22", !forbidden, "{command:?} is forbidden, and nobody asked for it");
-            self.agreed(command, answer);
-            return Ok(false);
-        };
-        let Some(wish) = self.wish(entry, command) else { return Ok(forbidden) };
-        if let Some(hash) = hash {
-            let valid =
-                |pass: &&Pass| pass.hash == hash && pass.until.is_none_or(|end| entry.at < end);
-            let pass = self.callers.passes.get(&name).filter(valid);
-            let (started, before) = self.further(command, &wish);
-            let may = pass.is_some_and(|pass| {
-                reaches(pass, &wish)
-                    && started.iter().all(|it| touches(pass, it))
-                    && (!wish.starts
-                        || wish.profiles.iter().all(|it| {
-                            it.conditions().notify.is_empty()
-                                || pass.starts("http") && pass.covers_queue("notify")
-                        }))
-            });
-            let elsewhere = |task: &Profile| pass.is_some_and(|pass| !touches(pass, task));
-            let moved = wish.perhaps.iter().chain(before).any(elsewhere);
-            hold!(
-                "S22",
-                may != forbidden || moved,
-                "{name} may {}do {command:?}, and it was answered {answer:?}",
-                if may { "" } else { "not " }
-            );
-        }
-        let done = !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. });
-        if let Some(target) = wish.target.filter(|_| done) {
-            let actor = if hash.is_some() { name } else { Box::default() };
-            self.callers.acts.push((actor, target));
-        }
-        self.agreed(command, answer);
-        Ok(forbidden)
-    }
-
-    /// Steps that start by a command, and tasks that these come after: the latter count while in memory.
-    fn further(&self, command: &Command<'_>, wish: &Wish) -> (Vec<&Profile>, Vec<&Profile>) {
-        let held = |target: &RecordRef| match self.records.get(&target.serial.0)? {
-            Record { kind: Kind::Run { parent }, .. } => Some(self.records[parent].payload),
-            task => Some(task.payload),
-        };
-        let tables = match command {
-            Command::Create(create) => vec![Some(xxh3_64(create.payload))],
-            Command::Again { rerun: Rerun { payload: Some(_), .. }, .. } => Vec::new(),
-            Command::Again { past, .. }
-            | Command::DeletePast { past, .. }
-            | Command::Revive { past, .. } => {
-                vec![Some(xxh3_64(past.payload))]
+    ) -> Result<bool, Violation> {
+        let is_forbidden = answer == Applied::Refused(Refusal::Forbidden);
+        let permission = match entry.by {
+            Some(By { name, hash: Some(hash) }) => {
+                let grant = self.callers.passes.get(name).filter(|grant| {
+                    grant.hash == hash && grant.until.is_none_or(|end| entry.at < end)
+                });
+                grant.map_or(Permission::Denied, |it| self.permission(Scope(it), entry, command))
             }
-            Command::Update(update) => vec![held(&update.target), Some(xxh3_64(update.payload))],
-            Command::Cancel { target, .. }
-            | Command::Delete { target, .. }
-            | Command::Pause { target, .. }
-            | Command::Resume { target, .. }
-            | Command::Trigger { target, .. }
-            | Command::Backfill(Backfill { target, .. }) => {
-                vec![held(target)]
-            }
-            _ => return Default::default(),
+            // The leader itself, or a client with the cluster key.
+            Some(By { hash: None, .. }) | None => Permission::Granted,
         };
-        let tables =
-            tables.into_iter().zip(&wish.profiles).filter(|(_, task)| &*task.kind == "steps");
-        let steps = tables.filter_map(|(table, _)| self.flows.tables.get(&table?)).flatten();
-        let before = wish.profiles.iter().flat_map(|task| &task.conditions().after);
-        (
-            steps.map(|step| &step.work.profile).collect(),
-            before
-                .filter_map(|id| self.find(id))
-                .flat_map(|(_, task)| {
-                    let steps = self.flows.tables.get(&task.payload).into_iter().flatten();
-                    steps.map(|step| &step.work.profile).chain([&task.profile])
-                })
-                .collect(),
-        )
-    }
-
-    fn agreed(&mut self, command: &Command<'_>, answer: Applied) {
+        let is_right = match permission {
+            Permission::Granted => !is_forbidden,
+            Permission::Denied => is_forbidden,
+            Permission::Unknown => true,
+        };
+        hold!(
+            "S22",
+            is_right,
+            "{command:?} is answered {answer:?}, but {:?} is {permission:?} for {:?}",
+            entry.by.and_then(|by| self.callers.passes.get(by.name)),
+            entry.by
+        );
+        if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
+            let audit = entry.by.and_then(|by| self.audit_entry(by, command));
+            self.callers.audit.extend(audit);
+        }
         if let (Command::Pass { name, pass }, Applied::Done) = (command, answer) {
-            self.callers.pass(name, pass.as_deref());
+            if let Some(pass) = pass {
+                // A repeat keeps the first grant.
+                self.callers.passes.entry((*name).into()).or_insert(*pass.clone());
+            } else {
+                self.callers.passes.remove(*name);
+            }
         }
+        Ok(is_forbidden)
     }
 
-    /// S31: what callers did in the last entry, to compare with what is on its way to history.
-    pub fn take_acts(&mut self) -> Vec<(Box<str>, Box<str>)> {
-        std::mem::take(&mut self.callers.acts)
-    }
-
-    fn wish(&self, entry: Entry<'_>, command: &Command<'_>) -> Option<Wish> {
-        let task = |serial: u64, becomes: Option<Profile>| {
-            let record = self.records.get(&serial);
-            let owner = match record.map(|record| &record.kind) {
-                Some(Kind::Run { parent }) => self.records.get(parent),
-                _ => record,
-            };
-            let held = owner.map(|owner| owner.profile.clone());
-            Wish {
-                starts: false,
-                least: Role::Submit,
-                profiles: held.into_iter().chain(becomes).collect(),
-                queue: None,
-                target: owner.map(|owner| owner.id.clone()),
-                perhaps: None,
-            }
+    fn permission(&self, scope: Scope<'_>, entry: Entry<'_>, command: &Command<'_>) -> Permission {
+        let task_of = |target: &RecordRef| self.record(self.task_of(target.serial.0));
+        let sees =
+            |target| task_of(target).map_or(Permission::Granted, |task| self.may_see(scope, task));
+        let starts = |task: Option<&Record>| {
+            task.map_or(Permission::Granted, |task| {
+                self.may_run(scope, &task.profile, task.payload).if_in_memory(task)
+            })
         };
-        let new = |profile: u16, target: Option<Box<str>>| Wish {
-            starts: true,
-            least: Role::Submit,
-            profiles: entry.bytes.profile(profile).into_iter().collect(),
-            queue: None,
-            target,
-            perhaps: None,
+        let starts_new = |profile: u16, payload: &[u8]| match entry.bytes.profile(profile) {
+            Ok(profile) => self.may_run(scope, &profile, xxh3_64(payload)),
+            Err(_) => Permission::Unknown,
         };
-        Some(match command {
+        let uses = |id: &str| Permission::of(scope.may_use_id(id));
+        let uses_key =
+            |key: Option<RequestId<'_>>| key.map_or(Permission::Granted, |key| uses(key.request));
+        let (role, permission) = match command {
             Command::Create(create) => {
-                let recurs = matches!(create.start, Start::Recurring { .. });
-                new(create.profile, recurs.then(|| create.id.into()))
-            }
-            Command::Again { past, .. }
-            | Command::DeletePast { past, .. }
-            | Command::Revive { past, .. } => {
-                let perhaps = self.find(past.id).map(|(_, task)| task.profile.clone());
-                Wish { perhaps, ..new(past.profile, Some(past.id.into())) }
+                (Role::Submit, uses(create.id).and(starts_new(create.profile, create.payload)))
             }
             Command::Update(update) => {
-                let becomes = entry.bytes.profile(update.profile).ok();
-                Wish { starts: true, ..task(update.target.serial.0, becomes) }
+                let new = starts_new(update.profile, update.payload);
+                (Role::Submit, starts(task_of(&update.target)).and(new))
             }
-            Command::Cancel { target, .. }
-            | Command::Delete { target, .. }
-            | Command::Pause { target, .. } => task(target.serial.0, None),
-            Command::Resume { target, .. }
-            | Command::Trigger { target, .. }
-            | Command::Backfill(Backfill { target, .. }) => {
-                Wish { starts: true, ..task(target.serial.0, None) }
+            Command::Again { past, .. }
+            | Command::DeletePast { past, .. }
+            | Command::Revive { past, .. } => {
+                let (payload, key) = match command {
+                    Command::Again { rerun, .. } => (rerun.payload, rerun.key),
+                    _ => (None, None),
+                };
+                let current = starts(self.find(past.id).map(|(_, task)| task));
+                let archived = starts_new(past.profile, payload.unwrap_or(past.payload));
+                (Role::Submit, uses(past.id).and(uses_key(key)).and(current).and(archived))
             }
-            Command::Claim { .. } => Wish {
-                starts: false,
-                least: Role::Submit,
-                profiles: Vec::new(),
-                queue: None,
-                target: None,
-                perhaps: None,
-            },
-            Command::Valve { queue, .. } | Command::Limit { queue, .. } => Wish::of_queue(queue),
-            Command::SkipAhead => Wish::of_queue(""),
-            Command::Pass { name, .. } => Wish {
-                starts: false,
-                least: Role::Admin,
-                profiles: Vec::new(),
-                queue: None,
-                target: Some((*name).into()),
-                perhaps: None,
-            },
-            Command::Settings(_) => Wish { least: Role::Admin, queue: None, ..Wish::of_queue("") },
-            // Nobody asks for these.
-            _ => return None,
+            Command::Cancel { target, key } => {
+                // The run can have left memory even though its task has not.
+                let run = self.record(target.serial.0);
+                let seen = run.map_or(Permission::Granted, |run| sees(target).if_in_memory(run));
+                (Role::Submit, seen.and(uses_key(*key)))
+            }
+            Command::Delete { target, .. } | Command::Pause { target, .. } => {
+                (Role::Submit, sees(target))
+            }
+            Command::Trigger { target, rerun } => {
+                let own = task_of(target).zip(rerun.payload).map(|(task, payload)| {
+                    self.may_run(scope, &task.profile, xxh3_64(payload)).if_in_memory(task)
+                });
+                let own = own.unwrap_or(Permission::Granted);
+                (Role::Submit, starts(task_of(target)).and(own).and(uses_key(rerun.key)))
+            }
+            Command::Resume { target, .. } => (Role::Submit, starts(task_of(target))),
+            Command::Backfill(backfill) => {
+                (Role::Submit, starts(task_of(&backfill.target)).and(uses_key(backfill.key)))
+            }
+            Command::Claim { request, .. } => (Role::Submit, uses(request)),
+            Command::Valve { queue, .. } | Command::Limit { queue, .. } => {
+                (Role::Operate, Permission::of(scope.may_operate(queue)))
+            }
+            Command::SkipAhead => (Role::Operate, Permission::of(scope.may_operate(""))),
+            Command::Pass { .. } | Command::Settings(_) => (Role::Admin, Permission::Granted),
+            // The leader must not propose its own commands in a caller's name.
+            _ => return Permission::Denied,
+        };
+        permission.and(Permission::of(scope.has_role(role)))
+    }
+
+    /// The profiles of a task and of its steps. `payload` is the hash of its payload.
+    fn profiles<'a>(
+        &'a self,
+        task: &'a Profile,
+        payload: u64,
+    ) -> impl Iterator<Item = &'a Profile> {
+        let table = self.flows.tables.get(&payload).filter(|_| *task.kind == *steps::KIND);
+        table.into_iter().flatten().map(|step| &step.work.profile).chain([task])
+    }
+
+    fn may_see(&self, scope: Scope<'_>, task: &Record) -> Permission {
+        let sees_all = self.profiles(&task.profile, task.payload).all(|it| scope.sees(it));
+        Permission::of(sees_all).if_in_memory(task)
+    }
+
+    /// A token must cover everything that a task starts, and every task whose result it receives.
+    fn may_run(&self, scope: Scope<'_>, task: &Profile, payload: u64) -> Permission {
+        let starts = Permission::of(self.profiles(task, payload).all(|it| scope.may_start(it)));
+        task.conditions().after.iter().fold(starts, |permission, id| {
+            let upstream = self.find(id).map(|(_, upstream)| self.may_see(scope, upstream));
+            permission
+                .and(Permission::of(scope.may_use_id(id)))
+                .and(upstream.unwrap_or(Permission::Granted))
         })
     }
-}
 
-fn listed(list: &[Box<str>], word: &str) -> bool {
-    list.is_empty() || list.contains(&word.into())
-}
+    fn audit_entry(&self, by: By<'_>, command: &Command<'_>) -> Option<Act> {
+        let id = |target: &RecordRef| self.id_of(target.serial.0);
+        let rerun = |wish| match wish {
+            Wish::Trigger => (Verb::Trigger, String::new()),
+            Wish::RetryLatest => (Verb::Retry, String::new()),
+            Wish::Retry(run) => (Verb::Retry, format!("run {run}")),
+        };
+        let plain = |verb| (verb, String::new());
+        let ((verb, detail), target) = match command {
+            Command::Create(create) if matches!(create.start, Start::Recurring { .. }) => {
+                (plain(Verb::Submit), create.id.into())
+            }
+            Command::Update(update) => (plain(Verb::Update), id(&update.target)),
+            Command::Pause { target, note } => ((Verb::Pause, (*note).into()), id(target)),
+            Command::Resume { target, .. } => (plain(Verb::Resume), id(target)),
+            Command::Revive { past, .. } => (plain(Verb::Resume), past.id.into()),
+            Command::Cancel { target, .. } => {
+                let run = self.record(target.serial.0);
+                let run = run.filter(|run| matches!(run.kind, Kind::Run { .. }));
+                let detail = run.map(|run| format!("run {}", run.run_number()));
+                ((Verb::Cancel, detail.unwrap_or_default()), id(target))
+            }
+            Command::Trigger { target, rerun: options } => (rerun(options.wish), id(target)),
+            Command::Again { past, rerun: options } => (rerun(options.wish), past.id.into()),
+            Command::Delete { target, .. } => (plain(Verb::Delete), id(target)),
+            Command::DeletePast { past, .. } => (plain(Verb::Delete), past.id.into()),
+            Command::Backfill(backfill) => {
+                let range = backfill.hand.map(|it| format!("from {} to {}", it.next, it.end));
+                ((Verb::Backfill, range.unwrap_or_else(|| "stopped".into())), id(&backfill.target))
+            }
+            Command::Valve { queue, pause } => {
+                let verb = match (*queue, pause) {
+                    ("", Some(_)) => Verb::PauseCluster,
+                    ("", None) => Verb::ResumeCluster,
+                    (_, Some(_)) => Verb::PauseQueue,
+                    (_, None) => Verb::ResumeQueue,
+                };
+                ((verb, pause.unwrap_or("").into()), (*queue).into())
+            }
+            Command::SkipAhead => (plain(Verb::ResumeCluster), Box::default()),
+            Command::Limit { queue, .. } => (plain(Verb::LimitQueue), (*queue).into()),
+            Command::Pass { name, pass: Some(grant) } => {
+                ((Verb::CreateToken, grant.role.name().into()), (*name).into())
+            }
+            Command::Pass { name, pass: None } => (plain(Verb::RevokeToken), (*name).into()),
+            Command::Settings(_) => (plain(Verb::UpdateSettings), Box::default()),
+            _ => return None,
+        };
+        let by = by.hash.map_or("", |_| by.name).into();
+        Some(Act { at: self.at, by, verb, target, detail: detail.into() })
+    }
 
-fn touches(pass: &Pass, profile: &Profile) -> bool {
-    listed(&pass.queues, &profile.queue) && listed(&pass.kinds, &profile.kind)
-}
+    /// S31: a log entry adds one audit entry for each client action, and no others.
+    pub fn s31_audit_matches<'a>(&mut self, found: impl Iterator<Item = &'a Act>) -> Verdict {
+        let (expected, found) = (std::mem::take(&mut self.callers.audit), Vec::from_iter(found));
+        let matches = |(expected, found): (&Act, &&Act)| {
+            found.detail.starts_with(&*expected.detail)
+                && **found == Act { detail: found.detail.clone(), ..expected.clone() }
+        };
+        hold!(
+            "S31",
+            expected.len() == found.len() && expected.iter().zip(&found).all(matches),
+            "the audit log has {found:?} for {expected:?}"
+        );
+        Ok(())
+    }
 
-fn reaches(pass: &Pass, wish: &Wish) -> bool {
-    let rank = |role| LADDER.iter().position(|step| *step == role);
-    let high = rank(pass.role) >= rank(wish.least) && pass.role != Role::Worker;
-    let tasks = wish.profiles.iter().all(|profile| {
-        // Those of a key take each other's place whatever their types.
-        let shares = wish.starts && profile.debounce.is_some() && !pass.kinds.is_empty();
-        touches(pass, profile) && !shares
-    });
-    let queue = match wish.queue.as_deref() {
-        None => true,
-        Some("") => pass.queues.is_empty() && pass.kinds.is_empty(),
-        Some(queue) => listed(&pass.queues, queue) && pass.kinds.is_empty(),
-    };
-    high && tasks && queue
-}
-
-/// S31: each act of a caller is on its way to history with his name, and nothing else is.
-pub fn s31_acts_have_their_actors<'a>(
-    at: Timestamp,
-    expected: &[(Box<str>, Box<str>)],
-    found: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Verdict {
-    let found: Vec<_> = found.collect();
-    let expected: Vec<_> = expected.iter().map(|(by, target)| (&**by, &**target)).collect();
-    hold!("S31", found == expected, "at {at} {expected:?} were done; on record are {found:?}");
-    Ok(())
+    /// S22: the state has exactly the access tokens that the log created and did not revoke.
+    pub(super) fn s22_grants_match(&self, found: &Passes) -> Verdict {
+        let expected = &self.callers.passes;
+        hold!("S22", found == expected, "the state has the tokens {found:?}, not {expected:?}");
+        Ok(())
+    }
 }

@@ -1,103 +1,122 @@
-//! What follows in an entry without a command of its own: ends by a timeout or a deadline (S41),
-//! notifications (S40), and in `steps` what runs wait for. Each thing that the state did must have its cause
-//! in the ledger's books, and nothing that has one may be left undone.
+//! Checks what an entry does after its commands: timeouts and deadlines (S41), notifications (S40)
+//! and workflow steps (S36). Everything that the state did must have a cause in the ledger, and
+//! every cause must have its effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dtask_core::id::{InstanceId, RecordRef, Serial};
+use dtask_core::id::{InstanceId, RecordRef};
 use dtask_core::spec::steps::Step;
-use dtask_core::spec::{Event, StopWhy};
+use dtask_core::spec::{Event, OnFailure, StopWhy};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Changes, Finished, State};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::derived::Notification;
 use super::steps::{Graph, Outcome};
 use super::{End, Kind, Ledger, Meaning, Record};
 use crate::check::{Verdict, Violation, hold};
 
-/// What the ledger keeps of a run for that.
+/// The parts of a run's record that concern its conditions and steps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Flow {
-    /// When it came into the log, and when it was due.
-    born: Timestamp,
-    due: Timestamp,
-    /// Since when its `queue_timeout` counts, at the earliest and at the latest: jitter is not known here.
+    /// The earliest and latest time from which its `queue_timeout` counts. They differ because the
+    /// ledger does not know jitter.
     since: (Option<Timestamp>, Option<Timestamp>),
     told_late: bool,
-    /// Attempts that were handed back.
+    /// The number of interrupted attempts.
     pub(super) handed_back: u32,
-    /// What was saved when its latest attempt opened, and since.
+    /// The checkpoint with which the latest attempt opened, and each one saved since.
     pub(super) saved: Vec<Vec<u8>>,
-    /// Tasks that it comes after, and how each has ended.
+    /// The serials of its upstream tasks, each with its outcome once it has finished.
     pub(super) after: Vec<(u64, Option<Outcome>)>,
-    /// What it hands on.
+    /// The outcome that downstream tasks and steps receive.
     pub(super) outcome: Outcome,
-    /// Of a step: its run.
+    /// The serial of the workflow run, if this is a step.
     pub(super) of: Option<u64>,
 }
 
-/// The same of all runs together.
-#[derive(Debug, Default)]
+/// The state of conditions and workflows across all runs.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Flows {
     /// Tables of steps, by the hash of their bytes.
     pub(super) tables: BTreeMap<u64, Vec<Step>>,
-    /// Runs with steps that have begun.
+    /// Workflow runs that have begun, by serial.
     pub(super) graphs: BTreeMap<u64, Graph>,
     /// Unfinished runs that have, or had, conditions or steps.
     pub(super) watched: BTreeSet<u64>,
-    /// Ids of notifications that are to be made.
-    owed: BTreeSet<String>,
-    /// When queues went on.
+    /// The notifications that tasks asked for and that the current entry must create.
+    owed: Vec<Notification>,
+    /// When each queue was last resumed.
     pub(super) resumed: BTreeMap<Box<str>, Timestamp>,
 }
 
 impl Record {
-    /// By when it must have ended.
+    /// When a run's `deadline` expires. A backfill run counts from its creation.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
-        let from = if self.backfilled || self.repeats { self.flow.born } else { self.flow.due };
+        let from = if self.backfilled { self.visible.created_at } else { self.due_since() };
         Some(from + Duration::from_millis(self.profile.conditions().deadline_ms?))
     }
 
-    /// Whether it may have gone to the front of its line.
+    /// A manual retry keeps an old fire time, so it is due from its creation.
+    const fn due_since(&self) -> Timestamp {
+        if self.repeats { self.visible.created_at } else { self.visible.scheduled_for }
+    }
+
+    /// Whether an interrupted attempt may have moved the run to the front of its ready queue.
     pub const fn was_handed_back(&self) -> bool {
         self.flow.handed_back > 0
     }
 
-    /// Whether a task that it comes after has not ended.
+    /// Whether an upstream task is unfinished.
     pub fn awaits(&self) -> bool {
         self.flow.after.iter().any(|(_, end)| end.is_none())
     }
 }
 
 impl Ledger {
-    /// A run has come into the log, or has another profile.
+    /// Starts following a new or edited run if it has conditions.
     pub(super) fn watch(&mut self, serial: u64) {
-        let Some(run) = self.records.get_mut(&serial) else { return };
-        if run.flow.born == Timestamp::default() {
-            run.flow.born = self.at;
-        }
+        let Some(run) = self.records.get(&serial) else { return };
         let is_special = !run.profile.is_plain() || self.default_late_after(serial).is_some();
         if is_special && self.unfinished.contains(&serial) {
             self.flows.watched.insert(serial);
         }
     }
 
-    /// An event of a run has happened.
+    /// Expects a notification for an event of a run, if it has a URL for the event.
     pub(super) fn owe(&mut self, serial: u64, event: Event) {
         let run = &self.records[&serial];
         if run.backfilled {
             return;
         }
-        if let Some(url) = self.default_conditions(run).as_ref().and_then(|it| it.url(event)) {
-            self.owe_default(serial, event, url);
-        } else if run.profile.conditions().url(event).is_some() {
-            self.flows.owed.insert(format!("{}~{}.{serial}", run.id, event.name()));
+        let (defaults, number) = (self.default_conditions(run), run.run_number());
+        let url =
+            defaults.as_ref().unwrap_or(run.profile.conditions()).url(event).map(String::from);
+        if let Some(url) = url {
+            self.owe_notification(serial, number, event, &url, defaults.is_some());
         }
     }
 
-    /// Takes in what an entry did behind its commands.
+    /// Expects a notification about run `number` of the task of `source`.
+    pub(super) fn owe_notification(
+        &mut self,
+        source: u64,
+        number: u32,
+        event: Event,
+        url: &str,
+        is_default: bool,
+    ) {
+        let notification = self.notification(source, number, event, url, is_default);
+        if is_default {
+            self.owe_default(source, event, notification);
+        } else {
+            self.flows.owed.push(notification);
+        }
+    }
+
+    /// Applies and checks what an entry did after its commands.
     pub fn entry_ends(
         &mut self,
         state: &State,
@@ -105,9 +124,8 @@ impl Ledger {
     ) -> Result<Vec<Meaning>, Violation> {
         let mut meanings = Vec::new();
         self.s24_no_task_needs_a_higher_level(state)?;
-        let owed = self.owed_for_skips(state);
-        self.flows.owed.extend(owed);
-        self.wind_clocks(state);
+        self.wind_clocks();
+        self.time_out_workflows(state);
         for &made in &changes.made {
             self.made(made, state)?;
         }
@@ -116,39 +134,49 @@ impl Ledger {
                 meanings.push(self.ends_by_itself(ended)?);
             }
         }
-        for (token, ..) in changes.stops.iter().filter(|(.., why)| *why != StopWhy::TimedOut) {
-            let serial = self.attempts[token].serial;
-            if self.is_stopped_with_its_run(serial) {
-                self.stop(serial, self.at);
-            }
-        }
-        for &task in &changes.made {
-            let made = task.serial.0;
-            let is_default = self.records[&made].id.starts_with("cluster~");
-            if let Some(view) = is_default.then(|| state.task_view(task)).flatten() {
-                self.s48_a_default_notification_has_its_cause(&view)?;
-                meanings.push(Meaning::NotifiedByDefault);
-                continue;
-            }
-            meanings.push(match self.records[&made].flow.of {
-                Some(run) => self.s36_a_step_begins_in_its_turn(run, made)?,
-                None => self.s40_a_notification_has_its_event(made)?,
+        self.s17_stops_are_sent(changes)?;
+        for &made in &changes.made {
+            let serial = made.serial.0;
+            let payload = || state.task_view(made).map(|view| view.payload).unwrap_or_default();
+            meanings.push(match self.records[&serial].flow.of {
+                Some(run) => self.s36_a_step_begins_in_its_turn(run, serial)?,
+                None => self.s40_a_notification_has_its_event(serial, &payload())?,
             });
         }
-        self.wind_clocks(state);
-        // One entry looks at a bounded number of runs.
+        // Only a task that was created or finished since the first pass can change its result.
+        if !changes.made.is_empty() || !changes.finished.is_empty() {
+            self.wind_clocks();
+        }
+        // One entry handles a limited number of alarms.
         if !state.is_behind_alarms() {
             hold!("S40", self.flows.owed.is_empty(), "nobody is told of {:?}", self.flows.owed);
             self.s48_nothing_is_dropped_silently(state)?;
             for &serial in &self.flows.watched {
-                self.s41_no_moment_passes(&self.records[&serial], state)?;
+                self.s41_no_moment_passes(&self.records[&serial])?;
                 self.s36_nothing_is_left_waiting(serial)?;
             }
         }
         Ok(meanings)
     }
 
-    fn wind_clocks(&mut self, state: &State) {
+    /// Stops the workflows whose deadline has passed. No worker hears of that.
+    fn time_out_workflows(&mut self, state: &State) {
+        for graph in self.flows.watched.iter().filter(|run| self.flows.graphs.contains_key(run)) {
+            let run = &self.records[graph];
+            let Some(token) = run.open.filter(|_| run.deadline().is_some_and(|end| end <= self.at))
+            else {
+                continue;
+            };
+            let is_postponed = state.is_behind_alarms()
+                && state.open_attempt(token).is_some_and(|open| open.stop.is_none());
+            if let Some(attempt) = self.attempts.get_mut(&token).filter(|_| !is_postponed) {
+                attempt.stop.get_or_insert(StopWhy::TimedOut);
+            }
+        }
+    }
+
+    /// Updates since when each run is queued, and expects the `late` notifications that are due.
+    fn wind_clocks(&mut self) {
         self.flows.watched.retain(|serial| self.unfinished.contains(serial));
         for serial in self.flows.watched.clone() {
             let (at, held) = (self.at, self.is_held(&self.records[&serial]));
@@ -161,23 +189,18 @@ impl Ledger {
                 |known: Option<Timestamp>, due| known.or(Some(at)).filter(|_| queues && due <= at);
             run.flow.since =
                 (since(run.flow.since.0, run.not_before), since(run.flow.since.1, run.due_by));
-            // That a fire time is the right one is S15's.
-            let view = state.run_of(RecordRef { slot: run.slot, serial: Serial(serial) });
-            run.flow.due = view.map_or(run.flow.due, |(_, view)| view.scheduled_for);
-            if run.repeats {
-                run.flow.due = run.flow.born;
-            }
             let late = conditions
                 .late_after_ms
                 .or(default_late_after)
-                .is_some_and(|it| run.flow.due + Duration::from_millis(it) <= at);
+                .is_some_and(|it| run.due_since() + Duration::from_millis(it) <= at);
             if late && !started && !std::mem::replace(&mut run.flow.told_late, true) {
                 self.owe(serial, Event::Late);
             }
         }
     }
 
-    /// A task that nobody submitted.
+    /// Adds a task that the scheduler created. Its spec is copied from the state here, and verified
+    /// once its cause is known.
     fn made(&mut self, made: RecordRef, state: &State) -> Verdict {
         let view = state
             .task_view(made)
@@ -190,21 +213,43 @@ impl Ledger {
         if let Some(task) = self.records.get_mut(&serial) {
             (task.payload, task.priority, task.flow.of) =
                 (xxh3_64(&view.payload), view.priority, of);
+            task.visible.name = if view.name == view.id { Box::default() } else { view.name };
         }
         Ok(())
     }
 
-    /// S40: one notification an event.
-    fn s40_a_notification_has_its_event(&mut self, serial: u64) -> Result<Meaning, Violation> {
-        let id = &self.records[&serial].id;
-        // The ledger does not know the serial of a skipped run, which ends such an id.
-        let without_serial = id.rsplit_once('.').map_or("", |(start, _)| start);
-        let is_owed = self.flows.owed.remove(&**id) || self.flows.owed.remove(without_serial);
-        hold!("S40", is_owed, "{id} tells of nothing that has happened");
-        Ok(Meaning::Notified)
+    /// S40: a notification belongs to an event that has no other.
+    fn s40_a_notification_has_its_event(
+        &mut self,
+        serial: u64,
+        payload: &[u8],
+    ) -> Result<Meaning, Violation> {
+        let id = self.id_of(serial);
+        let (expected, meaning) = if id.starts_with("cluster~") {
+            (
+                self.s48_a_default_notification_has_its_cause(&id, payload)?,
+                Meaning::NotifiedByDefault,
+            )
+        } else {
+            let place = self.flows.owed.iter().position(|it| it.matches(&id, payload));
+            (place.map(|place| self.flows.owed.remove(place)), Meaning::Notified)
+        };
+        let Some(expected) = expected else {
+            let (payload, owed) = (String::from_utf8_lossy(payload), &self.flows.owed);
+            hold!(
+                "S40",
+                false,
+                "{id} has no cause: {payload}; due are {owed:?} and {:?}",
+                self.defaults
+            );
+            return Ok(meaning);
+        };
+        self.s40_notification_matches(&self.records[&serial], payload, &expected)?;
+        Ok(meaning)
     }
 
-    /// S41: a run that no command ended has met its moment, or what it waited for says so.
+    /// S41: a run that no command finished has reached a timeout, or its steps or upstream tasks
+    /// explain its status.
     fn ends_by_itself(&mut self, ended: &Finished) -> Result<Meaning, Violation> {
         let (serial, status, at) = (ended.target.serial.0, ended.status, self.at);
         let run = &self.records[&serial];
@@ -233,6 +278,22 @@ impl Ledger {
             TaskStatus::Skipped => End::Replaced,
             _ => End::Cancelled,
         };
+        let run = &self.records[&serial];
+        let is_cleanup = run.profile.conditions().on_failure == OnFailure::Only;
+        let reason = match meaning {
+            Meaning::UpstreamEnded | Meaning::TimeRanOut
+                if run.deadline().is_some_and(|end| end <= at) =>
+            {
+                Some("deadline")
+            }
+            Meaning::UpstreamEnded if is_cleanup => Some("not_needed"),
+            Meaning::UpstreamEnded => Some("upstream"),
+            Meaning::TimeRanOut => Some("queue_timeout"),
+            _ => None,
+        };
+        if let Some(reason) = reason {
+            self.records.entry(serial).and_modify(|run| run.visible.reason = reason.into());
+        }
         if end == End::Replaced {
             self.touched.met.insert(serial);
             self.skipped_by_upstreams(serial);
@@ -242,21 +303,30 @@ impl Ledger {
         Ok(meaning)
     }
 
-    /// S41: nothing waits beyond its moment, and nothing runs beyond its deadline without being stopped.
-    fn s41_no_moment_passes(&self, run: &Record, state: &State) -> Verdict {
-        let stops = run
-            .open
-            .and_then(|token| state.open_attempt(token))
-            .is_some_and(|it| it.stop.is_some());
-        let task = if let Kind::Run { parent } = run.kind { &self.records[&parent] } else { run };
-        let since = run.flow.since.1.map(|since| since.max(task.resumed_at));
-        let moments = [run.deadline().filter(|_| !stops), self.queue_timeout(run, since, 60)];
+    /// S41: no run waits beyond a timeout, or runs beyond its deadline without being stopped.
+    fn s41_no_moment_passes(&self, run: &Record) -> Verdict {
+        let moments = self.alarms(run);
         let ahead = moments.iter().flatten().all(|moment| *moment > self.at);
         hold!("S41", ahead, "{} goes on at {}, beyond {moments:?}: {run:?}", run.id, self.at);
         Ok(())
     }
 
-    /// With so many seconds of `grace` behind a pause.
+    /// The earliest time at which an entry is needed for a deadline, a queue timeout or a summary of
+    /// suppressed notifications.
+    pub fn first_alarm(&self) -> Option<Timestamp> {
+        let alarms = self.flows.watched.iter().flat_map(|run| self.alarms(&self.records[run]));
+        alarms.chain([self.defaults.summary_due()]).flatten().min()
+    }
+
+    /// The latest times at which a run's `deadline` and `queue_timeout` take effect.
+    fn alarms(&self, run: &Record) -> [Option<Timestamp>; 2] {
+        let stops = run.open.is_some_and(|token| self.attempts[&token].stop.is_some());
+        let task = if let Kind::Run { parent } = run.kind { &self.records[&parent] } else { run };
+        let since = run.flow.since.1.map(|since| since.max(task.resumed_at));
+        [run.deadline().filter(|_| !stops), self.queue_timeout(run, since, 60)]
+    }
+
+    /// When a run's `queue_timeout` expires, allowing `grace` seconds after a queue pause.
     fn queue_timeout(
         &self,
         run: &Record,

@@ -1,30 +1,30 @@
-//! Bursts of tasks that share a key (S35): which of them runs, and when at the latest, worked out from what
-//! each said and when it came, by a look at all that have not ended.
+//! Models debounce (S35): which task of a burst with one concurrency key runs, and by when. It
+//! scans all unfinished tasks instead of keeping an index.
 
 use dtask_core::spec::Debounce;
 use dtask_core::time::Timestamp;
 
 use super::{End, Kind, Ledger, Record};
 
-/// What a task that runs once has to do with others of its key.
+/// The debounce state of a one-off task.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Row {
-    /// When the first came of those that took each other's place, whose latest it is.
+    /// When the first task of its burst arrived.
     since: Timestamp,
-    /// Somebody triggered it while it waited.
+    /// Whether it was triggered while it waited.
     pub(super) asked: bool,
-    /// Others before it have put off their run for as long as they may.
+    /// Whether `postpone_max` made it due earlier than it asked.
     at_its_bound: bool,
 }
 
 impl Ledger {
-    /// Whether a task came when those before it had put off their run for nearly as long as they may.
+    /// Whether `postpone_max` shortened a task's wait.
     pub fn is_at_its_bound(&self, serial: u64) -> bool {
         self.records.get(&serial).is_some_and(|task| task.row.at_its_bound)
     }
 
-    /// S35: a new task takes the place of the one of its key that waits, or gives way to it, if both said
-    /// so; and it waits no longer than the row of them may.
+    /// S35: a new task replaces the waiting task of its key, or is skipped for it, if both have the
+    /// same policy. It is due by the burst's `postpone_max`.
     pub(super) fn meet(&mut self, serial: u64, at: Timestamp) {
         let Some(new) = self.records.get_mut(&serial) else { return };
         new.row.since = at;
@@ -55,18 +55,22 @@ impl Ledger {
 
     fn skip(&mut self, serial: u64, at: Timestamp) {
         self.touched.met.insert(serial);
+        if let Some(task) = self.records.get_mut(&serial) {
+            let is_first_kept = task.profile.debounce == Some(Debounce::BufferOne);
+            task.visible.reason = if is_first_kept { "overlap" } else { "replaced" }.into();
+        }
         self.end(serial, End::Replaced, at);
     }
 }
 
 impl Record {
-    /// Whether the next task of its key meets this one.
+    /// Whether `new` is debounced against this task.
     fn is_met_by(&self, new: &Self, at: Timestamp) -> bool {
         let said = |task: &Self| {
             let overlap = task.profile.debounce.map(Debounce::overlap);
             (task.profile.queue.clone(), task.profile.key.clone(), overlap)
         };
-        // Whoever changes or triggers a task means this one.
+        // A task that was edited or triggered is no longer replaced.
         let meant = self.revision > 1 || self.row.asked;
         let waits = matches!(self.kind, Kind::OneShot) && self.began.is_none();
         waits && !meant && said(self) == said(new) && self.put_off_until() > at

@@ -1,14 +1,16 @@
-//! What few schedules say, by rules of its own: a last run, a clock that waits for the end of a run, a
-//! pause after failures (S15, S34).
+//! Models the optional settings of a schedule: `max_runs`, `every_from: finish`, jitter and
+//! `pause_after_failures` (S15, S34).
 
 use dtask_core::spec::Event;
 use dtask_core::spec::{Recurrence, Rule};
+use dtask_core::stored_text::failures_note;
 use dtask_core::time::Timestamp;
 
 use super::{End, Kind, Ledger, Record};
 
 impl Ledger {
-    /// A schedule has taken a fire time, which `after` follows, and perhaps got a run by it.
+    /// Advances a schedule past a fire time. `after` is the following one, and `ran` says whether
+    /// this one got a run.
     pub(super) fn go_on(
         &mut self,
         serial: u64,
@@ -37,7 +39,7 @@ impl Ledger {
         }
     }
 
-    /// No run of a schedule is under way: a period that counts from there begins.
+    /// Sets the next fire time of an `every_from: finish` schedule once its runs have finished.
     pub(super) fn wind(&mut self, serial: u64, at: Timestamp) {
         let at_rest = self.is_at_rest(serial);
         let Some(task) = self.records.get_mut(&serial) else { return };
@@ -56,7 +58,7 @@ impl Ledger {
         }
     }
 
-    /// A schedule's owner says something else: what was counted before may be enough.
+    /// Applies edited settings. The runs counted so far can already reach a new `max_runs`.
     pub(super) fn take_details(&mut self, serial: u64, at: Timestamp) {
         let Some(task) = self.records.get_mut(&serial) else { return };
         let Kind::Recurring { recurrence, next, counted, rests, .. } = &mut task.kind else {
@@ -73,7 +75,8 @@ impl Ledger {
         }
     }
 
-    /// A run of a schedule has ended: of failures in a row so many as its owner says pause it.
+    /// Counts a finished run in its task's failure streak, which can cause a notification or a
+    /// pause.
     pub(super) fn count_failures(&mut self, run: u64, succeeded: bool, failed: bool) {
         self.note_result(run, succeeded, failed);
         let parent = match self.records.get(&run).filter(|run| !run.backfilled).map(|run| &run.kind)
@@ -87,10 +90,13 @@ impl Ledger {
             Some(1..) if succeeded => self.owe(run, Event::Recovered),
             Some(_) | None => {}
         }
-        let index = self.index;
+
         let Some(task) = self.records.get_mut(&parent) else { return };
         if succeeded {
-            task.failures = 0;
+            (task.failures, task.visible.last_success_at) = (0, Some(self.at));
+        }
+        if failed {
+            task.visible.last_failure_at = Some(self.at);
         }
         task.failures += u32::from(failed);
         let most = match &task.kind {
@@ -99,22 +105,20 @@ impl Ledger {
         };
         let pauses = failed && most.is_some_and(|most| task.failures >= most);
         if pauses && task.done.is_none() && !task.cancelled && task.paused.is_none() {
-            task.paused = Some(index);
-            task.pauses += 1;
-            self.paused.insert(parent);
-            self.touched.tasks.insert(parent);
+            let note = failures_note(task.failures);
+            self.set_paused(parent, &note);
         }
     }
 }
 
-/// Until when a run may wait for its moment.
+/// The latest time at which jitter lets a run become due.
 pub(super) fn due_by(recurrence: &Recurrence, fire_time: Timestamp) -> Timestamp {
     fire_time.plus_micros(recurrence.details.jitter_ms as i64 * 1_000)
 }
 
 impl Record {
-    /// The policies and the rule of a schedule.
-    pub(super) fn recurrence(&self) -> Option<&Recurrence> {
+    /// The rule and policies of a schedule.
+    pub fn recurrence(&self) -> Option<&Recurrence> {
         match &self.kind {
             Kind::Recurring { recurrence, .. } => Some(recurrence),
             Kind::OneShot | Kind::Again { .. } | Kind::Run { .. } => None,

@@ -1,7 +1,6 @@
-//! Edits: they apply to the revision that they name, reach what has not begun, and lose no fire time
-//! (S33, S34).
+//! Checks edits: each applies to the revision that it names, changes only runs that have not begun,
+//! and loses no fire time (S33, S34).
 
-use dtask_core::frame::Assignment;
 use dtask_core::spec::{Profile, Recurrence, Rule};
 use dtask_core::state::{Applied, Passed, Refusal, Start, Update};
 use dtask_core::time::Timestamp;
@@ -13,8 +12,7 @@ use crate::check::timetable::Timetable;
 use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
-    /// S34: an edit applies to the revision that it names, and to no other; one that says what the
-    /// task says changes nothing.
+    /// S34: an edit applies only to the revision that it names. An identical spec changes nothing.
     pub(super) fn update(
         &mut self,
         entry: Entry<'_>,
@@ -48,8 +46,8 @@ impl Ledger {
         hold!("S34", is == on, "an edit of revision {on} changes {id}, which is at {is}");
         let meaning = self.edit_meets(entry.at, serial);
         match &update.start {
-            Start::Ready => self.s33_a_run_that_begun_stays(serial, Timestamp::default())?,
-            Start::At(at) => self.s33_a_run_that_begun_stays(serial, *at)?,
+            Start::Ready => self.s33_a_run_that_begun_stays(serial, None)?,
+            Start::At(at) => self.s33_a_run_that_begun_stays(serial, Some(*at))?,
             Start::Recurring { recurrence, next } => {
                 self.set_clock(entry, serial, recurrence, *next, update.passed)?;
             }
@@ -69,19 +67,24 @@ impl Ledger {
         }
     }
 
-    /// S33: the only run of a task is changed whole, and only before it begins.
-    fn s33_a_run_that_begun_stays(&mut self, serial: u64, at: Timestamp) -> Verdict {
+    /// S33: a one-off task can be edited only before its run begins.
+    fn s33_a_run_that_begun_stays(&mut self, serial: u64, at: Option<Timestamp>) -> Verdict {
         let Some(task) = self.records.get_mut(&serial) else { return Ok(()) };
         let id = &task.id;
         hold!("S34", matches!(task.kind, Kind::OneShot), "{id} recurs, and is made to run once");
         hold!("S33", task.began.is_none(), "{id} is changed, and has begun: {:?}", task.began);
-        (task.not_before, task.due_by) = (at, at);
+        (task.not_before, task.due_by) = (at.unwrap_or_default(), at.unwrap_or_default());
+        // Without a time the task is due now, unless it has been due since its creation or later.
+        let visible = &mut task.visible;
+        visible.scheduled_for =
+            at.unwrap_or(visible.scheduled_for.clamp(visible.created_at, self.at));
+        visible.at = at;
         Ok(())
     }
 
-    /// S34: an edit that leaves the rule leaves the clock, unless it grants runs to a schedule that has had
-    /// all of its own. Another one sets it to the new rule's first fire time, and records what is due as
-    /// skipped.
+    /// S34: an edit that keeps the rule keeps the next fire time, unless it raises an exhausted
+    /// `max_runs`. Any other edit continues with the new rule's first fire time, and records those
+    /// that are due as skipped.
     fn set_clock(
         &mut self,
         entry: Entry<'_>,
@@ -103,7 +106,7 @@ impl Ledger {
             self.take_details(serial, entry.at);
             return Ok(());
         }
-        // A period that stays goes on from where it stood.
+        // An unchanged period keeps its phase.
         let stays = recurrence.rule == new.rule
             && !recurrence.details.from_finish
             && !new.details.from_finish;
@@ -111,7 +114,7 @@ impl Ledger {
         if let (Some(clock), Some(first)) = (clock, first) {
             hold!("S34", clock.names(first), "{id} goes on with {first}; {clock:?} stays");
         }
-        // One that counted from the end of a run, and still does, keeps its moment.
+        // A schedule that keeps `every_from: finish` keeps its next fire time.
         let kept = recurrence.rule == new.rule
             && recurrence.details.from_finish
             && new.details.from_finish
@@ -137,7 +140,7 @@ impl Ledger {
                 entry.at
             );
         }
-        // One that counts from the end of a run begins there, if a run is under way.
+        // With `every_from: finish`, the period starts when the unfinished run ends.
         let waits = new.details.from_finish && known.is_none() && !self.is_at_rest(serial);
         let Some(Record {
             kind: Kind::Recurring { recurrence, timetable: held, next, closing, hand, rests, .. },
@@ -160,6 +163,7 @@ impl Ledger {
             task.first.get_or_insert(before);
             (task.said, task.payload) = (said, xxh3_64(update.payload));
             task.revision += 1;
+            task.visible.name = update.name.into();
             task.define(profile, update.priority);
         }
         for run in runs.into_iter().filter(|run| *run != serial) {
@@ -172,7 +176,7 @@ impl Ledger {
         }
     }
 
-    /// A run is about to get an attempt: the first one settles what all of them carry.
+    /// Fixes a run's revision and payload when its first attempt opens.
     pub(super) fn begin(&mut self, serial: u64) {
         let Some(run) = self.records.get(&serial) else { return };
         let task = match run.kind {
@@ -183,36 +187,6 @@ impl Ledger {
         if let Some(run) = self.records.get_mut(&serial) {
             run.began.get_or_insert(spec);
         }
-    }
-
-    /// S33: what a worker is given of a run is, byte for byte, what the run began with.
-    pub fn s33_an_attempt_is_as_its_run_began(&self, given: &Assignment) -> Verdict {
-        let token = given.token;
-        let run = self.attempt(token).and_then(|attempt| self.records.get(&attempt.serial));
-        let Some((run, (revision, payload))) = run.and_then(|run| Some((run, run.began?))) else {
-            return Ok(());
-        };
-        let (id, profile) = (&run.id, &run.profile);
-        hold!(
-            "S33",
-            xxh3_64(&given.payload) == payload,
-            "attempt {} of {id} (token {token}) carries another payload than revision {revision}, \
-             with which its run began",
-            given.attempt
-        );
-        hold!(
-            "S33",
-            (&given.kind, given.run_timeout_ms) == (&profile.kind, profile.run_timeout_ms),
-            "attempt {} of {id} (token {token}) carries type {} and {} ms; its run began with {} \
-             and {} ms",
-            given.attempt,
-            given.kind,
-            given.run_timeout_ms,
-            profile.kind,
-            profile.run_timeout_ms
-        );
-        self.s63_an_attempt_carries_its_context(run, given)?;
-        self.s38_what_is_handed_on_is_what_was_agreed(run, given)
     }
 }
 

@@ -1,10 +1,12 @@
-//! Recurring tasks: fire times and their runs (S15).
+//! Checks the fire times of schedules and the runs that they create (S15).
 
 use dtask_core::id::RecordRef;
 use dtask_core::limits;
 use dtask_core::spec::Profile;
 use dtask_core::spec::schedule::SKIPPED_MOVED;
+use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, Fire};
+use dtask_core::stored_text::TOO_MANY_RUNS;
 use dtask_core::time::Timestamp;
 
 use super::details::due_by;
@@ -25,7 +27,8 @@ impl Ledger {
         };
         self.s44_nothing_fires_under_a_pause(serial)?;
         self.touched.tasks.insert(serial);
-        self.note_fire(fire);
+        let skip = self.classify_skip(fire);
+        let overlap_reason = if self.overlaps(serial) { "overlap" } else { TOO_MANY_RUNS };
         let (id, profile, overlaps) = self.s15_the_calendar_fires(entry, fire, serial, run)?;
         let skips = fire.skip.is_some() || overlaps;
         hold!(
@@ -42,14 +45,20 @@ impl Ledger {
             let due_by = owner.map_or(fire.fire_time, |owner| due_by(owner, fire.fire_time));
             if let Some(run) = self.records.get_mut(&run.serial.0) {
                 run.due_by = due_by;
+                (run.visible.cause, run.visible.scheduled_for) =
+                    (RunCause::Schedule, fire.fire_time);
             }
-            self.number(serial, Some(run.serial.0));
+            self.add_run(serial, run.serial.0);
             if let Some(token) = opened {
                 self.open(entry, run, token, fire.open.unwrap_or_default())?;
             }
             self.make_way(serial, run.serial.0, entry.at);
         } else {
-            self.number(serial, None);
+            let why = fire.skip.unwrap_or(overlap_reason);
+            self.add_skipped_run(serial, fire.fire_time, why, fire.also_missed);
+        }
+        if let Some(skip) = skip {
+            self.owe_for_skip(skip);
         }
         self.go_on(serial, fire.next, run.is_some(), entry.at);
         if Some(fire.fire_time) <= self.skips_through {
@@ -58,9 +67,9 @@ impl Ledger {
         Ok(Meaning::Fired { skipped: run.is_none() })
     }
 
-    /// S15: each fire time is one that the calendar names, is taken once, in order, never early,
-    /// and none between is passed over in silence. Returns the task's id and profile and whether
-    /// an unfinished run may cause a skip.
+    /// S15: each fire time matches the calendar and is consumed once, in order and not early, and
+    /// none is silently omitted. Returns the task's id and profile, and whether unfinished runs
+    /// cause a skip.
     fn s15_the_calendar_fires(
         &mut self,
         entry: Entry<'_>,

@@ -1,81 +1,64 @@
-//! Pauses: what stands still, and what goes on from where (S34, S44). Whether something holds a run
-//! is worked out anew at every look, from pauses and moments alone.
+//! Checks pauses of tasks, queues and the cluster, and how schedules resume (S34, S44). Whether a
+//! run is held is computed on each query instead of being stored.
 
 use std::collections::BTreeSet;
 
 use dtask_core::limits::FIRES_COUNTED_MAX;
 use dtask_core::spec::Rule;
+use dtask_core::state::view::PauseView;
 use dtask_core::state::{Applied, Onward, Passed, Refusal};
 use dtask_core::time::Timestamp;
 
 use super::{End, Entry, Kind, Ledger, Meaning, Record};
 use crate::check::{Verdict, Violation, hold};
 
-/// Times that the same plan may be refused: what it was planned on has then long moved on.
+/// How often the same plan can be refused. By then the leader has long seen the state that refuses
+/// it.
 const REFUSALS_MAX: u32 = 40;
 
-/// What the commands of an entry were about.
+/// The tasks that the current entry changed.
 #[derive(Clone, Debug, Default)]
 pub struct Touched {
-    /// Serials of tasks.
     pub tasks: BTreeSet<u64>,
-    /// Fire times that nobody took.
-    pub skipped: Vec<Skipped>,
-    /// Tasks that run once and were skipped for others of their key.
+    /// One-off tasks that were skipped by debounce or because of their upstream tasks.
     pub met: BTreeSet<u64>,
 }
 
-/// One or more fire times that became a skipped run.
-#[derive(Clone, Copy, Debug)]
-pub struct Skipped {
-    /// The task's serial.
-    pub task: u64,
-    /// The run's number.
-    pub run: u32,
-    /// The reason's first word.
-    pub why: &'static str,
-    /// Fire times beside the first.
-    pub also_missed: u32,
-}
-
 impl Ledger {
-    /// Whether a queue, or the whole cluster, starts nothing.
+    /// Whether the queue or the cluster is paused.
     pub fn stands(&self, queue: &str) -> bool {
         self.valves.contains_key("") || self.valves.contains_key(queue)
     }
 
-    /// Since which entry a queue is paused; the cluster, when the name is empty.
+    /// The index of the entry that paused a queue. The empty name stands for the cluster.
     pub fn valve(&self, queue: &str) -> Option<u64> {
-        self.valves.get(queue).copied()
+        self.valves.get(queue).map(|(index, _)| *index)
     }
 
-    /// Paused queues; the empty name stands for the cluster.
+    /// The paused queues. The empty name stands for the cluster.
     pub fn valves(&self) -> impl Iterator<Item = &str> {
         self.valves.keys().map(AsRef::as_ref)
     }
 
-    /// Whether a queue was ever paused.
     pub fn was_valve_closed(&self, queue: &str) -> bool {
         self.valves_known.contains(queue)
     }
 
-    /// The entry by which a queue, or the cluster, came to start what it starts.
+    /// The index of the latest entry that paused, resumed or limited the queue or the cluster.
     pub fn moved_at(&self, queue: &str) -> u64 {
         let at = |queue: &str| self.moved.get(queue).copied().unwrap_or(0);
         at(queue).max(at(""))
     }
 
-    /// Serials of paused tasks.
     pub fn paused_serials(&self) -> impl Iterator<Item = u64> {
         self.paused.iter().copied()
     }
 
-    /// Paused tasks.
     pub fn paused(&self) -> impl Iterator<Item = &Record> {
         self.paused.iter().filter_map(|serial| self.records.get(serial))
     }
 
-    /// Whether a run is held: by what it comes after, or by the pause of its task unless somebody asked for it.
+    /// Whether a run is held by an upstream task, or by its task's pause unless it is a manual run.
     pub fn is_held(&self, run: &Record) -> bool {
         run.awaits()
             || match run.kind {
@@ -88,27 +71,37 @@ impl Ledger {
             }
     }
 
-    /// Whether nothing but its moment, and workers, keeps a run from starting.
+    /// Whether a run needs only its due time and a free worker to start.
     pub fn may_start(&self, run: &Record) -> bool {
-        // Whoever shares a key may wait for the others.
+        // A run with a concurrency key can wait for others.
         let (queue, alone) = (&run.profile.queue, run.profile.key.is_empty());
         let free = alone && !self.is_held(run) && !self.is_behind(run);
-        // Perhaps no worker of the World has what it needs.
+        // The simulator may have no worker that meets special needs.
         let needs = &run.profile.conditions().needs;
         let served = needs.require.is_empty()
             && needs.more_slots == 0
             && !needs.broadcast
-            && **queue != *"notify";
+            && queue.rsplit('/').next() != Some("notify");
         free && served && !self.stands(queue) && !self.is_limited(queue)
     }
 
-    /// Takes out what the entry's commands were about.
+    /// Whether a run may be queued, and whether it must be, leaving its concurrency key aside. The two
+    /// differ because of jitter, and among runs that wait for each other.
+    pub fn is_queued(&self, run: &Record) -> (bool, bool) {
+        let free = run.done.is_none()
+            && run.open.is_none()
+            && run.not_before <= self.at
+            && !self.is_held(run)
+            && !self.is_behind(run);
+        (free, free && run.due_by <= self.at && self.rivals(run).len() <= 1)
+    }
+
     pub fn take_touched(&mut self) -> Touched {
         std::mem::take(&mut self.touched)
     }
 
-    /// S44: no attempt opens where a pause is in force: of the cluster, of its queue, or of its task
-    /// unless somebody asked for this run.
+    /// S44: no attempt opens in a paused cluster or queue, or in a paused task unless the run is
+    /// manual.
     pub(super) fn s44_nothing_starts_under_a_pause(
         &self,
         token: dtask_core::id::Token,
@@ -121,7 +114,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// S44: no fire time is taken while the task or the cluster is paused.
+    /// S44: a paused task or cluster consumes no fire time.
     pub(super) fn s44_nothing_fires_under_a_pause(&self, serial: u64) -> Verdict {
         let Some(task) = self.records.get(&serial) else { return Ok(()) };
         let stands = task.paused.is_some() || self.valves.contains_key("");
@@ -129,7 +122,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// B4: a plan that is refused is not made again and again.
+    /// B4: the leader does not propose a refused plan forever.
     pub(super) fn refused(
         &mut self,
         plan: (u64, u64),
@@ -151,27 +144,34 @@ impl Ledger {
 
     pub(super) fn pause(
         &mut self,
-        entry: Entry<'_>,
         serial: u64,
+        note: &str,
         answer: Applied,
     ) -> Result<Meaning, Violation> {
         if answer != Applied::Done {
             return Ok(Meaning::Nothing);
         }
-        let Some(task) = self.records.get_mut(&serial) else {
+        let Some(task) = self.records.get(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is paused")));
         };
         hold!("S13", task.done.is_none(), "{} is paused after {:?}", task.id, task.done);
-        task.paused.get_or_insert(entry.index);
-        task.pauses += 1;
-        self.paused.insert(serial);
-        self.touched.tasks.insert(serial);
+        self.set_paused(serial, note);
         Ok(Meaning::Nothing)
     }
 
-    /// S34: the clock of a task that goes on either stands where it stood, so that its misfire policy
-    /// judges what it missed, or is set to the first fire time ahead, and what passed is one skipped
-    /// run.
+    /// Pauses a task. A second pause replaces only the note.
+    pub(super) fn set_paused(&mut self, serial: u64, note: &str) {
+        let Some(task) = self.records.get_mut(&serial) else { return };
+        let since = task.paused.and(task.visible.pause.as_ref()).map_or(self.at, |it| it.since);
+        task.visible.pause = Some(PauseView { since, note: note.into() });
+        task.paused.get_or_insert(self.index);
+        task.pauses += 1;
+        self.paused.insert(serial);
+        self.touched.tasks.insert(serial);
+    }
+
+    /// S34: a resumed schedule either keeps its next fire time and leaves the missed ones to its
+    /// misfire policy, or records them as one skipped run and continues with the first future one.
     pub(super) fn resume(
         &mut self,
         entry: Entry<'_>,
@@ -216,28 +216,29 @@ impl Ledger {
         &mut self,
         entry: Entry<'_>,
         queue: &str,
-        pause: bool,
+        note: Option<&str>,
         answer: Applied,
     ) {
         if answer != Applied::Done {
             return;
         }
         self.moved.insert(queue.into(), entry.index);
-        if pause {
-            self.valves.entry(queue.into()).or_insert(entry.index);
+        if let Some(note) = note {
+            let first = (entry.index, PauseView { since: entry.at, note: Box::default() });
+            self.valves.entry(queue.into()).or_insert(first).1.note = note.into();
             self.valves_known.insert(queue.into());
         } else if self.valves.remove(queue).is_some() {
             self.flows.resumed.insert(queue.into(), entry.at);
         }
     }
 
-    /// S34: fire times that nobody takes are one skipped run that tells how many they are.
+    /// S34: omitted fire times become one skipped run that gives their number.
     pub(super) fn pass_over(
         &mut self,
         entry: Entry<'_>,
         serial: u64,
         (due, passed, first): (Timestamp, Passed, Option<Timestamp>),
-        why: &'static str,
+        why: &str,
     ) -> Verdict {
         let Some(task) = self.records.get_mut(&serial) else { return Ok(()) };
         let id = &task.id;
@@ -249,7 +250,7 @@ impl Ledger {
         hold!("S34", passed.due == due, "{id} leaves {:?} behind, and {due} is due", passed);
         if let Some(timetable) = timetable.as_ref().filter(|_| !recurrence.details.from_finish) {
             let between = timetable.between(due, entry.at.plus_micros(1));
-            // A calendar's are counted one by one, up to a bound.
+            // The fire times of a cron schedule are counted only up to a limit.
             let most = match recurrence.rule {
                 Rule::Every { .. } => u64::MAX,
                 Rule::Cron { .. } => u64::from(FIRES_COUNTED_MAX),
@@ -263,16 +264,14 @@ impl Ledger {
             );
         }
         *next = first;
-        let run = task.runs.len() as u32 + 1;
-        self.number(serial, None);
-        self.touched.skipped.push(Skipped { task: serial, run, why, also_missed });
+        self.add_skipped_run(serial, due, why, also_missed);
         if first.is_none() {
             self.set_closing(serial, End::Exhausted, entry.at);
         }
         Ok(())
     }
 
-    /// The runs of a task that have not ended: a one-shot is its own.
+    /// The serials of a task's unfinished runs. A one-off task is its own run.
     pub fn runs_left(&self, serial: u64) -> Vec<u64> {
         match self.records.get(&serial).map(|task| (&task.kind, task.done)) {
             Some((Kind::Recurring { unfinished, .. } | Kind::Again { unfinished }, _)) => {
@@ -285,7 +284,16 @@ impl Ledger {
 }
 
 impl Record {
-    /// The fire time that has come by `at` and was not taken.
+    /// Whether a schedule is paused with a fire time that was due at `at` in every state on which a
+    /// leader can have planned a resume, because no command has ever set its next fire time.
+    pub fn was_surely_due(&self, at: Timestamp) -> bool {
+        let is_unchanged = self.revision == 1
+            && self.resumed_at == Timestamp::default()
+            && self.recurrence().is_some_and(|it| !it.details.from_finish);
+        is_unchanged && self.paused.is_some() && self.due(at).is_some()
+    }
+
+    /// The schedule's next fire time, if it is not after `at`.
     pub(super) fn due(&self, at: Timestamp) -> Option<Timestamp> {
         match &self.kind {
             Kind::Recurring { next, .. } => next.filter(|next| *next <= at),

@@ -1,4 +1,5 @@
-//! What an id stands for (S7, S9): one task, and the submits that are taken for a repeat of its own.
+//! Checks task ids (S7, S9): an id names one task, and only a submit with that task's spec counts
+//! as a repeat.
 
 use dtask_core::limits;
 use dtask_core::spec::Profile;
@@ -8,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{After, Entry, Ledger, Meaning, Record};
 use crate::check::{Verdict, Violation, hold};
 
-/// What a spec says beside its profile and its id, as one hash.
+/// Hashes the parts of a spec other than its profile and id.
 pub(super) fn said_by(id: &str, name: &str, priority: u8, payload: &[u8], start: &Start) -> u64 {
     let when = match start {
         Start::Ready => String::new(),
@@ -21,7 +22,7 @@ pub(super) fn said_by(id: &str, name: &str, priority: u8, payload: &[u8], start:
 }
 
 impl Record {
-    /// Whether a task was accepted with this spec.
+    /// Whether the task was submitted with this spec.
     fn began_as(&self, said: u64, profile: &Profile) -> bool {
         match &self.first {
             Some(first) => first.0 == said && first.1 == *profile,
@@ -29,15 +30,15 @@ impl Record {
         }
     }
 
-    /// Whether a task has this spec.
+    /// Whether the task currently has this spec.
     pub(super) fn is_as(&self, said: u64, profile: &Profile) -> bool {
         self.said == said && self.profile == *profile
     }
 }
 
 impl Ledger {
-    /// S9: an id names one task as long as it is reserved (P8.2): an hour from its end, or until it
-    /// is deleted.
+    /// S9: an id names one task while it is reserved: until 1 hour after the task finishes, or
+    /// until it is deleted (P8.2).
     pub(super) fn s9_one_id_one_task(
         &self,
         entry: Entry<'_>,
@@ -61,8 +62,8 @@ impl Ledger {
         Ok(if own { After::OwnDeletion } else { After::Deletion })
     }
 
-    /// S7: what a submit is told to be accepted can be read: it was not deleted before. S9: and it
-    /// says what the task's own submit said, or what the task has become since.
+    /// S7: a deleted task is not reported as accepted. S9: a repeat has the task's original or
+    /// current spec.
     pub(super) fn s9_a_repeat_says_the_same(
         &self,
         entry: Entry<'_>,
@@ -79,8 +80,8 @@ impl Ledger {
         Ok(if present { Meaning::Repeated } else { Meaning::RepeatedAfterEdit })
     }
 
-    /// S9: a submit that says what the task's own said is no conflict, whatever became of the task
-    /// since; nor is one that says what the task is, while it has not ended.
+    /// S9: a submit does not conflict if it has the task's original spec, or the current spec of an
+    /// unfinished task.
     pub(super) fn s9_a_conflict_says_something_else(
         &self,
         entry: Entry<'_>,
@@ -88,7 +89,7 @@ impl Ledger {
         (said, profile): (u64, &Profile),
     ) -> Verdict {
         let Some((_, record)) = self.find(id) else { return Ok(()) };
-        // What had to be forgotten history alone can tell, which has the latest spec.
+        // Once ids are evicted, only history knows the task, and it has the latest spec.
         let first = record.began_as(said, profile) && self.ids_kept <= self.ids_max;
         let present = record.is_as(said, profile) && record.done.is_none();
         let (index, revision) = (entry.index, record.revision);
@@ -101,7 +102,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// S9: only a marked re-send is told that its task was deleted, and there was such a task.
+    /// S9: only a marked resend is told that its task was deleted, and only if that is true.
     pub(super) fn s9_a_re_send_lost_its_task(
         &self,
         entry: Entry<'_>,

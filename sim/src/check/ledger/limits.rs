@@ -1,5 +1,4 @@
-//! What queues let start (S21), counted from the log alone: how many attempts of a queue are open, and
-//! when each one opened since its rate was set.
+//! S21: models the concurrency, rate and per-key limits of queues from the attempts in the log.
 
 use std::collections::VecDeque;
 
@@ -11,33 +10,51 @@ use dtask_core::time::Timestamp;
 use super::{Ledger, Meaning, Record};
 use crate::check::{Verdict, Violation, hold};
 
-/// How far ahead of its rate a queue may start.
+/// How far a queue can run ahead of its rate.
 const AHEAD_MICROS: i128 = 100_000;
-/// Starts that are remembered: each is compared with all of them.
+/// The number of earlier starts against which each start is checked.
 const STARTS_KEPT: usize = 300;
 
-/// A queue that does not let everything start.
+/// The limits of one queue, and its recent starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Limited {
-    concurrency: Option<u32>,
-    rate: Option<Rate>,
-    per_key: u32,
+    pub concurrency: Option<u32>,
+    pub rate: Option<Rate>,
+    pub per_key: u32,
     starts: VecDeque<Timestamp>,
+    /// When the next start is due at exactly the rate.
+    next_start: Timestamp,
+}
+
+impl Limited {
+    pub(super) fn rate_allows(&self, at: Timestamp) -> bool {
+        self.rate.is_none() || self.next_start <= at.plus_micros(AHEAD_MICROS as i64)
+    }
+}
+
+/// The time between two starts, in microseconds.
+fn interval(rate: Rate) -> i64 {
+    (rate.period_ms * 1_000).div_ceil(rate.starts.into()) as i64
 }
 
 impl Default for Limited {
     fn default() -> Self {
-        Self { concurrency: None, rate: None, per_key: 1, starts: VecDeque::new() }
+        Self {
+            concurrency: None,
+            rate: None,
+            per_key: 1,
+            starts: VecDeque::new(),
+            next_start: Timestamp::default(),
+        }
     }
 }
 
 impl Ledger {
-    /// Queues with limits.
+    /// The queues that have limits.
     pub fn limited(&self) -> impl Iterator<Item = &str> {
         self.limits.keys().map(AsRef::as_ref)
     }
 
-    /// Whether a queue has limits.
     pub fn is_limited(&self, queue: &str) -> bool {
         self.limits.contains_key(queue)
     }
@@ -48,23 +65,23 @@ impl Ledger {
         }
         self.moved.insert(queue.into(), self.index);
         let mut limited = self.limits.remove(queue).unwrap_or_default();
-        limited.concurrency = new.concurrency.over(limited.concurrency);
-        if new.rate != Becomes::Same {
-            limited.rate = new.rate.over(None);
+        let NewLimits { concurrency, rate, per_key } = *new;
+        limited.concurrency = updated(limited.concurrency, concurrency);
+        if rate != Becomes::Same {
+            limited.rate = updated(None, rate);
             limited.starts.clear();
+            // A new rate never makes the queue wait for more than one of its intervals.
+            let latest = limited.rate.map(|rate| self.at.plus_micros(interval(rate)));
+            limited.next_start = limited.next_start.min(latest.unwrap_or_default());
         }
-        limited.per_key = match new.per_key {
-            Becomes::Same => limited.per_key,
-            Becomes::Lifted => u32::MAX,
-            Becomes::Is(most) => most,
-        };
+        limited.per_key = updated(Some(limited.per_key), per_key).unwrap_or(u32::MAX);
         if limited != Limited::default() {
             self.limits.insert(queue.into(), limited);
         }
     }
 
-    /// S21: at most so many attempts of a queue are open, but for those that were when the limit fell,
-    /// and in no span more have opened than the rate allows.
+    /// S21: a new attempt stays within the limits of its queue and key, and no interval has more
+    /// starts than the rate allows.
     pub(super) fn s21_a_start_keeps_to_the_limits(
         &mut self,
         token: Token,
@@ -79,7 +96,7 @@ impl Ledger {
             let most = self.limits.get(queue).map_or(1, |limited| limited.per_key);
             hold!("S21", *open <= most, "token {token} opens {id}: {open} of {most} of key {key}");
         }
-        // Its steps count instead.
+        // A workflow does not count, because its steps do.
         if run.profile.has_steps() {
             return Ok(Meaning::Nothing);
         }
@@ -90,6 +107,7 @@ impl Ledger {
             hold!("S21", *open <= most, "token {token} opens {id}: {open} of {most} in {queue}");
         }
         if let Some(rate) = limited.rate {
+            limited.next_start = limited.next_start.max(at).plus_micros(interval(rate));
             limited.starts.push_back(at);
             if limited.starts.len() > STARTS_KEPT {
                 limited.starts.pop_front();
@@ -110,14 +128,22 @@ impl Ledger {
         }
     }
 
-    /// Whether as many runs of its queue go as may.
+    /// Whether pauses and limits let a queue start another attempt now.
+    pub fn has_room(&self, queue: &str) -> bool {
+        let open = self.open_in.get(queue).copied().unwrap_or(0);
+        let allows =
+            |it: &Limited| it.rate_allows(self.at) && it.concurrency.is_none_or(|most| open < most);
+        !self.stands(queue) && self.limits.get(queue).is_none_or(allows)
+    }
+
+    /// Whether the run's queue is at its concurrency limit.
     pub(super) fn is_at_its_limit(&self, run: &Record) -> bool {
         let queue = &run.profile.queue;
         let most = self.limits.get(queue).and_then(|limited| limited.concurrency);
         most.is_some_and(|most| self.open_in.get(queue).is_some_and(|open| *open >= most))
     }
 
-    /// Whether its queue has a rate by which the next start may have to wait until then.
+    /// Whether the rate of the run's queue can delay the next start until `until`.
     pub(super) fn is_ahead_of_its_rate(&self, run: &Record, until: Option<Timestamp>) -> bool {
         let rate = self.limits.get(&run.profile.queue).and_then(|limited| limited.rate);
         rate.zip(until).is_some_and(|(rate, until)| {
@@ -126,14 +152,14 @@ impl Ledger {
         })
     }
 
-    /// Whether as many runs of its key go as may.
+    /// Whether the run's concurrency key is at its limit.
     pub fn is_key_full(&self, run: &Record) -> bool {
         let Profile { queue, key, .. } = &run.profile;
         let open = self.open_of_key.get(&(queue.clone(), key.clone())).copied().unwrap_or(0);
         !key.is_empty() && open >= self.limits.get(queue).map_or(1, |limited| limited.per_key)
     }
 
-    /// Unfinished runs that share a run's key, queue, type and priority.
+    /// The other unfinished runs with the same queue, key, type, needs and priority.
     pub fn sharing<'a>(&'a self, run: &'a Record) -> impl Iterator<Item = (u64, &'a Record)> {
         let rank = |run: &'a Record| {
             let Profile { queue, key, kind, .. } = &run.profile;
@@ -145,7 +171,7 @@ impl Ledger {
     }
 }
 
-/// S21: the newest start makes no span too full that ends with it.
+/// S21: no interval that ends with the newest start has too many starts.
 fn s21_starts_are_spread(rate: Rate, starts: &VecDeque<Timestamp>, queue: &str) -> Verdict {
     let Some(newest) = starts.back() else { return Ok(()) };
     for (after, first) in (0_i128..).zip(starts.iter().rev()) {
@@ -159,4 +185,12 @@ fn s21_starts_are_spread(rate: Rate, starts: &VecDeque<Timestamp>, queue: &str) 
         );
     }
     Ok(())
+}
+
+fn updated<T>(old: Option<T>, change: Becomes<T>) -> Option<T> {
+    match change {
+        Becomes::Same => old,
+        Becomes::Lifted => None,
+        Becomes::Is(new) => Some(new),
+    }
 }

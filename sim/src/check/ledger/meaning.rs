@@ -1,140 +1,117 @@
-//! What the ledger tells others of each command.
+//! The ledger's summary of each command, for probes and other checkers.
 
 use dtask_core::id::Token;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::WaitCode;
 
-/// What became of the earlier tasks of a new task's id.
+/// Whether an earlier task with a new task's id was deleted within the deduplication window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
-    /// None was deleted within the hour.
     Nothing,
-    /// One was: the id was free.
     Deletion,
-    /// One was, this very task, and the submit was marked as a re-send: nothing should be made.
+    /// The deleted task had the same spec and the submit is a marked resend, so it should create
+    /// nothing.
     OwnDeletion,
 }
 
-/// What one command meant, for probes and for the checkers of other files.
+/// What the ledger observed in a command, or in what its entry did afterward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
-    /// Nothing that others care about.
     Nothing,
-    /// A task was accepted.
     Created {
-        /// Its serial.
         serial: u64,
-        /// Its first attempt opened at once.
+        /// Whether its first attempt opened in the same command.
         opened: bool,
-        /// What a deletion within the hour has to do with it.
         after: After,
     },
-    /// An attempt ended.
+    /// An attempt was closed.
     Closed {
-        /// Which.
         token: Token,
-        /// How.
         outcome: AttemptOutcome,
-        /// Another follows.
         retried: bool,
     },
-    /// A fire time was skipped, since the cluster went on without what it had missed.
+    /// A fire time was skipped because the cluster was resumed without its missed fire times.
     SkippedAhead,
-    /// A task was rightly said to wait for this.
+    /// A task's wait reason was checked.
     Waits(WaitCode),
-    /// A fire time was taken.
+    /// A fire time was consumed.
     Fired {
-        /// Its run was skipped.
         skipped: bool,
     },
-    /// A fire time of the past was made up for.
+    /// A backfill created a run.
     Backfilled,
-    /// A run was made by hand, or begins by hand.
+    /// A trigger created a run or brought one forward.
     Triggered,
-    /// A task that had ended got a further run.
+    /// A finished task got another run.
     Rerun {
-        /// Its body had left memory.
         from_history: bool,
     },
-    /// What history told was older than the log.
+    /// A command carried a history row that was older than the log.
     StaleRow,
-    /// A waiting task was cancelled.
     CancelledWaiting,
-    /// A running attempt was asked to stop.
     CancelledRunning,
-    /// A cancel came after the end.
     CancelTooLate,
-    /// A report of a token that is not open was refused.
+    /// A report for a closed attempt was refused.
     StaleReport,
-    /// A repeat was recognised.
+    /// A submit was recognized as a repeat.
     Repeated,
-    /// So was one of a submit whose task has another spec since.
+    /// The same, for a task that was edited in between.
     RepeatedAfterEdit,
-    /// A cancelled schedule fires again.
+    /// A cancelled schedule was reactivated.
     Revived,
-    /// A task was given another spec.
     Edited {
-        /// One of its runs had begun, and goes on.
+        /// Whether one of its runs was running.
         running: bool,
-        /// One stood in line, or was held.
+        /// Whether a run was due and had not begun.
         in_line: bool,
-        /// A fire time had come, and was not taken.
+        /// Whether a fire time was due.
         due: bool,
     },
-    /// An edit came after another one of the same revision.
+    /// An edit was refused because another one had changed its revision.
     EditOvertaken,
-    /// A task goes on.
     Resumed {
-        /// Fire times had passed.
+        /// Whether fire times had passed.
         missed: bool,
-        /// The wait before a run's next attempt had ended.
+        /// Whether the pause had held a retry that was due.
         retried: bool,
     },
-    /// What was to start met a pause.
+    /// A planned start or fire time was refused because of a pause.
     PauseMet,
-    /// A run started in a queue whose limits let no more start at that moment, or soon.
+    /// An attempt filled its queue's concurrency limit, or started under a rate limit.
     LimitMet,
-    /// A request id came again, and changed nothing.
     RequestRepeated,
-    /// A request id came again, for something else.
+    /// A request id was used again for a different request.
     RequestReused,
-    /// Another spec under a known id was refused.
+    /// A submit with a known id and another spec was refused.
     Conflict,
-    /// A task was deleted.
     Deleted {
-        /// Its serial.
         serial: u64,
     },
-    /// A re-send was told that its task was deleted.
+    /// A resend was told that its task was deleted.
     DeletedSince,
-    /// A caller's pass did not reach so far, or was taken back on the way.
+    /// The caller's access token did not cover the command, or was no longer valid.
     Forbidden,
-    /// Somebody is told of an event.
     Notified,
-    /// A default notification was created.
     NotifiedByDefault,
-    /// A run failed by its `queue_timeout` or its `deadline`.
+    /// A run failed by its `queue_timeout` or `deadline`.
     TimeRanOut,
-    /// A task ended without running, by those that it comes after.
+    /// A task finished without running, because of its upstream tasks.
     UpstreamEnded,
-    /// A worker got its step of a broadcast.
+    /// A broadcast created its step for one worker.
     Broadcast,
-    /// A run with steps has ended after a stop.
+    /// A workflow finished after a stop.
     StepsStopped,
-    /// A step became a task.
     StepBegan {
-        /// It comes after several.
+        /// Whether it depends on several steps.
         joins: bool,
-        /// It is a clean-up.
+        /// Whether it runs only after a failure.
         cleans: bool,
     },
-    /// Changes left memory unstored.
+    /// Changes left memory without being stored in history.
     Dropped,
-    /// Changes may leave memory, since the database holds them.
+    /// Changes can leave memory because the history database has them.
     Stored {
-        /// Which life of the database.
         epoch: u64,
-        /// The last of them.
         through: u64,
     },
 }

@@ -1,27 +1,32 @@
-//! A ledger of tasks, runs and attempts, kept from the committed commands and their answers by
-//! rules of its own: S8, S9, S11–S16 as far as the log can tell.
-//!
-//! It is dull on purpose: it knows no queues, no workers and no calendar but the independent one,
-//! and never asks the state machine what it thinks.
+//! An independent model of tasks, runs, attempts and queues, built from the committed commands and
+//! their answers. It favors simple scans over indexes and shares no logic with `core`, so that the
+//! two do not make the same mistake.
 
+mod access;
 mod alerts;
 mod attempts;
 mod backfill;
 mod callers;
 mod conditions;
 mod context;
+mod creation;
 mod debounce;
+mod derived;
 mod details;
 mod edits;
+mod eviction;
 mod fires;
 mod holds;
 mod ids;
 mod limits;
+mod listings;
 mod meaning;
 mod overlap;
 mod policy;
 mod reasons;
 mod record;
+mod refusals;
+mod rejections;
 mod requests;
 mod reruns;
 mod revivals;
@@ -29,125 +34,137 @@ mod runs;
 mod settings;
 mod steps;
 mod stops;
+mod views;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_core::id::{InstanceId, RecordRef, Token};
-use dtask_core::spec::{Profile, Rule};
+use dtask_core::id::{InstanceId, Token};
+use dtask_core::member::FIRST;
+use dtask_core::spec::StopWhy;
 use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{Applied, Command, Create, Refusal, Start};
+use dtask_core::state::view::PauseView;
+use dtask_core::state::{Applied, By, Command, State};
 use dtask_core::time::Timestamp;
-use xxhash_rust::xxh3::xxh3_64;
 
 use self::callers::Callers;
-use self::ids::said_by;
+
 use self::limits::Limited;
 use self::requests::Said;
-use super::timetable::Timetable;
+
 use super::{Verdict, Violation, hold};
 
-pub use self::callers::s31_acts_have_their_actors;
-pub use self::holds::{Skipped, Touched};
+pub use self::access::queue_matches;
+pub use self::holds::Touched;
 pub use self::meaning::{After, Meaning};
 pub use self::record::{Attempt, End, Kind, Record};
 
-/// The ledger.
-#[derive(Debug, Default)]
+/// The model of everything that the log has done so far.
+#[derive(Clone, Debug, Default)]
 pub struct Ledger {
     records: BTreeMap<u64, Record>,
     attempts: BTreeMap<Token, Attempt>,
     by_id: BTreeMap<Box<str>, u64>,
-    /// Request ids: what they stand for, and since when.
+    /// The request that each request id stands for, and when it was first seen.
     requests: BTreeMap<Box<str>, (Said, Timestamp)>,
-    /// How many ids, of ended and deleted tasks and of requests, went into the table at most.
+    /// An upper bound on the ids that have entered the deduplication table.
     ids_kept: u64,
-    /// How many of them the table keeps.
+    /// The capacity of the deduplication table.
     ids_max: u64,
     newest_token: Token,
     at: Timestamp,
-    /// Which entry is taken in.
+    /// The index of the current entry.
     index: u64,
     open_by_instance: BTreeMap<InstanceId, u32>,
-    /// The newest attempt that each instance was given.
     newest_of: BTreeMap<InstanceId, Token>,
-    /// Runs that have not ended.
+    /// The serials of unfinished runs.
     unfinished: BTreeSet<u64>,
-    /// Recurring tasks.
+    /// The serials of all schedules.
     schedules: BTreeSet<u64>,
-    /// Paused queues, and since which entry; the empty name stands for the cluster.
-    valves: BTreeMap<Box<str>, u64>,
-    /// When the cluster last went on without what it had missed.
+    /// Paused queues, each with the index of the entry that paused it. The empty name stands for
+    /// the cluster.
+    valves: BTreeMap<Box<str>, (u64, PauseView)>,
+    /// When the cluster was last resumed without its missed fire times.
     skips_through: Option<Timestamp>,
-    /// Queues that ever were.
+    /// Queues that were ever paused.
     valves_known: BTreeSet<Box<str>>,
-    /// The entry by which a queue was last paused or limited, or let go on.
+    /// The index of the latest entry that paused, resumed or limited each queue.
     moved: BTreeMap<Box<str>, u64>,
-    /// Paused tasks.
+    /// The serials of paused tasks.
     paused: BTreeSet<u64>,
-    /// Queues that do not let everything start.
     limits: BTreeMap<Box<str>, Limited>,
-    /// Open attempts by queue.
+    /// The number of open attempts by queue.
     open_in: BTreeMap<Box<str>, u32>,
-    /// The same by queue and key.
+    /// The number of open attempts by queue and concurrency key.
     open_of_key: BTreeMap<(Box<str>, Box<str>), u32>,
-    /// What the entry's commands were about.
     touched: Touched,
-    /// How often the same plan was refused.
+    /// How often each plan was refused, by serial and attempt number or fire time.
     refused: BTreeMap<(u64, u64), u32>,
     callers: Callers,
     flows: conditions::Flows,
     alerts: alerts::Alerts,
     defaults: settings::Defaults,
+    /// The feature level.
+    level: u32,
+    /// The time of the first entry.
+    first_at: Timestamp,
+    instances: BTreeMap<InstanceId, workers::Instance>,
+    /// The stops that the current entry must send to workers.
+    stops: BTreeSet<(Token, StopWhy)>,
+    /// The serial of the latest finished task.
+    last_finished: u64,
+    expiring: Option<eviction::ExpiringId>,
+    /// The size of the largest payload, in bytes.
+    largest_payload: u64,
 }
 
-/// What a command sees of its entry.
+/// The log entry that contains the current command.
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
-    /// Its place in the log.
     pub index: u64,
-    /// Replicated time.
     pub at: Timestamp,
-    /// Its bytes, for its own table of profiles.
+    /// The encoded entry, which has the table of profiles.
     pub bytes: &'a EntryRef<'a>,
+    /// The caller of the current command, if the cluster authenticates callers.
+    pub by: Option<By<'a>>,
 }
 
 impl Ledger {
-    /// An empty one, of a cluster that keeps so many ended ids (P8.2).
+    /// An empty ledger for a cluster whose deduplication table holds `ids_max` ids (P8.2).
     pub fn keeping_ended_ids(ids_max: u64) -> Self {
-        Self { ids_max, ..Self::default() }
+        Self { ids_max, level: FIRST, ..Self::default() }
     }
 
-    /// S16: replicated time never falls.
+    /// Begins an entry. S16: replicated time never decreases.
     pub fn s16_replicated_time_never_falls(&mut self, index: u64, at: Timestamp) -> Verdict {
         hold!("S16", at >= self.at, "entry {index} says {at} after {}", self.at);
-        self.at = at;
+        if self.first_at == Timestamp::default() {
+            self.first_at = at;
+        }
+        (self.at, self.index) = (at, index);
         self.close_window();
         Ok(())
     }
 
-    /// Takes a command and its answer in.
+    /// Checks a command and its answer, and applies it to the ledger.
     pub fn take(
         &mut self,
         entry: Entry<'_>,
         command: &Command<'_>,
         answer: Applied,
     ) -> Result<Meaning, Violation> {
-        if self.index != entry.index {
-            self.callers.begin();
-        }
-        self.index = entry.index;
-        if let Command::By(by) = command {
-            self.callers.speak(by.as_ref());
-            return Ok(Meaning::Nothing);
-        }
         match command {
             Command::Create(create) => self.learn(create.payload),
             Command::Update(update) => self.learn(update.payload),
+            Command::Trigger { rerun, .. } | Command::Again { rerun, .. } => {
+                self.learn(rerun.payload.unwrap_or_default())
+            }
             _ => {}
         }
-        if self.s22_a_caller_reaches_no_further(entry, command, answer)? {
+        if self.s22_command_is_authorized(entry, command, answer)? {
             return Ok(Meaning::Forbidden);
         }
+        self.s67_refusal_has_a_reason(entry, command, answer)?;
         match command {
             Command::Create(create) => self.create(entry, create, answer),
             Command::Open(open) => match answer {
@@ -158,13 +175,7 @@ impl Ledger {
                 _ => self.refused((open.target.serial.0, u64::from(open.attempt)), answer),
             },
             Command::Begin { workers, .. } => self.begin_steps(entry, workers, answer),
-            Command::Save { token, data } => {
-                let open = self.attempts.get(token).filter(|attempt| attempt.outcome.is_none());
-                if let Some(run) = open.and_then(|attempt| self.records.get_mut(&attempt.serial)) {
-                    run.flow.saved.push(data.to_vec());
-                }
-                Ok(Meaning::Nothing)
-            }
+            Command::Save { token, data } => self.save(*token, data, answer),
             Command::Close(close) => self.close(entry, close, answer),
             Command::Fire(fire) if fire.again => self.fire_again(entry, fire, answer),
             Command::Fire(fire) => self.fire(entry, fire, answer),
@@ -184,14 +195,12 @@ impl Ledger {
                 self.of_past(past, answer, |it| it.rerun(entry, past.serial.0, *rerun, answer))
             }
             Command::DeletePast { past, cancel } => {
-                self.of_past(past, answer, |it| it.delete(entry, past.serial.0, *cancel, answer))
+                self.of_past(past, answer, |it| it.delete(past.serial.0, *cancel, answer))
             }
             Command::Revive { past, next } => {
                 self.of_past(past, answer, |it| it.revive(entry, past.serial.0, *next, answer))
             }
-            Command::Delete { target, cancel } => {
-                self.delete(entry, target.serial.0, *cancel, answer)
-            }
+            Command::Delete { target, cancel } => self.delete(target.serial.0, *cancel, answer),
             Command::HistoryDropped { .. } => {
                 Ok(if answer == Applied::Done { Meaning::Dropped } else { Meaning::Nothing })
             }
@@ -199,19 +208,19 @@ impl Ledger {
                 Ok(Meaning::Stored { epoch: *epoch, through: *through })
             }
             Command::Update(update) => self.update(entry, update, answer),
-            Command::Pause { target, note: _ } => self.pause(entry, target.serial.0, answer),
+            Command::Pause { target, note } => self.pause(target.serial.0, note, answer),
             Command::Resume { target, onward } => {
                 self.resume(entry, target.serial.0, *onward, answer)
             }
             Command::Valve { queue, pause } => {
-                self.set_valve(entry, queue, pause.is_some(), answer);
+                self.set_valve(entry, queue, *pause, answer);
                 Ok(Meaning::Nothing)
             }
             Command::SkipAhead => {
                 if answer == Applied::Done && self.valves.contains_key("") {
                     self.skips_through = Some(entry.at);
                 }
-                self.set_valve(entry, "", false, answer);
+                self.set_valve(entry, "", None, answer);
                 Ok(Meaning::Nothing)
             }
             Command::Limit { queue, new } => {
@@ -225,11 +234,18 @@ impl Ledger {
                 self.note_fault(*fault, *active);
                 Ok(Meaning::Nothing)
             }
-            // Whom doors let in is judged there (S22).
+            Command::TimeOut { token, .. } => {
+                self.time_out(*token);
+                Ok(Meaning::Nothing)
+            }
+            Command::RegisterInstance { .. } | Command::RetireInstance { .. } => {
+                self.update_instances(command, answer).map(|()| Meaning::Nothing)
+            }
+            Command::RaiseLevel(raise) if answer == Applied::Done => {
+                self.level = raise.to;
+                Ok(Meaning::Nothing)
+            }
             Command::Pass { .. }
-            | Command::TimeOut { .. }
-            | Command::RegisterInstance { .. }
-            | Command::RetireInstance { .. }
             | Command::HistoryStored { .. }
             | Command::SetAddresses { .. }
             | Command::By(_)
@@ -237,188 +253,72 @@ impl Ledger {
         }
     }
 
-    fn create(
-        &mut self,
-        entry: Entry<'_>,
-        create: &Create<'_>,
-        answer: Applied,
-    ) -> Result<Meaning, Violation> {
-        let Ok(profile) = entry.bytes.profile(create.profile) else {
-            return Err(Violation::new("S8", format!("entry {} lacks a profile", entry.index)));
-        };
-        let said = said_by(create.id, create.name, create.priority, create.payload, &create.start);
-        let (task, opened) = match answer {
-            Applied::Created { task, opened } => (task, opened),
-            Applied::Repeated { .. } => {
-                return self.s9_a_repeat_says_the_same(entry, create.id, (said, &profile));
-            }
-            Applied::Refused(Refusal::Deleted) => {
-                self.s9_a_re_send_lost_its_task(entry, create)?;
-                return Ok(Meaning::DeletedSince);
-            }
-            Applied::Refused(Refusal::IdConflict) => {
-                self.s9_a_conflict_says_something_else(entry, create.id, (said, &profile))?;
-                return Ok(Meaning::Conflict);
-            }
-            _ => return Ok(Meaning::Nothing),
-        };
-        let after = self.s9_one_id_one_task(entry, create, (said, &profile))?;
-        let (kind, not_before) = match &create.start {
-            Start::Ready => (Kind::OneShot, Timestamp::default()),
-            Start::At(at) => (Kind::OneShot, *at),
-            Start::Recurring { recurrence, next } => {
-                let timetable = next.and_then(|next| Timetable::of(recurrence, next));
-                if let (Some(timetable), Some(next)) = (&timetable, next) {
-                    hold!(
-                        "S15",
-                        timetable.names(*next),
-                        "task {} first fires at {next}, which {timetable:?} does not name",
-                        create.id
-                    );
-                    // A period begins with its origin, however far ahead that lies.
-                    let begins = matches!(recurrence.rule, Rule::Every { start: Some(start), .. }
-                        if start == *next);
-                    let before = if begins { 0 } else { timetable.between(entry.at, *next) };
-                    hold!("S15", before == 0, "{} leaves {before} out before {next}", create.id);
-                }
-                let recurring = Kind::Recurring {
-                    recurrence: recurrence.clone(),
-                    timetable,
-                    next: *next,
-                    taken: BTreeSet::new(),
-                    unfinished: BTreeSet::new(),
-                    closing: next.is_none().then_some(End::Exhausted),
-                    counted: 0,
-                    rests: false,
-                    hand: None,
-                };
-                (recurring, Timestamp::MAX)
-            }
-        };
-        let serial = task.serial.0;
-        self.add(task, create.id.into(), kind, profile, not_before)?;
-        self.by_id.insert(create.id.into(), serial);
-        if let Some(record) = self.records.get_mut(&serial) {
-            (record.said, record.payload) = (said, xxh3_64(create.payload));
-            record.priority = create.priority;
-            record.trace = create.trace.into();
+    /// Compares the tokens and queues that the current entry may have changed with `state`.
+    pub fn check_tokens_and_queues(&self, state: &State, tokens_changed: bool) -> Verdict {
+        if tokens_changed || self.index.is_multiple_of(64) {
+            self.s22_grants_match(state.passes())?;
         }
-        self.close_if_over(serial, entry.at);
-        self.meet(serial, entry.at);
-        if let Some(token) = opened {
-            let instance = create.open.unwrap_or_default();
-            self.open(entry, task, token, instance)?;
+        for (queue, _) in self.moved.iter().filter(|(_, index)| **index == self.index) {
+            self.s66_queue_matches(&state.queue(queue))?;
         }
-        Ok(Meaning::Created { serial, opened: opened.is_some(), after })
-    }
-
-    fn add(
-        &mut self,
-        named: RecordRef,
-        id: Box<str>,
-        kind: Kind,
-        profile: Profile,
-        not_before: Timestamp,
-    ) -> Verdict {
-        let serial = named.serial.0;
-        hold!("S8", !self.records.contains_key(&serial), "serial {serial} is given twice");
-        match kind {
-            Kind::OneShot | Kind::Run { .. } => self.unfinished.insert(serial),
-            Kind::Recurring { .. } | Kind::Again { .. } => self.schedules.insert(serial),
-        };
-        let parent = match kind {
-            Kind::Run { parent } => self.records.get(&parent),
-            Kind::OneShot | Kind::Recurring { .. } | Kind::Again { .. } => None,
-        };
-        let priority = parent.map_or(0, |task| task.priority);
-        let fire_time =
-            Some(not_before).filter(|at| ![Timestamp::default(), Timestamp::MAX].contains(at));
-        let record = Record {
-            slot: named.slot,
-            id,
-            kind,
-            runs: Vec::new(),
-            profile,
-            priority,
-            not_before,
-            due_by: not_before,
-            open: None,
-            counted: 0,
-            cancelled: false,
-            done: None,
-            done_at: Timestamp::default(),
-            back_at: 0,
-            deleted: false,
-            said: 0,
-            payload: 0,
-            trace: Box::default(),
-            revision: 1,
-            first: None,
-            former: Vec::new(),
-            began: None,
-            by_hand: false,
-            beside: false,
-            backfilled: false,
-            own: None,
-            fire_time,
-            repeats: false,
-            fired_at: Timestamp::default(),
-            failures: 0,
-            paused: None,
-            pauses: 0,
-            resumed_at: Timestamp::default(),
-            row: debounce::Row::default(),
-            flow: conditions::Flow::default(),
-        };
-        self.records.insert(serial, record);
-        self.watch(serial);
-        self.come_after(serial);
+        for queue in self.limited() {
+            let (found, expected) = (state.room_in(queue) > 0, self.has_room(queue));
+            hold!(
+                "S21",
+                found == expected,
+                "queue {queue} has room: {found}, with {:?}",
+                self.limits[queue]
+            );
+        }
         Ok(())
     }
 
-    /// The record of a serial.
+    /// The serial of a run's task. A task is its own.
+    pub(super) fn task_of(&self, serial: u64) -> u64 {
+        match self.record(serial).map(|record| &record.kind) {
+            Some(Kind::Run { parent }) => *parent,
+            Some(Kind::OneShot | Kind::Recurring { .. } | Kind::Again { .. }) | None => serial,
+        }
+    }
+
     pub fn record(&self, serial: u64) -> Option<&Record> {
         self.records.get(&serial)
     }
 
-    /// The newest creation of an id.
+    /// The newest task with this id, and its serial.
     pub fn find(&self, id: &str) -> Option<(u64, &Record)> {
         let serial = *self.by_id.get(id)?;
         self.records.get(&serial).map(|record| (serial, record))
     }
 
-    /// The attempt of a token.
     pub fn attempt(&self, token: Token) -> Option<&Attempt> {
         self.attempts.get(&token)
     }
 
-    /// How many attempts an instance has open.
+    /// The number of open attempts of a worker instance.
     pub fn open_of(&self, instance: InstanceId) -> u32 {
         self.open_by_instance.get(&instance).copied().unwrap_or(0)
     }
 
-    /// The newest attempt that an instance was given.
+    /// The fencing token of the newest attempt of a worker instance.
     pub fn newest_of(&self, instance: InstanceId) -> Token {
         self.newest_of.get(&instance).copied().unwrap_or_default()
     }
 
-    /// All attempts by token.
     pub fn attempts(&self) -> impl Iterator<Item = (Token, &Attempt)> {
         self.attempts.iter().map(|(&token, attempt)| (token, attempt))
     }
 
-    /// All records by serial.
     pub fn records(&self) -> impl Iterator<Item = (u64, &Record)> {
         self.records.iter().map(|(&serial, record)| (serial, record))
     }
 
-    /// The newest replicated time.
+    /// The replicated time of the latest entry.
     pub const fn at(&self) -> Timestamp {
         self.at
     }
 
-    /// How many ids, of ended and deleted tasks and of requests, went into the table of P8.2 at
-    /// most.
+    /// An upper bound on the ids that have entered the deduplication table (P8.2).
     pub const fn ids_kept(&self) -> u64 {
         self.ids_kept
     }

@@ -1,15 +1,14 @@
-//! Runs of one task that wait for each other, or make way (S15, S35): worked out from what the log has
-//! told of each run, whichever of them the state lets stand in line.
+//! Models overlap policies: which runs of a schedule wait for, replace or stop each other (S15,
+//! S35).
 
 use dtask_core::id::Token;
-use dtask_core::spec::Overlap;
+use dtask_core::spec::{Overlap, StopWhy};
 use dtask_core::time::Timestamp;
 
 use super::{End, Kind, Ledger, Record};
 use crate::check::{Verdict, hold};
 
 impl Ledger {
-    /// What a task's owner wants when runs overlap.
     pub(super) fn policy(&self, task: u64) -> Overlap {
         match self.records.get(&task).map(|task| &task.kind) {
             Some(Kind::Recurring { recurrence, .. }) => recurrence.overlap,
@@ -17,22 +16,22 @@ impl Ledger {
         }
     }
 
-    /// Unfinished runs of a task, but for those that somebody wanted beside the others.
+    /// A task's unfinished runs that are subject to its overlap policy.
     pub(super) fn group(&self, task: u64) -> impl Iterator<Item = (u64, &Record)> {
         let runs = self.runs_left(task).into_iter();
         let runs = runs.filter_map(|serial| Some((serial, self.records.get(&serial)?)));
         runs.filter(|(_, run)| !run.beside)
     }
 
-    /// The task whose other runs this one waits for, before it begins.
+    /// The serial of the task whose other runs this run must wait for before it begins.
     fn waits_within(&self, run: &Record) -> Option<u64> {
         let Kind::Run { parent } = run.kind else { return None };
         let waits = run.began.is_none() && !run.beside && self.policy(parent) != Overlap::Allow;
         waits.then_some(parent)
     }
 
-    /// Whether another run of its task has begun, which this one has to wait for: not for a retry that a
-    /// pause holds.
+    /// Whether a run must wait for another run of its task that has begun. A retry that a pause
+    /// holds does not count.
     pub fn is_behind(&self, run: &Record) -> bool {
         let goes_on = |other: &Record| {
             other.began.is_some() && (other.open.is_some() || !self.is_held(other))
@@ -41,8 +40,8 @@ impl Ledger {
         task.is_some_and(|task| self.group(task).any(|(_, other)| goes_on(other)))
     }
 
-    /// The runs that could begin by now, if they did not wait for each other: this one and others of its
-    /// task. None when one has begun, or when it waits for nobody.
+    /// The runs of the task, including this one, that could begin now if they did not wait for each
+    /// other. Empty if one has begun or overlap is allowed.
     pub fn rivals(&self, run: &Record) -> Vec<(u64, &Record)> {
         let Some(task) = self.waits_within(run).filter(|_| !self.is_behind(run)) else {
             return Vec::new();
@@ -51,7 +50,8 @@ impl Ledger {
         self.group(task).filter(|(_, run)| due(run)).collect()
     }
 
-    /// S35: unless the policy allows it, no run begins while another one of its task has begun.
+    /// S35: unless the policy allows it, no run begins while another run of its task is in
+    /// progress.
     pub(super) fn s35_one_run_at_a_time(&self, token: Token, serial: u64) -> Verdict {
         let Some(run) = self.records.get(&serial) else { return Ok(()) };
         hold!(
@@ -63,7 +63,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether a fire time goes without its run.
+    /// Whether the overlap policy skips a fire time that comes now.
     pub(super) fn overlaps(&self, task: u64) -> bool {
         match self.policy(task) {
             Overlap::Skip => self.group(task).next().is_some(),
@@ -76,26 +76,28 @@ impl Ledger {
         }
     }
 
-    /// S35: what a new run replaces or stops is what its own task's policy says.
+    /// S35: a new run replaces or stops earlier runs as its own task's policy says.
     pub(super) fn make_way(&mut self, task: u64, new: u64, at: Timestamp) {
-        let (replaces, stops) = match self.policy(task) {
+        let stop = match self.policy(task) {
             Overlap::Allow | Overlap::Skip | Overlap::BufferOne | Overlap::BufferAll => return,
-            Overlap::BufferLatest => (true, false),
-            Overlap::CancelRunning | Overlap::TerminateRunning => (true, true),
+            Overlap::BufferLatest => None,
+            Overlap::CancelRunning => Some(StopWhy::Cancelled),
+            Overlap::TerminateRunning => Some(StopWhy::Terminated),
         };
         let others = self.group(task).filter(|(serial, _)| *serial != new);
         let others: Vec<(u64, bool, bool)> =
             others.map(|(serial, run)| (serial, run.began.is_some(), run.by_hand)).collect();
         for (run, begun, by_hand) in others {
-            if begun && stops {
-                self.stop(run, at);
-            } else if !begun && replaces && !by_hand {
+            if let (true, Some(why)) = (begun, stop) {
+                self.stop(run, why);
+            } else if !begun && !by_hand {
+                self.records.entry(run).and_modify(|run| run.visible.reason = "replaced".into());
                 self.end(run, End::Replaced, at);
             }
         }
     }
 
-    /// A run of a task has ended: another one may begin from here on.
+    /// A run has finished, so the runs that waited for it are due from `at` on.
     pub(super) fn next_may_begin(&mut self, task: u64, at: Timestamp) {
         if self.policy(task) == Overlap::Allow {
             return;

@@ -1,5 +1,4 @@
-//! What the policies that a task's owner chose ask for, computed from the policy, what happened and
-//! the entry's stamp: the leader's and the state's own word are only compared with it (S14, S15).
+//! Computes what the retry and misfire policies require, independently of `core` (S14, S15).
 
 use dtask_core::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS};
 use dtask_core::spec::{AttemptOutcome, Backoff, Misfire, Recurrence};
@@ -10,7 +9,7 @@ use super::Record;
 use crate::check::timetable::Timetable;
 use crate::check::{Verdict, hold};
 
-/// Whether another attempt follows one that ended so.
+/// Whether the retry policy calls for another attempt after `close`.
 pub(super) fn goes_on(record: &Record, close: &Close<'_>) -> bool {
     let retry = &record.profile.retry;
     let left = record.counted <= u32::from(retry.max_retries);
@@ -24,8 +23,8 @@ pub(super) fn goes_on(record: &Record, close: &Close<'_>) -> bool {
     wanted && !record.cancelled
 }
 
-/// Whether the run ends as failed by an attempt that ended so. A failure that is final by itself stays
-/// one, also when somebody wanted the run stopped.
+/// Whether `close` fails the run. A failure that is final by itself stays a failure even if the run
+/// was cancelled.
 pub(super) fn fails(record: &Record, close: &Close<'_>) -> bool {
     let retry = &record.profile.retry;
     let spent = record.counted > u32::from(retry.max_retries);
@@ -39,7 +38,7 @@ pub(super) fn fails(record: &Record, close: &Close<'_>) -> bool {
     }
 }
 
-/// S37: whether nobody knows how far an attempt came, of a run that must not be done twice.
+/// S37: whether the outcome of an at-most-once attempt is unknown.
 pub(super) fn is_unknown(record: &Record, close: &Close<'_>) -> bool {
     let broken_off = close.started_at.is_some() && close.again_after_ms.is_none();
     record.profile.conditions().at_most_once
@@ -47,8 +46,8 @@ pub(super) fn is_unknown(record: &Record, close: &Close<'_>) -> bool {
             || close.outcome == AttemptOutcome::Interrupted && broken_off)
 }
 
-/// The shortest and the longest wait, in microseconds, before the attempt that follows this one. Jitter
-/// takes at most half of an exponential wait.
+/// The shortest and longest wait before the next attempt, in microseconds. Jitter removes up to
+/// half of an exponential backoff.
 pub(super) fn waits(record: &Record, close: &Close<'_>) -> (i64, i64) {
     let (retry, failures) = (&record.profile.retry, record.counted);
     if close.outcome == AttemptOutcome::Interrupted {
@@ -73,8 +72,8 @@ pub(super) fn waits(record: &Record, close: &Close<'_>) -> (i64, i64) {
     (micros(least.max(asked)), micros(most.max(asked)))
 }
 
-/// S15: a fire time that is on time runs; of the missed ones `skip` runs none, and `fire_once` the
-/// latest alone, unless it is too old. `at` is the moment of the decision.
+/// S15: a fire time that is on time runs, and the misfire policy decides about a missed one. `at`
+/// is the time of the decision.
 pub(super) fn s15_a_missed_fire_time_has_its_policy(
     id: &str,
     recurrence: &Recurrence,
@@ -83,7 +82,7 @@ pub(super) fn s15_a_missed_fire_time_has_its_policy(
     fire: &Fire<'_>,
 ) -> Verdict {
     let Some(next) = fire.next else { return Ok(()) };
-    // What holds for the last of those that one decision covers holds for the older ones.
+    // If the last fire time that a decision covers is skipped, so are the older ones.
     let last = timetable.last_between(fire.fire_time, next).unwrap_or(fire.fire_time);
     let late_ms = u64::try_from(at.since(last).as_millis()).unwrap_or(u64::MAX);
     let missed = late_ms > FIRE_ON_TIME_MS;
@@ -117,7 +116,8 @@ mod tests {
         Timestamp::from_micros(at * 1_000_000)
     }
 
-    /// A task that fires each minute decides at `at` about the fire times from 60 up to `next`.
+    /// Checks a decision made at `at` about the fire times from second 60 up to `next`, with a
+    /// period of 1 minute.
     fn verdict(misfire: Misfire, catch_up_s: u64, at: i64, next: i64, skips: bool) -> Verdict {
         let recurrence = Recurrence {
             rule: Rule::Every { period_ms: 60_000, start: None },
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_time_runs_whatever_the_policy() {
+    fn punctual_fire_time_runs_under_every_policy() {
         for misfire in [Misfire::Skip, Misfire::FireOnce] {
             assert!(verdict(misfire, 1, 69, 120, false).is_ok());
             assert!(verdict(misfire, 1, 69, 120, true).is_err());

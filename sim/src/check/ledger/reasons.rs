@@ -1,4 +1,4 @@
-//! Why tasks wait (S27): the reason that the state gives is held against the ledger's own books.
+//! S27: checks the wait reason of a task against the ledger.
 
 use dtask_core::state::view::{TaskStatus, TaskView, WaitCode};
 
@@ -6,8 +6,8 @@ use super::{Kind, Ledger, Meaning, Record};
 use crate::check::{Violation, hold};
 
 impl Ledger {
-    /// S27: the reason is true of the task or of one of its unfinished runs; and where none is given of a
-    /// ready task, nothing but workers keeps a run of it from starting.
+    /// S27: the reason is true of the task or of one of its unfinished runs. A ready task without a
+    /// reason has a run that needs only a worker.
     pub fn s27_a_reason_is_true(&self, view: &TaskView) -> Result<Meaning, Violation> {
         let Some(task) = self.record(view.serial) else { return Ok(Meaning::Nothing) };
         let runs = self.runs_left(view.serial);

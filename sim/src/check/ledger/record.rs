@@ -1,154 +1,152 @@
-//! Tasks, runs and attempts as the log tells them.
+//! The ledger's records of tasks, runs and attempts.
 
 use std::collections::BTreeSet;
 
 use dtask_core::id::{InstanceId, Slot, Token};
-use dtask_core::spec::{AttemptOutcome, Profile, Recurrence};
+use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, StopWhy};
 use dtask_core::state::view::BackfillView;
 use dtask_core::time::Timestamp;
 
 use super::conditions::Flow;
 use super::debounce::Row;
+use super::views::Visible;
 use crate::check::timetable::Timetable;
 
-/// An attempt as the log tells it.
+/// One attempt of a run on a worker, or of a workflow in the scheduler.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// Whose.
+    /// The serial of its run.
     pub serial: u64,
-    /// Who runs it.
     pub instance: InstanceId,
-    /// Replicated time of its opening.
     pub opened_at: Timestamp,
     /// `None` while it is open.
     pub outcome: Option<AttemptOutcome>,
+    /// Its number within its run, from 1.
+    pub(super) number: u16,
+    /// The feature level at which it opened.
+    pub(super) level: u32,
+    pub(super) stop: Option<StopWhy>,
+    /// Absent while it is open, and for a workflow.
+    pub(super) result: Option<AttemptResult>,
 }
 
-/// What a record is.
+/// The report that closed an attempt.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AttemptResult {
+    /// The hashes of the result and of the end of the output.
+    pub text_hashes: [u64; 2],
+    pub error: Box<str>,
+    pub exit_code: Option<i32>,
+    pub started_at: Option<Timestamp>,
+    pub finished_at: Option<Timestamp>,
+}
+
+/// Whether a record is a task or a run, with the state that only this kind has.
 #[derive(Clone, Debug)]
 pub enum Kind {
-    /// A task that is its own run.
+    /// A one-off task, which is its own run.
     OneShot,
-    /// A task with fire times.
     Recurring {
-        /// The rule.
         recurrence: Box<Recurrence>,
-        /// Its fire times by the independent calendar.
+        /// Its fire times, or `None` for a rule that the independent calendar cannot read.
         timetable: Option<Timetable>,
-        /// The next fire time.
         next: Option<Timestamp>,
-        /// Fire times taken so far.
+        /// The fire times consumed so far.
         taken: BTreeSet<Timestamp>,
-        /// Its runs that have not ended.
+        /// The serials of its unfinished runs.
         unfinished: BTreeSet<u64>,
-        /// How it ends once they have.
+        /// Set once it no longer fires: how it finishes after its last run.
         closing: Option<End>,
-        /// Runs of fire times, where that many end it.
+        /// The runs that count toward `max_runs`.
         counted: u32,
-        /// Its next fire time counts from the end of the run that is under way.
+        /// Whether the next fire time waits for the current run to finish (`every_from: finish`).
         rests: bool,
-        /// What it makes up for.
+        /// The cursor of the backfill in progress.
         hand: Option<BackfillView>,
     },
-    /// A one-shot that had ended and was run again: a task of runs from then on.
+    /// A one-off task that ran again after it finished. Its later runs have their own records.
     Again {
-        /// Its run that has not ended.
+        /// The serial of its unfinished run, if any.
         unfinished: BTreeSet<u64>,
     },
-    /// A run of such a task.
-    Run {
-        /// The task's serial.
-        parent: u64,
-    },
+    /// A run of a schedule or of a one-off task that ran again.
+    Run { parent: u64 },
 }
 
-/// A task or a run as the log tells it.
+/// The ledger's model of a task or run.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// Where the state keeps it, as long as it has not ended.
+    /// Its slot in the state, valid while it is unfinished.
     pub slot: Slot,
-    /// The task's id.
+    /// The id of the task.
     pub id: Box<str>,
-    /// What it is.
     pub kind: Kind,
-    /// Of a task of runs: their serials in the order of their numbers; `None` for one that was over
-    /// as it came, and for the first of a one-shot that ran again.
+    /// The serials of a task's runs, in the order of their numbers. `None` stands for a skipped
+    /// fire time, or for the first run of a one-off task that ran again.
     pub runs: Vec<Option<u64>>,
-    /// Its definition: of a run that has begun, the one that it began with.
+    /// For a run that has begun, the profile with which it began.
     pub profile: Profile,
-    /// The same of its priority.
     pub priority: u8,
-    /// Nothing may start before.
+    /// The earliest time at which it can start.
     pub not_before: Timestamp,
-    /// It is due then at the latest: a backoff's jitter is not known here.
+    /// The latest time at which it becomes due. The ledger does not know jitter.
     pub due_by: Timestamp,
-    /// The open attempt.
     pub open: Option<Token>,
-    /// Attempts opened, but for interrupted ones.
+    /// The attempts that count toward `max_retries`, which excludes interrupted ones.
     pub counted: u32,
-    /// A stop was asked for by someone.
+    /// Whether it was cancelled, or stopped by a policy or its workflow.
     pub cancelled: bool,
-    /// How it ended.
     pub done: Option<End>,
-    /// When it ended.
     pub done_at: Timestamp,
-    /// The entry by which it runs again after an end; zero when none did.
+    /// The index of the entry that last made the finished task run again, or 0.
     pub back_at: u64,
-    /// It was deleted, perhaps after its end.
     pub deleted: bool,
-    /// A hash of what its spec says beside the profile; zero for a run.
+    /// A hash of a task's spec apart from its profile; 0 for a run.
     pub said: u64,
     /// A hash of a task's payload.
     pub payload: u64,
     /// The stored form of a task's trace context.
     pub trace: Box<str>,
-    /// Version of a task's spec.
     pub revision: u32,
-    /// What the submit of a task said that has another spec since, and its profile.
+    /// The spec hash and profile with which an edited task was submitted.
     pub first: Option<(u64, Profile)>,
-    /// Definitions that it had before: a leader may have planned on one.
+    /// Its earlier profiles, on which a leader may still have planned.
     pub former: Vec<Profile>,
-    /// What a run's first attempt began with: its task's revision, and a hash of the payload.
+    /// The task's revision and the payload's hash when the run's first attempt opened.
     pub began: Option<(u32, u64)>,
-    /// Somebody asked for this run: no pause of its task holds it.
+    /// Whether it is a manual run, which its task's pause does not hold.
     pub by_hand: bool,
-    /// And wanted it beside the task's others.
+    /// Whether it ignores the task's overlap policy.
     pub beside: bool,
-    /// It makes up for a fire time of the past.
     pub backfilled: bool,
-    /// A hash of the payload that a run has for itself.
+    /// A hash of the run's payload override.
     pub own: Option<u64>,
     /// The time that a user or a schedule named for this run; `None` if it is only when the run was requested.
     pub fire_time: Option<Timestamp>,
-    /// It is a manual retry, and is due when it is requested.
+    /// Whether it is a manual retry, which is due when it is requested.
     pub repeats: bool,
-    /// When it fired last.
+    /// When a schedule last consumed a fire time.
     pub fired_at: Timestamp,
-    /// Runs of a task that have failed since the last that succeeded.
+    /// A task's failed runs since its latest success.
     pub failures: u32,
-    /// A task is paused, since this entry.
+    /// The index of the entry that paused the task, while it is paused.
     pub paused: Option<u64>,
-    /// How often it was.
+    /// How often the task was paused.
     pub pauses: u32,
-    /// When it went on last.
     pub resumed_at: Timestamp,
-    /// Of a task that runs once.
     pub(super) row: Row,
-    /// Of a run with conditions.
     pub(super) flow: Flow,
+    pub(super) visible: Visible,
 }
 
-/// How a record ended.
+/// How a task or run finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// An attempt succeeded.
     Succeeded,
-    /// The last attempt did not.
     Failed,
-    /// On request.
     Cancelled,
-    /// Another run of the task, or another task of its key, was preferred before it had begun.
+    /// It was skipped before it began: by overlap, debounce or its upstream tasks.
     Replaced,
-    /// A schedule without further fire times.
+    /// A schedule has no fire time left.
     Exhausted,
 }

@@ -1,4 +1,4 @@
-//! Request ids: each stands for one request as long as it is remembered (P8.3).
+//! Checks request ids: each stands for one request while it is remembered (P8.3).
 
 use dtask_core::limits;
 use dtask_core::state::{Applied, Refusal, Wish};
@@ -7,25 +7,28 @@ use dtask_core::time::Timestamp;
 use super::{Ledger, Meaning};
 use crate::check::{Violation, hold};
 
-/// What a request asks for.
+/// The content of a request with an id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Said {
-    /// A run of the task with this id, beside its others or not, and with a payload of this hash.
+    /// A rerun of the task with this id: its kind, whether it ignores overlap, and its payload's
+    /// hash.
     Run(Box<str>, Wish, bool, Option<u64>),
-    /// An end of the task with this id.
-    Cancel(Box<str>),
-    /// Tasks with this content.
+    /// A cancel of the task with this id, or of one of its runs, with the leader's hash of the request.
+    Cancel(Box<str>, Option<u32>, u64),
+    /// A backfill of the task with this id, with the leader's hash of the request.
+    Backfill(Box<str>, u64),
+    /// A submit, with the client's hash of its tasks.
     Tasks(u64),
 }
 
 impl Ledger {
-    /// The id that a caller knows a task by.
+    /// The id of the task or run with this serial.
     pub fn id_of(&self, serial: u64) -> Box<str> {
         self.records.get(&serial).map_or_else(Box::default, |record| record.id.clone())
     }
 
-    /// S9: what came before is answered and changes nothing, what differs from it is refused, and
-    /// nothing else is told either.
+    /// S9: a repeated request changes nothing, a different request with the same id is refused, and
+    /// no new request gets either answer.
     pub(super) fn request(
         &mut self,
         at: Timestamp,
@@ -60,7 +63,7 @@ impl Ledger {
         Ok(Meaning::Nothing)
     }
 
-    /// Since when a request id stands for something.
+    /// When a request id was first committed.
     pub fn request_since(&self, request: &str) -> Option<Timestamp> {
         self.requests.get(request).map(|(_, since)| *since)
     }

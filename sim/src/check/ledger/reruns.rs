@@ -1,36 +1,40 @@
-//! Runs made by hand, of tasks that live and of tasks that had ended (P8.5).
+//! Checks triggers and manual retries, also of finished tasks (P8.5).
 
 use std::collections::BTreeSet;
 
-use dtask_core::id::RecordRef;
+use dtask_core::id::{RecordRef, RunNumber};
+use dtask_core::member::SECOND;
+use dtask_core::spec::steps;
+use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, Past, Refusal, Rerun, Wish};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{End, Entry, Kind, Ledger, Meaning, Said};
+use super::{End, Entry, Kind, Ledger, Meaning, Record, Said};
 use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
-    /// A command that carries what history tells of its task.
+    /// Runs `action` for a command that carries a task from history. S9: that task must be the newest
+    /// one with its id.
     pub(super) fn of_past(
         &mut self,
         past: &Past<'_>,
         answer: Applied,
-        deed: impl FnOnce(&mut Self) -> Result<Meaning, Violation>,
+        action: impl FnOnce(&mut Self) -> Result<Meaning, Violation>,
     ) -> Result<Meaning, Violation> {
         let serial = past.serial.0;
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
             let newest = self.by_id.get(past.id) == Some(&serial);
             hold!("S9", newest, "{} comes back as serial {serial}, an older task", past.id);
         }
-        Ok(match deed(self)? {
+        Ok(match action(self)? {
             Meaning::Rerun { .. } => Meaning::Rerun { from_history: true },
             Meaning::Nothing if answer == Applied::Refused(Refusal::Stale) => Meaning::StaleRow,
             other => other,
         })
     }
 
-    /// A trigger or a retry.
+    /// Applies a trigger or a manual retry.
     pub(super) fn rerun(
         &mut self,
         entry: Entry<'_>,
@@ -39,7 +43,8 @@ impl Ledger {
         answer: Applied,
     ) -> Result<Meaning, Violation> {
         if let Some(key) = rerun.key {
-            let own = rerun.payload.map(xxh3_64);
+            // The steps that a retry takes over are not part of the request.
+            let own = rerun.payload.filter(|payload| !steps::is_table(payload)).map(xxh3_64);
             let said = Said::Run(self.id_of(serial), rerun.wish, rerun.beside, own);
             let meaning = self.request(entry.at, key.request, said, answer)?;
             if meaning != Meaning::Nothing {
@@ -73,17 +78,44 @@ impl Ledger {
         };
         let Some(task) = self.records.get(&serial) else { return (None, None) };
         // A retry of a workflow runs its steps, even if the repeated run had a payload of its own.
-        let keeps_payload = *task.profile.kind != *dtask_core::spec::steps::KIND;
+        let keeps_payload = *task.profile.kind != *steps::KIND;
         match task.runs.get((run as usize).wrapping_sub(1)).copied().flatten() {
-            Some(run) => {
-                (self.records[&run].fire_time, self.records[&run].own.filter(|_| keeps_payload))
-            }
-            // The first run of a one-shot is the task itself. An edit may have moved it.
+            Some(run) => (
+                self.records[&run].fire_time,
+                self.stored_payload(&self.records[&run]).filter(|_| keeps_payload),
+            ),
+            // The first run of a one-off task is the task itself. An edit may have moved it.
             None => (task.fire_time.filter(|_| run == 1 && task.revision == 1), None),
         }
     }
 
-    /// A run that waited for its moment runs now, as the only one.
+    /// The hash of a run's own payload, unless that is empty or a table of steps, which history omits.
+    pub(super) fn stored_payload(&self, run: &Record) -> Option<u64> {
+        run.own.filter(|hash| *hash != xxh3_64(b"") && !self.flows.tables.contains_key(hash))
+    }
+
+    /// The run that a retry repeats, and the fire time of the new run.
+    fn origin_of_rerun(&self, serial: u64, rerun: &Rerun<'_>) -> (Option<RunNumber>, Timestamp) {
+        let number = match rerun.wish {
+            Wish::Trigger => return (None, self.at),
+            Wish::RetryLatest => RunNumber(self.runs_of(serial)),
+            Wish::Retry(run) => run,
+        };
+        let Some(task) = self.record(serial).filter(|_| self.level >= SECOND) else {
+            return (Some(number), self.at);
+        };
+        // Without the row of an edited one-off task's first run, the leader uses the task's creation.
+        let assumed = rerun.original.map(|original| original.scheduled_for).filter(|time| {
+            number.0 == 1
+                && task.revision > 1
+                && task.visible.at.is_none()
+                && *time == task.visible.created_at
+        });
+        let repeated = self.numbered_run(task, number.0).map(|run| run.scheduled_for);
+        (Some(number), assumed.or(repeated).unwrap_or(self.at))
+    }
+
+    /// Makes the only run of a one-off task due now.
     fn brought_forward(&mut self, serial: u64, run: RecordRef) -> Verdict {
         let Some(record) = self.records.get_mut(&run.serial.0) else { return Ok(()) };
         let own = match record.kind {
@@ -94,15 +126,15 @@ impl Ledger {
         hold!("S8", own, "a trigger of serial {serial} runs {}, another task", record.id);
         hold!("S13", record.done.is_none(), "{} is triggered after its end", record.id);
         (record.not_before, record.due_by) = Default::default();
-        // Whoever wants it now does not want it held.
+        // A trigger also resumes the task.
         record.paused = None;
         record.row.asked = true;
         self.paused.remove(&run.serial.0);
         Ok(())
     }
 
-    /// A run of its own. S13: the task may have ended; its ended runs stay as they are, and a
-    /// one-shot has one unfinished run at most.
+    /// Adds a manual run. S13: finished runs stay unchanged, and a one-off task has at most one
+    /// unfinished run.
     fn further_run(
         &mut self,
         index: u64,
@@ -111,6 +143,8 @@ impl Ledger {
         rerun: Rerun<'_>,
     ) -> Verdict {
         let (fire_time, own) = self.inputs_of_repeated_run(serial, rerun.wish);
+        let (retry_of, scheduled_for) = self.origin_of_rerun(serial, &rerun);
+        let first_run = self.record(serial).map(|task| (1, self.run_view(task)));
         let Some(task) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is triggered")));
         };
@@ -121,6 +155,7 @@ impl Ledger {
                 hold!("S13", task.done.is_some(), "{id} gets a second run beside its first");
                 task.kind = Kind::Again { unfinished: BTreeSet::new() };
                 task.runs.push(None);
+                task.visible.closed_runs.extend(first_run);
             }
             Kind::Again { unfinished } => {
                 hold!("S13", unfinished.is_empty(), "{id} gets a second run beside another");
@@ -146,8 +181,11 @@ impl Ledger {
             run.by_hand = true;
             (run.beside, run.own) = (rerun.beside, rerun.payload.map(xxh3_64).or(own));
             (run.fire_time, run.repeats) = (fire_time, rerun.wish != Wish::Trigger);
+            run.visible.cause = if run.repeats { RunCause::Retry } else { RunCause::Trigger };
+            (run.visible.retry_of, run.visible.scheduled_for) = (retry_of, scheduled_for);
+            run.visible.records_payload = self.level >= SECOND;
         }
-        self.number(serial, Some(run.serial.0));
+        self.add_run(serial, run.serial.0);
         Ok(())
     }
 }

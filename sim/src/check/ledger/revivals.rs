@@ -1,6 +1,8 @@
-//! Cancelled schedules that are resumed (S61).
+//! S61: checks the reactivation of cancelled schedules.
 
+use dtask_core::spec::Rule;
 use dtask_core::state::Applied;
+use dtask_core::state::view::RunCause;
 use dtask_core::time::Timestamp;
 
 use super::{Entry, Kind, Ledger, Meaning};
@@ -8,8 +10,8 @@ use crate::check::timetable::Timetable;
 use crate::check::{Violation, hold};
 
 impl Ledger {
-    /// S61: a revived schedule was not deleted, and goes on with its first fire time after the revival. From
-    /// there S15 checks its fire times as usual, so none that it took before the cancel can repeat.
+    /// S61: a reactivated schedule was not deleted, and continues with a future fire time. S15
+    /// checks the later ones, so none from before the cancel can repeat.
     pub(super) fn revive(
         &mut self,
         entry: Entry<'_>,
@@ -21,6 +23,8 @@ impl Ledger {
             return Ok(Meaning::Nothing);
         }
         let at_rest = self.is_at_rest(serial);
+        let last_run =
+            self.record(serial).and_then(|task| self.numbered_run(task, self.runs_of(serial)));
         let Some(task) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is revived")));
         };
@@ -33,10 +37,27 @@ impl Ledger {
         if closing.take().is_none() {
             return Ok(Meaning::Nothing);
         }
+        // A period without an origin keeps the phase of its last run.
+        if task.revision == 1
+            && !recurrence.details.from_finish
+            && let Some(run) = last_run.filter(|run| run.cause == RunCause::Schedule)
+        {
+            let keeps_phase =
+                Timetable::of(recurrence, run.scheduled_for).is_none_or(|it| it.names(first));
+            hold!("S61", keeps_phase, "{id} goes on with {first} after {}", run.scheduled_for);
+        }
         *timetable = Timetable::of(recurrence, first);
         hold!("S61", first > entry.at, "{id} is revived at {} with fire time {first}", entry.at);
         if let Some(timetable) = timetable {
             hold!("S61", timetable.names(first), "{id} goes on with {first}, no fire time of it");
+            let is_origin =
+                matches!(recurrence.rule, Rule::Every { start: Some(at), .. } if at == first);
+            let omitted = timetable.between(entry.at.plus_micros(1), first);
+            hold!(
+                "S61",
+                is_origin || omitted == 0,
+                "{id} omits {omitted} fire times before {first}"
+            );
         }
         *rests = recurrence.details.from_finish && !at_rest;
         *next = Some(first).filter(|_| !*rests);

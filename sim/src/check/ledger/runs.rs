@@ -1,24 +1,55 @@
-//! Runs by the numbers that callers know them by, and which have not ended.
+//! The numbering of runs, and queries about unfinished runs and upcoming fire times.
 
-use dtask_core::id::InstanceId;
-use dtask_core::id::RunNumber;
+use dtask_core::id::{InstanceId, RunNumber};
+use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 
 use super::{Kind, Ledger, Record};
 
 impl Ledger {
-    /// A task gets a further run; `None` stands for one that is over as it comes: a skipped one.
-    pub(super) fn number(&mut self, task: u64, run: Option<u64>) {
+    /// Gives a task its next run, which has a record.
+    pub(super) fn add_run(&mut self, task: u64, run: u64) {
         let Some(record) = self.records.get_mut(&task) else { return };
-        record.runs.push(run);
-        if let (Some(run), Kind::Recurring { unfinished, .. } | Kind::Again { unfinished }) =
-            (run, &mut record.kind)
-        {
+        record.runs.push(Some(run));
+        if let Kind::Recurring { unfinished, .. } | Kind::Again { unfinished } = &mut record.kind {
             unfinished.insert(run);
         }
+        let number = record.runs.len() as u32;
+        self.records.entry(run).and_modify(|run| run.visible.number = number);
     }
 
-    /// How many runs a task has had.
+    /// Gives a schedule a skipped run for `fire_time` and the `also_missed` fire times after it.
+    pub(super) fn add_skipped_run(
+        &mut self,
+        task: u64,
+        fire_time: Timestamp,
+        why: &str,
+        also_missed: u32,
+    ) {
+        let Some(record) = self.records.get_mut(&task) else { return };
+        record.runs.push(None);
+        let number = record.runs.len() as u32;
+        let reason = match also_missed {
+            0 => why.into(),
+            1 => format!("{why}; 1 further fire time was missed"),
+            _ => format!("{why}; {also_missed} further fire times were missed"),
+        };
+        let run = RunView {
+            run: RunNumber(number),
+            cause: RunCause::Schedule,
+            scheduled_for: fire_time,
+            status: TaskStatus::Skipped,
+            reason: reason.into(),
+            attempts: 0,
+            retry_of: None,
+            token: None,
+            started_at: None,
+            finished_at: Some(self.at),
+        };
+        record.visible.closed_runs.insert(number, run);
+    }
+
+    /// The number of runs that a task has had.
     pub fn runs_of(&self, task: u64) -> u32 {
         self.records.get(&task).map_or(0, |record| match record.kind {
             Kind::OneShot => 1,
@@ -28,7 +59,7 @@ impl Ledger {
         })
     }
 
-    /// Whether a run of a task has ended; `None` for one that there never was.
+    /// Whether a run of a task has finished. `None` if there is no such run.
     pub fn has_ended(&self, task: u64, run: RunNumber) -> Option<bool> {
         let record = self.records.get(&task)?;
         let place = (run.0 as usize).checked_sub(1)?;
@@ -39,12 +70,12 @@ impl Ledger {
         Some(own.is_none_or(|run| run.done.is_some()))
     }
 
-    /// Runs that have not ended, by serial.
+    /// The unfinished runs, in the order of their serials.
     pub fn unfinished(&self) -> impl Iterator<Item = (u64, &Record)> {
         self.unfinished.iter().filter_map(|serial| Some((*serial, self.records.get(serial)?)))
     }
 
-    /// How many slots the open attempts of an instance take.
+    /// The slots that the open attempts of a worker instance occupy.
     pub fn slots_of(&self, instance: InstanceId) -> u32 {
         let own = |run: &&Record| {
             run.open.is_some_and(|token| self.attempts[&token].instance == instance)
@@ -57,30 +88,30 @@ impl Ledger {
                 .sum::<u32>()
     }
 
-    /// Unfinished runs that take several slots.
+    /// The unfinished runs that need several slots.
     pub fn large(&self) -> impl Iterator<Item = &Record> {
         let watched = self.flows.watched.iter().map(|serial| &self.records[serial]);
         watched.filter(|run| run.profile.conditions().needs.more_slots > 0)
     }
 
-    /// Serials of runs that have not ended, behind one.
+    /// The serials of unfinished runs that are greater than `serial`.
     pub fn unfinished_after(&self, serial: u64) -> impl Iterator<Item = u64> {
         self.unfinished.range(serial + 1..).copied()
     }
 
-    /// Since when the next fire time of each schedule waits to be taken, or until when it does. Where
-    /// a pause stops the clock none waits, and behind one they have waited since it ended.
+    /// For each schedule that is not paused, the time from which its next fire time can be
+    /// consumed.
     pub fn fire_times(&self) -> impl Iterator<Item = (&str, Timestamp)> {
         self.clocks().filter(|(task, _)| task.paused.is_none() && self.valve("").is_none()).map(
             |(task, next)| {
-                // Of those that it missed each waits for the one before.
+                // Missed fire times are consumed one after another.
                 let since = next.max(task.resumed_at).max(task.fired_at);
                 (&*task.id, since.max(self.flows.resumed.get("").copied().unwrap_or_default()))
             },
         )
     }
 
-    /// Schedules that have a fire time ahead.
+    /// The schedules that have a next fire time, with that time.
     pub fn clocks(&self) -> impl Iterator<Item = (&Record, Timestamp)> {
         self.schedules.iter().filter_map(|serial| {
             let record = self.records.get(serial)?;

@@ -4,50 +4,85 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Conditions, Event, Settings, SettingsUpdate};
-use dtask_core::state::view::TaskView;
-use dtask_core::state::{Applied, Fault, State};
+use dtask_core::state::{Applied, Fault, SettingsRow, State};
 use dtask_core::time::Timestamp;
 
+use super::derived::Notification;
 use super::{Kind, Ledger, Record};
-use crate::check::{Verdict, hold};
+use crate::check::{Verdict, Violation, hold};
 
 const WINDOW: Duration = Duration::from_secs(600);
-/// The limits for one-off tasks and for schedules.
+/// The notifications per window for one-off tasks and for schedules.
 const LIMITS: [u64; 2] = [10, 30];
-/// The limit for one schedule.
+/// The notifications per window for a single schedule.
 const SCHEDULE_LIMIT: u64 = 4;
 
 /// The ledger's own model of the settings.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Defaults {
-    settings: Settings,
+    pub(super) settings: Settings,
+    /// The entry that last updated the settings.
+    pub(super) updated_index: u64,
+    /// The retention applies to tasks that finish from this time on.
+    retain_since: Timestamp,
     /// The newest serial when the `late` setting last changed.
     late_after_serial: u64,
     faults: BTreeSet<Fault>,
-    /// Events that get a default notification unless the limit suppresses it, by `TASK~EVENT`.
+    /// Events that get a default notification unless the limit suppresses it.
     events: Vec<Owed>,
-    /// Fault notifications and summaries that are due: the event, and the URL.
-    reports: Vec<(&'static str, Box<str>)>,
+    /// Fault notifications and summaries that are due.
+    reports: Vec<Notification>,
     window: Option<Window>,
     suppressed: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Owed {
-    name: String,
+    notification: Notification,
     event: Event,
-    url: Box<str>,
     /// The serial of its schedule, unless it is about a one-off task.
     schedule: Option<u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Window {
     start: Timestamp,
     sent: [u64; 2],
     by_schedule: BTreeMap<u64, u64>,
     suppressed: BTreeMap<Event, u64>,
+}
+
+impl Defaults {
+    fn update(&mut self, update: &SettingsUpdate, at: Timestamp) {
+        let SettingsUpdate {
+            notify,
+            late_after_ms,
+            node_fault_after_ms,
+            ui_url,
+            retain_ms,
+            retain_existing,
+        } = update.clone();
+        let old = self.settings.clone();
+        if retain_existing {
+            self.retain_since = Timestamp::default();
+        } else if old.retain_ms == KEEP_FOREVER {
+            self.retain_since = at;
+        }
+        self.settings = Settings {
+            notify: notify.unwrap_or(old.notify),
+            late_after_ms: late_after_ms.unwrap_or(old.late_after_ms),
+            node_fault_after_ms: node_fault_after_ms.unwrap_or(old.node_fault_after_ms),
+            ui_url: ui_url.unwrap_or(old.ui_url),
+            retain_ms: retain_ms.unwrap_or(old.retain_ms),
+        };
+    }
+
+    /// When the summary of suppressed notifications is due, if there are any.
+    pub(super) fn summary_due(&self) -> Option<Timestamp> {
+        self.window.as_ref().filter(|it| !it.suppressed.is_empty()).map(|it| it.start + WINDOW)
+    }
 }
 
 impl Window {
@@ -63,7 +98,8 @@ impl Ledger {
         hold!("S48", answer == Applied::Done, "{update:?} is answered {answer:?}");
         let late = |it: &Settings| it.notify.url(Event::Late).map(|_| it.late_after_ms);
         let before = late(&self.defaults.settings);
-        self.defaults.settings.update(update);
+        self.defaults.update(update, self.at);
+        self.defaults.updated_index = self.index;
         if late(&self.defaults.settings) != before {
             self.defaults.late_after_serial = self.records.keys().last().copied().unwrap_or(0);
         }
@@ -78,7 +114,10 @@ impl Ledger {
         let Defaults { settings, faults, reports, .. } = &mut self.defaults;
         let Some(url) = &settings.notify.node else { return };
         if if active { faults.insert(fault) } else { faults.remove(&fault) } {
-            reports.push((if active { "node_fault" } else { "node_recovered" }, url.clone()));
+            let event = if active { "node_fault" } else { "node_recovered" };
+            let node = if fault.node.0 == 0 { "null".into() } else { fault.node.0.to_string() };
+            let fields = format!(r#""fault":"{}","node":{node}"#, fault.kind.name());
+            reports.push(Notification::for_cluster(url, event, &fields, "/cluster"));
         }
     }
 
@@ -105,59 +144,68 @@ impl Ledger {
     }
 
     fn schedule_of(&self, serial: u64) -> Option<u64> {
-        let task =
-            if let Kind::Run { parent } = self.records[&serial].kind { parent } else { serial };
+        let task = self.task_of(serial);
         self.records[&task].recurrence().map(|_| task)
     }
 
-    pub(super) fn owe_default(&mut self, serial: u64, event: Event, url: &str) {
-        let name = format!("{}~{}", self.records[&serial].id, event.name());
-        let schedule = self.schedule_of(serial);
-        self.defaults.events.push(Owed { name, event, url: url.into(), schedule });
+    pub(super) fn owe_default(&mut self, source: u64, event: Event, notification: Notification) {
+        let schedule = self.schedule_of(source);
+        self.defaults.events.push(Owed { notification, event, schedule });
     }
 
-    /// Closes the window of the limit if it is over. This comes before an entry's commands.
+    /// Whether a fault is reported as active. `None` if faults are not reported at all.
+    pub fn is_reported(&self, fault: Fault) -> Option<bool> {
+        self.defaults.settings.notify.node.as_ref().map(|_| self.defaults.faults.contains(&fault))
+    }
+
+    /// How long a fault must last before it is reported.
+    pub const fn node_fault_after(&self) -> Duration {
+        Duration::from_millis(self.defaults.settings.node_fault_after_ms)
+    }
+
+    /// Closes the rate limit's window if it is over. This happens before an entry's commands.
     pub(super) fn close_window(&mut self) {
         let (at, Defaults { settings, window, reports, .. }) = (self.at, &mut self.defaults);
         let Some(window) = window.take_if(|window| window.start + WINDOW <= at) else { return };
-        for event in window.suppressed.into_keys() {
+        for (event, count) in window.suppressed {
             let is_skip = matches!(event, Event::Missed | Event::Overlap);
             let url =
                 settings.notify.url(event).or(settings.notify.url(Event::Late).filter(|_| is_skip));
-            reports.extend(url.map(|url| ("suppressed", url.into())));
+            let (event, since) = (event.name(), window.start);
+            let fields =
+                format!(r#""suppressed_event":"{event}","count":{count},"since":"{since}""#);
+            reports
+                .extend(url.map(|url| Notification::for_cluster(url, "suppressed", &fields, "/")));
         }
     }
 
-    /// S48: a default notification has its cause and the cluster's URL, and is within the limit.
-    pub(super) fn s48_a_default_notification_has_its_cause(&mut self, task: &TaskView) -> Verdict {
-        let (id, payload) = (&task.id, String::from_utf8_lossy(&task.payload));
-        let goes_to = |url: &str| payload.starts_with(&format!(r#"{{"url":"{url}","#));
-        hold!("S48", &*task.profile.queue == "notify", "{id} is in queue {}", task.profile.queue);
+    /// S48: a default notification is within the limit. Returns the notification that was due.
+    pub(super) fn s48_a_default_notification_has_its_cause(
+        &mut self,
+        id: &str,
+        payload: &[u8],
+    ) -> Result<Option<Notification>, Violation> {
         let Defaults { events, reports, window, .. } = &mut self.defaults;
-        let is_report = |(event, url): &(&str, Box<str>)| {
-            id.starts_with(&format!("cluster~{event}.")) && goes_to(url)
-        };
-        if let Some(place) = reports.iter().position(is_report) {
-            reports.remove(place);
-            return Ok(());
+        if let Some(place) = reports.iter().position(|it| it.matches(id, payload)) {
+            return Ok(Some(reports.remove(place)));
         }
-        let place = events.iter().position(|it| *it.name == *task.name && goes_to(&it.url));
-        hold!("S48", place.is_some(), "{id} ({}) has no cause: {payload}", task.name);
-        let schedule = events.remove(place.unwrap_or_default()).schedule;
+        let Some(place) = events.iter().position(|it| it.notification.matches(id, payload)) else {
+            return Ok(None);
+        };
+        let Owed { notification, schedule, .. } = events.remove(place);
         let window = window.get_or_insert(Window { start: self.at, ..Window::default() });
         hold!("S48", !window.is_full_for(schedule), "{id} exceeds the limit: {window:?}");
         window.sent[usize::from(schedule.is_some())] += 1;
         if let Some(serial) = schedule {
             *window.by_schedule.entry(serial).or_default() += 1;
         }
-        Ok(())
+        Ok(Some(notification))
     }
 
-    /// S48: an event without a notification met the limit and is counted, and the state has the
-    /// settings and faults that the log says.
+    /// S48: an event without a notification was suppressed by the limit and is counted, and the
+    /// state has the settings and faults that the log gives.
     pub(super) fn s48_nothing_is_dropped_silently(&mut self, state: &State) -> Verdict {
-        let Defaults { settings, faults, events, reports, window, suppressed, .. } =
-            &mut self.defaults;
+        let Defaults { events, reports, window, suppressed, .. } = &mut self.defaults;
         hold!("S48", reports.is_empty(), "{reports:?} are not sent");
         for owed in events.drain(..) {
             let full = window.as_mut().filter(|window| window.is_full_for(owed.schedule));
@@ -167,10 +215,23 @@ impl Ledger {
             }
             *suppressed += 1;
         }
-        let row = state.settings().cloned().unwrap_or_default();
-        let agrees = row.values == *settings
-            && row.suppressed == *suppressed
-            && BTreeSet::from_iter(row.faults.iter().copied()) == *faults;
+        self.s48_settings_match(state.settings().unwrap_or(&SettingsRow::default()))
+    }
+
+    pub(super) fn s48_settings_match(&self, row: &SettingsRow) -> Verdict {
+        // The notifications themselves show the effect of the other two fields.
+        let SettingsRow {
+            values,
+            retain_since,
+            suppressed,
+            faults,
+            late_from_serial: _,
+            window: _,
+        } = row;
+        let expected = &self.defaults;
+        let agrees = (values, retain_since, suppressed)
+            == (&expected.settings, &expected.retain_since, &expected.suppressed)
+            && BTreeSet::from_iter(faults.iter().copied()) == expected.faults;
         hold!("S48", agrees, "the state has {row:?}, but the log says {:?}", self.defaults);
         Ok(())
     }

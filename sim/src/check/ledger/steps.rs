@@ -1,39 +1,50 @@
-//! Steps, and tasks that come after others: who may begin is worked out anew at every look, by names and
-//! recursion (S36); what is handed on is what was reported (S38).
+//! Checks workflow steps and upstream tasks. Which step can begin is recomputed recursively on each
+//! query (S36), and results must be passed on as reported (S38).
 
 use std::collections::BTreeMap;
 
 use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::spec::steps::{self, Step};
-use dtask_core::spec::{AttemptOutcome, OnFailure};
+use dtask_core::spec::{AttemptOutcome, Fate, OnFailure, Recalled};
 use dtask_core::state::Applied;
 use dtask_core::state::view::TaskStatus;
+use dtask_core::stored_text::NO_STEPS;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{End, Entry, Kind, Ledger, Meaning, Record};
+use super::access::local_name;
+use super::{Attempt, End, Entry, Kind, Ledger, Meaning, Record};
 use crate::check::{Verdict, Violation, hold};
 
-/// A run with steps.
-#[derive(Debug, Default)]
+/// A workflow run or a broadcast that has begun.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Graph {
     steps: Vec<Step>,
-    /// Of a broadcast.
+    /// The names of a broadcast's workers.
     workers: Vec<Box<str>>,
-    /// Serials of the steps that have begun.
+    /// The serials of the steps that have become tasks, by name.
     made: BTreeMap<Box<str>, u64>,
 }
 
-/// How something ended, to those behind it.
+impl Graph {
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().map(|step| &*step.name).chain(self.workers.iter().map(|name| &**name))
+    }
+}
+
+/// How a task or step finished, as its downstream tasks see it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outcome {
-    /// `None` of a whole schedule, which ends as the latest of its runs did.
+    /// Whether it succeeded or was not needed. `None` if the ledger does not know, as for a whole
+    /// schedule.
     pub(super) good: Option<bool>,
-    /// The attempt that succeeded, and its result.
+    /// The status that handlers are told, if the ledger knows it.
+    pub(super) status: Option<TaskStatus>,
+    /// The successful attempt and its result.
     pub(super) result: Option<(Token, Vec<u8>)>,
 }
 
-/// Where a step stands.
+/// The progress of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stand {
     Waits,
@@ -42,14 +53,15 @@ enum Stand {
     Ended { good: bool },
 }
 
-/// Whether something runs, behind others that all ended well or not.
+/// Whether a step or task with this policy runs, given whether all of its upstreams succeeded.
 fn runs(rule: OnFailure, all_good: bool) -> bool {
     rule == OnFailure::Run || all_good != (rule == OnFailure::Only)
 }
 
 impl Ledger {
-    /// A payload has come into the log.
+    /// Remembers a payload if it is a table of steps.
     pub(super) fn learn(&mut self, payload: &[u8]) {
+        self.largest_payload = self.largest_payload.max(payload.len() as u64);
         if let Ok(steps) = steps::read(payload) {
             self.flows.tables.insert(xxh3_64(payload), steps);
         }
@@ -71,7 +83,7 @@ impl Ledger {
         Ok(Meaning::Nothing)
     }
 
-    /// The run of a new task, if that is a step.
+    /// If the new task `id` is a step, enters it in its workflow and returns that run's serial.
     pub(super) fn enter_step(&mut self, id: &str, serial: u64) -> Option<u64> {
         let [_, token, name] = id.split('~').collect::<Vec<_>>()[..] else { return None };
         let run = self.attempts.get(&Token(token.parse().ok()?))?.serial;
@@ -87,7 +99,7 @@ impl Ledger {
         }
     }
 
-    /// What those before a step make of it.
+    /// The state of a step that has not become a task, according to its dependencies.
     fn turn(&self, graph: &Graph, name: &str) -> Stand {
         let Some(step) = graph.steps.iter().find(|step| *step.name == *name) else {
             return if graph.workers.contains(&name.into()) { Stand::IsDue } else { Stand::Waits };
@@ -97,15 +109,20 @@ impl Ledger {
             let Stand::Ended { good } = self.stand(graph, before) else { return Stand::Waits };
             all_good &= good;
         }
-        if runs(step.on_failure, all_good) { Stand::IsDue } else { Stand::Ended { good: all_good } }
+        match &step.work.taken_over {
+            _ if !runs(step.on_failure, all_good) => Stand::Ended { good: all_good },
+            Some(end) => {
+                Stand::Ended { good: matches!(end.fate, Fate::Succeeded | Fate::NotNeeded) }
+            }
+            None => Stand::IsDue,
+        }
     }
 
     fn stands_of(&self, graph: &Graph) -> Vec<Stand> {
-        let names = graph.steps.iter().map(|step| &step.name).chain(&graph.workers);
-        names.map(|name| self.stand(graph, name)).collect()
+        graph.names().map(|name| self.stand(graph, name)).collect()
     }
 
-    /// Whether a worker has had a run, or any of its steps.
+    /// Whether a worker has started the run or any of its steps.
     pub(super) fn has_started(&self, run: u64) -> bool {
         match self.flows.graphs.get(&run) {
             Some(graph) => graph.made.values().any(|step| self.has_started(*step)),
@@ -122,7 +139,8 @@ impl Ledger {
         self.records[&step].flow.of.is_some_and(|run| self.is_stopping(run))
     }
 
-    /// S36: a step begins when all before it have ended, as its rule says, and is what its table says.
+    /// S36: a step begins after all its dependencies have finished, as its policy says, with the
+    /// spec in its table.
     pub(super) fn s36_a_step_begins_in_its_turn(
         &self,
         run: u64,
@@ -132,23 +150,17 @@ impl Ledger {
         let (id, name) = (&made.id, made.id.rsplit('~').next().unwrap_or_default());
         let turn = self.turn(graph, name);
         hold!("S36", turn == Stand::IsDue, "{id} begins; by those before it: {turn:?}");
-        let Some(step) = graph.steps.iter().find(|step| *step.name == *name) else {
-            let own =
-                made.profile.conditions().needs.require.contains(&format!("worker={name}").into());
-            hold!("S36", own, "{id} may run on another worker");
-            return Ok(Meaning::Broadcast);
-        };
+        let step = graph.steps.iter().find(|step| *step.name == *name);
+        self.s33_step_matches(made, &self.records[&run], name, step)?;
+        let Some(step) = step else { return Ok(Meaning::Broadcast) };
         hold!("S17", !self.is_stopping(run), "{id} begins, and its run was stopped");
-        let same =
-            (&step.work.profile, xxh3_64(&step.work.payload)) == (&made.profile, made.payload);
-        hold!("S33", same, "{id} is not what its run began with");
         Ok(Meaning::StepBegan {
             joins: step.after.len() > 1,
             cleans: step.on_failure == OnFailure::Only,
         })
     }
 
-    /// S36: a run ends when its steps have, and well exactly if they all did.
+    /// S36: a workflow run finishes after its steps, and succeeds exactly if they all did.
     pub(super) fn s36_a_run_ends_with_its_steps(
         &mut self,
         serial: u64,
@@ -158,7 +170,15 @@ impl Ledger {
             (self.stands_of(&self.flows.graphs[&serial]), self.is_stopping(serial));
         let over = |it: &Stand| matches!(it, Stand::Ended { .. }) || stopped && *it != Stand::Runs;
         let well = !stands.is_empty() && stands.iter().all(|it| *it == Stand::Ended { good: true });
+        let first_bad = stands.iter().position(|stand| *stand != Stand::Ended { good: true });
+        let reason = match first_bad.and_then(|place| self.flows.graphs[&serial].names().nth(place))
+        {
+            _ if stands.is_empty() => NO_STEPS.into(),
+            Some(name) if !stopped => format!("step {name}: "),
+            Some(_) | None => "deadline".into(),
+        };
         let Some(run) = self.records.get_mut(&serial) else { return Ok(Meaning::Nothing) };
+        run.visible.reason = reason.into();
         let (right, outcome) = match status {
             TaskStatus::Succeeded => (well, AttemptOutcome::Succeeded),
             TaskStatus::Failed if stopped && !stands.is_empty() => {
@@ -181,7 +201,8 @@ impl Ledger {
         Ok(if stopped { Meaning::StepsStopped } else { Meaning::Nothing })
     }
 
-    /// S36: no step's turn passes, no run outlasts its steps, and none that is to end by its upstreams stays.
+    /// S36: no due step is left unstarted, no workflow outlasts its steps, and no task that its
+    /// upstream tasks should finish remains.
     pub(super) fn s36_nothing_is_left_waiting(&self, serial: u64) -> Verdict {
         let run = &self.records[&serial];
         let rule = run.profile.conditions().on_failure;
@@ -217,18 +238,18 @@ impl Ledger {
                 .is_some_and(|good| good.into_iter().any(|good| !runs(rule, good)))
     }
 
-    /// A clean-up that was not needed is no failure.
+    /// A cleanup task that was not needed counts as a success.
     pub(super) fn skipped_by_upstreams(&mut self, serial: u64) {
         if let Some(run) = self.records.get_mut(&serial) {
             run.flow.outcome.good = Some(run.profile.conditions().on_failure == OnFailure::Only);
         }
     }
 
-    /// A new run waits for what its task comes after.
+    /// Makes a new run wait for its task's upstream tasks.
     pub(super) fn come_after(&mut self, serial: u64) {
         let run = &self.records[&serial];
         let before = run.profile.conditions().after.iter().filter_map(|id| self.find(id));
-        // Of a task of runs that has ended nothing is claimed; nor is a result, to a further run.
+        // The ledger knows the outcome of a finished upstream task only if both are one-off tasks.
         let known =
             |task: &Record| matches!((&run.kind, &task.kind), (Kind::OneShot, Kind::OneShot));
         let end = |task: &Record| {
@@ -244,7 +265,7 @@ impl Ledger {
         }
     }
 
-    /// A task, or a run of it that counts, has ended.
+    /// Passes the outcome of a task, or of one of its runs, to the runs that wait for it.
     pub(super) fn hand_on(&mut self, task: u64, outcome: &Outcome) {
         for serial in &self.flows.watched {
             let Some(run) = self.records.get_mut(serial) else { continue };
@@ -254,7 +275,68 @@ impl Ledger {
         }
     }
 
-    /// S38: an attempt is given the results of those before it, and what was saved, byte for byte.
+    /// Forgets the outcome of an upstream task if the submitter read another one from history. The
+    /// state then uses that one, unless the task is in memory.
+    pub(super) fn distrust_recalled(&mut self, serial: u64, recalled: &Recalled) {
+        for (id, told) in recalled {
+            let Some((upstream, task)) = self.find(id) else { continue };
+            let is_same = TaskStatus::from(told.fate) == task.run_status()
+                && told.execution == task.visible.last_token
+                && told.output.is_some() == task.flow.outcome.result.is_some();
+            let Some(run) = self.records.get_mut(&serial).filter(|_| !is_same) else { continue };
+            for (_, end) in run.flow.after.iter_mut().filter(|(own, _)| *own == upstream) {
+                *end = end.take().map(|_| Outcome::default());
+            }
+        }
+    }
+
+    /// How a step of a workflow has finished.
+    fn step_outcome(&self, graph: &Graph, name: &str) -> Outcome {
+        if let Some(task) = graph.made.get(name) {
+            return self.records[task].flow.outcome.clone();
+        }
+        let Some(step) = graph.steps.iter().find(|step| *step.name == *name) else {
+            return Outcome::default();
+        };
+        let all_good =
+            step.after.iter().all(|it| self.stand(graph, it) == Stand::Ended { good: true });
+        let (status, result) = match &step.work.taken_over {
+            Some(end) if runs(step.on_failure, all_good) => {
+                let output = end.output.as_ref().map(|output| output.as_bytes().to_vec());
+                (end.fate.into(), end.execution.zip(output))
+            }
+            _ if step.on_failure == OnFailure::Fail => (TaskStatus::Failed, None),
+            _ => (TaskStatus::Skipped, None),
+        };
+        Outcome { good: None, status: Some(status), result }
+    }
+
+    /// S36: the result of a finished workflow lists each step with its status and its task.
+    pub(super) fn s36_result_lists_steps(&self, attempt: &Attempt, result: &[u8]) -> Verdict {
+        let (graph, result) =
+            (&self.flows.graphs[&attempt.serial], String::from_utf8_lossy(result));
+        for name in graph.names() {
+            let task = graph.made.get(name).map_or("", |task| &self.records[task].id);
+            // A stop cancels the steps that have not begun, unless they were skipped before it.
+            let status = self
+                .step_outcome(graph, name)
+                .status
+                .filter(|_| !task.is_empty() || attempt.stop.is_none());
+            let step = graph.steps.iter().find(|step| *step.name == *name);
+            let after: Vec<_> =
+                step.iter().flat_map(|it| &it.after).map(|it| format!("{it:?}")).collect();
+            let rest = status
+                .map(|it| format!(r#""{}","task_id":"{task}""#, it.name()))
+                .unwrap_or_default();
+            let expected =
+                format!(r#"{{"name":"{name}","after":[{}],"status":{rest}"#, after.join(","));
+            hold!("S36", result.contains(&expected), "the result {result} lacks {expected}");
+        }
+        Ok(())
+    }
+
+    /// S38: an attempt receives its checkpoint and the results of exactly its upstream steps or
+    /// tasks, byte for byte. A step without dependencies receives those of its workflow.
     pub(super) fn s38_what_is_handed_on_is_what_was_agreed(
         &self,
         run: &Record,
@@ -270,25 +352,41 @@ impl Ledger {
                 given.saved
             );
         }
-        let graph = run.flow.of.map(|run| &self.flows.graphs[&run]);
-        let step = graph
-            .and_then(|graph| Some((graph, graph.steps.iter().find(|it| it.name == given.step)?)));
-        let steps = step
-            .into_iter()
-            .flat_map(|(graph, step)| step.after.iter().filter_map(|it| graph.made.get(it)));
-        let tasks = run.flow.after.iter().filter_map(|(_, end)| end.as_ref());
+        let outer = run.flow.of.map_or(run, |workflow| &self.records[&workflow]);
+        let graph = run.flow.of.map(|workflow| &self.flows.graphs[&workflow]);
+        let step = graph.and_then(|graph| graph.steps.iter().find(|it| it.name == given.step));
+        let (upstreams, is_complete): (Vec<(&str, Outcome)>, _) = match graph.zip(step) {
+            Some((graph, step)) if !step.after.is_empty() => {
+                (step.after.iter().map(|it| (&**it, self.step_outcome(graph, it))).collect(), true)
+            }
+            _ => {
+                let tasks = outer.flow.after.iter().map(|(serial, end)| {
+                    let id = &self.records[serial].id;
+                    (local_name(id, id), end.clone().unwrap_or_default())
+                });
+                // A later run omits the upstream tasks that are no longer known.
+                (tasks.collect(), matches!(outer.kind, Kind::OneShot))
+            }
+        };
         let told = String::from_utf8_lossy(&given.upstreams);
-        for before in steps.map(|serial| &self.records[serial].flow.outcome).chain(tasks) {
-            let Some((token, result)) = &before.result else { continue };
+        let count = told.matches(r#":{"status":""#).count();
+        let is_right = count == upstreams.len() || !is_complete && count < upstreams.len();
+        hold!("S38", is_right, "{id} is given {told} for {upstreams:?}");
+        for (name, Outcome { status, result, .. }) in upstreams {
+            let Some(status) = status else { continue };
+            let result = result.map(|(token, output)| {
+                format!(r#","execution":{token},"output":"{}""#, String::from_utf8_lossy(&output))
+            });
             let wanted =
-                format!(r#""execution":{token},"output":"{}""#, String::from_utf8_lossy(result));
+                format!(r#""{name}":{{"status":"{}"{}"#, status.name(), result.unwrap_or_default());
             hold!("S38", told.contains(&wanted), "{id} is given {told}, without {wanted}");
         }
         Ok(())
     }
 }
 
-/// Whether all were good that a task comes after, at worst and at best; `None` while it is not judged by them.
+/// Whether all upstream tasks succeeded, in the worst and the best case. `None` if they do not
+/// decide about this run yet.
 fn upstreams_good(run: &Record) -> Option<[bool; 2]> {
     let judged = matches!(run.kind, Kind::OneShot) && !run.flow.after.is_empty() && !run.awaits();
     let ends = || run.flow.after.iter().filter_map(|(_, end)| end.as_ref());

@@ -1,14 +1,15 @@
-//! Ends: of a run, of its task, and those that somebody asked for (S13).
+//! Models how runs and tasks finish, and checks cancels, stops and deletes (S13, S17).
 
 use std::collections::BTreeSet;
 
-use dtask_core::id::RecordRef;
-use dtask_core::state::{Applied, RequestId};
+use dtask_core::id::{InstanceId, RecordRef, Token};
+use dtask_core::spec::StopWhy;
+use dtask_core::state::{Applied, Changes, RequestId};
 use dtask_core::time::Timestamp;
 
 use super::steps::Outcome;
 use super::{End, Entry, Kind, Ledger, Meaning, Record, Said};
-use crate::check::{Violation, hold};
+use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
     pub(super) fn end(&mut self, serial: u64, end: End, at: Timestamp) {
@@ -16,13 +17,15 @@ impl Ledger {
         self.unfinished.remove(&serial);
         record.done = Some(end);
         record.done_at = at;
-        // What has ended is not paused.
+        // A finished task is not paused.
         record.paused = None;
         self.paused.remove(&serial);
         record.flow.outcome.good.get_or_insert(end == End::Succeeded);
+        record.flow.outcome.status = Some(record.run_status());
         let outcome = record.flow.outcome.clone();
         let Kind::Run { parent } = record.kind else {
             self.ids_kept += 1;
+            self.last_finished = serial;
             return self.hand_on(serial, &outcome);
         };
         if end != End::Replaced {
@@ -45,7 +48,7 @@ impl Ledger {
         }
     }
 
-    /// Ends a recurring task without further fire times once its runs have ended.
+    /// Finishes a schedule that has no fire time, backfill or run left.
     pub(super) fn close_if_over(&mut self, serial: u64, at: Timestamp) {
         let Some(record) = self.records.get_mut(&serial) else { return };
         if let Kind::Recurring { unfinished, closing: Some(end), hand: None, .. } = &record.kind
@@ -68,7 +71,9 @@ impl Ledger {
         answer: Applied,
     ) -> Result<Meaning, Violation> {
         if let Some(key) = key {
-            let said = Said::Cancel(self.id_of(target.serial.0));
+            let run = self.record(target.serial.0).filter(|it| matches!(it.kind, Kind::Run { .. }));
+            let said =
+                Said::Cancel(self.id_of(target.serial.0), run.map(Record::run_number), key.content);
             let meaning = self.request(entry.at, key.request, said, answer)?;
             if meaning != Meaning::Nothing {
                 return Ok(meaning);
@@ -77,33 +82,78 @@ impl Ledger {
         if matches!(answer, Applied::Refused(_)) {
             return Ok(Meaning::CancelTooLate);
         }
-        let Some(running) = self.stop(target.serial.0, entry.at) else {
+        let Some(running) = self.stop(target.serial.0, StopWhy::Cancelled) else {
             return Err(Violation::new("S13", format!("{target:?} is cancelled after its end")));
         };
         Ok(if running { Meaning::CancelledRunning } else { Meaning::CancelledWaiting })
     }
 
-    /// What does not run ends at once; a running attempt is asked. Tells whether one runs; `None`
-    /// when the record is unknown or has ended.
-    pub(super) fn stop(&mut self, serial: u64, at: Timestamp) -> Option<bool> {
+    /// Cancels a task or run at once if it is not running, and otherwise stops its attempts.
+    /// Returns whether one is running, or `None` if the record is unknown or finished.
+    pub(super) fn stop(&mut self, serial: u64, why: StopWhy) -> Option<bool> {
+        let at = self.at;
         let record = self.records.get_mut(&serial).filter(|record| record.done.is_none())?;
         record.cancelled = true;
         if let Kind::Recurring { unfinished, .. } | Kind::Again { unfinished } = &record.kind {
             let runs = unfinished.clone();
             self.set_closing(serial, End::Cancelled, at);
-            let stopped: Vec<_> = runs.into_iter().map(|run| self.stop(run, at)).collect();
+            let stopped: Vec<_> = runs.into_iter().map(|run| self.stop(run, why)).collect();
             return Some(stopped.contains(&Some(true)));
         }
-        let running = record.open.is_some();
-        if !running {
+        let Some(token) = record.open else {
             self.end(serial, End::Cancelled, at);
+            return Some(false);
+        };
+        self.stop_attempt(token, why);
+        Some(true)
+    }
+
+    /// A later stop replaces an earlier one, except that an order to kill stays.
+    fn stop_attempt(&mut self, token: Token, why: StopWhy) {
+        let Some(attempt) = self.attempts.get_mut(&token) else { return };
+        if attempt.stop != Some(why) && attempt.stop != Some(StopWhy::Terminated) {
+            attempt.stop = Some(why);
+            self.stops.extend((attempt.instance != InstanceId::SCHEDULER).then_some((token, why)));
         }
-        Some(running)
+    }
+
+    /// Stops an open attempt for a timeout, unless it is already stopping.
+    pub(super) fn time_out(&mut self, token: Token) {
+        if self.attempt(token).is_some_and(|it| it.outcome.is_none() && it.stop.is_none()) {
+            self.stop_attempt(token, StopWhy::TimedOut);
+        }
+    }
+
+    /// S17: workers are told to stop exactly the attempts that a command, a deadline or their
+    /// workflow stops, with the right reason.
+    pub(super) fn s17_stops_are_sent(&mut self, changes: &Changes) -> Verdict {
+        for &(token, _, why) in &changes.stops {
+            let Some(serial) = self.attempt(token).map(|attempt| attempt.serial) else { continue };
+            let run = &self.records[&serial];
+            if self.stops.contains(&(token, why)) {
+                continue;
+            } else if why == StopWhy::TimedOut && run.deadline().is_some_and(|end| end <= self.at) {
+                self.time_out(token);
+            } else if self.is_stopped_with_its_run(serial) {
+                let workflow =
+                    run.flow.of.and_then(|it| self.attempt(self.records[&it].visible.last_token?));
+                let is_killed = workflow.is_some_and(|it| it.stop == Some(StopWhy::Terminated));
+                self.stop(serial, if is_killed { StopWhy::Terminated } else { StopWhy::Cancelled });
+            }
+        }
+        let expected = std::mem::take(&mut self.stops);
+        let sent: BTreeSet<_> = changes.stops.iter().map(|&(token, _, why)| (token, why)).collect();
+        hold!(
+            "S17",
+            sent == expected,
+            "entry {} stops {sent:?} instead of {expected:?}",
+            self.index
+        );
+        Ok(())
     }
 
     pub(super) fn delete(
         &mut self,
-        entry: Entry<'_>,
         serial: u64,
         cancel: bool,
         answer: Applied,
@@ -117,7 +167,7 @@ impl Ledger {
         record.deleted = true;
         self.ids_kept += 1;
         let id = record.id.clone();
-        let running = self.stop(serial, entry.at) == Some(true);
+        let running = self.stop(serial, StopWhy::Cancelled) == Some(true);
         hold!("S13", cancel || !running, "{id} is deleted while it runs");
         Ok(Meaning::Deleted { serial })
     }

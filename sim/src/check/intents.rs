@@ -1,0 +1,440 @@
+//! S65: every command that stands for a request has exactly the fields that the client sent, and
+//! every acknowledged change has its command. The ledger is built from commands, so this check ties
+//! it to the clients instead of the leader.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use dtask_core::ask::{Reply, Request, Seen, Stretch};
+use dtask_core::id::Ticket;
+use dtask_core::member::SECOND;
+use dtask_core::pass::{Asker, Pass};
+use dtask_core::spec::{NewTask, Profile, Rule, Schedule};
+use dtask_core::state::{
+    Applied, Backfill, By, Command, Create, Missed, RequestId, Rerun, Start, Update,
+};
+use dtask_core::time::Timestamp;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ledger::{Entry, Kind, Ledger};
+use super::{Verdict, hold};
+
+/// A request id, and whether the request is marked as a resend.
+type IdempotencyKey<'a> = Option<(&'a str, bool)>;
+
+/// The fields that a request and its command have in common. Values without `Hash` are kept as
+/// their `Debug` text.
+#[derive(Debug, Hash)]
+enum Intent<'a> {
+    Submit { spec: Spec<'a>, recalled: String, trace: &'a str, is_resend: bool },
+    Update { spec: Spec<'a>, serial: Option<u64>, revision: Option<u32> },
+    Cancel { id: &'a str, run: Option<u32>, key: IdempotencyKey<'a> },
+    Rerun { id: &'a str, options: String, key: IdempotencyKey<'a> },
+    Delete { id: &'a str, cancel: bool },
+    Pause { id: &'a str, note: &'a str },
+    Resume { id: &'a str, skips_missed: bool },
+    Backfill { id: &'a str, parallel: Option<u32>, key: IdempotencyKey<'a> },
+    Claim { request: &'a str, content: u64 },
+    PauseQueue { queue: &'a str, note: Option<&'a str> },
+    SkipAhead,
+    Limit { queue: &'a str, limits: String },
+    Grant { name: &'a str, grant: String },
+    Settings(String),
+}
+
+#[derive(Clone, Debug, Hash)]
+struct Spec<'a> {
+    id: &'a str,
+    name: &'a str,
+    payload_hash: u64,
+    priority: u8,
+    at: Option<Timestamp>,
+    recurrence: Option<String>,
+    profile: &'a Profile,
+}
+
+/// The requests that nodes have received, as hashes of the caller and the [`Intent`].
+#[derive(Clone, Debug, Default)]
+pub struct Intents {
+    /// The index of the latest command that carried out each request, or 0.
+    requested: BTreeMap<u64, u64>,
+    /// The applied index of the node at which each unanswered change arrived.
+    pending: BTreeMap<Ticket, u64>,
+    backfill_ranges: BTreeMap<Box<str>, Vec<Stretch>>,
+}
+
+impl Intents {
+    /// Records a request that reaches a node with the feature level `level` and the applied index
+    /// `applied`.
+    pub fn on_request(
+        &mut self,
+        ticket: Ticket,
+        request: &Request,
+        by: Option<&Asker>,
+        level: u32,
+        applied: u64,
+    ) {
+        if let Request::Backfill { id, range: Some(range), .. } = request {
+            self.backfill_ranges.entry(id.clone()).or_default().push(*range);
+        }
+        for intent in intents_of_request(request, level) {
+            self.requested.entry(hash(by.map(as_by), &intent)).or_default();
+            self.pending.insert(ticket, applied);
+        }
+    }
+
+    /// S65: a change that is acknowledged was committed after it arrived. S7 covers submits and
+    /// requests with an id, whose repeats need no command.
+    pub fn s65_acknowledged_change_is_committed(
+        &mut self,
+        ticket: Ticket,
+        request: &Request,
+        by: Option<&Asker>,
+        reply: &Reply,
+    ) -> Verdict {
+        let Some(arrived) = self.pending.remove(&ticket) else { return Ok(()) };
+        let is_success = matches!(
+            reply,
+            Reply::Task(_) | Reply::Queues(_) | Reply::Applied { .. } | Reply::Settings(_)
+        );
+        let has_id = matches!(
+            request,
+            Request::Cancel { request: Some(_), .. }
+                | Request::Trigger { request: Some(_), .. }
+                | Request::Backfill { request: Some(_), .. }
+        );
+        // A pause without a note repeats the leader's own note, which no request is matched to.
+        let is_plain_pause = matches!(request, Request::Valve { queue, pause: Some(note) } if queue.is_empty() && note.is_empty());
+        if is_success && !has_id && !is_plain_pause {
+            let is_committed = |intent: &Intent<'_>| {
+                self.requested.get(&hash(by.map(as_by), intent)) > Some(&arrived)
+            };
+            hold!(
+                "S65",
+                intents_of_request(request, SECOND).iter().all(is_committed),
+                "{request:?} is acknowledged, but no entry after {arrived} carries it out"
+            );
+        }
+        Ok(())
+    }
+
+    /// S65: a client's command matches a request of the same caller. `ledger` has not yet seen the
+    /// command. Hosts that do not record requests skip this check.
+    pub(super) fn s65_command_matches_a_request(
+        &mut self,
+        entry: Entry<'_>,
+        command: &Command<'_>,
+        answer: Applied,
+        ledger: &Ledger,
+    ) -> Verdict {
+        if self.requested.is_empty() {
+            return Ok(());
+        }
+        let profile = match command {
+            Command::Create(create) => entry.bytes.profile(create.profile).ok(),
+            Command::Update(update) => entry.bytes.profile(update.profile).ok(),
+            _ => None,
+        };
+        let by = entry.by;
+        let candidates = intents_of_command(command, profile.as_ref(), entry.at, ledger);
+        let mut is_requested = candidates.is_empty();
+        for intent in &candidates {
+            if let Some(committed) = self.requested.get_mut(&hash(by, intent)) {
+                is_requested = true;
+                if !matches!(answer, Applied::Refused(_)) {
+                    *committed = entry.index;
+                }
+            }
+        }
+        hold!("S65", is_requested, "entry {}: {by:?} never sent {candidates:?}", entry.index);
+        match (command, answer) {
+            (Command::Backfill(backfill), Applied::Done) => {
+                self.s39_backfill_covers_its_range(backfill, entry.at, ledger)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// S39: a backfill starts at the first fire time of a requested range. It ends with the range,
+    /// at the schedule's next fire time, or now.
+    fn s39_backfill_covers_its_range(
+        &self,
+        backfill: &Backfill<'_>,
+        at: Timestamp,
+        ledger: &Ledger,
+    ) -> Verdict {
+        let task = ledger.record(backfill.target.serial.0);
+        let (Some(task), Some(cursor)) = (task, backfill.hand) else { return Ok(()) };
+        // A schedule without a next fire time has no known phase.
+        let Kind::Recurring { timetable: Some(timetable), next: Some(_), .. } = &task.kind else {
+            return Ok(());
+        };
+        let is_covered = |range: &Stretch| {
+            let is_cut = timetable.names(cursor.end) || cursor.end >= at;
+            timetable.next_after(range.from.plus_micros(-1)) == Some(cursor.next)
+                && (cursor.end == range.to || cursor.end < range.to && is_cut)
+        };
+        let ranges = self.backfill_ranges.get(&task.id).map_or(&[][..], Vec::as_slice);
+        // A period with an origin has no fire times before it, which the timetable does not model.
+        let starts_at_origin = task.recurrence().is_some_and(
+            |it| matches!(it.rule, Rule::Every { start: Some(at), .. } if at == cursor.next),
+        );
+        hold!(
+            "S39",
+            starts_at_origin || ranges.iter().any(is_covered),
+            "{} backfills {cursor:?} at {at}, but the requests were {ranges:?}",
+            task.id
+        );
+        Ok(())
+    }
+}
+
+fn as_by(caller: &Asker) -> By<'_> {
+    By { name: &caller.name, hash: caller.hash }
+}
+
+fn hash(by: Option<By<'_>>, intent: &Intent<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (by.map(|by| (by.name, by.hash)), intent).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The intents that a request can put into the log.
+fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
+    fn key(request: &Option<Box<str>>, is_resend: bool) -> IdempotencyKey<'_> {
+        request.as_deref().map(|request| (request, is_resend))
+    }
+    let intent = match request {
+        Request::Submit(tasks) | Request::Resubmit(tasks) => {
+            let is_resend = matches!(request, Request::Resubmit(_));
+            let mut intents = Vec::new();
+            for task in tasks {
+                let trace = task.trace.as_stored();
+                // Level 1 drops the trace context, and the level can rise while the submit waits.
+                let dropped = (level < SECOND && !trace.is_empty()).then_some("");
+                intents.extend(dropped.into_iter().chain([trace]).map(|trace| Intent::Submit {
+                    spec: Spec::of_task(task),
+                    recalled: format!("{:?}", task.recalled),
+                    trace,
+                    is_resend,
+                }));
+            }
+            return intents;
+        }
+        Request::Update { task, seen: Seen { serial, revision } } => Intent::Update {
+            spec: Spec::of_task(task),
+            serial: serial.map(|serial| serial.0),
+            revision: *revision,
+        },
+        Request::Cancel { id, run, request, retry } => {
+            Intent::Cancel { id, run: run.map(|run| run.0), key: key(request, *retry) }
+        }
+        // S66 checks the fields that the leader takes from `past` and `stored_run`.
+        Request::Trigger {
+            id,
+            wish,
+            beside,
+            payload,
+            recalled,
+            request,
+            retry,
+            past: _,
+            stored_run: _,
+        } => {
+            let options = (wish, beside, payload.as_deref().map(xxh3_64), recalled.is_empty());
+            Intent::Rerun { id, options: format!("{options:?}"), key: key(request, *retry) }
+        }
+        Request::Delete { id, cancel, past: _ } => Intent::Delete { id, cancel: *cancel },
+        Request::Pause { id, note } => Intent::Pause { id, note },
+        Request::Resume { id, missed, past: _ } => {
+            Intent::Resume { id, skips_missed: *missed == Missed::Skip }
+        }
+        // A dry run has a command only if its request id is already known.
+        Request::Backfill { range: Some(Stretch { dry_run: true, .. }), request: None, .. } => {
+            return Vec::new();
+        }
+        Request::Backfill { id, range, request, retry } => {
+            let key = key(request, *retry);
+            let parallel = range.filter(|range| !range.dry_run).map(|range| range.parallel);
+            // The command for a known request id has no range.
+            let repeat = key.map(|_| Intent::Backfill { id, parallel: None, key });
+            return repeat.into_iter().chain([Intent::Backfill { id, parallel, key }]).collect();
+        }
+        Request::Claim { request, content } => Intent::Claim { request, content: *content },
+        Request::Valve { queue, pause } => Intent::PauseQueue { queue, note: pause.as_deref() },
+        Request::SkipAhead => Intent::SkipAhead,
+        Request::Limit { queue, new } => Intent::Limit { queue, limits: format!("{new:?}") },
+        Request::Pass { name, pass } => grant(name, pass.as_deref()),
+        Request::UpdateSettings(update) => Intent::Settings(format!("{update:?}")),
+        Request::Task { .. }
+        | Request::Tasks { .. }
+        | Request::Upcoming { .. }
+        | Request::Attempts { .. }
+        | Request::Wait { .. }
+        | Request::Settings { .. }
+        | Request::Backup
+        | Request::Members(_)
+        | Request::Transfer { .. }
+        | Request::Queues { .. }
+        | Request::Follow { .. }
+        | Request::Dismiss { .. }
+        | Request::Workers
+        | Request::Troubles
+        | Request::Cluster
+        | Request::Barrier => return Vec::new(),
+    };
+    vec![intent]
+}
+
+/// The intents of which one must have been requested. Empty for the leader's own commands.
+fn intents_of_command<'a>(
+    command: &'a Command<'a>,
+    profile: Option<&'a Profile>,
+    at: Timestamp,
+    ledger: &'a Ledger,
+) -> Vec<Intent<'a>> {
+    let id_of = |serial: u64| ledger.record(serial).map_or("", |record| &*record.id);
+    let key = |key: Option<RequestId<'a>>| key.map(|key| (key.request, key.retry));
+    let rerun = |id, rerun: &Rerun<'a>| {
+        let Rerun { wish, key: request, beside, payload, recalled, open: _, original: _ } = *rerun;
+        let options = (wish, beside, payload.map(xxh3_64), recalled.is_empty());
+        vec![Intent::Rerun { id, options: format!("{options:?}"), key: key(request) }]
+    };
+    let resume = |id, skips_missed| Intent::Resume { id, skips_missed };
+    match command {
+        Command::Create(create) => {
+            let Create {
+                id,
+                name,
+                payload,
+                priority,
+                retry,
+                start,
+                recalled,
+                trace,
+                profile: _,
+                open: _,
+            } = create;
+            let submit = |profile| Intent::Submit {
+                spec: Spec::of_command(id, name, payload, *priority, start, profile),
+                recalled: format!("{recalled:?}"),
+                trace,
+                is_resend: *retry,
+            };
+            profile.map(submit).into_iter().collect()
+        }
+        Command::Update(update) => {
+            let Update { target, revision, name, payload, priority, start, profile: _, passed: _ } =
+                &**update;
+            let Some(profile) = profile else { return Vec::new() };
+            let (serial, revision) = (target.serial.0, Some(*revision));
+            let spec = Spec::of_command(id_of(serial), name, payload, *priority, start, profile);
+            [(None, None), (None, revision), (Some(serial), None), (Some(serial), revision)]
+                .map(|(serial, revision)| Intent::Update { spec: spec.clone(), serial, revision })
+                .into()
+        }
+        Command::Cancel { target, key: request } => {
+            let runs = match ledger.record(target.serial.0) {
+                Some(run) if matches!(run.kind, Kind::Run { .. }) => vec![Some(run.run_number())],
+                // A one-off task is its own first run.
+                Some(task) if task.recurrence().is_none() => vec![None, Some(1)],
+                Some(_) | None => vec![None],
+            };
+            let (id, key) = (id_of(target.serial.0), key(*request));
+            runs.into_iter().map(|run| Intent::Cancel { id, run, key }).collect()
+        }
+        Command::Trigger { target, rerun: options } => rerun(id_of(target.serial.0), options),
+        Command::Again { past, rerun: options } => rerun(past.id, options),
+        Command::Delete { target, cancel } => {
+            vec![Intent::Delete { id: id_of(target.serial.0), cancel: *cancel }]
+        }
+        Command::DeletePast { past, cancel } => {
+            vec![Intent::Delete { id: past.id, cancel: *cancel }]
+        }
+        // A pause without a note keeps the note of an earlier pause.
+        Command::Pause { target, note } => {
+            let was_paused = ledger.record(target.serial.0).is_some_and(|task| task.pauses > 0);
+            let notes = was_paused.then_some("").into_iter().chain([*note]);
+            notes.map(|note| Intent::Pause { id: id_of(target.serial.0), note }).collect()
+        }
+        // The leader itself pauses a cluster whose history database a restore has claimed (S30).
+        Command::Valve { queue: "", pause: Some(note) } if note.contains("was restored") => {
+            Vec::new()
+        }
+        Command::Valve { queue, pause } => {
+            let empty = pause.filter(|_| ledger.was_valve_closed(queue)).map(|_| Some(""));
+            let notes = empty.into_iter().chain([*pause]);
+            notes.map(|note| Intent::PauseQueue { queue, note }).collect()
+        }
+        Command::Resume { target, onward } => {
+            let id = id_of(target.serial.0);
+            let task = ledger.record(target.serial.0);
+            match onward {
+                Some(_) => vec![resume(id, true)],
+                None if task.is_some_and(|task| task.was_surely_due(at)) => vec![resume(id, false)],
+                None => vec![resume(id, true), resume(id, false)],
+            }
+        }
+        Command::Revive { past, next: _ } => vec![resume(past.id, true), resume(past.id, false)],
+        Command::Backfill(Backfill { target, hand, key: request, revision: _ }) => {
+            let parallel = hand.map(|cursor| cursor.parallel);
+            vec![Intent::Backfill { id: id_of(target.serial.0), parallel, key: key(*request) }]
+        }
+        Command::Claim { request, content } => vec![Intent::Claim { request, content: *content }],
+        Command::SkipAhead => vec![Intent::SkipAhead],
+        Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: format!("{new:?}") }],
+        Command::Pass { name, pass } => vec![grant(name, pass.as_deref())],
+        Command::Settings(update) => vec![Intent::Settings(format!("{update:?}"))],
+        Command::Open(_)
+        | Command::Close(_)
+        | Command::Fire(_)
+        | Command::Reschedule(_)
+        | Command::TimeOut { .. }
+        | Command::RegisterInstance { .. }
+        | Command::RetireInstance { .. }
+        | Command::HistoryStored { .. }
+        | Command::HistoryDropped { .. }
+        | Command::SetAddresses { .. }
+        | Command::Fault { .. }
+        | Command::By(_)
+        | Command::RaiseLevel(_)
+        | Command::Begin { .. }
+        | Command::Save { .. } => Vec::new(),
+    }
+}
+
+/// The leader sets `made_at`.
+fn grant<'a>(name: &'a str, grant: Option<&Pass>) -> Intent<'a> {
+    let grant = grant.map(|grant| Pass { made_at: Timestamp::default(), ..grant.clone() });
+    Intent::Grant { name, grant: format!("{grant:?}") }
+}
+
+impl<'a> Spec<'a> {
+    fn of_task(task: &'a NewTask) -> Self {
+        let NewTask { id, name, payload, priority, schedule, profile, recalled: _, trace: _ } =
+            task;
+        let (at, recurrence) = match schedule {
+            Schedule::Now => (None, None),
+            Schedule::At(at) => (Some(*at), None),
+            Schedule::Recurring(recurrence) => (None, Some(format!("{recurrence:?}"))),
+        };
+        let (payload_hash, priority) = (xxh3_64(payload), *priority);
+        Self { id, name, payload_hash, priority, at, recurrence, profile }
+    }
+
+    fn of_command(
+        id: &'a str,
+        name: &'a str,
+        payload: &[u8],
+        priority: u8,
+        start: &Start,
+        profile: &'a Profile,
+    ) -> Self {
+        let (at, recurrence) = match start {
+            Start::Ready => (None, None),
+            Start::At(at) => (Some(*at), None),
+            Start::Recurring { recurrence, next: _ } => (None, Some(format!("{recurrence:?}"))),
+        };
+        Self { id, name, payload_hash: xxh3_64(payload), priority, at, recurrence, profile }
+    }
+}

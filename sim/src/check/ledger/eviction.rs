@@ -1,0 +1,75 @@
+//! Checks that finished tasks leave memory and that their ids expire, neither early (S68) nor never
+//! (L17).
+
+use std::collections::BTreeSet;
+
+use dtask_core::limits::DEDUP_WINDOW;
+use dtask_core::state::State;
+use dtask_core::time::Timestamp;
+
+use super::{Kind, Ledger};
+use crate::check::{Verdict, hold};
+
+/// Entries that an expired id can outlast, because each entry forgets a limited number of ids.
+const EXPIRY_ENTRIES_MAX: u32 = 32;
+
+/// One finished task that is followed until its id has expired.
+#[derive(Clone, Debug)]
+pub(super) struct ExpiringId {
+    serial: u64,
+    /// When the task was seen to have left memory.
+    evicted_by: Timestamp,
+    overdue_entries: u32,
+}
+
+impl Ledger {
+    /// The serials of all unfinished tasks.
+    pub(super) fn live_tasks(&self) -> BTreeSet<u64> {
+        let schedules = self.schedules.iter().filter(|it| self.records[*it].done.is_none());
+        self.unfinished.iter().map(|run| self.task_of(*run)).chain(schedules.copied()).collect()
+    }
+
+    /// L17 and S68: once history has every change, memory holds exactly the unfinished tasks and
+    /// runs.
+    pub fn l17_finished_records_are_evicted(&self, state: &State) -> Verdict {
+        let tasks = self.live_tasks().len();
+        let runs = self.unfinished().filter(|(_, it)| matches!(it.kind, Kind::Run { .. })).count();
+        let found = (state.live_tasks() as usize, state.records());
+        let detail = || format!("{found:?} tasks and records for {tasks} tasks and {runs} runs");
+        hold!("S68", found.0 >= tasks && found.1 >= tasks + runs, "memory has only {}", detail());
+        hold!("L17", found == (tasks, tasks + runs), "memory still has {}", detail());
+        Ok(())
+    }
+
+    /// S68 and L17: the id of a finished task stays reserved for the deduplication window and no
+    /// longer. One task at a time is followed.
+    pub fn l17_ids_expire(&mut self, state: &State) -> Verdict {
+        let Some(expiring) = &mut self.expiring else {
+            let serial = self.last_finished;
+            let is_evicted = self.record(serial).is_some_and(|task| {
+                state.ended(&task.id).is_some_and(|ended| ended.serial == serial)
+            });
+            let evicted_by = self.at;
+            self.expiring =
+                is_evicted.then_some(ExpiringId { serial, evicted_by, overdue_entries: 0 });
+            return Ok(());
+        };
+        let task = &self.records[&expiring.serial];
+        let is_unchanged =
+            task.back_at == 0 && !task.deleted && self.by_id[&task.id] == expiring.serial;
+        let is_reserved = state.ended(&task.id).is_some();
+        if is_unchanged {
+            let may_expire =
+                self.at.since(task.done_at) >= DEDUP_WINDOW || self.ids_kept > self.ids_max;
+            hold!("S68", is_reserved || may_expire, "the id {} expires at {}", task.id, self.at);
+            expiring.overdue_entries +=
+                u32::from(self.at.since(expiring.evicted_by) >= DEDUP_WINDOW);
+            let is_overdue = expiring.overdue_entries > EXPIRY_ENTRIES_MAX;
+            hold!("L17", !is_overdue, "the id {} is still reserved at {}", task.id, self.at);
+        }
+        if !is_unchanged || !is_reserved {
+            self.expiring = None;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,263 @@
+//! S67: a client's command is refused exactly when the ledger knows a reason. S9 and S22 cover the
+//! refusals that concern ids and access tokens.
+
+use dtask_core::id::RunNumber;
+use dtask_core::limits;
+use dtask_core::member::SECOND;
+use dtask_core::spec::Profile;
+use dtask_core::state::{Applied, Command, Create, Past, Refusal, Rerun, Start, Update, Wish};
+
+use super::access::namespace;
+use super::ids::said_by;
+use super::{Entry, Kind, Ledger, Record};
+use crate::check::{Verdict, hold};
+
+/// The reasons to refuse one command.
+#[derive(Clone, Debug, Default)]
+struct Reasons {
+    /// If there is any, the command must be refused.
+    certain: Vec<Refusal>,
+    /// These depend on something that the ledger does not model, such as what has left memory.
+    possible: Vec<Refusal>,
+}
+
+impl Reasons {
+    fn must(&mut self, refusal: Refusal, applies: bool) {
+        self.certain.extend(applies.then_some(refusal));
+    }
+
+    fn may(&mut self, refusal: Refusal, applies: bool) {
+        self.possible.extend(applies.then_some(refusal));
+    }
+}
+
+impl Ledger {
+    /// S67, before the ledger applies the command.
+    pub(super) fn s67_refusal_has_a_reason(
+        &self,
+        entry: Entry<'_>,
+        command: &Command<'_>,
+        answer: Applied,
+    ) -> Verdict {
+        let Some(reasons) = self.reasons_to_refuse(entry, command, answer) else { return Ok(()) };
+        let is_right = match answer {
+            Applied::Repeated { .. }
+            | Applied::Refused(Refusal::RequestReused | Refusal::Forgotten) => true,
+            Applied::Refused(why) => {
+                reasons.certain.contains(&why) || reasons.possible.contains(&why)
+            }
+            _ => reasons.certain.is_empty(),
+        };
+        hold!("S67", is_right, "{command:?} is answered {answer:?}; the log gives {reasons:?}");
+        Ok(())
+    }
+
+    /// `None` for the leader's own commands, whose repeated refusal B4 detects.
+    fn reasons_to_refuse(
+        &self,
+        entry: Entry<'_>,
+        command: &Command<'_>,
+        answer: Applied,
+    ) -> Option<Reasons> {
+        let mut reasons = Reasons::default();
+        let serial = match command {
+            Command::Create(create) => {
+                if let Applied::Refused(why) = answer {
+                    let profile = entry.bytes.profile(create.profile).ok()?;
+                    self.reasons_for_create(create, &profile, why, &mut reasons);
+                }
+                return Some(reasons);
+            }
+            Command::Pass { name, pass } => {
+                let held = self.callers.passes.get(*name).zip(pass.as_deref());
+                reasons.must(Refusal::IdConflict, held.is_some_and(|(a, b)| a.hash != b.hash));
+                return Some(reasons);
+            }
+            Command::Valve { .. }
+            | Command::SkipAhead
+            | Command::Limit { .. }
+            | Command::Claim { .. }
+            | Command::Settings(_) => return Some(reasons),
+            Command::Cancel { target, .. }
+            | Command::Delete { target, .. }
+            | Command::Pause { target, .. }
+            | Command::Resume { target, .. }
+            | Command::Trigger { target, .. } => target.serial.0,
+            Command::Update(update) => update.target.serial.0,
+            Command::Backfill(backfill) => backfill.target.serial.0,
+            Command::Again { past, .. }
+            | Command::DeletePast { past, .. }
+            | Command::Revive { past, .. } => {
+                reasons.may(Refusal::Stale, self.may_be_outdated(past));
+                past.serial.0
+            }
+            _ => return None,
+        };
+        let task = self.record(serial)?;
+        let is_done = task.done.is_some();
+        let is_over = is_done || task.cancelled;
+        // A finished task leaves memory, and can return to another slot.
+        reasons.may(Refusal::NotFound, is_done || task.back_at > 0);
+        if answer == Applied::Refused(Refusal::NamespaceFull) {
+            reasons.may(Refusal::NamespaceFull, self.may_be_over_quota(&task.profile.queue));
+        }
+        match command {
+            Command::Cancel { .. } => reasons.must(Refusal::Terminal, is_done),
+            Command::Delete { cancel, .. } | Command::DeletePast { cancel, .. } => {
+                let is_running = |run: &u64| self.records[run].open.is_some();
+                reasons.must(Refusal::NotFound, is_done && task.deleted);
+                reasons.must(
+                    Refusal::Running,
+                    !cancel && self.runs_left(serial).iter().any(is_running),
+                );
+            }
+            Command::Pause { .. } => reasons.must(Refusal::Terminal, is_over),
+            Command::Resume { onward, .. } => {
+                reasons.must(Refusal::Terminal, is_over);
+                if let (Some(_), Some(due), Some(onward)) = (task.paused, task.due(self.at), onward)
+                {
+                    let is_past = onward.next.is_some_and(|next| next <= self.at);
+                    let has_moved = onward.revision != task.revision || onward.passed.due != due;
+                    reasons.must(Refusal::Stale, is_past || has_moved);
+                }
+            }
+            Command::Update(update) => {
+                reasons.must(Refusal::Terminal, is_over);
+                reasons.must(Refusal::Step, task.flow.of.is_some());
+                let profile = entry.bytes.profile(update.profile).ok()?;
+                self.reasons_for_update(task, update, &profile, &mut reasons);
+            }
+            Command::Backfill(backfill) => {
+                reasons.must(Refusal::Terminal, is_over);
+                reasons.must(Refusal::Malformed, task.recurrence().is_none());
+                if let (Some(new), Kind::Recurring { hand, next, .. }) = (backfill.hand, &task.kind)
+                {
+                    let overlaps =
+                        next.is_some_and(|next| next < new.end) || self.at.plus_micros(1) < new.end;
+                    reasons.must(Refusal::Backfilling, hand.is_some());
+                    reasons.must(Refusal::Stale, backfill.revision != task.revision || overlaps);
+                }
+            }
+            Command::Trigger { rerun, .. } | Command::Again { rerun, .. } => {
+                self.reasons_for_rerun(serial, rerun, &mut reasons);
+            }
+            Command::Revive { past, next } => {
+                reasons.must(Refusal::NotFound, task.deleted);
+                reasons.must(Refusal::Stale, *next <= self.at);
+                reasons.may(Refusal::Stale, past.revision != task.revision);
+            }
+            _ => {}
+        }
+        Some(reasons)
+    }
+
+    fn reasons_for_create(
+        &self,
+        create: &Create<'_>,
+        profile: &Profile,
+        refusal: Refusal,
+        reasons: &mut Reasons,
+    ) {
+        let is_absent = |id: &str| self.find(id).is_none_or(|(_, task)| task.done.is_some());
+        let is_unknown = |id: &str| {
+            let is_recalled = create.recalled.iter().any(|(recalled, _)| **recalled == *id);
+            is_absent(id) && (!is_recalled || self.find(id).is_some_and(|(_, it)| it.deleted))
+        };
+        let applies = match refusal {
+            Refusal::IdConflict => self.find(create.id).is_some_and(|(_, task)| !task.deleted),
+            Refusal::Deleted => true,
+            Refusal::UpstreamUnknown => profile.conditions().after.iter().any(|id| is_unknown(id)),
+            Refusal::Awaited => self.flows.watched.len() >= limits::AWAITING_MAX,
+            Refusal::NamespaceFull => self.may_be_over_quota(&profile.queue),
+            _ => false,
+        };
+        reasons.may(refusal, applies);
+    }
+
+    fn reasons_for_update(
+        &self,
+        task: &Record,
+        update: &Update<'_>,
+        profile: &Profile,
+        reasons: &mut Reasons,
+    ) {
+        let spec = said_by(&task.id, update.name, update.priority, update.payload, &update.start);
+        if task.is_as(spec, profile) {
+            return;
+        }
+        reasons.must(Refusal::Revision, update.revision != task.revision);
+        let (before, after) = (task.profile.conditions(), profile.conditions());
+        reasons.must(Refusal::OtherUpstreams, before.after != after.after);
+        let Start::Recurring { recurrence, next } = &update.start else {
+            return reasons.must(Refusal::Begun, task.began.is_some() || task.back_at > 0);
+        };
+        let runs = self.runs_left(update.target.serial.0);
+        let runs = || runs.iter().map(|run| &self.records[run]);
+        let is_moved = |run: &Record| {
+            (&run.profile.kind, &run.profile.queue) != (&profile.kind, &profile.queue)
+        };
+        let moves_payload = runs().any(|it| it.own.is_some() && it.began.is_none() && is_moved(it));
+        reasons.must(Refusal::OtherKind, moves_payload);
+        reasons.may(Refusal::PayloadsKept, runs().count() >= 4);
+        let keeps_clock = task
+            .recurrence()
+            .is_some_and(|old| old.same_clock(recurrence) && old.details.max_runs.is_none());
+        let due = task.due(self.at);
+        let is_outdated = next.is_some_and(|next| next <= self.at)
+            || due.is_some() && due != update.passed.map(|passed| passed.due);
+        reasons.may(Refusal::Stale, !keeps_clock && is_outdated);
+    }
+
+    fn reasons_for_rerun(&self, serial: u64, rerun: &Rerun<'_>, reasons: &mut Reasons) {
+        let (task, unfinished) = (&self.records[&serial], self.runs_left(serial));
+        reasons.must(Refusal::NotFound, task.done.is_some() && task.deleted);
+        let has_runs = !matches!(task.kind, Kind::OneShot);
+        reasons.must(Refusal::Terminal, has_runs && task.done.is_none() && task.cancelled);
+        // A one-off task has one unfinished run at most, which a trigger only brings forward.
+        if let (None, Some(run)) = (task.recurrence(), unfinished.first()) {
+            let is_running = self.records[run].open.is_some();
+            reasons.must(Refusal::Running, is_running || rerun.wish != Wish::Trigger);
+            return reasons.must(Refusal::OwnPayload, rerun.payload.is_some());
+        }
+        reasons.must(Refusal::Step, task.flow.of.is_some());
+        reasons.must(Refusal::Full, unfinished.len() >= limits::UNFINISHED_RUNS_MAX);
+        let has_payload = rerun.payload.or(rerun.original.and_then(|it| it.payload)).is_some();
+        reasons.may(Refusal::PayloadsKept, has_payload && unfinished.len() >= 4);
+        let repeated = match rerun.wish {
+            Wish::Trigger => return,
+            Wish::RetryLatest => RunNumber(self.runs_of(serial)),
+            Wish::Retry(run) => run,
+        };
+        let has_ended = self.has_ended(serial, repeated);
+        reasons.must(Refusal::NoSuchRun, has_ended.is_none());
+        reasons.must(Refusal::Running, has_ended == Some(false));
+        let is_current = rerun.original.is_some_and(|original| {
+            original.run == repeated
+                && (original.payload.is_none() || original.revision == task.revision)
+        });
+        reasons.must(Refusal::Stale, self.level >= SECOND && !is_current);
+    }
+
+    /// Whether a history row may be older than the log, or the state may be unable to tell.
+    fn may_be_outdated(&self, past: &Past<'_>) -> bool {
+        let forgets =
+            self.ids_kept > self.ids_max || self.at.since(self.first_at) >= limits::DEDUP_WINDOW;
+        forgets
+            || self.find(past.id).is_none_or(|(serial, task)| {
+                serial != past.serial.0
+                    || task.deleted
+                    || task.back_at > 0
+                    || task.done.is_none()
+                    || task.done_at != past.ended_at
+            })
+    }
+
+    /// Whether the namespace of `queue` can have reached its quota, if every task and run that it
+    /// ever had is still in memory and has a class of its own.
+    fn may_be_over_quota(&self, queue: &str) -> bool {
+        let own =
+            self.records.values().filter(|it| namespace(&it.profile.queue) == namespace(queue));
+        let most = limits::CLASS_WEIGHT + limits::FREQUENT_WEIGHT + self.largest_payload;
+        !namespace(queue).is_empty() && own.count() as u64 * most >= limits::NAMESPACE_WEIGHT_MAX
+    }
+}

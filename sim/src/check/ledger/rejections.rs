@@ -1,0 +1,90 @@
+//! S67 for the rejections that a node sends without a command, and S66 for the reply to a submit.
+
+use dtask_core::ask::{Accepted, Rejection, Reply, Request, Stretch};
+use dtask_core::member::SECOND;
+use dtask_core::spec::{Rule, Schedule};
+use dtask_core::state::view::TaskStatus;
+
+use super::views::hold_fields;
+use super::{Kind, Ledger, Record};
+use crate::check::{Verdict, hold};
+
+impl Ledger {
+    /// S67: a rejection has a reason, if the node's state had exactly the ledger's entries.
+    pub fn s67_rejection_has_a_reason(&self, request: &Request, reply: &Reply) -> Verdict {
+        let id = match request {
+            Request::Task { id, .. }
+            | Request::Attempts { id, .. }
+            | Request::Cancel { id, run: None, .. }
+            | Request::Trigger { id, .. }
+            | Request::Delete { id, .. }
+            | Request::Pause { id, .. }
+            | Request::Resume { id, .. }
+            | Request::Backfill { id, .. } => id,
+            Request::Update { task, .. } => &task.id,
+            _ => return Ok(()),
+        };
+        let Some((serial, task)) = self.find(id) else { return Ok(()) };
+        let has_reason = match (request, reply) {
+            (_, Reply::NotLive { .. }) => task.done.is_some(),
+            (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < SECOND,
+            (Request::Update { seen, .. }, Reply::Rejected(Rejection::Revision { is })) => {
+                let is_other = seen.serial.is_some_and(|seen| seen.0 != serial);
+                *is == task.revision && (is_other || seen.revision > Some(task.revision))
+            }
+            (
+                Request::Update { task: new, .. },
+                Reply::Rejected(Rejection::Invalid { field, .. }),
+            ) if &**field == "schedule" => {
+                matches!(new.schedule, Schedule::Recurring(_)) != task.recurrence().is_some()
+            }
+            (
+                Request::Backfill { range: Some(range), .. },
+                Reply::Rejected(Rejection::Invalid { .. }),
+            ) => !self.has_fire_time_to_backfill(task, range),
+            _ => true,
+        };
+        hold!("S67", has_reason, "{request:?} is answered {reply:?} for {task:?}");
+        Ok(())
+    }
+
+    fn has_fire_time_to_backfill(&self, task: &Record, range: &Stretch) -> bool {
+        let Kind::Recurring { recurrence, timetable: Some(timetable), next: Some(next), .. } =
+            &task.kind
+        else {
+            return false;
+        };
+        let from = match recurrence.rule {
+            Rule::Every { start: Some(origin), .. } => range.from.max(origin),
+            Rule::Every { start: None, .. } | Rule::Cron { .. } => range.from,
+        };
+        let first = timetable.next_after(from.plus_micros(-1));
+        !recurrence.details.from_finish
+            && first.is_some_and(|first| first < range.to.min(*next).min(self.at))
+    }
+
+    /// S66: the reply to a submit has the task's creation time, and a new task that is not yet due waits
+    /// for the time that it named.
+    pub fn s66_acceptance_matches(&self, id: &str, accepted: &Accepted) -> Verdict {
+        let Accepted { new, serial, status, created_at, next_run_at } = *accepted;
+        let Some(task) = self.record(serial) else { return Ok(()) };
+        hold_fields!(
+            "S66",
+            format_args!("the reply for {id}"),
+            created_at == task.visible.created_at
+        );
+        let is_plain =
+            task.revision == 1 && task.profile.is_plain() && task.profile.debounce.is_none();
+        if new && is_plain && task.recurrence().is_none() {
+            let due = task.visible.at.filter(|at| *at > created_at);
+            let is_waiting = status == TaskStatus::Waiting;
+            hold_fields!(
+                "S66",
+                format_args!("the reply for {id}"),
+                next_run_at == due,
+                is_waiting == due.is_some()
+            );
+        }
+        Ok(())
+    }
+}

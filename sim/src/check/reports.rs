@@ -1,0 +1,136 @@
+//! S65 for workers: registrations, checkpoints and results reach the log as the worker sent them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dtask_core::frame::{Report, WorkerFrame};
+use dtask_core::id::{InstanceId, Token};
+use dtask_core::member::SECOND;
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::{Applied, Close, Command};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ledger::Ledger;
+use super::{Verdict, hold};
+
+/// The messages that nodes have received from workers.
+#[derive(Clone, Debug, Default)]
+pub struct WorkerMessages {
+    /// The name of each instance, and its lease in milliseconds.
+    hellos: BTreeMap<InstanceId, (Box<str>, u128)>,
+    /// Each report, with the feature level of the node that received it.
+    reports: BTreeMap<Token, Vec<(Report, u32)>>,
+    /// The hashes of the checkpoints that were sent.
+    checkpoints: BTreeSet<(Token, u64)>,
+    /// The hash of the latest `Save` command of each open attempt.
+    last_saved: BTreeMap<Token, u64>,
+}
+
+impl WorkerMessages {
+    /// Records a frame that reaches a node with the feature level `level`.
+    pub fn on_frame(&mut self, frame: &WorkerFrame, level: u32) {
+        match frame {
+            WorkerFrame::Hello(hello) => {
+                self.hellos.insert(hello.instance, (hello.name.clone(), hello.lease.as_millis()));
+            }
+            WorkerFrame::Save { token, data } => {
+                self.checkpoints.insert((*token, xxh3_64(data)));
+            }
+            WorkerFrame::Reports(reports) => {
+                for report in reports {
+                    let saved = report.saved.as_deref().map(xxh3_64);
+                    self.checkpoints.extend(saved.map(|saved| (report.token, saved)));
+                    self.reports.entry(report.token).or_default().push((report.clone(), level));
+                }
+            }
+            WorkerFrame::Heartbeat { .. }
+            | WorkerFrame::Started(_)
+            | WorkerFrame::Output { .. }
+            | WorkerFrame::Draining
+            | WorkerFrame::Progress(_) => {}
+        }
+    }
+
+    /// S65: a worker's command matches one of its messages. Hosts that do not record frames skip
+    /// this check.
+    pub(super) fn s65_command_matches_a_message(
+        &mut self,
+        command: &Command<'_>,
+        answer: Applied,
+        ledger: &Ledger,
+    ) -> Verdict {
+        if self.hellos.is_empty() {
+            return Ok(());
+        }
+        match command {
+            Command::RegisterInstance { instance, name, lease_ms } => {
+                let hello = self.hellos.get(instance);
+                let logged = ((*name).into(), (*lease_ms).into());
+                hold!("S65", hello == Some(&logged), "{command:?}, but the worker sent {hello:?}");
+            }
+            Command::Save { token, data } => {
+                let hash = xxh3_64(data);
+                self.last_saved.insert(*token, hash);
+                let is_sent = self.checkpoints.contains(&(*token, hash));
+                hold!("S65", is_sent, "no worker sent {command:?}");
+            }
+            Command::Close(close) if matches!(answer, Applied::Closed { .. }) => {
+                let reports = self.reports.remove(&close.token).unwrap_or_default();
+                let saved = self.last_saved.remove(&close.token);
+                // S68 checks the attempts that the leader closes itself.
+                let is_expiry = close.outcome == AttemptOutcome::Lost && close.retryable;
+                let matches = |(report, level): &(Report, u32)| {
+                    is_close_of(report, *level, close, ledger)
+                        && report.saved.as_ref().is_none_or(|data| Some(xxh3_64(data)) == saved)
+                };
+                hold!(
+                    "S65",
+                    is_expiry || reports.iter().any(matches),
+                    "{close:?} with the checkpoint {saved:?} matches none of {reports:?}"
+                );
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn is_close_of(report: &Report, level: u32, close: &Close<'_>, ledger: &Ledger) -> bool {
+    let Report {
+        token,
+        outcome,
+        started_at,
+        finished_at,
+        exit_code,
+        retryable,
+        output,
+        error,
+        tail,
+        again_after_ms,
+        retry_after_ms,
+        not_started,
+        saved: _,
+    } = report;
+    // S37: an interrupted at-most-once attempt counts as started unless the worker denies it.
+    let assumed_start = ledger.attempt(*token).filter(|attempt| {
+        let run = ledger.record(attempt.serial);
+        *outcome == AttemptOutcome::Interrupted
+            && !not_started
+            && run.is_some_and(|run| run.profile.conditions().at_most_once)
+    });
+    // Level 1 drops `retry_after_ms`.
+    let is_dropped = level < SECOND && close.again_after_ms.is_none();
+    let expected = Close {
+        slot: close.slot,
+        token: *token,
+        outcome: *outcome,
+        started_at: started_at.or(assumed_start.map(|attempt| attempt.opened_at)),
+        finished_at: *finished_at,
+        exit_code: *exit_code,
+        retryable: *retryable,
+        output,
+        error,
+        tail,
+        again_after_ms: again_after_ms.or(retry_after_ms.filter(|_| !is_dropped)),
+    };
+    expected == *close
+}
