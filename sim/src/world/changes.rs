@@ -37,10 +37,14 @@ pub enum Change {
     Limit,
     AccessToken,
     Settings,
+    /// A retry of a workflow in which only some steps succeeded.
+    RetryWorkflow,
+    /// A burst of tasks that debounce each other.
+    Burst,
 }
 
 /// Each [`Change`] in order, with the range of its mean interval in a dense seed, in milliseconds.
-const CHANGES: [(Change, u64, u64); 7] = [
+const CHANGES: [(Change, u64, u64); 9] = [
     (Change::Edit, 100, 2_000),
     (Change::Pause, 300, 5_000),
     (Change::PauseQueue, 4_000, 30_000),
@@ -48,6 +52,8 @@ const CHANGES: [(Change, u64, u64); 7] = [
     (Change::Limit, 1_000, 15_000),
     (Change::AccessToken, 400, 5_000),
     (Change::Settings, 1_000, 10_000),
+    (Change::RetryWorkflow, 500, 4_000),
+    (Change::Burst, 4_000, 20_000),
 ];
 
 /// The state of the clients that make changes.
@@ -120,6 +126,16 @@ impl World {
             Change::Edit => return self.change_task(who, Operation::Edit, heads),
             Change::Pause => return self.change_task(who, Operation::Pause, heads),
             Change::Backfill => return self.change_task(who, Operation::Backfill, true),
+            Change::RetryWorkflow => {
+                return self.change_newest(who, Operation::Trigger, |world, task| {
+                    let view = task.profile.has_steps().then(|| world.lookup(&task.id)).flatten();
+                    view.is_some_and(|view| world.steps_for_retry(&view).is_some())
+                });
+            }
+            Change::Burst => {
+                let is_debounced = |_: &Self, task: &NewTask| task.profile.debounce.is_some();
+                return self.change_newest(who, Operation::Sibling, is_debounced);
+            }
             Change::PauseQueue => self.draw_queue_pause(if heads { "" } else { queue }),
             Change::Limit => self.draw_queue_limit(queue),
             Change::AccessToken => self.draw_pass(),
@@ -130,6 +146,19 @@ impl World {
 
     fn change_task(&mut self, who: usize, operation: Operation, wants_schedule: bool) {
         let task = self.draw_known(who, wants_schedule);
+        if let Some(request) = task.and_then(|task| self.draw_operation(who, operation, task)) {
+            self.ask(who, request, operation.purpose(), 0);
+        }
+    }
+
+    /// Performs `operation` on the newest of a client's tasks that `fits`.
+    fn change_newest(
+        &mut self,
+        who: usize,
+        operation: Operation,
+        fits: fn(&Self, &NewTask) -> bool,
+    ) {
+        let task = self.clients[who].known.iter().rev().find(|task| fits(self, task)).cloned();
         if let Some(request) = task.and_then(|task| self.draw_operation(who, operation, task)) {
             self.ask(who, request, operation.purpose(), 0);
         }

@@ -147,6 +147,9 @@ impl Config {
             self.workers = self.workers.max(2);
             self.worker.fail_permille = self.worker.fail_permille.max(rng.range(100, 500));
         }
+        if rng.chance(1, 4) {
+            self.clock.jump_every = self.safety_micros / 3;
+        }
     }
 
     /// Draws the proposal limit, the digest interval and the workers' lease settings.

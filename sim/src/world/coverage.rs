@@ -24,17 +24,17 @@ use dtask_core::time::Timestamp;
 /// How often each variant occurred, and each field had a non-default value. A name is added with a
 /// count of 0 as soon as the value that contains it occurs.
 #[derive(Clone, Debug, Default)]
-pub struct Coverage(BTreeMap<&'static str, u64>);
+pub(super) struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
     /// Adds another seed's counts.
-    pub fn add(&mut self, other: &Self) {
+    pub(super) fn add(&mut self, other: &Self) {
         for (name, count) in other.counts() {
             *self.0.entry(name).or_default() += count;
         }
     }
 
-    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+    pub(super) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.0.iter().map(|(name, count)| (*name, *count))
     }
 
@@ -47,7 +47,7 @@ impl Coverage {
 }
 
 /// A value whose variants and fields are counted.
-pub trait Cover {
+pub(super) trait Cover {
     /// Counts the parts of the value, and returns whether it differs from the default. A value with
     /// parts of its own always does, since its parts are counted instead.
     fn cover(&self, coverage: &mut Coverage) -> bool;
@@ -168,7 +168,10 @@ cover! {
             => [max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit],
     }
     Backoff { Backoff::Fixed, Backoff::Exponential, }
-    Debounce { Debounce::BufferOne, Debounce::BufferLatest { postpone_max_ms } => [postpone_max_ms], }
+    Debounce {
+        Debounce::BufferOne,
+        Debounce::BufferLatest { postpone_max_ms } => [postpone_max_ms],
+    }
     About { About { owner, tags } => [owner, tags], }
     Conditions {
         Conditions {
@@ -180,7 +183,8 @@ cover! {
         ],
     }
     Needs {
-        Needs { require, prefer, more_slots, broadcast } => [require, prefer, more_slots, broadcast],
+        Needs { require, prefer, more_slots, broadcast }
+            => [require, prefer, more_slots, broadcast],
     }
     OnFailure { OnFailure::Skip, OnFailure::Run, OnFailure::Fail, OnFailure::Only, }
     Event { Event::Failure, Event::Recovered, Event::Late, Event::Missed, Event::Overlap, }
@@ -203,8 +207,8 @@ cover! {
     DstFold { DstFold::Auto, DstFold::First, DstFold::Second, DstFold::Both, }
     Misfire { Misfire::Skip, Misfire::FireOnce, Misfire::FireAll, }
     Overlap {
-        Overlap::Allow, Overlap::Skip, Overlap::BufferOne, Overlap::BufferLatest, Overlap::BufferAll,
-        Overlap::CancelRunning, Overlap::TerminateRunning,
+        Overlap::Allow, Overlap::Skip, Overlap::BufferOne, Overlap::BufferLatest,
+        Overlap::BufferAll, Overlap::CancelRunning, Overlap::TerminateRunning,
     }
     Details {
         Details {
@@ -216,7 +220,8 @@ cover! {
     // The leader derives the fields of commands, so only the variants are counted.
     Command<'_> {
         Command::Create(_), Command::Open(_), Command::Close(_), Command::Fire(_),
-        Command::Backfill(_), Command::Cancel { .. }, Command::Claim { .. }, Command::TimeOut { .. },
+        Command::Backfill(_), Command::Cancel { .. }, Command::Claim { .. },
+        Command::TimeOut { .. },
         Command::Trigger { .. }, Command::Again { .. }, Command::DeletePast { .. },
         Command::Revive { .. }, Command::Update(_), Command::Pause { .. }, Command::Resume { .. },
         Command::Valve { .. }, Command::SkipAhead, Command::Limit { .. }, Command::Delete { .. },

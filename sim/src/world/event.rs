@@ -116,6 +116,8 @@ pub enum Fault {
     /// Freezes a node for a while.
     Pause,
     ClockStep,
+    /// Moves the wall clocks of all nodes forward together.
+    TimeJump,
     /// Installs another release on a node.
     Program,
     /// Changes the membership.

@@ -71,6 +71,8 @@ pub struct ClockFaults {
     pub step_every: u64,
     /// The largest step of a wall clock.
     pub step_max: u64,
+    /// The mean time between steps of all nodes' wall clocks together.
+    pub jump_every: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -166,6 +168,7 @@ pub(super) fn clock(rng: &mut Rng) -> ClockFaults {
         mono_ppm: maybe(rng, 10, 50_000),
         step_every: maybe(rng, 5_000_000, 60_000_000),
         step_max: log_uniform(rng, 1_000, 86_400_000_000),
+        jump_every: 0,
     }
 }
 

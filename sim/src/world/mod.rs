@@ -35,6 +35,7 @@ pub mod mix;
 pub mod names;
 pub mod net;
 pub mod node;
+mod node_effects;
 pub mod odd;
 mod operations;
 pub mod operator;

@@ -18,6 +18,8 @@ use super::specs::{Specs, draw_trace};
 const KNOWN_MAX: usize = 200;
 /// How many of a client's tasks count as its newest.
 const NEWEST: usize = 6;
+/// How many tasks that relate to others may exceed the limit, which ordinary submits keep reached.
+const RELATED_TASKS: u64 = 30;
 
 /// An operation on a task that a client has submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +71,7 @@ impl World {
     /// Draws a client's next request by the seed's weights.
     pub(super) fn draw_request(&mut self, who: usize) -> Option<Request> {
         let (now, weights) = (self.workload_now(), self.config.load.weights);
-        let (may_submit, may_schedule) = (self.may_submit(), self.may_schedule());
+        let (may_submit, may_schedule) = (self.may_submit(0), self.may_schedule());
         let rng = &mut self.clients[who].rng;
         let mut draw = rng.below(weights.iter().sum());
         let mut choice = 0;
@@ -141,7 +143,7 @@ impl World {
             Operation::Pause => Some(self.draw_pause(task)),
             Operation::PauseQueue => Some(self.draw_queue_pause(&task.profile.queue)),
             Operation::LimitQueue => Some(self.draw_queue_limit(&task.profile.queue)),
-            Operation::Dependent | Operation::Sibling if !self.may_submit() => None,
+            Operation::Dependent | Operation::Sibling if !self.may_submit(RELATED_TASKS) => None,
             Operation::Dependent => {
                 let id = self.new_id(who, namespace::of(&task.id));
                 let (queue, after) = (&task.profile.queue, vec![task.id]);
@@ -150,8 +152,16 @@ impl World {
             }
             Operation::Sibling => {
                 let (id, now) = (self.new_id(who, namespace::of(&task.id)), self.workload_now());
+                let is_debounced = task.profile.debounce.is_some();
+                if is_debounced {
+                    self.continue_burst(&task.id);
+                }
                 let mut specs = self.specs(who);
-                let schedule = if sometimes { Schedule::Now } else { draw_delayed(specs.rng, now) };
+                let schedule = match sometimes {
+                    true => Schedule::Now,
+                    false if is_debounced => Schedule::At(now.plus_micros(2_000_000)),
+                    false => draw_delayed(specs.rng, now),
+                };
                 let sibling = specs.conform(NewTask { id, schedule, ..task });
                 let sibling = if rarely { specs.edit(sibling, 1) } else { sibling };
                 Some(self.submit(who, vec![sibling]))
@@ -215,9 +225,10 @@ impl World {
         Specs { rng: &mut self.clients[who].rng, config: &self.config, now }
     }
 
-    fn may_submit(&self) -> bool {
+    /// Whether clients are less than `extra` tasks above the seed's limit.
+    fn may_submit(&self, extra: u64) -> bool {
         let tasks: u64 = self.clients.iter().map(|client| client.ids.len() as u64).sum();
-        tasks < self.config.mix.tasks_max(self.at, self.config.safety_micros)
+        tasks < extra + self.config.mix.tasks_max(self.at, self.config.safety_micros)
     }
 
     fn may_schedule(&self) -> bool {

@@ -7,7 +7,7 @@ use dtask_core::worker::Input as WorkerInput;
 use super::World;
 use super::config::{around, log_uniform};
 use super::event::{Event, Fault, Life};
-use super::names::FRESH_KIND;
+use super::names::{FRESH_KIND, pick};
 use super::trace::Probe;
 use super::worker::WorkerHost;
 
@@ -19,6 +19,7 @@ impl World {
             Fault::Partition,
             Fault::Pause,
             Fault::ClockStep,
+            Fault::TimeJump,
             Fault::Program,
             Fault::Members,
             Fault::Backup,
@@ -42,6 +43,7 @@ impl World {
             Fault::Partition => config.net.partition_every,
             Fault::Pause => config.process.pause_every,
             Fault::ClockStep => config.clock.step_every,
+            Fault::TimeJump => config.clock.jump_every,
             Fault::Program => self.programs.change_every,
             Fault::Members => self.config.members.change_every,
             Fault::Backup => self.config.backup_every,
@@ -91,6 +93,7 @@ impl World {
             (Fault::Partition, _) => self.partition(),
             (Fault::Pause, _) => self.pause(node),
             (Fault::ClockStep, _) => self.clock_step(node),
+            (Fault::TimeJump, _) => self.jump_time(),
             (Fault::Program, _) => self.change_program(node),
             (Fault::HistoryOutage, _) => {
                 let long =
@@ -238,6 +241,17 @@ impl World {
             self.probes.hit(Probe::ClockStepLeader);
         }
         self.note(node as u32 + 1, "clock steps", [micros as u64, 0, 0]);
+    }
+
+    /// Skips most of one of the product's long periods, so that it expires while clients are active:
+    /// a queue's grace period, a broadcast's queue timeout, the notification window or the
+    /// deduplication window.
+    fn jump_time(&mut self) {
+        let rng = &mut self.rng.operator;
+        let micros = pick(rng, &[60, 300, 600, 600, 3_600]) * 1_000_000 - rng.below(15_000_000);
+        self.nodes.iter_mut().for_each(|node| node.clock.step(micros as i64));
+        self.note(0, "time jumps", [micros, 0, 0]);
+        self.steer_after_fault(None);
     }
 
     /// Ends the safety phase. A random quorum (the *core*) is healed and must converge. The other

@@ -191,8 +191,8 @@ impl World {
         self.ask(who, request, Purpose::Patient, 0);
     }
 
-    /// Waits on every node for a running task. A node that then falls behind has a waiter whose task
-    /// finishes in the part of the log that a snapshot replaces.
+    /// Waits on every node for a running task. A node that then falls behind has a waiter whose
+    /// task finishes in the part of the log that a snapshot replaces.
     fn wait_on_every_node(&mut self, who: usize) {
         let running = self.chain.ledger().unfinished().filter(|(_, run)| run.open.is_some());
         let Some(id) = running.last().map(|(_, run)| run.id.clone()) else { return };

@@ -16,19 +16,18 @@ use super::schedules::draw_time;
 impl World {
     /// Draws a trigger or a retry. The task may have finished long ago.
     pub(super) fn draw_trigger(&mut self, who: usize, id: Box<str>) -> Request {
-        let view = self.lookup(&id);
+        let workflow = self.lookup(&id).filter(|view| *view.profile.kind == *steps::KIND);
+        let table = workflow.as_ref().and_then(|view| self.steps_for_retry(view));
         let run = self.draw_run(who, &id);
         let request = self.draw_request_id(who, &id);
         let rng = &mut self.clients[who].rng;
-        let wish = pick(rng, &[Wish::Trigger, Wish::Trigger, Wish::RetryLatest, Wish::Retry(run)]);
+        let any = pick(rng, &[Wish::Trigger, Wish::Trigger, Wish::RetryLatest, Wish::Retry(run)]);
         let beside = rng.chance(1, 4);
-        let workflow = view.filter(|view| *view.profile.kind == *steps::KIND);
         // The API refuses a payload for a workflow, but an edit can overtake its check.
         let has_payload = rng.chance(1, if workflow.is_some() { 32 } else { 4 });
-        let payload = match workflow {
-            _ if has_payload => Some(Bytes::from(format!("only run {}", rng.below(4)))),
-            Some(view) if wish != Wish::Trigger => self.steps_for_retry(&view),
-            Some(_) | None => None,
+        let (wish, payload) = match table {
+            Some(table) if rng.chance(3, 4) => (Wish::RetryLatest, Some(table)),
+            _ => (any, has_payload.then(|| Bytes::from(format!("only run {}", rng.below(4))))),
         };
         let (recalled, past, stored_run) = Default::default();
         let retry = false;

@@ -66,8 +66,8 @@ fn draw_rule(rng: &mut Rng, now: Timestamp) -> Rule {
         8 => format!("*/{} * * * *", pick(rng, &[1, 2, 5])),
         _ => format!("{} {} * * *", rng.below(60), rng.below(4)),
     };
-    // The checkers' calendar models only the default DST policies. In UTC the others have no effect,
-    // but must still survive logs, snapshots and history.
+    // The checkers' calendar models only the default DST policies. In UTC the others have no
+    // effect, but must still survive logs, snapshots and history.
     let (zone, gap, fold) = match rng.chance(1, 2) {
         true => ("Europe/Paris", DstGap::Auto, DstFold::Auto),
         false => ("UTC", pick(rng, &words::DST_GAP).1, pick(rng, &words::DST_FOLD).1),

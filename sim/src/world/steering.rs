@@ -48,6 +48,8 @@ const OPERATIONS: [(Operation, usize); 15] = [
 pub struct FollowUp {
     /// The task, or `None` for any recently touched one.
     task: Option<Box<str>>,
+    /// The operation, or `None` to draw one.
+    operation: Option<Operation>,
     /// The node to ask, or `None` for any.
     node: Option<usize>,
     /// The principal to send it as, or `None` to draw one.
@@ -140,7 +142,7 @@ impl World {
         let earliest = self.at.saturating_sub(3 * steering.gap_micros);
         *next_at = earliest.max(*next_at) + around(&mut steering.rng, steering.gap_micros);
         let (at, node) = (self.near(delay), self.leading());
-        self.agenda.push(at, Event::FollowUp(FollowUp { task, node, by: None }));
+        self.agenda.push(at, Event::FollowUp(FollowUp { task, node, ..FollowUp::default() }));
     }
 
     /// Follows up on an acknowledged change, at once and when the task next falls due.
@@ -151,7 +153,18 @@ impl World {
         }
     }
 
-    pub(super) fn follow_up(&mut self, FollowUp { task, node, by }: FollowUp) {
+    /// Usually submits another sibling of a debounced task before the previous one is due, so that
+    /// a burst can reach its `postpone_max`.
+    pub(super) fn continue_burst(&mut self, id: &str) {
+        if self.steering.rng.chance(5, 6) {
+            let (task, operation) = (Some(id.into()), Some(Operation::Sibling));
+            let at = self.at + self.steering.rng.range(1, 2_000_000);
+            self.agenda
+                .push(at, Event::FollowUp(FollowUp { task, operation, ..FollowUp::default() }));
+        }
+    }
+
+    pub(super) fn follow_up(&mut self, FollowUp { task, operation, node, by }: FollowUp) {
         let Steering { rng, recent, .. } = &mut self.steering;
         let any = recent.get(rng.below(recent.len() as u64) as usize).cloned();
         let Some(id) = task.or(any).filter(|_| !self.healed) else { return };
@@ -163,7 +176,7 @@ impl World {
         let recurs = matches!(task.schedule, Schedule::Recurring(_));
         let weighted = OPERATIONS.iter().flat_map(|&(it, weight)| std::iter::repeat_n(it, weight));
         let fitting: Vec<_> = weighted.filter(|it| recurs || *it != Operation::Backfill).collect();
-        let operation = pick(rng, &fitting);
+        let operation = operation.unwrap_or_else(|| pick(rng, &fitting));
         let Some(request) = self.draw_operation(who, operation, task) else { return };
         let (mut call, patience) = self.draw_call(who, request, operation.purpose(), 0);
         (call.node, call.by) = (node.unwrap_or(call.node), by.or(call.by));

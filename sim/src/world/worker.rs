@@ -8,6 +8,7 @@ use dtask_core::id::{InstanceId, Token};
 use dtask_core::machine::{Driver, Machine as _};
 use dtask_core::namespace;
 use dtask_core::rng::Rng;
+use dtask_core::spec::conditions::NOTIFY_KIND;
 use dtask_core::time::Instant;
 use dtask_core::worker::{ConnectionId, Effect, Farewell, Input, Note, Worker, WorkerConfig};
 
@@ -61,6 +62,7 @@ impl WorkerHost {
         if kinds.is_empty() {
             kinds.push(pick(&mut rng, &names.kinds).into());
         }
+        kinds.extend(rng.chance(1, 3).then(|| NOTIFY_KIND.into()));
         let slots = 1 + rng.below(config.slots_max) as u32;
         // Some serve only certain queues or namespaces.
         let count = pick(&mut rng, &[0, 0, 0, 1, 2]);
