@@ -2,6 +2,7 @@
 //! nodes have equal states (S6), and keeps a reference state and the ledger for the other checkers.
 
 mod apply;
+mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -266,23 +267,6 @@ impl Chain {
             "S6",
             known == digest,
             "node {} has digest {digest:032x} at entry {index}; replay has {known:032x}",
-            who + 1
-        );
-        Ok(())
-    }
-
-    /// S6 for the time at which a rate allows the next start. A bug can omit that from both the
-    /// rows and the digest.
-    pub fn s6_equal_index_equal_rates(&self, who: usize, state: &State) -> Verdict {
-        if state.applied_index() != self.state.applied_index() {
-            return Ok(());
-        }
-        let next = |state: &State| state.next_start(state.at());
-        let (own, known) = (next(state), next(&self.state));
-        hold!(
-            "S6",
-            own == known,
-            "by node {} the next run starts at {own:?}; by replay at {known:?}",
             who + 1
         );
         Ok(())

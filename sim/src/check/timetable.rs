@@ -95,6 +95,9 @@ impl Timetable {
 
     /// Whether `at` falls on an excluded date in the schedule's time zone.
     fn is_excluded(&self, at: Timestamp) -> bool {
+        if self.except.is_empty() {
+            return false;
+        }
         let at = at.as_micros();
         let ahead = match self.paris {
             true if (SPRING..AUTUMN).contains(&at) => 2 * HOUR,
@@ -111,7 +114,9 @@ impl Timetable {
 
 /// The year, month and day that is `days` days after 1970-01-01.
 fn date(mut days: i64) -> (i64, i64, i64) {
-    let (mut year, mut month) = (1970, 1);
+    // The calendar repeats every 4 years between 1901 and 2099.
+    let (mut year, mut month) = (1970 + days / 1_461 * 4, 1);
+    days %= 1_461;
     loop {
         let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
         let long = match month {

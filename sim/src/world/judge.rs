@@ -211,7 +211,10 @@ impl World {
         let (index, digest) = (state.applied_index(), state.digest());
         self.trace.fold(digest as u64);
         self.chain.s6_equal_index_equal_digest(who, index, digest)?;
-        self.chain.s6_equal_index_equal_rates(who, state)
+        if self.nodes[who].applied_at == self.at {
+            self.chain.s6_equal_index_equal_views(who, state)?;
+        }
+        Ok(())
     }
 
     /// S9: a marked resend for a deleted task creates nothing (P8.2), unless that task's id was

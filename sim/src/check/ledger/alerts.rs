@@ -7,8 +7,9 @@ use dtask_core::ask::FailingType;
 
 use dtask_core::limits;
 use dtask_core::member::SECOND;
+use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Event, Overlap};
-use dtask_core::state::{Fire, State};
+use dtask_core::state::Fire;
 use dtask_core::time::Timestamp;
 
 use super::{Kind, Ledger};
@@ -92,15 +93,18 @@ impl Ledger {
         }
     }
 
-    /// S24: at level 1 no task names an event that release 0.1.0 cannot decode.
-    pub(super) fn s24_no_task_needs_a_higher_level(&self, state: &State) -> Verdict {
-        let tasks = self.touched.tasks.iter().filter(|_| state.level() < SECOND);
-        for task in tasks.filter_map(|serial| self.records.get(serial)) {
-            let names = |event| task.profile.conditions().url(event).is_some();
-            let is_new = names(Event::Missed)
-                || names(Event::Overlap)
-                || task.profile.conditions().no_default_notify;
-            hold!("S24", !is_new, "{} names a level 2 event at level 1", task.id);
+    /// S24: at level 1 no task uses a feature that release 0.1.0 cannot decode.
+    pub(super) fn s24_task_fits_the_level(&self, serial: u64) -> Verdict {
+        if let Some(task) = self.record(serial).filter(|_| self.level < SECOND) {
+            let conditions = task.profile.conditions();
+            let is_new_url = |(event, url): &(Event, Box<str>)| {
+                matches!(event, Event::Missed | Event::Overlap) || url.starts_with("secret:")
+            };
+            let is_new = conditions.notify.iter().any(is_new_url)
+                || conditions.no_default_notify
+                || conditions.retain_ms == Some(KEEP_FOREVER)
+                || !task.trace.is_empty();
+            hold!("S24", !is_new, "{} uses a level 2 feature at level 1", task.id);
         }
         Ok(())
     }

@@ -47,7 +47,11 @@ impl Ledger {
             let own = next.is_none_or(|next| new.end <= next);
             let past = new.end <= entry.at.plus_micros(1);
             hold!("S39", own && past, "{id} backfills up to {}, and fires at {next:?}", new.end);
-            if next.is_none() && matches!(recurrence.rule, Rule::Every { start: None, .. }) {
+            let is_named = timetable.as_ref().is_some_and(|it| it.names(new.next));
+            if !is_named
+                && next.is_none()
+                && matches!(recurrence.rule, Rule::Every { start: None, .. })
+            {
                 // The schedule no longer fires, so the period's phase comes from its latest fire
                 // time, or else from the backfill.
                 let known = taken.last().copied().unwrap_or(new.next);

@@ -2,12 +2,15 @@
 //! against the ledger's own table of access tokens.
 
 use dtask_core::id::RecordRef;
+use dtask_core::member::SECOND;
 use dtask_core::pass::{Passes, Role};
 use dtask_core::spec::{Profile, steps};
 use dtask_core::state::{Act, Applied, By, Command, Refusal, RequestId, Start, Verb, Wish};
+use dtask_core::stored_text::{AUDIT_REVIVED, AUDIT_SKIPPED_AHEAD};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::Scope;
+use super::ids::said_by;
 use super::{Entry, Kind, Ledger, Record};
 use crate::check::{Verdict, Violation, hold};
 
@@ -81,11 +84,16 @@ impl Ledger {
             entry.by
         );
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
-            let audit = entry.by.and_then(|by| self.audit_entry(by, command));
+            let audit = entry.by.and_then(|by| self.audit_entry(entry, by, command));
             self.callers.audit.extend(audit);
         }
         if let (Command::Pass { name, pass }, Applied::Done) = (command, answer) {
             if let Some(pass) = pass {
+                hold!(
+                    "S24",
+                    pass.role != Role::Metrics || self.level >= SECOND,
+                    "{name} has the metrics role at level 1"
+                );
                 // A repeat keeps the first grant.
                 self.callers.passes.entry((*name).into()).or_insert(*pass.clone());
             } else {
@@ -188,7 +196,7 @@ impl Ledger {
         })
     }
 
-    fn audit_entry(&self, by: By<'_>, command: &Command<'_>) -> Option<Act> {
+    fn audit_entry(&self, entry: Entry<'_>, by: By<'_>, command: &Command<'_>) -> Option<Act> {
         let id = |target: &RecordRef| self.id_of(target.serial.0);
         let rerun = |wish| match wish {
             Wish::Trigger => (Verb::Trigger, String::new()),
@@ -200,10 +208,20 @@ impl Ledger {
             Command::Create(create) if matches!(create.start, Start::Recurring { .. }) => {
                 (plain(Verb::Submit), create.id.into())
             }
-            Command::Update(update) => (plain(Verb::Update), id(&update.target)),
+            Command::Update(update) => {
+                let task = self.record(update.target.serial.0)?;
+                let spec =
+                    said_by(&task.id, update.name, update.priority, update.payload, &update.start);
+                let detail = match task.is_as(spec, &entry.bytes.profile(update.profile).ok()?) {
+                    _ if self.level < SECOND => String::new(),
+                    true => "no change".into(),
+                    false => format!("revision {}", task.revision + 1),
+                };
+                ((Verb::Update, detail), task.id.clone())
+            }
             Command::Pause { target, note } => ((Verb::Pause, (*note).into()), id(target)),
             Command::Resume { target, .. } => (plain(Verb::Resume), id(target)),
-            Command::Revive { past, .. } => (plain(Verb::Resume), past.id.into()),
+            Command::Revive { past, .. } => ((Verb::Resume, AUDIT_REVIVED.into()), past.id.into()),
             Command::Cancel { target, .. } => {
                 let run = self.record(target.serial.0);
                 let run = run.filter(|run| matches!(run.kind, Kind::Run { .. }));
@@ -227,7 +245,9 @@ impl Ledger {
                 };
                 ((verb, pause.unwrap_or("").into()), (*queue).into())
             }
-            Command::SkipAhead => (plain(Verb::ResumeCluster), Box::default()),
+            Command::SkipAhead => {
+                ((Verb::ResumeCluster, AUDIT_SKIPPED_AHEAD.into()), Box::default())
+            }
             Command::Limit { queue, .. } => (plain(Verb::LimitQueue), (*queue).into()),
             Command::Pass { name, pass: Some(grant) } => {
                 ((Verb::CreateToken, grant.role.name().into()), (*name).into())

@@ -123,7 +123,7 @@ impl Ledger {
         changes: &Changes,
     ) -> Result<Vec<Meaning>, Violation> {
         let mut meanings = Vec::new();
-        self.s24_no_task_needs_a_higher_level(state)?;
+
         self.wind_clocks();
         self.time_out_workflows(state);
         for &made in &changes.made {
@@ -178,22 +178,26 @@ impl Ledger {
     /// Updates since when each run is queued, and expects the `late` notifications that are due.
     fn wind_clocks(&mut self) {
         self.flows.watched.retain(|serial| self.unfinished.contains(serial));
-        for serial in self.flows.watched.clone() {
-            let (at, held) = (self.at, self.is_held(&self.records[&serial]));
-            let started = self.has_started(serial);
-            let default_late_after = self.default_late_after(serial);
+        for serial in Vec::from_iter(self.flows.watched.iter().copied()) {
+            let (at, run) = (self.at, &self.records[&serial]);
+            let late_after =
+                run.profile.conditions().late_after_ms.or_else(|| self.default_late_after(serial));
+            let is_late = !run.flow.told_late
+                && late_after.is_some_and(|ms| run.due_since() + Duration::from_millis(ms) <= at)
+                && !self.has_started(serial);
+            let queues = run.profile.conditions().queue_timeout_ms.is_some()
+                && run.open.is_none()
+                && !self.is_held(run);
+            if !is_late && !queues && run.flow.since == (None, None) {
+                continue;
+            }
             let Some(run) = self.records.get_mut(&serial) else { continue };
-            let conditions = run.profile.conditions();
-            let queues = conditions.queue_timeout_ms.is_some() && run.open.is_none() && !held;
             let since =
                 |known: Option<Timestamp>, due| known.or(Some(at)).filter(|_| queues && due <= at);
             run.flow.since =
                 (since(run.flow.since.0, run.not_before), since(run.flow.since.1, run.due_by));
-            let late = conditions
-                .late_after_ms
-                .or(default_late_after)
-                .is_some_and(|it| run.due_since() + Duration::from_millis(it) <= at);
-            if late && !started && !std::mem::replace(&mut run.flow.told_late, true) {
+            if is_late {
+                run.flow.told_late = true;
                 self.owe(serial, Event::Late);
             }
         }
@@ -333,12 +337,13 @@ impl Ledger {
         since: Option<Timestamp>,
         grace: u64,
     ) -> Option<Timestamp> {
+        let timeout = Duration::from_millis(run.profile.conditions().queue_timeout_ms?);
         let queue = &*run.profile.queue;
         let resumed =
             [queue, ""].into_iter().filter_map(|name| self.flows.resumed.get(name).copied());
         let since = resumed
             .map(|at| at + Duration::from_secs(grace))
             .fold(since.filter(|_| !self.stands(queue))?, Timestamp::max);
-        Some(since + Duration::from_millis(run.profile.conditions().queue_timeout_ms?))
+        Some(since + timeout)
     }
 }

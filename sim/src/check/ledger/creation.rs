@@ -100,6 +100,7 @@ impl Ledger {
         self.distrust_recalled(serial, &create.recalled);
         self.close_if_over(serial, entry.at);
         self.meet(serial, entry.at);
+        self.s24_task_fits_the_level(serial)?;
         if let Some(token) = opened {
             let instance = create.open.unwrap_or_default();
             self.open(entry, task, token, instance)?;

@@ -53,6 +53,7 @@ impl Ledger {
             }
         }
         self.replace_spec(serial, said, update, &profile);
+        self.s24_task_fits_the_level(serial)?;
         self.close_if_over(serial, entry.at);
         Ok(meaning)
     }

@@ -144,7 +144,8 @@ impl Ledger {
             Command::Revive { past, next } => {
                 reasons.must(Refusal::NotFound, task.deleted);
                 reasons.must(Refusal::Stale, *next <= self.at);
-                reasons.may(Refusal::Stale, past.revision != task.revision);
+                // A task that was in memory at the plan can have left it since.
+                reasons.may(Refusal::Stale, is_over || past.revision != task.revision);
             }
             _ => {}
         }

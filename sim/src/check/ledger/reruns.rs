@@ -94,6 +94,21 @@ impl Ledger {
         run.own.filter(|hash| *hash != xxh3_64(b"") && !self.flows.tables.contains_key(hash))
     }
 
+    /// S60: a retry keeps a payload override only for the type and queue for which it was authorized.
+    fn s60_payload_keeps_its_type(&self, serial: u64, number: RunNumber) -> Verdict {
+        let task = &self.records[&serial];
+        let Some(run) = self.run_record(task, number.0) else { return Ok(()) };
+        let is_same =
+            (&run.profile.kind, &run.profile.queue) == (&task.profile.kind, &task.profile.queue);
+        hold!(
+            "S60",
+            is_same,
+            "{} reuses the payload of run {number} in another type or queue",
+            task.id
+        );
+        Ok(())
+    }
+
     /// The run that a retry repeats, and the fire time of the new run.
     fn origin_of_rerun(&self, serial: u64, rerun: &Rerun<'_>) -> (Option<RunNumber>, Timestamp) {
         let number = match rerun.wish {
@@ -144,6 +159,9 @@ impl Ledger {
     ) -> Verdict {
         let (fire_time, own) = self.inputs_of_repeated_run(serial, rerun.wish);
         let (retry_of, scheduled_for) = self.origin_of_rerun(serial, &rerun);
+        if let (Some(_), None, Some(number)) = (own, rerun.payload, retry_of) {
+            self.s60_payload_keeps_its_type(serial, number)?;
+        }
         let first_run = self.record(serial).map(|task| (1, self.run_view(task)));
         let Some(task) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is triggered")));

@@ -123,24 +123,31 @@ impl Ledger {
 
     /// The notification settings that a task or run gets from the cluster, if it gets any.
     pub(super) fn default_conditions(&self, record: &Record) -> Option<Conditions> {
-        let (own, settings) = (record.profile.conditions(), &self.defaults.settings);
-        let applies = own.notify.is_empty() && !own.no_default_notify && !record.id.contains('~');
-        (applies && !settings.notify.tasks.is_empty()).then(|| Conditions {
+        let settings = &self.defaults.settings;
+        self.uses_defaults(record).then(|| Conditions {
             notify: settings.notify.tasks.clone(),
             late_after_ms: Some(settings.late_after_ms),
             ..Conditions::default()
         })
     }
 
+    fn uses_defaults(&self, record: &Record) -> bool {
+        let own = record.profile.conditions();
+        !self.defaults.settings.notify.tasks.is_empty()
+            && own.notify.is_empty()
+            && !own.no_default_notify
+            && !record.id.contains('~')
+    }
+
     /// After how many milliseconds a run gets the default `late` notification, if it ever does.
     pub(super) fn default_late_after(&self, serial: u64) -> Option<u64> {
+        let settings = &self.defaults.settings;
+        settings.notify.url(Event::Late).filter(|_| serial > self.defaults.late_after_serial)?;
         let run = &self.records[&serial];
-        let is_new_run =
-            matches!(run.kind, Kind::Run { .. }) && serial > self.defaults.late_after_serial;
-        let conditions = self
-            .default_conditions(run)
-            .filter(|_| is_new_run && self.schedule_of(serial).is_some())?;
-        conditions.url(Event::Late).and(conditions.late_after_ms)
+        let applies = matches!(run.kind, Kind::Run { .. })
+            && self.uses_defaults(run)
+            && self.schedule_of(serial).is_some();
+        applies.then_some(settings.late_after_ms)
     }
 
     fn schedule_of(&self, serial: u64) -> Option<u64> {

@@ -131,7 +131,7 @@ impl Ledger {
     }
 
     /// The record of run `number` of a task, unless the run is one of [`Visible::closed_runs`].
-    fn run_record<'a>(&'a self, task: &'a Record, number: u32) -> Option<&'a Record> {
+    pub(super) fn run_record<'a>(&'a self, task: &'a Record, number: u32) -> Option<&'a Record> {
         if matches!(task.kind, Kind::OneShot) {
             return (number == 1).then_some(task);
         }
