@@ -7,7 +7,6 @@ use dtask_core::rng::Rng;
 use super::clock::EPOCHS;
 use super::faults::{
     ClockFaults, DiskFaults, HistoryFaults, MemberFaults, NetFaults, ProcessFaults, WorkerFaults,
-    clock, disk, history, members, net, process, worker,
 };
 use super::mix::Mix;
 use super::names::Names;
@@ -263,6 +262,86 @@ impl Config {
         self.segment_bytes = 131_072;
         self.turn_micros = 200;
         self.ended_ids_max = limits::DEDUP_IDS_MAX as u64;
+    }
+}
+
+/// Most seeds have no membership changes.
+fn members(rng: &mut Rng, profile: Profile) -> MemberFaults {
+    let odds = if profile == Profile::Elections { 2 } else { 5 };
+    if profile == Profile::Calm || !rng.chance(1, odds) {
+        return MemberFaults::default();
+    }
+    let change_every = log_uniform(rng, 1_500_000, 12_000_000);
+    MemberFaults { change_every, machines: 1 + rng.below(4) as usize }
+}
+
+/// Each fault class is enabled in half of the seeds, with a log-uniform intensity.
+fn net(rng: &mut Rng) -> NetFaults {
+    NetFaults {
+        delay_micros: log_uniform(rng, 200, 20_000),
+        drop_permille: maybe(rng, 1, 300),
+        duplicate_permille: maybe(rng, 1, 200),
+        spike_permille: maybe(rng, 1, 100),
+        partition_every: maybe(rng, 3_000_000, 60_000_000),
+        partition_max: log_uniform(rng, 500_000, 30_000_000),
+        one_way: rng.chance(1, 2),
+    }
+}
+
+fn process(rng: &mut Rng) -> ProcessFaults {
+    ProcessFaults {
+        crash_every: maybe(rng, 2_000_000, 60_000_000),
+        down_max: log_uniform(rng, 100_000, 30_000_000),
+        power_loss: rng.chance(1, 2),
+        between_effects: rng.chance(1, 2),
+        pause_every: maybe(rng, 3_000_000, 60_000_000),
+        pause_max: log_uniform(rng, 100_000, 60_000_000),
+    }
+}
+
+fn disk(rng: &mut Rng) -> DiskFaults {
+    DiskFaults {
+        sync_micros: log_uniform(rng, 80, 20_000),
+        slow_per_10k: maybe(rng, 1, 100),
+        fail_per_10k: maybe(rng, 1, 20),
+        full_per_10k: maybe(rng, 1, 20),
+        lossy: rng.chance(1, 2),
+        file_bytes_per_second: 0,
+        rot_percent: maybe(rng, 1, 40),
+    }
+}
+
+fn clock(rng: &mut Rng) -> ClockFaults {
+    ClockFaults {
+        skew_ms: maybe(rng, 1, 600_000),
+        drift_ppm: maybe(rng, 1, 500),
+        mono_ppm: maybe(rng, 10, 50_000),
+        step_every: maybe(rng, 5_000_000, 60_000_000),
+        step_max: log_uniform(rng, 1_000, 86_400_000_000),
+        jump_every: 0,
+    }
+}
+
+fn worker(rng: &mut Rng) -> WorkerFaults {
+    WorkerFaults {
+        death_every: maybe(rng, 3_000_000, 60_000_000),
+        reset_every: maybe(rng, 3_000_000, 60_000_000),
+        pause_every: maybe(rng, 5_000_000, 60_000_000),
+        hang_permille: maybe(rng, 1, 200),
+        fail_permille: maybe(rng, 10, 700),
+        drain_every: maybe(rng, 10_000_000, 60_000_000),
+        ..WorkerFaults::default()
+    }
+}
+
+fn history(rng: &mut Rng) -> HistoryFaults {
+    HistoryFaults {
+        outage_every: maybe(rng, 5_000_000, 60_000_000),
+        outage_max: log_uniform(rng, 500_000, 60_000_000),
+        ack_lost_permille: maybe(rng, 1, 200),
+        fail_permille: maybe(rng, 1, 200),
+        commit_micros: log_uniform(rng, 500, 100_000),
+        ..HistoryFaults::default()
     }
 }
 

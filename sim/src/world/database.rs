@@ -20,7 +20,7 @@ use crate::check::history::{s18_a_run_is_one_occasion, s18_rows_are_committed};
 /// The wait before a host tries to connect again.
 const RETRY_MICROS: u64 = 500_000;
 /// The error that a host reports for an unavailable database.
-const AWAY: &str = "the database is away";
+const AWAY: &str = "the database is unavailable";
 
 impl HistoryFaults {
     /// Draws restores, replacements and a backlog limit that is small enough to be reached.
@@ -77,7 +77,7 @@ impl World {
         }
         if self.history.down_until > self.at {
             self.probes.hit(Probe::HistoryDown);
-            self.note(who as u32 + 1, "database is away", [0, 0, 0]);
+            self.note(who as u32 + 1, "database unavailable", [0, 0, 0]);
             self.node_feed(who, Input::HistoryFailed { why: AWAY.into() });
             self.history_reopen(who, RETRY_MICROS);
             return;

@@ -64,7 +64,7 @@ impl World {
                 hold!(
                     "L11",
                     named.contains(&ill),
-                    "{ill:?} since {since} us; the doctor names {named:?}"
+                    "{ill:?} since {since} us; the doctor reports {named:?}"
                 );
                 self.probes.hit(Probe::FaultNamed);
             }
@@ -74,7 +74,7 @@ impl World {
             hold!(
                 "L11",
                 at - last <= NAMED_MICROS,
-                "the doctor names {ill:?}, not so since {last} us"
+                "the doctor reports {ill:?}, which ended at {last} us"
             );
         }
         Ok(())

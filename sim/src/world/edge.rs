@@ -59,7 +59,7 @@ impl World {
         let time = if slow { SLOW_LOOK_MICROS } else { LOOK_MICROS };
         let at = self.at + 1 + around(&mut self.rng.history, time);
         self.probes.hit(Probe::EdgeReadHistory);
-        self.note(node as u32 + 1, "edge reads history", [ticket.0, stored, ended]);
+        self.note(node as u32 + 1, "API reads history", [ticket.0, stored, ended]);
         self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), forwarded));
         None
     }
@@ -143,5 +143,5 @@ impl World {
 }
 
 fn away() -> Reply {
-    Reply::Rejected(Rejection::Unavailable { reason: "history is away".into() })
+    Reply::Rejected(Rejection::Unavailable { reason: "history is unavailable".into() })
 }

@@ -120,7 +120,6 @@ pub enum Fault {
     TimeJump,
     /// Installs another release on a node.
     Program,
-    /// Changes the membership.
     Members,
     Backup,
     WorkerDeath,

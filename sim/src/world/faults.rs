@@ -1,11 +1,6 @@
 //! The fault classes of a seed and their intensities. Times are in microseconds unless a name says
 //! otherwise. A field that ends in `_every` is the mean time between two faults, and 0 disables it.
 
-use dtask_core::rng::Rng;
-
-use super::config::{log_uniform, maybe};
-use super::profile::Profile;
-
 /// How often the membership changes.
 #[derive(Clone, Debug, Default)]
 pub struct MemberFaults {
@@ -23,7 +18,6 @@ pub struct NetFaults {
     /// Messages that are delayed by up to 1 s, and therefore reordered.
     pub spike_permille: u64,
     pub partition_every: u64,
-    /// The longest partition.
     pub partition_max: u64,
     /// Whether some partitions block only one direction.
     pub one_way: bool,
@@ -113,84 +107,4 @@ pub struct HistoryFaults {
     pub outbox_bytes_max: u64,
     /// How long the database stays unavailable after the healing.
     pub stays_away: u64,
-}
-
-/// Most seeds have no membership changes.
-pub(super) fn members(rng: &mut Rng, profile: Profile) -> MemberFaults {
-    let odds = if profile == Profile::Elections { 2 } else { 5 };
-    if profile == Profile::Calm || !rng.chance(1, odds) {
-        return MemberFaults::default();
-    }
-    let change_every = log_uniform(rng, 1_500_000, 12_000_000);
-    MemberFaults { change_every, machines: 1 + rng.below(4) as usize }
-}
-
-/// Each fault class is enabled in half of the seeds, with a log-uniform intensity.
-pub(super) fn net(rng: &mut Rng) -> NetFaults {
-    NetFaults {
-        delay_micros: log_uniform(rng, 200, 20_000),
-        drop_permille: maybe(rng, 1, 300),
-        duplicate_permille: maybe(rng, 1, 200),
-        spike_permille: maybe(rng, 1, 100),
-        partition_every: maybe(rng, 3_000_000, 60_000_000),
-        partition_max: log_uniform(rng, 500_000, 30_000_000),
-        one_way: rng.chance(1, 2),
-    }
-}
-
-pub(super) fn process(rng: &mut Rng) -> ProcessFaults {
-    ProcessFaults {
-        crash_every: maybe(rng, 2_000_000, 60_000_000),
-        down_max: log_uniform(rng, 100_000, 30_000_000),
-        power_loss: rng.chance(1, 2),
-        between_effects: rng.chance(1, 2),
-        pause_every: maybe(rng, 3_000_000, 60_000_000),
-        pause_max: log_uniform(rng, 100_000, 60_000_000),
-    }
-}
-
-pub(super) fn disk(rng: &mut Rng) -> DiskFaults {
-    DiskFaults {
-        sync_micros: log_uniform(rng, 80, 20_000),
-        slow_per_10k: maybe(rng, 1, 100),
-        fail_per_10k: maybe(rng, 1, 20),
-        full_per_10k: maybe(rng, 1, 20),
-        lossy: rng.chance(1, 2),
-        file_bytes_per_second: 0,
-        rot_percent: maybe(rng, 1, 40),
-    }
-}
-
-pub(super) fn clock(rng: &mut Rng) -> ClockFaults {
-    ClockFaults {
-        skew_ms: maybe(rng, 1, 600_000),
-        drift_ppm: maybe(rng, 1, 500),
-        mono_ppm: maybe(rng, 10, 50_000),
-        step_every: maybe(rng, 5_000_000, 60_000_000),
-        step_max: log_uniform(rng, 1_000, 86_400_000_000),
-        jump_every: 0,
-    }
-}
-
-pub(super) fn worker(rng: &mut Rng) -> WorkerFaults {
-    WorkerFaults {
-        death_every: maybe(rng, 3_000_000, 60_000_000),
-        reset_every: maybe(rng, 3_000_000, 60_000_000),
-        pause_every: maybe(rng, 5_000_000, 60_000_000),
-        hang_permille: maybe(rng, 1, 200),
-        fail_permille: maybe(rng, 10, 700),
-        drain_every: maybe(rng, 10_000_000, 60_000_000),
-        ..WorkerFaults::default()
-    }
-}
-
-pub(super) fn history(rng: &mut Rng) -> HistoryFaults {
-    HistoryFaults {
-        outage_every: maybe(rng, 5_000_000, 60_000_000),
-        outage_max: log_uniform(rng, 500_000, 60_000_000),
-        ack_lost_permille: maybe(rng, 1, 200),
-        fail_permille: maybe(rng, 1, 200),
-        commit_micros: log_uniform(rng, 500, 100_000),
-        ..HistoryFaults::default()
-    }
 }

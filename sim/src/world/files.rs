@@ -68,7 +68,7 @@ impl World {
         hold!(
             "B1",
             waiting <= 2 * max.max(self.config.piece_bytes),
-            "{waiting} B of snapshots wait for node {}'s disk; a walk may be {max} ahead",
+            "{waiting} B of snapshots wait for node {}'s disk; the limit is {max}",
             who + 1
         );
         Ok(())

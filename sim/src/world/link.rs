@@ -223,7 +223,7 @@ pub(super) fn leader_frame(frame: &LeaderFrame) -> &'static str {
         F::Refused { .. } => "is refused",
         F::Open(_) => "is given attempts",
         F::Renewed { .. } => "is renewed",
-        F::Dismiss => "may go",
+        F::Dismiss => "is dismissed",
         F::Stop { .. } => "is told to stop one",
         F::Acknowledged(_) => "is acknowledged",
         F::Follow { .. } | F::Unfollow { .. } | F::Taken { .. } => "is followed",
@@ -239,6 +239,6 @@ fn worker_frame(frame: &WorkerFrame) -> &'static str {
         WorkerFrame::Output { .. } => "sends output",
         WorkerFrame::Draining => "says draining",
         WorkerFrame::Save { .. } => "saves",
-        WorkerFrame::Progress(_) => "says how far it has come",
+        WorkerFrame::Progress(_) => "sends progress",
     }
 }

@@ -18,11 +18,11 @@ use crate::check::{Verdict, hold};
 /// L1's time limit: 10 of the longest election timeouts, and as long again until the leader is
 /// ready. It may first have to send a snapshot to its only follower.
 const LEAD_MICROS: u64 = 20_000_000;
-/// L2's time limit.
+/// L2's time limit, counted from the election.
 const FRESH_MICROS: u64 = 30_000_000;
 /// How many fresh tasks L2 requires.
 const FRESH_TASKS: u32 = 10;
-/// L4's time limit.
+/// L4's time limit, counted from the end of the database outage.
 const LAG_MICROS: u64 = 60_000_000;
 /// L3's time limit. It covers leases, run timeouts and all retries with their backoff, doubled
 /// because replicated time may run at half speed (P6.1), and time in the queue.

@@ -69,7 +69,7 @@ impl World {
             Lull::Quiet(_) if quiet => Lull::Over,
             Lull::Quiet(since) => {
                 let long = self.at - since;
-                hold!("L6", long <= QUIET_MICROS, "tasks of the lull are open after {long} us");
+                hold!("L6", long <= QUIET_MICROS, "delayed tasks are unfinished after {long} us");
                 // If that check is disabled, the run must still end.
                 self.over |= long > QUIET_MICROS;
                 Lull::Quiet(since)
@@ -83,7 +83,7 @@ impl World {
 
     /// Submits the tasks that only the passing of time makes due.
     fn timers_begin(&mut self) {
-        self.note(0, "a lull begins", [0, 0, 0]);
+        self.note(0, "idle period starts", [0, 0, 0]);
         let wall = Timestamp::from_micros(self.true_wall());
         let now = wall.max(self.chain.ledger().at());
         for timer in 1..=TIMERS {

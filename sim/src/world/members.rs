@@ -233,7 +233,7 @@ impl World {
             perform(&mut host.disk, &op);
         }
         let Ok(Some(found)) = self.find_log(who) else {
-            return self.fail("S25", "a log that was just made is not found".into());
+            return self.fail("S25", "a newly created log is not found".into());
         };
         let facts = (joined.cluster, joined.founders.clone());
         let host = &mut self.nodes[who];
@@ -251,7 +251,7 @@ impl World {
         hold!(
             "S23",
             self.chain.members().may_go(who),
-            "node {} is said to be removed, and its vote may still be needed",
+            "node {} is reported as removed, but its vote may still be needed",
             who + 1
         );
         if self.enrolment.rng.chance(1, 2) && self.nodes.get(who).is_some() {

@@ -274,7 +274,7 @@ impl World {
         }
     }
 
-    /// Prints every event.
+    /// Makes the run print every event as it happens.
     pub fn verbose(&mut self) {
         self.trace.verbose = true;
     }
@@ -400,13 +400,13 @@ impl World {
 
 fn envelope_name(envelope: &Envelope) -> &'static str {
     match &envelope.body {
-        Body::Introduce { .. } => "hears introduction",
-        Body::Reject { .. } => "hears rejection",
-        Body::Founded { .. } => "hears founders",
-        Body::Farewell { .. } => "hears farewell",
-        Body::Announce { .. } => "hears announcement",
-        Body::Raft(_) => "hears raft",
-        Body::Snapshot(_) => "hears snapshot",
+        Body::Introduce { .. } => "receives introduction",
+        Body::Reject { .. } => "receives rejection",
+        Body::Founded { .. } => "receives founders",
+        Body::Farewell { .. } => "receives farewell",
+        Body::Announce { .. } => "receives announcement",
+        Body::Raft(_) => "receives raft",
+        Body::Snapshot(_) => "receives snapshot",
     }
 }
 

@@ -41,7 +41,7 @@ impl World {
     }
 
     fn answer(&mut self, who: usize, ticket: Ticket, reply: dtask_core::ask::Reply) {
-        self.note(who as u32 + 1, "answers", [ticket.0, 0, 0]);
+        self.note(who as u32 + 1, "replies", [ticket.0, 0, 0]);
         self.answer_leaves(who, ticket, reply);
     }
 
@@ -104,7 +104,7 @@ impl World {
                     Unfit::Disk => self.probes.hit(Probe::HandedOnForDisk),
                     Unfit::State | Unfit::Leaves => {}
                 }
-                ("hands leadership on", to.0)
+                ("transfers leadership", to.0)
             }
             // S18: the simulator's database always belongs to its log, so the node must not refuse
             // it.

@@ -122,7 +122,7 @@ impl World {
                 self.nodes[who].clock.step(step);
             }
             Kind::State | Kind::Split => {
-                self.note(who as u32 + 1, "memory goes wrong", [0, 0, 0]);
+                self.note(who as u32 + 1, "starts to diverge", [0, 0, 0]);
             }
             Kind::Disk => {
                 let slow = self.rng.odd.range(600_000, 3_000_000);

@@ -33,7 +33,7 @@ pub(super) enum Operation {
     Wait,
     Trigger,
     Delete,
-    /// Any other read.
+    /// Lists tasks, or reads attempts, queues or status.
     Read,
     Edit,
     Pause,

@@ -99,7 +99,7 @@ impl World {
                 let long =
                     log_uniform(&mut self.rng.operator, 10_000, self.config.history.outage_max);
                 self.history.down_until = self.history.down_until.max(self.at + long);
-                self.note(0, "database away", [long, 0, 0]);
+                self.note(0, "database outage", [long, 0, 0]);
             }
             (Fault::HistoryRestore, _) => self.history_restore(),
             (Fault::HistoryReplace, _) => self.history_replace(),

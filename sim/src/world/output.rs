@@ -238,7 +238,7 @@ impl World {
                 hold!(
                     "S28",
                     offset == place || ((away || output.cut) && offset > place),
-                    "{token} goes on at {offset} for a reader at {place}"
+                    "{token} continues at {offset} for a reader at {place}"
                 );
                 let right = |(at, byte): (u64, &u8)| {
                     *byte == byte_at(token, at) && (pipe_at(at) == Pipe::Stderr) == stderr
@@ -262,7 +262,7 @@ impl World {
                     hold!(
                         "S28",
                         place == written && offset == written,
-                        "{token} printed {written} bytes, its reader got {place} and hears of \
+                        "{token} printed {written} bytes, its reader got {place} and is told \
                          {offset}"
                     );
                     self.probes.hit(Probe::OutputRead);
@@ -280,7 +280,12 @@ impl World {
                 output.stream = None;
                 self.outputs.readers.remove(&ticket);
             }
-            reply => return Err(crate::check::Violation::new("S28", format!("odd: {reply:?}"))),
+            reply => {
+                return Err(crate::check::Violation::new(
+                    "S28",
+                    format!("unexpected reply: {reply:?}"),
+                ));
+            }
         }
         Ok(())
     }

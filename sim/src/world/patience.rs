@@ -151,7 +151,7 @@ impl World {
             hold!(
                 "L15",
                 at - since <= bound,
-                "node {} has not answered question {ticket} for {} us: {:?}; the log says {:?}",
+                "node {} has not replied to request {ticket} for {} us: {:?}; the log says {:?}",
                 node + 1,
                 at - since,
                 asked.what,

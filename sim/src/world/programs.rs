@@ -76,7 +76,7 @@ impl World {
             return self.fail("L7", format!("node {} halts: {reason}", who + 1));
         }
         self.probes.hit(if newer { Probe::ProgramTooOld } else { Probe::ProgramTooNew });
-        self.note(who as u32 + 1, "halts: another program", [from.into(), to.into(), 0]);
+        self.note(who as u32 + 1, "halts: wrong release", [from.into(), to.into(), 0]);
         self.node_crash(who, false);
         self.programs.now[who] = NEW;
         self.starts_later(who);

@@ -28,7 +28,7 @@ impl World {
         let (place, bit) = (rng.below(end), rng.below(8) as u32);
         if self.nodes[who].disk.rot(&name, place, bit) {
             self.nodes[who].rotten = true;
-            self.note(who as u32 + 1, "a bit rots", [place, u64::from(bit), 0]);
+            self.note(who as u32 + 1, "bit flips", [place, u64::from(bit), 0]);
         }
     }
 

@@ -24,9 +24,8 @@ pub struct HandlerRun {
     pub ending: Ending,
     /// It runs until it is killed.
     pub hangs: bool,
-    /// It ignores SIGTERM.
+    /// It ignores SIGTERM, so only SIGKILL stops it.
     pub deaf: bool,
-    pub script: u32,
     /// Its duration, in microseconds.
     pub length: u64,
     /// It has an attached reader.
@@ -87,7 +86,7 @@ impl World {
             Ending { conclusive: token.0.is_multiple_of(5), ..Ending::success(result_of(token)) }
         };
         let deaf = rng.chance(1, 4);
-        let run = HandlerRun { key, ending, hangs, deaf, script: 0, length, attached };
+        let run = HandlerRun { key, ending, hangs, deaf, length, attached };
         host.handlers.insert(token, run);
         let life = Life { who, life: host.life };
         let slow = rng.below(2_000);

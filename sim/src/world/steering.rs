@@ -76,7 +76,7 @@ pub(super) enum Cause {
     Request,
     /// One of its attempts starts or ends.
     Attempt,
-    /// It falls due.
+    /// Its due time or next fire time comes.
     Due,
 }
 

@@ -151,7 +151,7 @@ impl World {
             found = self.find_log(who)?;
         }
         let Some(found) = found else {
-            return Err(Violation::new("S25", "a log that was just made is not found"));
+            return Err(Violation::new("S25", "a newly created log is not found"));
         };
         let (mut writer, ops) = Writer::open(&found, self.config.segment_bytes);
         if !self.perform_start(who, &ops) {

@@ -188,7 +188,7 @@ impl World {
         host.wanted = None;
         host.wake_at = Some(at);
         let (life, instance) = (Life { who, life: host.life }, host.config.instance);
-        self.note(101 + who as u32, "heir starts", [instance.0, 0, 0]);
+        self.note(101 + who as u32, "reports its death", [instance.0, 0, 0]);
         self.agenda.push(at, Event::WorkerWake(life));
     }
 

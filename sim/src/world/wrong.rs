@@ -30,10 +30,10 @@ impl World {
             return;
         };
         let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
-        self.note(first as u32 + 1, "memory goes wrong", [0, 0, 0]);
+        self.note(first as u32 + 1, "starts to diverge", [0, 0, 0]);
         let also = self.rng.odd.chance(1, 2).then_some(second);
         if also.is_some() {
-            self.note(second as u32 + 1, "memory goes wrong", [0, 0, 0]);
+            self.note(second as u32 + 1, "starts to diverge", [0, 0, 0]);
         } else {
             self.node_crash(second, false);
             // Drops the node's pending events.
@@ -109,7 +109,7 @@ impl World {
     pub(super) fn told_of_divergence(&mut self, who: usize) {
         let mistook = |odd: &&mut Odd| odd.mistaken > 0 && odd.flips(who).is_some();
         let Some(odd) = self.odd.as_mut().filter(mistook) else {
-            self.fail("S6", format!("node {} takes its state for wrong", who + 1));
+            self.fail("S6", format!("node {} reports a false divergence", who + 1));
             return;
         };
         odd.flipped.get_or_insert(self.at);
@@ -130,7 +130,7 @@ impl World {
     /// L9: a node that knows of its divergence does not lead.
     pub(super) fn l9_a_wrong_state_does_not_lead(&self, who: usize) -> Verdict {
         let knows = self.knows_it_is_wrong(who);
-        hold!("L9", !knows, "node {} leads although it knows that its state is wrong", who + 1);
+        hold!("L9", !knows, "node {} leads although it knows that it has diverged", who + 1);
         Ok(())
     }
 
@@ -174,7 +174,7 @@ impl World {
         hold!(
             "L9",
             silent,
-            "node {} answers {request:?} although it knows that its state is wrong: {reply:?}",
+            "node {} answers {request:?} although it knows that it has diverged: {reply:?}",
             who + 1
         );
         Ok(())
@@ -190,7 +190,7 @@ impl World {
         hold!(
             "L9",
             away || !self.knows_it_is_wrong(who),
-            "node {} says {frame:?} to a worker although it knows that its state is wrong",
+            "node {} says {frame:?} to a worker although it knows that it has diverged",
             who + 1
         );
         Ok(())
@@ -207,7 +207,7 @@ impl World {
         hold!(
             "L9",
             odd.told.is_some() || self.at < flipped + BOUND_MICROS,
-            "node {} does not know {} s after it was struck that its state is wrong",
+            "node {} does not know {} s after the fault that it has diverged",
             who + 1,
             (self.at - struck) / 1_000_000
         );
