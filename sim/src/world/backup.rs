@@ -1,70 +1,73 @@
-//! Backups under load (P14): each one is read back as it leaves, and a cluster must be able to begin with it.
+//! Backups under load (P14). Each backup is read back and restored as it leaves a node (S29), and the
+//! old cluster must pause when a restored one claims its history database (S30).
 
 use std::time::Duration;
 
 use dtask_core::ask::{Reply, Request};
 use dtask_core::id::{ClusterId, Ticket};
 use dtask_core::log::BackupHead;
-use dtask_core::member::{FIRST, Levels};
 use dtask_core::state::command::entry::EntryBuilder;
-use dtask_core::state::snapshot::Loader;
 use dtask_core::state::{Applied, Changes, Command, Create, Refusal, Start, State};
 
 use super::World;
+use super::heir::files::decode_snapshot;
 use super::store::snapshot_name;
 use super::trace::Probe;
 use crate::check::members::Part;
 use crate::check::{Verdict, Violation, hold};
 
-/// Any program's.
-pub(super) const ANY: Levels = Levels { from: FIRST, to: u32::MAX };
-
-/// A cluster that was restored from this one.
+/// The id of the restored cluster that claims the history database.
 pub(super) const HEIR: ClusterId = ClusterId(0x4e12);
-/// S30's bound.
-const STANDS_STILL_MICROS: u64 = 10_000_000;
+/// The time within which the old cluster must pause (S30).
+const PAUSE_WITHIN_MICROS: u64 = 10_000_000;
 
 impl World {
-    /// The operator asks any node.
+    /// Requests a backup from a random node.
     pub(super) fn backup_is_wanted(&mut self) {
         let node = self.rng.operator.below(self.nodes.len() as u64) as usize;
         self.aside(node, Request::Backup);
     }
 
-    /// A backup leaves a node.
+    /// Checks a backup that a node sends, and completes the client's request. `file` is the index of
+    /// the snapshot and the encoded header.
     pub(super) fn backup_leaves(&mut self, who: usize, ticket: Ticket, file: (u64, &[u8])) {
         let asked_at = self.calls.get_mut(ticket).map(|call| call.asked_at);
-        if let Err(violation) = self.s29_a_cluster_can_begin_with_it(who, asked_at, file) {
+        if let Err(violation) = self.s29_backup_can_be_restored(who, asked_at, file) {
             return self.violate(violation);
         }
         self.answer_leaves(who, ticket, Reply::Copy { data: Default::default(), end: true });
     }
 
-    /// S30, when all else is judged: somebody restores a cluster beside this one, which lives on or
-    /// comes back.
+    /// S30, at the end of some seeds: a restore claims the database while the old cluster is still
+    /// running, or before it regains its quorum.
     pub(super) fn s30_it_gives_place_to_its_heir(&mut self) -> Verdict {
         if !self.rng.history.chance(1, 4) || self.is_split() {
             return Ok(());
         }
-        let lost = self.majority_is_lost()?;
+        let lost = self.lose_majority()?;
         self.history.hand_to(HEIR);
         lost.into_iter().for_each(|who| self.node_start(who));
         self.history_reset();
-        let until = self.at + STANDS_STILL_MICROS;
-        let stands = |world: &Self| world.chain.state().pause_of("").is_some();
-        self.run_until(|world| stands(world) || world.at > until);
-        hold!("S30", stands(self), "it goes on beside a cluster that has taken its database over");
+        let until = self.at + PAUSE_WITHIN_MICROS;
+        let is_paused = |world: &Self| world.chain.state().pause_of("").is_some();
+        self.run_until(|world| is_paused(world) || world.at > until);
+        hold!(
+            "S30",
+            is_paused(self),
+            "the cluster keeps running after a restore claimed its database"
+        );
         self.probes.hit(Probe::GavePlace);
         if self.odd.is_none() { self.doctor_watches() } else { Ok(()) }
     }
 
-    /// Whether another cluster has the database.
+    /// Whether a restored cluster has claimed the history database.
     pub(super) fn has_heir(&self) -> bool {
         self.history.claim().is_some_and(|(owner, _)| owner == HEIR)
     }
 
-    /// Where they are a majority, all nodes but one lose their power, and that one is recovered: who they are.
-    fn majority_is_lost(&mut self) -> Result<Vec<usize>, Violation> {
+    /// Cuts the power of all nodes but one, if they are a majority, and recovers the remaining node.
+    /// Returns the nodes that lost power.
+    fn lose_majority(&mut self) -> Result<Vec<usize>, Violation> {
         let table = self.chain.members().now();
         let mut lost: Vec<usize> =
             self.core.iter().copied().filter(|&who| self.nodes[who].is_up()).collect();
@@ -83,8 +86,8 @@ impl World {
         Ok(lost)
     }
 
-    /// What becomes of a submit that the backup does not know, and that is marked as sent before.
-    fn sent_again(&self, state: &mut State) -> Option<Applied> {
+    /// Applies a submit that is marked as a resend and that the backup does not know.
+    fn resend_unknown_task(&self, state: &mut State) -> Option<Applied> {
         let (mut entry, mut changes) =
             (EntryBuilder::new(state.level(), state.at()), Changes::default());
         let profile = entry.intern(&self.fresh_profile());
@@ -104,9 +107,9 @@ impl World {
         changes.answers.pop()
     }
 
-    /// S29: it holds what was acknowledged before it was asked for, and the cluster that begins with it gives
-    /// no token and no serial that this one has given, or will give within the day.
-    fn s29_a_cluster_can_begin_with_it(
+    /// S29: a backup has everything that was acknowledged before it was requested. A cluster that is
+    /// restored from it issues no fencing token that the old one has issued or soon will.
+    fn s29_backup_can_be_restored(
         &mut self,
         who: usize,
         asked_at: Option<u64>,
@@ -115,11 +118,9 @@ impl World {
         let broken = |why: String| Violation::new("S29", format!("node {}: {why}", who + 1));
         let (head, _) = BackupHead::decode(head).map_err(|error| broken(error.to_string()))?;
         let Some(file) = self.nodes[who].disk.read(&snapshot_name(index)) else { return Ok(()) };
-        let mut loader = Loader::knowing(ANY);
-        let read = loader.push(file).and_then(|()| loader.finish());
-        let mut state = read.map_err(|error| broken(error.to_string()))?;
-        hold!("S29", state.applied_index() == head.meta.index, "its head is of another state");
-        self.recovery.kept = Some((head, file.to_vec()));
+        let mut state = decode_snapshot(file).map_err(|violation| broken(violation.detail))?;
+        hold!("S29", state.applied_index() == head.meta.index, "the header is of another state");
+        self.recovery.backup = Some((head, file.to_vec()));
         if let Some(asked_at) = asked_at {
             let ledger = self.chain.ledger();
             let holds = |id: &str| state.find(id).is_some();
@@ -132,14 +133,14 @@ impl World {
         hold!(
             "S29",
             given(&state) > given(self.chain.state()) + 1_000_000,
-            "a cluster that begins with the backup of node {} gives tokens anew",
+            "a cluster restored from the backup of node {} reuses fencing tokens",
             who + 1
         );
-        let again = self.sent_again(&mut state);
+        let again = self.resend_unknown_task(&mut state);
         hold!(
             "S29",
             again == Some(Applied::Refused(Refusal::Forgotten)),
-            "what may have run since is {again:?}"
+            "a resend that may have run since the backup gets {again:?}"
         );
         self.probes.hit(Probe::BackupTaken);
         Ok(())

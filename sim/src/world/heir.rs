@@ -1,136 +1,250 @@
-//! The cluster that begins again: one real node, started from the disk that a restore writes. Nothing goes
-//! wrong around it: its disk and its database answer at once, and one worker succeeds with everything.
+//! A restored cluster: one real node, started from the disk that a restore writes, with one worker.
+//! It suffers no faults. Its disk and database reply at once, and its worker fails some attempts.
 
+pub(super) mod files;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::ask::Request;
-use dtask_core::consensus::{Body, Envelope, RaftMessage, SnapshotMeta, cluster_id};
+use dtask_core::consensus::{Body, Envelope, LogEntry, RaftMessage, SnapshotMeta, cluster_id};
 use dtask_core::effect::{Effect, Note};
 use dtask_core::frame::{Assignment, Hello, LeaderFrame, Report, WorkerFrame};
-use dtask_core::id::{ClusterId, Incarnation, InstanceId, NodeId, SessionId, Ticket};
+use dtask_core::id::{ClusterId, Incarnation, InstanceId, NodeId, SessionId, Ticket, Token};
 use dtask_core::limits;
 use dtask_core::log::{Identity, Writer};
 use dtask_core::machine::Driver;
 use dtask_core::member::{FIRST, Levels};
 use dtask_core::node::{Input, Node, NodeConfig};
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::State;
-use dtask_core::time::{Instant, Now};
+use dtask_core::state::command::entry::EntryBuilder;
+use dtask_core::state::{Changes, Command, State};
+use dtask_core::time::{Instant, Now, Timestamp};
 
+use self::files::{broken, decode_snapshot, encode_snapshot, read_disk};
+use super::call::Call;
 use super::disk::Disk;
 use super::history::HistoryDb;
-use super::recovery::{broken, look, walk};
+use super::names::{KINDS, worker_labels, worker_name};
 use super::store::{GROUP, perform, snapshot_name};
-use super::worker::KINDS;
-use crate::check::heritage::Heritage;
+use crate::check::chain::{Chain, Said};
+use crate::check::heritage::RestoreBaseline;
+use crate::check::promises::Promises;
 use crate::check::wire::kind;
-use crate::check::{Verdict, Violation, hold};
+use crate::check::{Verdict, Violation, history, hold};
 
-/// Turns in a second.
-const TURNS: u32 = 20;
-/// Of a database that it finds empty.
+/// Event-loop iterations (turns) of the node per second.
+pub(super) const TURNS_PER_SECOND: u64 = 20;
+/// The epoch that the node gives to an empty database.
 const EPOCH: u64 = 7;
+/// The term and membership version that the old nodes claim. The new cluster never reaches them.
+const FOREIGN_TERM: u64 = 1 << 20;
 
-/// The node, and its host.
-pub(super) struct Heir {
+/// A copy of the old cluster's checked log, continued with the entries of the restored cluster.
+pub(super) struct ContinuedLog {
+    chain: Chain,
+    written: Said,
+}
+
+impl ContinuedLog {
+    /// Continues `chain` at `restored`, which must have been restored from the state of `chain` at
+    /// that state's own time. The ledger has not seen the entry by which the restore paused the
+    /// cluster, so this applies the same pause again, to both.
+    pub(super) fn new(
+        chain: &Chain,
+        restored: &mut State,
+        ended_ids_max: u64,
+        promises: &Promises,
+    ) -> Result<Self, Violation> {
+        let replica = decode_snapshot(&encode_snapshot(restored)?)?;
+        let chain = chain.fork(replica.keeping_ended_ids(ended_ids_max));
+        let mut log = Self { chain, written: Said::default() };
+        let mut entry = EntryBuilder::new(restored.level(), restored.at());
+        entry.push(&Command::Valve { queue: "", pause: Some("restored") });
+        let (index, data) = (restored.applied_index() + 1, Bytes::from(entry.finish()));
+        restored.apply(index, &data, &mut Changes::default()).map_err(broken)?;
+        log.written.restart(&[LogEntry { index, term: 0, conf_change: false, data }]);
+        log.check(restored, promises)?;
+        Ok(log)
+    }
+
+    /// Runs every check of the log on the entries that `state` has applied since the last call.
+    fn check(&mut self, state: &State, promises: &Promises) -> Verdict {
+        let index = state.applied_index();
+        self.chain.applied(0, &self.written, self.chain.len(), index, promises)?;
+        self.chain.s6_equal_index_equal_digest(0, index, state.digest())
+    }
+}
+
+/// The result of a restore, from which a [`RestoredCluster`] starts.
+pub(super) struct Restored {
+    pub(super) state: State,
+    /// The old cluster's membership and term at the backup.
+    pub(super) meta: SnapshotMeta,
+    pub(super) baseline: RestoreBaseline,
+    /// Present if the ledger can describe the restored state.
+    pub(super) log: Option<ContinuedLog>,
+}
+
+/// The node of a restored cluster, with its database, its worker and its own clock.
+pub(super) struct RestoredCluster {
     cluster: ClusterId,
     id: NodeId,
     driver: Driver<Node>,
     now: Now,
+    turns: u64,
+    tickets: u64,
     history: HistoryDb,
+    baseline: RestoreBaseline,
+    log: Option<ContinuedLog>,
+    /// The worker's running attempts, each with the turn in which it ends and its report.
+    running: BTreeMap<Token, (u64, Report)>,
 }
 
-impl Heir {
-    /// Writes a disk, takes the database over, and starts.
-    pub(super) fn begin(
-        before: &SnapshotMeta,
-        mut state: State,
-        mut history: HistoryDb,
+impl RestoredCluster {
+    /// Writes a disk, claims the database and starts the node at the time `wall`.
+    pub(super) fn start(
+        Restored { mut state, mut meta, baseline, log }: Restored,
+        wall: Timestamp,
+        ended_ids_max: u64,
         seed: u64,
     ) -> Result<Self, Violation> {
-        let (id, incarnation) = (before.heir(), Incarnation(seed | 1));
+        meta.index = state.applied_index();
+        let (id, incarnation) = (meta.heir(), Incarnation(seed | 1));
         let founders = vec![(id, incarnation)];
-        let (cluster, meta) = (cluster_id(&founders), before.founded_anew(&founders));
+        let (cluster, meta) = (cluster_id(&founders), meta.founded_anew(&founders));
         let mut disk = Disk::default();
-        disk.append(&snapshot_name(meta.index), &walk(&mut state)?);
+        disk.append(&snapshot_name(meta.index), &encode_snapshot(&mut state)?);
         let identity = Identity { group: GROUP, node: id, incarnation };
         for op in Writer::restore(identity, (cluster, founders), meta, 0) {
             perform(&mut disk, &op);
         }
+        let mut history = baseline.history().copy();
         history.hand_to(cluster);
-        let found = look(&disk, id)?.ok_or_else(|| broken("its log is not found"))?;
+        let found = read_disk(&disk, id)?.ok_or_else(|| broken("its log is not found"))?;
         let levels = Levels { from: FIRST, to: state.level() };
-        let config = NodeConfig { levels, ..NodeConfig::new(id, vec![id], incarnation, seed) };
-        let now = Now { mono: Instant::from_micros(1), wall: state.at() };
-        Ok(Self { cluster, id, driver: Driver::new(Node::new(config, found)), now, history })
+        let defaults = NodeConfig::new(id, vec![id], incarnation, seed);
+        Ok(Self {
+            cluster,
+            id,
+            driver: Driver::new(Node::new(NodeConfig { levels, ended_ids_max, ..defaults }, found)),
+            now: Now { mono: Instant::from_micros(1), wall },
+            turns: 0,
+            tickets: 0,
+            history,
+            baseline,
+            log,
+            running: BTreeMap::new(),
+        })
     }
 
-    /// These senders claim to lead it, and to have removed it.
-    pub(super) fn hears<'a>(&mut self, senders: impl Iterator<Item = &'a Envelope>) {
-        let word = RaftMessage { kind: kind::HEARTBEAT, term: 1 << 20, ..RaftMessage::default() };
+    /// Lets nodes of the old cluster claim that they lead this one and have removed its node.
+    pub(super) fn receive_from<'a>(&mut self, senders: impl Iterator<Item = &'a Envelope>) {
+        let heartbeat =
+            RaftMessage { kind: kind::HEARTBEAT, term: FOREIGN_TERM, ..RaftMessage::default() };
         for sender in senders.filter(|sender| sender.cluster.is_some()) {
-            for body in [Body::Raft(vec![word.clone()]), Body::Farewell { changes: 1 << 20 }] {
+            let farewell = Body::Farewell { changes: FOREIGN_TERM };
+            for body in [Body::Raft(vec![heartbeat.clone()]), farewell] {
                 self.feed(Input::Peer(Box::new(Envelope { to: self.id, body, ..sender.clone() })));
             }
         }
     }
 
-    /// It leads by itself, starts nothing until it is resumed, works for so long, and is paused again.
-    pub(super) fn works(&mut self, seconds: u32, heritage: &Heritage<'_>) -> Verdict {
-        self.goes_on(1, heritage)?;
+    /// Checks that the node leads alone and starts nothing while paused, then resumes the cluster.
+    pub(super) fn resume(&mut self, promises: &Promises) -> Verdict {
+        self.run(TURNS_PER_SECOND, promises)?;
         let view = self.driver.machine().cluster_view();
-        let alone = view.members.ids().eq([self.id]) && view.term < 1 << 20;
-        hold!(
-            "S45",
-            alone && view.leader == Some(self.id),
-            "the heir does not lead alone: {view:?}"
-        );
-        self.worker_says(WorkerFrame::Hello(Hello {
-            name: "new".into(),
+        let alone = view.members.ids().eq([self.id]) && view.term < FOREIGN_TERM;
+        let leads = view.leader == Some(self.id);
+        hold!("S45", alone && leads, "the restored node does not lead alone: {view:?}");
+        self.feed_frame(WorkerFrame::Hello(Hello {
+            name: worker_name(0),
             instance: InstanceId(self.cluster.0 | 1),
             slots: limits::WORKER_SLOTS_MAX,
             kinds: KINDS.map(Box::from).into(),
             queues: Vec::new(),
-            labels: (0..8).map(|place| format!("place={place}").into()).collect(),
+            labels: worker_labels(0),
             tokens: Vec::new(),
             draining: false,
             lease: limits::LEASE_TTL,
         }));
-        self.goes_on(1, heritage)?;
+        self.run(TURNS_PER_SECOND, promises)?;
         let opened = self.state().attempts_opened() - view.attempts_opened;
-        hold!("S44", opened == 0, "the heir opens {opened} attempts before it is resumed");
-        for (pause, seconds) in [(None, seconds), (Some("enough".into()), 2)] {
-            let request = Request::Valve { queue: "".into(), pause };
-            self.feed(Input::Ask { ticket: Ticket(1), request, by: None });
-            self.goes_on(seconds, heritage)?;
-        }
-        let goal = self.state().changes();
-        self.goes_on(1, heritage)?;
-        let stored = self.history.through();
-        hold!("L4", stored >= goal, "the heir has stored {stored} of {goal} changes");
-        self.state().audit().map_err(broken)?;
-        heritage.s45_history_goes_on(self.state(), &self.history)
+        hold!("S44", opened == 0, "the restored cluster opens {opened} attempts while paused");
+        self.set_pause(None);
+        Ok(())
     }
 
-    fn goes_on(&mut self, seconds: u32, heritage: &Heritage<'_>) -> Verdict {
-        for turn in 0..seconds * TURNS {
-            let step = Duration::from_secs(1) / TURNS;
+    /// Sends the node a copy of a client's request to the old cluster. The reply is discarded.
+    pub(super) fn mirror(&mut self, call: &Call) {
+        // These concern the old cluster's nodes, or need a host that streams data.
+        let is_local = matches!(
+            call.request,
+            Request::Members(_)
+                | Request::Transfer { .. }
+                | Request::Backup
+                | Request::Follow { .. }
+        );
+        if !is_local {
+            let (ticket, request) = (self.next_ticket(), call.request.clone());
+            self.feed(Input::Ask { ticket, request, by: call.by.clone() });
+        }
+    }
+
+    /// Pauses the cluster, lets history catch up and runs the final checks.
+    pub(super) fn finish(mut self, promises: &Promises) -> Verdict {
+        self.set_pause(Some("finished".into()));
+        self.run(2 * TURNS_PER_SECOND, promises)?;
+        let goal = self.state().changes();
+        self.run(TURNS_PER_SECOND, promises)?;
+        let stored = self.history.through();
+        hold!("L4", stored >= goal, "the restored cluster has stored {stored} of {goal} changes");
+        self.state().audit().map_err(broken)?;
+        if let Some(ContinuedLog { chain, .. }) = &self.log {
+            chain.s10_everything_unfinished_is_awaited()?;
+            history::s18_history_is_exact(chain, &self.history)?;
+        }
+        self.baseline.s45_history_continues(self.state(), &self.history)
+    }
+
+    /// Advances the cluster by a number of turns.
+    pub(super) fn run(&mut self, turns: u64, promises: &Promises) -> Verdict {
+        let step = Duration::from_micros(1_000_000 / TURNS_PER_SECOND);
+        for _ in 0..turns {
+            self.turns += 1;
             self.now = Now { mono: self.now.mono + step, wall: self.now.wall + step };
-            if turn % TURNS == TURNS - 1 {
-                self.worker_says(WorkerFrame::Heartbeat { seq: 1, tokens: Vec::new() });
-            }
+            self.step_worker();
             self.driver.wake(self.now);
             self.driver.flush(self.now);
-            for effect in self.driver.effects().collect::<Vec<_>>() {
-                self.perform(effect, heritage)?;
+            let effects: Vec<Effect> = self.driver.effects().collect();
+            if let Some(log) = &mut self.log {
+                for effect in &effects {
+                    if let Effect::Persist(persist) = effect {
+                        log.written.take(persist);
+                    }
+                }
+                log.check(self.driver.machine().state(), promises)?;
             }
+            effects.into_iter().try_for_each(|effect| self.perform(effect))?;
         }
         Ok(())
     }
 
-    fn perform(&mut self, effect: Effect, heritage: &Heritage<'_>) -> Verdict {
-        let refused = |why| broken(format!("the database says {why:?}"));
+    fn step_worker(&mut self) {
+        let finished = self.running.extract_if(.., |_, (end, _)| *end <= self.turns);
+        let reports: Vec<Report> = finished.map(|(_, (_, report))| report).collect();
+        if !reports.is_empty() {
+            self.feed_frame(WorkerFrame::Reports(reports));
+        }
+        if self.turns.is_multiple_of(TURNS_PER_SECOND) {
+            let tokens = self.running.keys().copied().collect();
+            self.feed_frame(WorkerFrame::Heartbeat { seq: self.turns, tokens });
+        }
+    }
+
+    fn perform(&mut self, effect: Effect) -> Verdict {
+        let refused = |why| broken(format!("the database refuses it: {why:?}"));
         match effect {
             Effect::Persist(persist) => self.feed(Input::Persisted { n: persist.n }),
             Effect::OpenHistory { cluster } => {
@@ -138,14 +252,22 @@ impl Heir {
                 self.feed(Input::HistoryReady { epoch: cursor.epoch, through: cursor.through });
             }
             Effect::StoreHistory(batch) => {
+                if let Some(log) = &self.log {
+                    history::s18_rows_are_committed(&log.chain, &batch)?;
+                }
                 let cursor = self.history.store(&batch).map_err(refused)?;
                 self.feed(Input::HistoryStored { epoch: cursor.epoch, through: cursor.through });
             }
-            Effect::ToWorker { frame: LeaderFrame::Open(given), .. } => {
-                given
-                    .iter()
-                    .try_for_each(|it| heritage.s45_nothing_known_runs_again(self.state(), it))?;
-                self.worker_says(WorkerFrame::Reports(given.iter().map(success).collect()));
+            Effect::ToWorker { frame: LeaderFrame::Open(assignments), .. } => {
+                for given in &assignments {
+                    self.baseline.s45_nothing_known_runs_again(self.state(), given)?;
+                    if let Some(log) = &self.log {
+                        log.chain.ledger().s33_an_attempt_is_as_its_run_began(given)?;
+                    }
+                    // Most attempts end in the next turn, so that a short check sees retries.
+                    let turns = if given.token.0 % 3 == 0 { given.token.0 % 32 } else { 0 };
+                    self.running.insert(given.token, (self.turns + turns, report(given)));
+                }
             }
             Effect::Halt { reason } => return Err(broken(reason)),
             Effect::Note(Note::HistoryRefused { text }) => return Err(broken(text)),
@@ -154,11 +276,31 @@ impl Heir {
         Ok(())
     }
 
-    fn worker_says(&mut self, frame: WorkerFrame) {
+    fn set_pause(&mut self, pause: Option<Box<str>>) {
+        let (ticket, request) = (self.next_ticket(), Request::Valve { queue: "".into(), pause });
+        self.feed(Input::Ask { ticket, request, by: None });
+    }
+
+    const fn next_ticket(&mut self) -> Ticket {
+        self.tickets += 1;
+        Ticket(self.tickets)
+    }
+
+    fn feed_frame(&mut self, frame: WorkerFrame) {
         self.feed(Input::Worker { session: SessionId(1), frame });
     }
 
     fn feed(&mut self, input: Input) {
+        if let Some(ContinuedLog { chain, .. }) = &mut self.log {
+            let (level, index) = (chain.state().level(), chain.len());
+            match &input {
+                Input::Ask { ticket, request, by } => {
+                    chain.intents.on_request(*ticket, request, by.as_deref(), level, index);
+                }
+                Input::Worker { frame, .. } => chain.worker_messages.on_frame(frame, level),
+                _ => {}
+            }
+        }
         self.driver.feed(self.now, input);
     }
 
@@ -167,14 +309,16 @@ impl Heir {
     }
 }
 
-fn success(given: &Assignment) -> Report {
+/// The worker's report. Most retries fail, so that runs use up the retries that they have left.
+fn report(given: &Assignment) -> Report {
+    let fails = given.token.0.is_multiple_of(8) != (given.attempt > 1);
     Report {
         token: given.token,
-        outcome: AttemptOutcome::Succeeded,
+        outcome: if fails { AttemptOutcome::Failed } else { AttemptOutcome::Succeeded },
         started_at: None,
         finished_at: None,
         exit_code: None,
-        retryable: false,
+        retryable: fails,
         output: Bytes::new(),
         error: "".into(),
         tail: Bytes::new(),

@@ -1,99 +1,116 @@
-//! The worst day (P14): a majority is lost and one node is recovered, or all are and a backup is restored;
-//! with the database or without. In the midst of the other faults it happens to copies of disk and database,
-//! so that a seed has many such days and the old cluster goes on. The steps are those of
-//! `runtime/process/src/serve/restore.rs`, with rows out of the World's tables.
+//! Disaster recovery (P14): recovers one node after the loss of a majority, or restores a backup,
+//! with or without the history database. It works on copies of the disk and the database, so a seed
+//! has many restores while the old cluster keeps running. The steps mirror the server's restore.
+//!
+//! Most restored clusters run for 3 s. In some seeds, one becomes a *shadow*: it stays alive beside
+//! the old cluster and receives a copy of every client request.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 
-use bytes::Bytes;
 use dtask_core::id::{NodeId, RunNumber};
-use dtask_core::log::{BackupHead, Persist, Recovered};
+use dtask_core::log::{BackupHead, Persist};
 use dtask_core::node::Backup;
 use dtask_core::rng::Rng;
-use dtask_core::state::snapshot::Loader;
-use dtask_core::state::{RebornError, Recall, State, Survivor};
+use dtask_core::state::{RebornError, Recall, Recalled, State, Survivor};
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::backup::ANY;
+use super::call::Call;
 use super::config::log_uniform;
-use super::heir::Heir;
+use super::heir::files::{ANY_LEVEL, broken, decode_snapshot, encode_snapshot, read_disk};
+use super::heir::{ContinuedLog, Restored, RestoredCluster, TURNS_PER_SECOND};
 use super::history::HistoryDb;
-use super::store::{find_log, snapshot_name};
 use super::trace::Probe;
-use crate::check::heritage::Heritage;
+use crate::check::heritage::RestoreBaseline;
 use crate::check::{Verdict, Violation, hold};
 
-/// What the operator has for that day.
-#[derive(Debug)]
+/// How long a shadow receives requests. It outlasts the shortest lease, so that attempts on the
+/// old cluster's workers are lost and retried.
+const SHADOW_TURNS: u64 = 16 * TURNS_PER_SECOND;
+
+/// The state of disaster recovery in one seed.
 pub(super) struct Recovery {
     pub(super) rng: Rng,
-    /// His newest backup.
-    pub(super) kept: Option<(BackupHead, Vec<u8>)>,
+    /// The newest backup, with its snapshot file.
+    pub(super) backup: Option<(BackupHead, Vec<u8>)>,
+    /// The kind of restore that is still to become this seed's shadow.
+    wanted: Option<ShadowKind>,
+    shadow: Option<Shadow>,
 }
 
-pub(super) fn broken(why: impl Display) -> Violation {
-    Violation::new("S45", format!("no cluster can begin: {why}"))
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ShadowKind {
+    /// A restore of the newest committed state, which a copy of the ledger can continue to check.
+    Current,
+    /// A restore that applied newer history rows. The ledger cannot follow it, because rows omit
+    /// data such as checkpoints, and the rebuilt runs have new serials.
+    Reconciled,
 }
 
-/// A state's snapshot.
-pub(super) fn walk(state: &mut State) -> Result<Vec<u8>, Violation> {
-    let mut file = Vec::new();
-    state.begin_snapshot();
-    while state.is_walking() {
-        file.extend_from_slice(&state.step_snapshot(1 << 20).map_err(broken)?.data);
+/// A restored cluster that receives the workload of the old one.
+struct Shadow {
+    cluster: RestoredCluster,
+    /// Simulated time of the restore, in microseconds.
+    since: u64,
+    turns: u64,
+}
+
+impl Recovery {
+    pub(super) fn new(mut rng: Rng) -> Self {
+        // A shadow is too expensive for every seed.
+        let wanted = match rng.below(8) {
+            0..3 => Some(ShadowKind::Current),
+            3 => Some(ShadowKind::Reconciled),
+            _ => None,
+        };
+        Self { rng, backup: None, wanted, shadow: None }
     }
-    Ok(file)
-}
-
-/// All that a stopped node's disk holds.
-pub(super) fn look(disk: &super::disk::Disk, id: NodeId) -> Result<Option<Recovered>, Violation> {
-    let Some(mut found) = find_log(disk, id)?.map(|found| found.recovered) else { return Ok(None) };
-    let file = found.meta.as_ref().and_then(|meta| disk.read(&snapshot_name(meta.index)));
-    found.snapshot.extend(file.map(Bytes::copy_from_slice));
-    Ok(Some(found).filter(|found| found.formed.is_some()))
 }
 
 impl World {
-    /// At any moment.
+    /// Sometimes restores or recovers. The fault phase calls it periodically.
     pub(super) fn the_worst_may_happen(&mut self) -> Verdict {
-        let any = self.recovery.rng.below(self.nodes.len() as u64) as usize;
-        match self.recovery.rng.below(8) {
-            0 => self.restore(),
-            1 => self.recover(any),
+        let node = self.recovery.rng.below(self.nodes.len() as u64) as usize;
+        match (self.recovery.rng.below(8), self.leading()) {
+            (0, _) => self.restore(),
+            (1, _) => self.recover(node),
+            // The leader's disk usually has exactly the committed log.
+            (2, Some(leader)) if self.recovery.wanted == Some(ShadowKind::Current) => {
+                self.recover(leader)
+            }
             _ => Ok(()),
         }
     }
 
-    /// And at the worst ones: before a node writes over entries that were never agreed, and in the midst of
-    /// a change of members.
+    /// Recovers a node at the riskiest times: just before `persist` overwrites entries that never
+    /// committed, and sometimes during a membership change.
     pub(super) fn the_worst_may_come_before(&mut self, who: usize, persist: &Persist) -> Verdict {
         let image = &self.nodes[who].image;
-        let is_vain =
+        let has_stale_tail =
             self.chain.term(image.last()).is_some_and(|term| !image.holds(image.last(), term));
-        let cuts = persist.fact.is_some()
+        let truncates = persist.fact.is_some()
             || persist.entries.first().is_some_and(|it| it.index <= image.last());
-        let steps = persist.entries.iter().any(|entry| entry.conf_change);
-        let strikes = is_vain && cuts || steps && self.recovery.rng.chance(1, 24);
-        if strikes { self.recover(who) } else { Ok(()) }
+        let changes_members = persist.entries.iter().any(|entry| entry.conf_change);
+        let recovers =
+            has_stale_tail && truncates || changes_members && self.recovery.rng.chance(1, 24);
+        if recovers { self.recover(who) } else { Ok(()) }
     }
 
-    /// The power fails, and this node alone is left.
+    /// Recovers a cluster from this node's disk, as a power failure would leave it.
     pub(super) fn recover(&mut self, who: usize) -> Verdict {
         if self.nodes[who].rotten || self.odd.is_some_and(|odd| odd.mistaken > 0) {
             return Ok(());
         }
         let mut disk = self.nodes[who].disk.clone();
         disk.lose_power(&mut self.recovery.rng);
-        let Some(found) = look(&disk, NodeId(who as u64 + 1))? else { return Ok(()) };
-        let kept = self.config.ended_ids_max;
-        let first = |key| State::new(key).keeping_ended_ids(kept);
-        let agreed = || Backup::agreed(&found, ANY, &first).map_err(broken);
-        let mut backup = agreed()?;
-        let (known, mut sure) = (backup.head.meta.index, backup.state.changes());
-        if known > 0 && (self.recovery.kept.is_none() || self.recovery.rng.chance(1, 3)) {
-            self.recovery.kept = Some((backup.head.clone(), walk(&mut backup.state)?));
+        let Some(found) = read_disk(&disk, NodeId(who as u64 + 1))? else { return Ok(()) };
+        let ended_ids_max = self.config.ended_ids_max;
+        let empty = |key| State::new(key).keeping_ended_ids(ended_ids_max);
+        let without_tail = || Backup::agreed(&found, ANY_LEVEL, &empty).map_err(broken);
+        let mut backup = without_tail()?;
+        let (known, mut committed) = (backup.head.meta.index, backup.state.changes());
+        if known > 0 && (self.recovery.backup.is_none() || self.recovery.rng.chance(1, 3)) {
+            self.recovery.backup = Some((backup.head.clone(), encode_snapshot(&mut backup.state)?));
         }
         let tail = backup.take_tail(&found).map_err(broken)?;
         let (index, term) = (backup.head.meta.index, backup.head.meta.term);
@@ -102,45 +119,44 @@ impl World {
         hold!(
             "S45",
             !held || index >= last,
-            "node {} had entry {last}, its heir has {index}",
+            "node {} had entry {last}, but is recovered only through {index}",
             who + 1
         );
         if index == 0 {
             return Ok(());
         }
         let fits = |index, term| self.chain.term(index).is_none_or(|it| it == term);
-        let is_vain = !found.entries.iter().all(|entry| fits(entry.index, entry.term));
-        if !is_vain {
+        let has_stale_tail = !found.entries.iter().all(|entry| fits(entry.index, entry.term));
+        if !has_stale_tail {
             self.chain.s6_equal_index_equal_digest(who, index, backup.state.digest())?;
-            sure = backup.state.changes();
+            committed = backup.state.changes();
         }
         if index > known && self.chain.term(index) == Some(term) {
             self.probes.hit(Probe::TailRecovered);
         }
         let history = self.surviving_history();
         let rows = history.iter().flat_map(HistoryDb::newest_tasks);
-        let mut news = rows.filter(|row| tail.after().is_some_and(|after| row.number > after));
-        if let Some(row) = news.find(|row| tail.is_belied_by(row, &backup.state)) {
+        let mut newer = rows.filter(|row| tail.after().is_some_and(|after| row.number > after));
+        if let Some(row) = newer.find(|row| tail.is_belied_by(row, &backup.state)) {
             hold!(
                 "S45",
-                is_vain,
-                "entries up to {index} were agreed, and are left out for {row:?}"
+                has_stale_tail,
+                "entries through {index} were committed, but are dropped because of {row:?}"
             );
             self.probes.hit(Probe::TailBelied);
-            backup.state = agreed()?.state;
+            backup.state = without_tail()?.state;
         }
-        drop(news);
-        self.begin_again(backup, sure, history)
+        drop(newer);
+        self.start_restored_cluster(backup, committed, history)
     }
 
-    /// All disks are gone.
+    /// Restores the newest backup, as after the loss of all disks.
     fn restore(&mut self) -> Verdict {
-        let Some((head, file)) = &self.recovery.kept else { return Ok(()) };
-        let mut loader = Loader::knowing(ANY);
-        let state = loader.push(file).and_then(|()| loader.finish()).map_err(broken)?;
-        let (sure, backup) = (state.changes(), Backup { head: head.clone(), state });
+        let Some((head, file)) = &self.recovery.backup else { return Ok(()) };
+        let state = decode_snapshot(file)?;
+        let (committed, backup) = (state.changes(), Backup { head: head.clone(), state });
         let history = self.surviving_history();
-        self.begin_again(backup, sure, history)
+        self.start_restored_cluster(backup, committed, history)
     }
 
     fn surviving_history(&mut self) -> Option<HistoryDb> {
@@ -148,53 +164,113 @@ impl World {
         survives.then(|| self.history.copy())
     }
 
-    /// Up to the change `sure` the backup is as the log has it.
-    fn begin_again(
+    /// Restores `backup` and runs the new cluster. The backup's changes through the number
+    /// `committed` are those of the committed log.
+    fn start_restored_cluster(
         &mut self,
-        Backup { mut head, mut state }: Backup,
-        sure: u64,
+        Backup { head, mut state }: Backup,
+        committed: u64,
         history: Option<HistoryDb>,
     ) -> Verdict {
         let rng = &mut self.recovery.rng;
-        let later = log_uniform(rng, 1_000, 60_000_000) as i64;
-        // Now and then for longer than the leases of lost workers.
+        let delay = log_uniform(rng, 1_000, 60_000_000) as i64;
+        // Sometimes it runs for longer than the leases of the old cluster's workers.
         let (seed, seconds) = (rng.next_u64(), if rng.chance(1, 16) { 100 } else { 3 });
-        let now = Timestamp::from_micros(self.true_wall()).max(state.at()).plus_micros(later);
-        let history = history.unwrap_or_default();
-        let heritage = Heritage::of(&state, sure, &history, &self.chain);
-        match history.claim() {
-            Some((_, epoch)) => {
-                let recall = recall(&history, epoch, state, now).map_err(broken)?;
-                let (whole, told) = recall.finish("restored").map_err(broken)?;
-                if told.ended.min(told.accepted).min(told.changed) > 0 {
-                    self.probes.hit(Probe::Recalled);
-                }
-                state = whole;
-            }
-            None => state.begin_again(now, "restored").map_err(broken)?,
+        let wall = Timestamp::from_micros(self.true_wall()).max(state.at()).plus_micros(delay);
+        let wanted = self.recovery.wanted.filter(|_| !self.healed);
+        // The ledger cannot see the restore's own entry, so no timer may be due in it.
+        let is_current = wanted == Some(ShadowKind::Current)
+            && state.applied_index() == self.chain.len()
+            && state.digest() == self.chain.state().digest()
+            && state.next_wake().is_none_or(|due| due > state.at())
+            && !state.is_behind_alarms();
+        let now = if is_current { state.at() } else { wall };
+
+        let last_token = self.chain.state().attempts_opened();
+        let baseline =
+            RestoreBaseline::new(&state, committed, history.unwrap_or_default(), last_token);
+        let original = decode_snapshot(&encode_snapshot(&mut state)?)?;
+        let (mut state, report) = reconcile(state, baseline.history(), now).map_err(broken)?;
+        if report.ended.min(report.accepted).min(report.changed) > 0 {
+            self.probes.hit(Probe::Recalled);
         }
-        heritage.s45_nothing_known_is_lost(&state)?;
-        head.meta.index = state.applied_index();
-        let mut heir = Heir::begin(&head.meta, state, history.copy(), seed)?;
-        // The lost ones are back, and look for each other.
-        heir.hears(self.nodes.iter().filter_map(|node| node.header.as_ref()));
-        heir.works(seconds, &heritage)
+        baseline.s45_nothing_known_is_lost(&state)?;
+        baseline.s45_every_field_is_restored(&original, &state, &report.doubts, !self.forgets())?;
+
+        let ended_ids_max = self.config.ended_ids_max;
+        let log = (is_current && report == Recalled::default())
+            .then(|| ContinuedLog::new(&self.chain, &mut state, ended_ids_max, &self.promises))
+            .transpose()
+            .map_err(after_restore)?;
+        let is_reconciled = wanted == Some(ShadowKind::Reconciled) && report.changed > 0;
+        let is_shadow = log.is_some() || is_reconciled;
+        let restored = Restored { state, meta: head.meta, baseline, log };
+        let mut cluster = RestoredCluster::start(restored, wall, ended_ids_max, seed)?;
+        // The lost nodes come back and look for each other.
+        cluster.receive_from(self.nodes.iter().filter_map(|node| node.header.as_ref()));
+        cluster.resume(&self.promises).map_err(after_restore)?;
+        if !is_shadow {
+            cluster.run(seconds * TURNS_PER_SECOND, &self.promises).map_err(after_restore)?;
+            return cluster.finish(&self.promises).map_err(after_restore);
+        }
+        self.probes.hit(match is_reconciled {
+            true => Probe::RestoreWorkloadContinued,
+            false => Probe::RestoreLedgerContinued,
+        });
+        self.recovery.wanted = None;
+        self.recovery.shadow = Some(Shadow { cluster, since: self.at, turns: 0 });
+        Ok(())
+    }
+
+    /// Gives the shadow, if there is one, a copy of a client's request.
+    pub(super) fn mirror_call(&mut self, call: &Call) {
+        let Some(shadow) = &mut self.recovery.shadow else { return };
+        let turns = (self.at - shadow.since) * TURNS_PER_SECOND / 1_000_000;
+        let verdict = if turns < SHADOW_TURNS && !self.healed {
+            let behind = turns - std::mem::replace(&mut shadow.turns, turns);
+            let verdict = shadow.cluster.run(behind, &self.promises);
+            shadow.cluster.mirror(call);
+            verdict.map_err(after_restore)
+        } else {
+            self.finish_shadow()
+        };
+        if let Err(violation) = verdict {
+            self.violate(violation);
+        }
+    }
+
+    /// Runs the rest of the shadow's time. Healing always sends requests, so every shadow gets here.
+    fn finish_shadow(&mut self) -> Verdict {
+        let Some(Shadow { mut cluster, turns, .. }) = self.recovery.shadow.take() else {
+            return Ok(());
+        };
+        cluster.run(SHADOW_TURNS - turns, &self.promises).map_err(after_restore)?;
+        cluster.finish(&self.promises).map_err(after_restore)
     }
 }
 
-/// As `Survivor::recall` of the runtime reads a database.
-fn recall(
+/// Marks a violation as one of a restored cluster, whose events are not in the trace.
+fn after_restore(Violation { id, detail }: Violation) -> Violation {
+    Violation::new(id, format!("in a restored cluster: {detail}"))
+}
+
+/// Restores `state` at the time `now`. If a cluster has used `history`, this reads its rows in the
+/// same way as the server does.
+fn reconcile(
+    mut state: State,
     history: &HistoryDb,
-    epoch: u64,
-    state: State,
     now: Timestamp,
-) -> Result<Recall, RebornError> {
+) -> Result<(State, Recalled), RebornError> {
+    let Some((_, epoch)) = history.claim() else {
+        state.begin_again(now, "restored")?;
+        return Ok((state, Recalled::default()));
+    };
     let token = history.attempts().last().map_or(0, |row| row.view.token.0);
     let mut recall =
         Recall::begin(state, Survivor { epoch, through: history.through(), token }, now)?;
     let after = recall.after();
-    for act in history.acts_after(after) {
-        recall.act(act.verb, &act.target, &act.detail);
+    for entry in history.acts_after(after) {
+        recall.act(entry.verb, &entry.target, &entry.detail);
     }
     for mut row in history.newest_tasks().filter(|row| row.number > after).cloned() {
         let (mut runs, mut attempts) = (Vec::new(), Vec::new());
@@ -207,12 +283,12 @@ fn recall(
             let own = history.attempts().filter(|it| it.incarnation == row.view.serial);
             attempts.extend(own.filter(|it| open.contains(&it.run)).cloned());
         }
-        // No column has it.
+        // The real table has no column for this token.
         row.view.last_run.iter_mut().for_each(|run| run.token = None);
         recall.task(row, &runs, &attempts)?;
     }
     for id in recall.wanted() {
         recall.look(&id, history.task(&id).map(|row| &row.view));
     }
-    Ok(recall)
+    recall.finish("restored")
 }
