@@ -59,7 +59,7 @@ impl Settled {
         }
     }
 
-    /// S42: a cancel, delete or wait is acknowledged only once the log has its result.
+    /// S42: a delete or wait is answered only once the log has its result. S65 covers cancels.
     pub fn s42_a_caller_may_forget(
         &mut self,
         ledger: &Ledger,
@@ -73,14 +73,6 @@ impl Settled {
         let (id, serial) = (&view.id, view.serial);
         let over = record.done.is_some() || record.back_at > 0;
         match request {
-            // A cancel with a request id can be a repeat, whose reply shows a later state.
-            Request::Cancel { request: None, run: None, .. } => {
-                hold!(
-                    "S42",
-                    record.cancelled || over,
-                    "{id} ({serial}) is said to be cancelled, which the log does not know"
-                );
-            }
             Request::Delete { .. } => {
                 hold!(
                     "S42",

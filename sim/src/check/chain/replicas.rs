@@ -47,7 +47,25 @@ impl Chain {
                 state.lease_of(open.instance)
             ));
         }
-        compare!(|state| state.history_batch(state.stored(), SAMPLE_MAX));
+        // Superseded changes count toward a batch's size only after a snapshot, so its end can differ.
+        let batch = |state: &State| state.history_batch(state.stored(), SAMPLE_MAX);
+        if let (Some(own), Some(other)) = (batch(state), batch(reference)) {
+            let end = own.through.min(other.through);
+            let [found, expected] = [own, other].map(|mut batch| {
+                batch.through = end;
+                batch.tasks.retain(|row| row.number <= end);
+                batch.runs.retain(|row| row.number <= end);
+                batch.attempts.retain(|row| row.number <= end);
+                batch.acts.retain(|row| row.number <= end);
+                batch
+            });
+            hold!(
+                "S6",
+                found == expected,
+                "node {} has {found:?} instead of {expected:?}",
+                who + 1
+            );
+        }
         compare!(|state| (state.settings(), state.passes(), state.next_due(), state.dropped()));
         // The order of `work` depends on the order in which a node met the classes.
         let without_work = |queue| QueueView { work: Vec::new(), ..queue };

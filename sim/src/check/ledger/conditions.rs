@@ -257,16 +257,18 @@ impl Ledger {
     fn ends_by_itself(&mut self, ended: &Finished) -> Result<Meaning, Violation> {
         let (serial, status, at) = (ended.target.serial.0, ended.status, self.at);
         let run = &self.records[&serial];
+        let moments = [run.deadline(), self.queue_timeout(run, run.flow.since.0, 0)];
+        let has_come = moments.iter().flatten().any(|moment| *moment <= at);
         let meaning =
             if run.open.is_some_and(|it| self.attempts[&it].instance == InstanceId::SCHEDULER) {
                 self.s36_a_run_ends_with_its_steps(serial, status)?
             } else if status == TaskStatus::Cancelled && self.is_stopped_with_its_run(serial) {
                 Meaning::CancelledWaiting
-            } else if self.may_end_by_upstreams(run, status) {
+            } else if !(has_come && status == TaskStatus::Failed)
+                && self.may_end_by_upstreams(run, status)
+            {
                 Meaning::UpstreamEnded
             } else {
-                let moments = [run.deadline(), self.queue_timeout(run, run.flow.since.0, 0)];
-                let has_come = moments.iter().flatten().any(|moment| *moment <= at);
                 let right = has_come && status == TaskStatus::Failed && run.open.is_none();
                 hold!(
                     "S41",
@@ -285,11 +287,7 @@ impl Ledger {
         let run = &self.records[&serial];
         let is_cleanup = run.profile.conditions().on_failure == OnFailure::Only;
         let reason = match meaning {
-            Meaning::UpstreamEnded | Meaning::TimeRanOut
-                if run.deadline().is_some_and(|end| end <= at) =>
-            {
-                Some("deadline")
-            }
+            Meaning::TimeRanOut if run.deadline().is_some_and(|end| end <= at) => Some("deadline"),
             Meaning::UpstreamEnded if is_cleanup => Some("not_needed"),
             Meaning::UpstreamEnded => Some("upstream"),
             Meaning::TimeRanOut => Some("queue_timeout"),

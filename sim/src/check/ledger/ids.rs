@@ -90,7 +90,10 @@ impl Ledger {
     ) -> Verdict {
         let Some((_, record)) = self.find(id) else { return Ok(()) };
         // Once ids are evicted, only history knows the task, and it has the latest spec.
-        let first = record.began_as(said, profile) && self.ids_kept <= self.ids_max;
+        let may_have_expired =
+            record.back_at > 0 && entry.at.since(self.first_at) >= limits::DEDUP_WINDOW;
+        let first =
+            record.began_as(said, profile) && self.ids_kept <= self.ids_max && !may_have_expired;
         let present = record.is_as(said, profile) && record.done.is_none();
         let (index, revision) = (entry.index, record.revision);
         hold!(

@@ -26,6 +26,13 @@ impl Ledger {
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
             let newest = self.by_id.get(past.id) == Some(&serial);
             hold!("S9", newest, "{} comes back as serial {serial}, an older task", past.id);
+            // History keeps neither the count toward `max_runs` nor the notification streaks.
+            if let Some(Record { kind: Kind::Recurring { counted, .. }, done: Some(_), .. }) =
+                self.records.get_mut(&serial)
+            {
+                *counted = 0;
+                self.end_streaks(serial);
+            }
         }
         Ok(match action(self)? {
             Meaning::Rerun { .. } => Meaning::Rerun { from_history: true },

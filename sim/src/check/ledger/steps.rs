@@ -279,7 +279,12 @@ impl Ledger {
     /// state then uses that one, unless the task is in memory.
     pub(super) fn distrust_recalled(&mut self, serial: u64, recalled: &Recalled) {
         for (id, told) in recalled {
-            let Some((upstream, task)) = self.find(id) else { continue };
+            let Some((upstream, task)) = self.find(id) else {
+                // After a restore, history can know a task that the ledger does not.
+                let unknown = (0, Some(Outcome::default()));
+                self.records.entry(serial).and_modify(|run| run.flow.after.push(unknown));
+                continue;
+            };
             let is_same = TaskStatus::from(told.fate) == task.run_status()
                 && told.execution == task.visible.last_token
                 && told.output.is_some() == task.flow.outcome.result.is_some();
@@ -361,7 +366,7 @@ impl Ledger {
             }
             _ => {
                 let tasks = outer.flow.after.iter().map(|(serial, end)| {
-                    let id = &self.records[serial].id;
+                    let id = self.record(*serial).map_or("", |task| &task.id);
                     (local_name(id, id), end.clone().unwrap_or_default())
                 });
                 // A later run omits the upstream tasks that are no longer known.
