@@ -3,9 +3,10 @@
 
 mod fields;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::Assignment;
+use dtask_core::id::RunNumber;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{RunCause, TaskView};
 use dtask_core::state::{State, Verb};
@@ -21,6 +22,9 @@ enum Source {
     History,
 }
 
+/// The number of an attempt within its run, and its outcome unless it is open.
+type KnownAttempt = (u16, Option<AttemptOutcome>);
+
 /// Everything that was known when a restore began.
 #[derive(Debug)]
 pub struct RestoreBaseline {
@@ -33,6 +37,8 @@ pub struct RestoreBaseline {
     committed: u64,
     /// The newest version of each unfinished task, by id.
     unfinished: BTreeMap<Box<str>, (TaskView, Source)>,
+    /// The attempts of those tasks in `history`, by task serial and run.
+    attempts: BTreeMap<(u64, RunNumber), Vec<KnownAttempt>>,
 }
 
 /// The newest incarnation of every task in memory.
@@ -74,7 +80,17 @@ impl RestoreBaseline {
             }
         }
         unfinished.retain(|_, (task, _)| !task.status.is_terminal());
-        Self { history, last_token, committed, unfinished }
+        let serials: BTreeSet<u64> = unfinished.values().map(|(task, _)| task.serial).collect();
+        let mut attempts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for row in history.attempts().filter(|row| serials.contains(&row.incarnation)) {
+            // A deposed leader may have given the same serial to another task.
+            if unfinished.get(&row.task_id).is_some_and(|(task, _)| task.serial == row.incarnation)
+            {
+                let known = (row.view.attempt, row.view.outcome);
+                attempts.entry((row.incarnation, row.run)).or_default().push(known);
+            }
+        }
+        Self { history, last_token, committed, unfinished, attempts }
     }
 
     pub const fn history(&self) -> &HistoryDb {
@@ -155,11 +171,15 @@ impl RestoreBaseline {
             hold!("S45", !again, "{id} starts run {run} attempt {attempt}; history had {known:?}");
         }
         let mut interrupted = 0;
-        let rows = self.history.attempts().filter(|it| (it.incarnation, it.run) == (serial, *run));
-        for known in rows.filter(|row| row.task_id == *id) {
-            let again = known.view.attempt >= *attempt;
-            hold!("S45", !again, "{id} starts run {run} attempt {attempt}; history had {known:?}");
-            interrupted += u16::from(known.view.outcome == Some(AttemptOutcome::Interrupted));
+        let is_known = self.unfinished.get(id).is_some_and(|(task, _)| task.serial == serial);
+        let attempts = self.attempts.get(&(serial, *run)).filter(|_| is_known);
+        for (known, outcome) in attempts.into_iter().flatten() {
+            hold!(
+                "S45",
+                known < attempt,
+                "{id} starts run {run} attempt {attempt}; history had {known}"
+            );
+            interrupted += u16::from(*outcome == Some(AttemptOutcome::Interrupted));
         }
         // S14: attempts from before the restore still count. One more attempt is always allowed,
         // because a gap in history may hide interrupted ones.

@@ -62,7 +62,7 @@ impl ContinuedLog {
         let mut log = Self { chain, written: Said::default() };
         let mut entry = EntryBuilder::new(restored.level(), restored.at());
         entry.push(&Command::Valve { queue: "", pause: Some("restored") });
-        let (index, data) = (restored.applied_index() + 1, Bytes::from(entry.finish()));
+        let (index, data) = (restored.applied_index() + 1, entry.finish());
         restored.apply(index, &data, &mut Changes::default()).map_err(broken)?;
         log.written.restart(&[LogEntry { index, term: 0, conf_change: false, data }]);
         log.check(restored, promises)?;

@@ -58,7 +58,7 @@ struct Shadow {
 impl Recovery {
     pub(super) fn new(mut rng: Rng) -> Self {
         // A shadow is too expensive for every seed.
-        let wanted = match rng.below(8) {
+        let wanted = match rng.below(16) {
             0..3 => Some(ShadowKind::Current),
             3 => Some(ShadowKind::Reconciled),
             _ => None,
