@@ -36,8 +36,8 @@ impl World {
             self.note(second as u32 + 1, "starts to diverge", [0, 0, 0]);
         } else {
             self.node_crash(second, false);
-            // Drops the node's pending events.
-            self.nodes[second].life += 1;
+            // A restart that was scheduled before the healing would restore the majority.
+            self.nodes[second].halted = true;
         }
         if let Some(odd) = &mut self.odd {
             odd.struck = Some((first, self.at));
