@@ -169,7 +169,7 @@ impl Turns {
         hold!(
             "L12",
             *passed <= PASSED_MAX,
-            "worker {} and its like have passed over somebody {passed} times in a row, now serial \
+            "worker {} and its like have overtaken an older run {passed} times in a row, now serial \
              {older:?}",
             offer.hello.name
         );

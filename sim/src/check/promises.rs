@@ -51,9 +51,9 @@ impl Promises {
     /// S8: every task in the log was submitted with this payload.
     pub fn s8_created_was_invoked(&self, id: &str, payload: &[u8]) -> Verdict {
         let specs = self.invoked.get(id);
-        hold!("S8", specs.is_some(), "task {id} exists and nobody asked for it");
+        hold!("S8", specs.is_some(), "task {id} exists, but no client submitted it");
         let known = specs.is_some_and(|specs| specs.contains(&xxh3_64(payload)));
-        hold!("S8", known, "task {id} holds a payload that nobody submitted");
+        hold!("S8", known, "task {id} holds a payload that no client submitted");
         Ok(())
     }
 

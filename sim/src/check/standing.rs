@@ -61,10 +61,10 @@ impl Round {
             hold!(
                 "S32",
                 if in_line { may } else { !must || behind },
-                "{} (serial {serial}) {} in line at {}, held by its task's pause: {}, another of its key \
+                "{} (serial {serial}) {} queued at {}, held by its task's pause: {}, another of its key \
                  stands: {shared}, its key is full: {full}; {run:?}",
                 run.id,
-                if in_line { "stands" } else { "does not stand" },
+                if in_line { "is" } else { "is not" },
                 ledger.at(),
                 ledger.is_held(run)
             );
@@ -89,7 +89,7 @@ fn s35_one_of_them_goes_first(state: &State, ledger: &Ledger, run: &Record) -> V
     hold!(
         "S35",
         first == 1 || first == 0 && !must,
-        "{first} of {} runs of {} that wait for each other stand in line at {}",
+        "{first} of {} runs of {} that wait for each other are queued at {}",
         rivals.len(),
         run.id,
         ledger.at()
@@ -110,7 +110,7 @@ pub fn s35_nobody_loses_a_task_to_another_s_wish(
     let skipped: BTreeSet<u64> =
         finished.iter().filter(once).map(|it| it.target.serial.0).collect();
     let wanted = &touched.met;
-    hold!("S35", skipped == *wanted, "tasks {skipped:?} are skipped; their owners said {wanted:?}");
+    hold!("S35", skipped == *wanted, "tasks {skipped:?} are skipped; the log gives {wanted:?}");
     Ok(())
 }
 

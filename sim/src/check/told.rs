@@ -78,12 +78,12 @@ impl Told {
         let (id, serial) = (&view.id, view.serial);
         if let Some((told, _)) = self.revisions.get(&serial).filter(|told| told.1 < asked_at) {
             let is = view.revision;
-            hold!("S19", is >= *told, "{id} is read at revision {is}; somebody was told {told}");
+            hold!("S19", is >= *told, "{id} is read at revision {is}; a client was told {told}");
         }
         let now = ledger.record(serial).and_then(|task| task.paused);
         let told = self.paused.get(&serial).filter(|told| told.1 < asked_at);
         if told.is_some_and(|(since, _)| now == Some(*since)) {
-            hold!("S19", view.paused.is_some(), "{id}, which is paused, is read as going on");
+            hold!("S19", view.paused.is_some(), "{id}, which is paused, is read as not paused");
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Told {
         for (queue, (since, _)) in self.valves.iter().filter(|(_, told)| told.1 < asked_at) {
             let stands = ledger.valve(queue) == Some(*since);
             let shown = !stands || shows(views, queue);
-            hold!("S19", shown, "queue {queue:?}, which is paused, is read as going on");
+            hold!("S19", shown, "queue {queue:?}, which is paused, is read as not paused");
         }
         Ok(())
     }

@@ -138,7 +138,7 @@ impl Ledger {
             retried == expected,
             "{} {} after {:?} (exit code {:?}, retryable {}, attempt {}, cancelled {}): {:?}",
             record.id,
-            if retried { "goes on" } else { "ends" },
+            if retried { "is retried" } else { "finishes" },
             close.outcome,
             close.exit_code,
             close.retryable,

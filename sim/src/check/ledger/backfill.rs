@@ -87,25 +87,25 @@ impl Ledger {
         };
         let (id, profile, time) = (id.clone(), profile.clone(), fire.fire_time);
         let Some(held) = *hand else {
-            return Err(Violation::new("S39", format!("{id} makes up for {time} unasked")));
+            return Err(Violation::new("S39", format!("{id} backfills {time} without a request")));
         };
-        hold!("S39", held.next == time, "{id} makes up for {time}; next is {}", held.next);
+        hold!("S39", held.next == time, "{id} backfills {time}; next is {}", held.next);
         hold!(
             "S39",
             under_way < held.parallel as usize,
-            "{id} makes up for {time} while {under_way} of {} are under way",
+            "{id} backfills {time} while {under_way} of {} are unfinished",
             held.parallel
         );
         let after = timetable.as_ref().map(|it| it.next_after(time).filter(|at| *at < held.end));
         hold!(
             "S39",
             after.is_none_or(|after| after == fire.next),
-            "{id} goes on from {time} to {:?}; {after:?} follows",
+            "{id} continues from {time} to {:?}; {after:?} follows",
             fire.next
         );
         *hand = fire.next.map(|next| BackfillView { next, ..held });
         let Some(run) = run else {
-            return Err(Violation::new("S39", format!("{id} skips {time}, which is made up for")));
+            return Err(Violation::new("S39", format!("{id} skips {time}, which it backfills")));
         };
         self.touched.tasks.insert(serial);
         self.add(run, id, Kind::Run { parent: serial }, profile, time)?;

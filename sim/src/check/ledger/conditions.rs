@@ -149,7 +149,12 @@ impl Ledger {
         }
         // One entry handles a limited number of alarms.
         if !state.is_behind_alarms() {
-            hold!("S40", self.flows.owed.is_empty(), "nobody is told of {:?}", self.flows.owed);
+            hold!(
+                "S40",
+                self.flows.owed.is_empty(),
+                "these notifications are missing: {:?}",
+                self.flows.owed
+            );
             self.s48_nothing_is_dropped_silently(state)?;
             for &serial in &self.flows.watched {
                 self.s41_no_moment_passes(&self.records[&serial])?;
@@ -273,7 +278,7 @@ impl Ledger {
                 hold!(
                     "S41",
                     right,
-                    "{} ends as {status:?} at {at}; its moments are {moments:?}: {run:?}",
+                    "{} ends as {status:?} at {at}; its alarms are {moments:?}: {run:?}",
                     run.id
                 );
                 Meaning::TimeRanOut
@@ -309,7 +314,7 @@ impl Ledger {
     fn s41_no_moment_passes(&self, run: &Record) -> Verdict {
         let moments = self.alarms(run);
         let ahead = moments.iter().flatten().all(|moment| *moment > self.at);
-        hold!("S41", ahead, "{} goes on at {}, beyond {moments:?}: {run:?}", run.id, self.at);
+        hold!("S41", ahead, "{} is unfinished at {}, beyond {moments:?}: {run:?}", run.id, self.at);
         Ok(())
     }
 

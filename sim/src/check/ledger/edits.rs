@@ -113,7 +113,7 @@ impl Ledger {
             && !new.details.from_finish;
         let clock = known.filter(|_| stays).and_then(|known| Timetable::of(new, known));
         if let (Some(clock), Some(first)) = (clock, first) {
-            hold!("S34", clock.names(first), "{id} goes on with {first}; {clock:?} stays");
+            hold!("S34", clock.names(first), "{id} continues with {first}; {clock:?} stays");
         }
         // A schedule that keeps `every_from: finish` keeps its next fire time.
         let kept = recurrence.rule == new.rule

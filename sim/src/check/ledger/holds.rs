@@ -199,7 +199,7 @@ impl Ledger {
             hold!(
                 "S34",
                 clock.is_none() || first == onward.next || from_finish,
-                "{id} goes on with {:?} at {}; the first fire time ahead is {first:?}",
+                "{id} continues with {:?} at {}; the first fire time ahead is {first:?}",
                 onward.next,
                 entry.at
             );

@@ -104,7 +104,7 @@ pub struct Ledger {
     flows: conditions::Flows,
     alerts: alerts::Alerts,
     defaults: settings::Defaults,
-    /// The feature level.
+    /// The feature level, which only `RaiseLevel` changes.
     level: u32,
     /// The time of the first entry.
     first_at: Timestamp,

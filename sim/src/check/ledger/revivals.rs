@@ -44,12 +44,12 @@ impl Ledger {
         {
             let keeps_phase =
                 Timetable::of(recurrence, run.scheduled_for).is_none_or(|it| it.names(first));
-            hold!("S61", keeps_phase, "{id} goes on with {first} after {}", run.scheduled_for);
+            hold!("S61", keeps_phase, "{id} continues with {first} after {}", run.scheduled_for);
         }
         *timetable = Timetable::of(recurrence, first);
         hold!("S61", first > entry.at, "{id} is revived at {} with fire time {first}", entry.at);
         if let Some(timetable) = timetable {
-            hold!("S61", timetable.names(first), "{id} goes on with {first}, no fire time of it");
+            hold!("S61", timetable.names(first), "{id} continues with {first}, no fire time of it");
             let is_origin =
                 matches!(recurrence.rule, Rule::Every { start: Some(at), .. } if at == first);
             let omitted = timetable.between(entry.at.plus_micros(1), first);

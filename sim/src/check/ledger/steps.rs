@@ -218,7 +218,7 @@ impl Ledger {
         let Some(graph) = self.flows.graphs.get(&serial) else { return Ok(()) };
         let (stands, stopped) = (self.stands_of(graph), self.is_stopping(serial));
         let moves = stands.contains(&Stand::Runs) && (stopped || !stands.contains(&Stand::IsDue));
-        hold!("S36", moves, "{} stands still; its steps: {stands:?}", run.id);
+        hold!("S36", moves, "{} makes no progress; its steps: {stands:?}", run.id);
         let mut left =
             graph.made.values().map(|step| &self.records[step]).filter(|it| it.done.is_none());
         hold!(

@@ -35,7 +35,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The registered instances.
+    /// The instances that are registered and not retired.
     pub fn instances(&self) -> impl Iterator<Item = InstanceId> {
         self.instances.iter().filter(|(_, known)| !known.is_retired).map(|(id, _)| *id)
     }
