@@ -178,18 +178,25 @@ impl RestoredCluster {
 
     /// Sends the node a copy of a client's request to the old cluster. The reply is discarded.
     pub(super) fn mirror(&mut self, call: &Call) {
-        // These concern the old cluster's nodes, or need a host that streams data.
-        let is_local = matches!(
-            call.request,
+        let mut request = call.request.clone();
+        match &mut request {
+            // These concern the old cluster's nodes, or need a host that streams data.
             Request::Members(_)
-                | Request::Transfer { .. }
-                | Request::Backup
-                | Request::Follow { .. }
-        );
-        if !is_local {
-            let (ticket, request) = (self.next_ticket(), call.request.clone());
-            self.feed(Input::Ask { ticket, request, by: call.by.clone() });
+            | Request::Transfer { .. }
+            | Request::Backup
+            | Request::Follow { .. } => return,
+            // What was read from the old cluster's history database is not true of this one.
+            Request::Submit(tasks) | Request::Resubmit(tasks) => {
+                tasks.iter_mut().for_each(|task| task.recalled.clear());
+            }
+            Request::Trigger { recalled, stored_run, .. } => {
+                recalled.clear();
+                *stored_run = None;
+            }
+            _ => {}
         }
+        let ticket = self.next_ticket();
+        self.feed(Input::Ask { ticket, request, by: call.by.clone() });
     }
 
     /// Pauses the cluster, lets history catch up and runs the final checks.

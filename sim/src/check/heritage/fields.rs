@@ -97,12 +97,11 @@ impl Comparison<'_> {
         if is_stored {
             same!(id, view, streak_start);
         }
-        // An earlier run is restored as running if the database lacks the row with its end.
-        let is_earlier =
-            |run: &RunView| run.run.0 < *runs_count && run.status == TaskStatus::Running;
-        let fits = is_same_phase(view.status, *status)
-            || source == Source::History && runs.iter().any(is_earlier);
-        hold!("S45", fits, "{id} is restored as {:?} instead of {status:?}", view.status);
+        // The status depends on earlier runs, whose rows may be behind the task's or lost in a gap.
+        if source == Source::Backup || *runs_count <= 1 {
+            let restored = view.status;
+            hold!("S45", is_same_phase(restored, *status), "{id} is {restored:?}, not {status:?}");
+        }
 
         // A view hides the fire time of a paused task or cluster.
         let old = backup.find(id).filter(|old| old.serial == task.serial);
@@ -135,8 +134,7 @@ impl Comparison<'_> {
             }
         }
         let attempts = restored.attempt_briefs(task, |_| false);
-        let may_expire = may_have_conditions(known);
-        let known: Vec<AttemptView> = match (source, old) {
+        let open: Vec<AttemptView> = match (source, old) {
             (Source::Backup, Some(old)) => backup.attempt_briefs(old, |_| false),
             _ => {
                 // A row of an earlier attempt stays open if a gap has lost its end.
@@ -148,10 +146,10 @@ impl Comparison<'_> {
                 rows.map(|row| &row.view).filter(|it| is_running(it)).cloned().collect()
             }
         };
-        for known in known.iter().filter(|known| known.outcome.is_none()) {
-            let attempt = attempts.iter().find(|attempt| attempt.token == known.token);
-            hold!("S45", attempt.is_some(), "{id} has lost its open attempt {known:?}");
-            attempt.map_or(Ok(()), |it| same_attempt(id, known, it, may_expire))?;
+        for open in open.iter().filter(|open| open.outcome.is_none()) {
+            let attempt = attempts.iter().find(|attempt| attempt.token == open.token);
+            hold!("S45", attempt.is_some(), "{id} has lost its open attempt {open:?}");
+            attempt.map_or(Ok(()), |it| same_attempt(known, open, it))?;
         }
         Ok(())
     }
@@ -311,12 +309,7 @@ fn same_run(id: &str, known: &RunView, restored: &RunView) -> Verdict {
     Ok(())
 }
 
-fn same_attempt(
-    id: &str,
-    known: &AttemptView,
-    restored: &AttemptView,
-    may_expire: bool,
-) -> Verdict {
+fn same_attempt(task: &TaskView, known: &AttemptView, restored: &AttemptView) -> Verdict {
     let AttemptView {
         token,
         run,
@@ -334,9 +327,14 @@ fn same_attempt(
         started_at: _,
         finished_at: _,
     } = known;
-    same!(id, restored, token, run, attempt, worker, outcome, scheduled_for, opened_at);
+    let id = &task.id;
+    same!(id, restored, token, run, attempt, outcome, scheduled_for, opened_at);
+    // A run is restored with its task's newest spec. If that is a workflow, it has no worker.
+    if !task.profile.has_steps() {
+        same!(id, restored, worker);
+    }
     // A deadline may have expired during the restore.
-    if *stop_requested || !may_expire {
+    if *stop_requested || !may_have_conditions(task) {
         same!(id, restored, stop_requested);
     }
     Ok(())
