@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::ask::Request;
+use dtask_core::ask::{Mutation, Request};
 use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId, Ticket, Token};
 use dtask_core::limits;
@@ -122,8 +122,17 @@ impl Bench {
                 let id = format!("t{}", u.int_in_range(0..=8)?).into();
                 let ticket = self.ticket();
                 let request = match u.int_in_range(0..=4)? {
-                    0 => Request::Cancel { id, run: None, request: None, retry: false },
-                    1 => Request::Delete { id, cancel: bool::arbitrary(u)?, past: None },
+                    0 => Request::Mutate(Mutation::Cancel {
+                        id,
+                        run: None,
+                        request: None,
+                        retry: false,
+                    }),
+                    1 => Request::Mutate(Mutation::Delete {
+                        id,
+                        cancel: bool::arbitrary(u)?,
+                        past: None,
+                    }),
                     2 => Request::Follow {
                         id,
                         token: None,
@@ -133,7 +142,7 @@ impl Bench {
                     3 => {
                         let wish =
                             if bool::arbitrary(u)? { Wish::RetryLatest } else { Wish::Trigger };
-                        Request::Trigger {
+                        Request::Mutate(Mutation::Trigger {
                             id,
                             wish,
                             beside: false,
@@ -143,7 +152,7 @@ impl Bench {
                             past: None,
                             stored_run: None,
                             recalled: Vec::new(),
-                        }
+                        })
                     }
                     _ => Request::Workers,
                 };

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use dtask_core::ask::{Reply, Request, Seen, Stretch};
+use dtask_core::ask::{Mutation, Reply, Request, Seen, Stretch};
 use dtask_core::id::Ticket;
 use dtask_core::member::SECOND;
 use dtask_core::pass::{Asker, Pass};
@@ -74,7 +74,7 @@ impl Intents {
         level: u32,
         applied: u64,
     ) {
-        if let Request::Backfill { id, range: Some(range), .. } = request {
+        if let Request::Mutate(Mutation::Backfill { id, range: Some(range), .. }) = request {
             self.backfill_ranges.entry(id.clone()).or_default().push(*range);
         }
         for intent in intents_of_request(request, level) {
@@ -99,12 +99,14 @@ impl Intents {
         );
         let has_id = matches!(
             request,
-            Request::Cancel { request: Some(_), .. }
-                | Request::Trigger { request: Some(_), .. }
-                | Request::Backfill { request: Some(_), .. }
+            Request::Mutate(
+                Mutation::Cancel { request: Some(_), .. }
+                    | Mutation::Trigger { request: Some(_), .. }
+                    | Mutation::Backfill { request: Some(_), .. }
+            )
         );
         // A pause without a note repeats the leader's own note, which no request is matched to.
-        let is_plain_pause = matches!(request, Request::Valve { queue, pause: Some(note) } if queue.is_empty() && note.is_empty());
+        let is_plain_pause = matches!(request, Request::Mutate(Mutation::Valve { queue, pause: Some(note) }) if queue.is_empty() && note.is_empty());
         if is_success && !has_id && !is_plain_pause {
             let is_committed = |intent: &Intent<'_>| {
                 self.requested.get(&hash(by.map(as_by), intent)) > Some(&arrived)
@@ -221,16 +223,18 @@ fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
             }
             return intents;
         }
-        Request::Update { task, seen: Seen { serial, revision } } => Intent::Update {
-            spec: Spec::of_task(task),
-            serial: serial.map(|serial| serial.0),
-            revision: *revision,
-        },
-        Request::Cancel { id, run, request, retry } => {
+        Request::Mutate(Mutation::Update { task, seen: Seen { serial, revision } }) => {
+            Intent::Update {
+                spec: Spec::of_task(task),
+                serial: serial.map(|serial| serial.0),
+                revision: *revision,
+            }
+        }
+        Request::Mutate(Mutation::Cancel { id, run, request, retry }) => {
             Intent::Cancel { id, run: run.map(|run| run.0), key: key(request, *retry) }
         }
         // S66 checks the fields that the leader takes from `past` and `stored_run`.
-        Request::Trigger {
+        Request::Mutate(Mutation::Trigger {
             id,
             wish,
             beside,
@@ -240,32 +244,46 @@ fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
             retry,
             past: _,
             stored_run: _,
-        } => {
+        }) => {
             let options = (wish, beside, payload.as_deref().map(xxh3_64), recalled.is_empty());
             Intent::Rerun { id, options: format!("{options:?}"), key: key(request, *retry) }
         }
-        Request::Delete { id, cancel, past: _ } => Intent::Delete { id, cancel: *cancel },
-        Request::Pause { id, note } => Intent::Pause { id, note },
-        Request::Resume { id, missed, past: _ } => {
+        Request::Mutate(Mutation::Delete { id, cancel, past: _ }) => {
+            Intent::Delete { id, cancel: *cancel }
+        }
+        Request::Mutate(Mutation::Pause { id, note }) => Intent::Pause { id, note },
+        Request::Mutate(Mutation::Resume { id, missed, past: _ }) => {
             Intent::Resume { id, skips_missed: *missed == Missed::Skip }
         }
         // A dry run has a command only if its request id is already known.
-        Request::Backfill { range: Some(Stretch { dry_run: true, .. }), request: None, .. } => {
+        Request::Mutate(Mutation::Backfill {
+            range: Some(Stretch { dry_run: true, .. }),
+            request: None,
+            ..
+        }) => {
             return Vec::new();
         }
-        Request::Backfill { id, range, request, retry } => {
+        Request::Mutate(Mutation::Backfill { id, range, request, retry }) => {
             let key = key(request, *retry);
             let parallel = range.filter(|range| !range.dry_run).map(|range| range.parallel);
             // The command for a known request id has no range.
             let repeat = key.map(|_| Intent::Backfill { id, parallel: None, key });
             return repeat.into_iter().chain([Intent::Backfill { id, parallel, key }]).collect();
         }
-        Request::Claim { request, content } => Intent::Claim { request, content: *content },
-        Request::Valve { queue, pause } => Intent::PauseQueue { queue, note: pause.as_deref() },
-        Request::SkipAhead => Intent::SkipAhead,
-        Request::Limit { queue, new } => Intent::Limit { queue, limits: format!("{new:?}") },
-        Request::Pass { name, pass } => grant(name, pass.as_deref()),
-        Request::UpdateSettings(update) => Intent::Settings(format!("{update:?}")),
+        Request::Mutate(Mutation::Claim { request, content }) => {
+            Intent::Claim { request, content: *content }
+        }
+        Request::Mutate(Mutation::Valve { queue, pause }) => {
+            Intent::PauseQueue { queue, note: pause.as_deref() }
+        }
+        Request::Mutate(Mutation::SkipAhead) => Intent::SkipAhead,
+        Request::Mutate(Mutation::Limit { queue, new }) => {
+            Intent::Limit { queue, limits: format!("{new:?}") }
+        }
+        Request::Mutate(Mutation::Pass { name, pass }) => grant(name, pass.as_deref()),
+        Request::Mutate(Mutation::UpdateSettings(update)) => {
+            Intent::Settings(format!("{update:?}"))
+        }
         Request::Task { .. }
         | Request::Tasks { .. }
         | Request::Upcoming { .. }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{Mutation, Reply, Request};
 use dtask_core::frame::Report;
 use dtask_core::id::{Ticket, Token};
 use dtask_core::spec::AttemptOutcome;
@@ -73,7 +73,7 @@ impl Settled {
         let (id, serial) = (&view.id, view.serial);
         let over = record.done.is_some() || record.back_at > 0;
         match request {
-            Request::Delete { .. } => {
+            Request::Mutate(Mutation::Delete { .. }) => {
                 hold!(
                     "S42",
                     record.deleted,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::ask::{QueueView, Reply, Request};
+use dtask_core::ask::{Mutation, QueueView, Reply, Request};
 use dtask_core::state::view::TaskView;
 
 use super::ledger::Ledger;
@@ -30,7 +30,7 @@ impl Told {
         ledger: &Ledger,
     ) -> Verdict {
         match (request, reply) {
-            (Request::Update { seen, .. }, Reply::Task(view)) => {
+            (Request::Mutate(Mutation::Update { seen, .. }), Reply::Task(view)) => {
                 let own = seen.serial.is_none_or(|serial| serial.0 == view.serial);
                 hold!("S34", own, "an edit of {:?} is told to have changed {view:?}", seen.serial);
                 let Some(task) = ledger.record(view.serial) else { return Ok(()) };
@@ -43,7 +43,7 @@ impl Told {
                     *newest = (told, at);
                 }
             }
-            (Request::Pause { .. }, Reply::Task(view)) => {
+            (Request::Mutate(Mutation::Pause { .. }), Reply::Task(view)) => {
                 let Some(task) = ledger.record(view.serial) else { return Ok(()) };
                 let over = task.done.is_some() || task.back_at > 0;
                 hold!(
@@ -56,7 +56,7 @@ impl Told {
                     note(&mut self.paused, view.serial, since, at);
                 }
             }
-            (Request::Valve { queue, pause: Some(_) }, Reply::Queues(views)) => {
+            (Request::Mutate(Mutation::Valve { queue, pause: Some(_) }), Reply::Queues(views)) => {
                 let ever = ledger.was_valve_closed(queue);
                 hold!("S42", ever, "queue {queue:?} is said to be paused, and never was");
                 if let Some(since) = ledger.valve(queue).filter(|_| shows(views, queue)) {

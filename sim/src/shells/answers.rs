@@ -1,6 +1,6 @@
 //! Checks a node's replies as they leave its state machine: S4, S7, S8, S9, S17, S19 and S27.
 
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::state::view::TaskStatus;
 
 use super::books::Books;
@@ -39,7 +39,7 @@ impl Books {
                     self.promises.acknowledged((place, at()), &task.id, accepted, ledger)?;
                 }
             }
-            (Request::Cancel { id, run: None, .. }, Reply::Task(view))
+            (Request::Mutate(Mutation::Cancel { id, run: None, .. }), Reply::Task(view))
                 if view.status == TaskStatus::Cancelled =>
             {
                 let outside = &mut self.outside;

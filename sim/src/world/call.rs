@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::id::Ticket;
 use dtask_core::node::Input;
 use dtask_core::pass::Asker;
@@ -123,7 +123,7 @@ impl World {
                 let sizes = tasks.iter().map(|it| it.id.len() + it.name.len() + it.payload.len());
                 self.largest_submit = self.largest_submit.max(sizes.sum());
             }
-            Request::Update { task, .. } => self.promises.invoked(task),
+            Request::Mutate(Mutation::Update { task, .. }) => self.promises.invoked(task),
             _ => {}
         }
     }
@@ -250,10 +250,12 @@ impl World {
 /// The request id (idempotency key) of a request.
 pub(super) fn id_of(request: &Request) -> Option<&str> {
     match request {
-        Request::Trigger { request, .. }
-        | Request::Cancel { request, .. }
-        | Request::Backfill { request, .. } => request.as_deref(),
-        Request::Claim { request, .. } => Some(request),
+        Request::Mutate(
+            Mutation::Trigger { request, .. }
+            | Mutation::Cancel { request, .. }
+            | Mutation::Backfill { request, .. },
+        ) => request.as_deref(),
+        Request::Mutate(Mutation::Claim { request, .. }) => Some(request),
         _ => None,
     }
 }
@@ -267,18 +269,20 @@ fn request_name(request: &Request) -> &'static str {
         Request::Upcoming { .. } => "request upcoming",
         Request::Attempts { .. } => "request attempts",
         Request::Wait { .. } => "request wait",
-        Request::Cancel { .. } => "request cancel",
-        Request::Claim { .. } => "request claim",
-        Request::Trigger { .. } => "request trigger",
-        Request::Delete { .. } => "request delete",
-        Request::Update { .. } => "request update",
-        Request::Pause { .. } => "request pause",
-        Request::Resume { .. } => "request resume",
-        Request::Backfill { .. } => "request backfill",
-        Request::Valve { .. } | Request::SkipAhead => "request queue pause",
-        Request::Limit { .. } => "request limit",
-        Request::Pass { .. } => "request token",
-        Request::Settings { .. } | Request::UpdateSettings(_) => "request settings",
+        Request::Mutate(Mutation::Cancel { .. }) => "request cancel",
+        Request::Mutate(Mutation::Claim { .. }) => "request claim",
+        Request::Mutate(Mutation::Trigger { .. }) => "request trigger",
+        Request::Mutate(Mutation::Delete { .. }) => "request delete",
+        Request::Mutate(Mutation::Update { .. }) => "request update",
+        Request::Mutate(Mutation::Pause { .. }) => "request pause",
+        Request::Mutate(Mutation::Resume { .. }) => "request resume",
+        Request::Mutate(Mutation::Backfill { .. }) => "request backfill",
+        Request::Mutate(Mutation::Valve { .. } | Mutation::SkipAhead) => "request queue pause",
+        Request::Mutate(Mutation::Limit { .. }) => "request limit",
+        Request::Mutate(Mutation::Pass { .. }) => "request token",
+        Request::Settings { .. } | Request::Mutate(Mutation::UpdateSettings(_)) => {
+            "request settings"
+        }
         Request::Members(_) => "request members",
         Request::Backup => "request backup",
         Request::Transfer { .. } => "request transfer",

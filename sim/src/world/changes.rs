@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtask_core::ask::{Rejection, Reply, Request, Seen};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request, Seen};
 use dtask_core::id::Serial;
 use dtask_core::pass::Asker;
 use dtask_core::rng::Rng;
@@ -182,32 +182,39 @@ impl World {
         let base = if rng.chance(2, 3) { self.editors.latest(task) } else { task };
         if has_rival {
             let task = Box::new(self.specs(who).edit(base.clone(), 2));
-            self.ask(who, Request::Update { task, seen }, Purpose::Change, 0);
+            self.ask(who, Request::Mutate(Mutation::Update { task, seen }), Purpose::Change, 0);
         }
         let task = self.specs(who).edit(base, fields);
         self.editors.asked.insert(task.id.clone(), task.clone());
-        Request::Update { task: Box::new(task), seen }
+        Request::Mutate(Mutation::Update { task: Box::new(task), seen })
     }
 
     /// Draws a pause of a task, and schedules its resume.
     pub(super) fn draw_pause(&mut self, NewTask { id, schedule, .. }: NewTask) -> Request {
         let missed = pick(&mut self.editors.rng, &[Missed::Skip, Missed::Run]);
-        self.undo_later(Request::Resume { id: id.clone(), missed, past: None });
+        self.undo_later(Request::Mutate(Mutation::Resume { id: id.clone(), missed, past: None }));
         // A resume also reactivates a schedule that was cancelled by mistake.
         match matches!(schedule, Schedule::Recurring(_)) && self.editors.rng.chance(1, 3) {
-            true => Request::Cancel { id, run: None, request: None, retry: false },
-            false => Request::Pause { id, note: draw_note(&mut self.editors.rng) },
+            true => {
+                Request::Mutate(Mutation::Cancel { id, run: None, request: None, retry: false })
+            }
+            false => {
+                Request::Mutate(Mutation::Pause { id, note: draw_note(&mut self.editors.rng) })
+            }
         }
     }
 
     /// Draws a pause of `queue`, or of the cluster if the name is empty, and schedules its resume.
     pub(super) fn draw_queue_pause(&mut self, queue: &str) -> Request {
         let resume = match queue.is_empty() && self.editors.rng.chance(1, 2) {
-            true => Request::SkipAhead,
-            false => Request::Valve { queue: queue.into(), pause: None },
+            true => Request::Mutate(Mutation::SkipAhead),
+            false => Request::Mutate(Mutation::Valve { queue: queue.into(), pause: None }),
         };
         self.undo_later(resume);
-        Request::Valve { queue: queue.into(), pause: Some(draw_note(&mut self.editors.rng)) }
+        Request::Mutate(Mutation::Valve {
+            queue: queue.into(),
+            pause: Some(draw_note(&mut self.editors.rng)),
+        })
     }
 
     /// Draws mostly tight limits for `queue`, and schedules their removal.
@@ -221,9 +228,9 @@ impl World {
             per_key: draw_limit(rng, per_key),
         };
         if rng.chance(3, 4) {
-            self.undo_later(Request::Limit { queue: queue.into(), new: LIFTED });
+            self.undo_later(Request::Mutate(Mutation::Limit { queue: queue.into(), new: LIFTED }));
         }
-        Request::Limit { queue: queue.into(), new }
+        Request::Mutate(Mutation::Limit { queue: queue.into(), new })
     }
 
     /// Schedules the request that ends a pause or a limit, and sometimes a read before it.
@@ -265,13 +272,17 @@ impl World {
             return;
         };
         let ledger = self.chain.ledger();
-        let valves =
-            ledger.valves().map(|queue| Request::Valve { queue: queue.into(), pause: None });
+        let valves = ledger
+            .valves()
+            .map(|queue| Request::Mutate(Mutation::Valve { queue: queue.into(), pause: None }));
         let tasks = ledger.paused().filter(|task| !self.editors.leaves_tasks && !task.deleted);
         let missed = if self.core.len() == 1 { Missed::Run } else { Missed::Skip };
-        let tasks = tasks.map(|task| Request::Resume { id: task.id.clone(), missed, past: None });
+        let tasks = tasks.map(|task| {
+            Request::Mutate(Mutation::Resume { id: task.id.clone(), missed, past: None })
+        });
         let limits = ledger.limited();
-        let limits = limits.map(|queue| Request::Limit { queue: queue.into(), new: LIFTED });
+        let limits = limits
+            .map(|queue| Request::Mutate(Mutation::Limit { queue: queue.into(), new: LIFTED }));
         let requests: Vec<Request> =
             valves.chain(limits).chain(tasks).take(RESUMED_AT_ONCE).collect();
         for request in requests {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::limits;
 use dtask_core::rng::Rng;
 use dtask_core::spec::NewTask;
@@ -171,7 +171,7 @@ impl World {
         }
         match &reply {
             Reply::Task(_) => {
-                if let Request::Delete { id, .. } = &call.request {
+                if let Request::Mutate(Mutation::Delete { id, .. }) = &call.request {
                     self.submit_anew(call.client, id);
                 }
             }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::ask::{MemberWish, Request, Seen, StoredTask, Stretch, TaskFilter};
+use dtask_core::ask::{MemberWish, Mutation, Request, Seen, StoredTask, Stretch, TaskFilter};
 use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use dtask_core::member::Member;
 use dtask_core::pass::{Pass, Role};
@@ -101,20 +101,23 @@ cover! {
         Request::Members(change) => [change],
         Request::Transfer { to } => [to],
         Request::Dismiss { worker } => [worker],
-        Request::Cancel { id, run, request, retry } => [id, run, request, retry],
-        Request::Claim { request, content } => [request, content],
-        Request::Trigger { id, wish, beside, payload, recalled, request, retry, past, stored_run }
+        Request::Mutate(mutation) => [mutation],
+    }
+    Mutation {
+        Mutation::Cancel { id, run, request, retry } => [id, run, request, retry],
+        Mutation::Claim { request, content } => [request, content],
+        Mutation::Trigger { id, wish, beside, payload, recalled, request, retry, past, stored_run }
             => [id, wish, beside, payload, recalled, request, retry, past, stored_run],
-        Request::Delete { id, cancel, past } => [id, cancel, past],
-        Request::Update { task, seen } => [task, seen],
-        Request::Pause { id, note } => [id, note],
-        Request::Resume { id, missed, past } => [id, missed, past],
-        Request::Backfill { id, range, request, retry } => [id, range, request, retry],
-        Request::Valve { queue, pause } => [queue, pause],
-        Request::SkipAhead,
-        Request::Limit { queue, new } => [queue, new],
-        Request::Pass { name, pass } => [name, pass],
-        Request::UpdateSettings(update) => [update],
+        Mutation::Delete { id, cancel, past } => [id, cancel, past],
+        Mutation::Update { task, seen } => [task, seen],
+        Mutation::Pause { id, note } => [id, note],
+        Mutation::Resume { id, missed, past } => [id, missed, past],
+        Mutation::Backfill { id, range, request, retry } => [id, range, request, retry],
+        Mutation::Valve { queue, pause } => [queue, pause],
+        Mutation::SkipAhead,
+        Mutation::Limit { queue, new } => [queue, new],
+        Mutation::Pass { name, pass } => [name, pass],
+        Mutation::UpdateSettings(update) => [update],
     }
     MemberWish {
         // `was` is exempt: only a node that already has an id sets it, and such a node never asks

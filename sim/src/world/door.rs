@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{Mutation, Reply, Request};
 use dtask_core::namespace;
 use dtask_core::pass::{Asker, Pass, Role};
 use dtask_core::rng::Rng;
@@ -45,7 +45,7 @@ impl World {
         let name: Box<str> = pick(rng, &NAMES).into();
         let exists = self.chain.state().passes().contains_key(&name);
         if rng.chance(if exists { 7 } else { 1 }, 8) {
-            return Request::Pass { name, pass: None };
+            return Request::Mutate(Mutation::Pass { name, pass: None });
         }
         let grant = draw_grant(rng, &self.config.names, now);
         let holder = Arc::new(Asker { name: name.clone(), hash: Some(grant.hash) });
@@ -53,7 +53,7 @@ impl World {
             self.steer_at_expiry(&holder, until);
         }
         self.editors.holders.push(holder);
-        Request::Pass { name, pass: Some(Box::new(grant)) }
+        Request::Mutate(Mutation::Pass { name, pass: Some(Box::new(grant)) })
     }
 
     /// S22: a node acknowledges a token's creation or revocation only once its authentication layer
@@ -64,7 +64,9 @@ impl World {
         request: &Request,
         reply: &Reply,
     ) -> Verdict {
-        let (Request::Pass { name, pass }, Reply::Applied { .. }) = (request, reply) else {
+        let (Request::Mutate(Mutation::Pass { name, pass }), Reply::Applied { .. }) =
+            (request, reply)
+        else {
             return Ok(());
         };
         let host = &self.nodes[who];

@@ -3,7 +3,7 @@
 //! upstream tasks and of a workflow's steps.
 
 use bytes::Bytes;
-use dtask_core::ask::{Rejection, Reply, Request, StoredTask};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request, StoredTask};
 use dtask_core::id::{RunNumber, Ticket};
 use dtask_core::spec::{Fate, Handed, Profile, Recalled, steps};
 use dtask_core::state::view::TaskView;
@@ -32,9 +32,11 @@ impl World {
     ) -> Option<Reply> {
         let Some(call) = self.calls.get_mut(ticket) else { return Some(away()) };
         let mut request = call.request.clone();
-        let (Request::Trigger { id, past, .. }
-        | Request::Delete { id, past, .. }
-        | Request::Resume { id, past, .. }) = &mut request
+        let Request::Mutate(
+            Mutation::Trigger { id, past, .. }
+            | Mutation::Delete { id, past, .. }
+            | Mutation::Resume { id, past, .. },
+        ) = &mut request
         else {
             return Some(Reply::NotLive { stored, ended });
         };
@@ -69,7 +71,9 @@ impl World {
     pub(super) fn edge_looks_for_run(&mut self, node: usize, ticket: Ticket) -> bool {
         let Some(call) = self.calls.get_mut(ticket) else { return false };
         let mut request = call.request.clone();
-        let Request::Trigger { id, wish, stored_run, .. } = &mut request else { return false };
+        let Request::Mutate(Mutation::Trigger { id, wish, stored_run, .. }) = &mut request else {
+            return false;
+        };
         let Some(task) = self.history.task(id).map(|row| &row.view) else { return false };
         let run = match *wish {
             Wish::Retry(run) => run,
@@ -95,7 +99,7 @@ impl World {
             Request::Submit(tasks) | Request::Resubmit(tasks) if tries > 0 => {
                 tasks.iter_mut().for_each(|task| task.recalled = self.upstreams(&task.profile));
             }
-            Request::Trigger { id, recalled, .. } => {
+            Request::Mutate(Mutation::Trigger { id, recalled, .. }) => {
                 *recalled =
                     self.lookup(id).map_or(Vec::new(), |task| self.upstreams(&task.profile));
             }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::ask::Request;
+use dtask_core::ask::{Mutation, Request};
 use dtask_core::consensus::{Body, Envelope, LogEntry, RaftMessage, SnapshotMeta, cluster_id};
 use dtask_core::effect::{Effect, Note};
 use dtask_core::frame::{Assignment, Hello, LeaderFrame, Report, WorkerFrame};
@@ -189,7 +189,7 @@ impl RestoredCluster {
             Request::Submit(tasks) | Request::Resubmit(tasks) => {
                 tasks.iter_mut().for_each(|task| task.recalled.clear());
             }
-            Request::Trigger { recalled, stored_run, .. } => {
+            Request::Mutate(Mutation::Trigger { recalled, stored_run, .. }) => {
                 recalled.clear();
                 *stored_run = None;
             }
@@ -284,7 +284,8 @@ impl RestoredCluster {
     }
 
     fn set_pause(&mut self, pause: Option<Box<str>>) {
-        let (ticket, request) = (self.next_ticket(), Request::Valve { queue: "".into(), pause });
+        let (ticket, request) =
+            (self.next_ticket(), Request::Mutate(Mutation::Valve { queue: "".into(), pause }));
         self.feed(Input::Ask { ticket, request, by: None });
     }
 

@@ -3,7 +3,7 @@
 
 mod probes;
 
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::effect::{Effect, Note};
 use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Ticket, Token};
@@ -188,7 +188,7 @@ impl World {
     /// L8: a cancel is admitted under every overload (P8.4).
     fn l8_a_cancel_is_admitted(&mut self, who: usize, call: &Call, reply: &Reply) -> Verdict {
         let full = matches!(reply, Reply::Rejected(Rejection::Full { .. }));
-        let cancel = matches!(call.request, Request::Cancel { .. });
+        let cancel = matches!(call.request, Request::Mutate(Mutation::Cancel { .. }));
         hold!("L8", !(full && cancel), "node {} refuses a cancel: {reply:?}", who + 1);
         let host = &mut self.nodes[who];
         if full {
@@ -296,7 +296,7 @@ impl World {
             (_, Reply::Rejected(Rejection::Forgotten)) => {
                 self.s9_only_a_re_send_is_forgotten(call)?;
             }
-            (Request::Cancel { id, .. }, Reply::Task(view)) => {
+            (Request::Mutate(Mutation::Cancel { id, .. }), Reply::Task(view)) => {
                 if view.status != TaskStatus::Cancelled {
                     return Ok(());
                 }
@@ -363,9 +363,11 @@ impl World {
     fn s9_only_a_re_send_is_forgotten(&self, call: &Call) -> Verdict {
         let marked = match &call.request {
             Request::Resubmit(_) => true,
-            Request::Trigger { request, retry, .. }
-            | Request::Cancel { request, retry, .. }
-            | Request::Backfill { request, retry, .. } => *retry && request.is_some(),
+            Request::Mutate(
+                Mutation::Trigger { request, retry, .. }
+                | Mutation::Cancel { request, retry, .. }
+                | Mutation::Backfill { request, retry, .. },
+            ) => *retry && request.is_some(),
             _ => false,
         };
         let kept = self.chain.ledger().ids_kept();

@@ -1,6 +1,6 @@
 //! The operations that clients perform on tasks, and the requests that they become.
 
-use dtask_core::ask::Request;
+use dtask_core::ask::{Mutation, Request};
 use dtask_core::namespace;
 use dtask_core::spec::{NewTask, Schedule, steps};
 use dtask_core::state::view::TaskView;
@@ -135,9 +135,11 @@ impl World {
                 let backfill = self.draw_backfill(who, task.id);
                 self.or_repeat(who, backfill)
             }
-            Operation::Delete => {
-                Some(Request::Delete { id: task.id, cancel: rng.chance(1, 2), past: None })
-            }
+            Operation::Delete => Some(Request::Mutate(Mutation::Delete {
+                id: task.id,
+                cancel: rng.chance(1, 2),
+                past: None,
+            })),
             Operation::Read => Some(self.draw_read(who, &task)),
             Operation::Edit => Some(self.draw_update(who, task)),
             Operation::Pause => Some(self.draw_pause(task)),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::ask::Request;
+use dtask_core::ask::{Mutation, Request};
 use dtask_core::id::{RunNumber, Ticket};
 use dtask_core::spec::Schedule;
 
@@ -74,21 +74,23 @@ impl Patience {
             | Request::Barrier => What::Read,
             Request::Submit(_)
             | Request::Resubmit(_)
-            | Request::Cancel { .. }
-            | Request::Claim { .. }
-            | Request::Trigger { .. }
-            | Request::Delete { .. }
-            | Request::Update { .. }
-            | Request::Pause { .. }
-            | Request::Resume { .. }
-            | Request::Backfill { .. }
-            | Request::Valve { .. }
-            | Request::SkipAhead
-            | Request::UpdateSettings(_)
+            | Request::Mutate(
+                Mutation::Cancel { .. }
+                | Mutation::Claim { .. }
+                | Mutation::Trigger { .. }
+                | Mutation::Delete { .. }
+                | Mutation::Update { .. }
+                | Mutation::Pause { .. }
+                | Mutation::Resume { .. }
+                | Mutation::Backfill { .. }
+                | Mutation::Valve { .. }
+                | Mutation::SkipAhead
+                | Mutation::UpdateSettings(_),
+            )
             | Request::Dismiss { .. }
-            | Request::Limit { .. }
+            | Request::Mutate(Mutation::Limit { .. })
             | Request::Transfer { .. }
-            | Request::Pass { .. } => What::Change,
+            | Request::Mutate(Mutation::Pass { .. }) => What::Change,
             // These can wait indefinitely for a quorum, a disk or output.
             Request::Members(_) | Request::Backup | Request::Follow { .. } => return,
         };

@@ -2,7 +2,7 @@
 //! while its neighbors accept them, and accept them again once it has room (P12.10, B1).
 
 use bytes::Bytes;
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::limits::{CLASS_WEIGHT, NAMESPACE_WEIGHT_MAX, RECORD_WEIGHT};
 use dtask_core::spec::{NewTask, Profile, Schedule, Trace};
 
@@ -48,7 +48,11 @@ impl World {
         hold!("B1", accepted == [true, true, false], "beside a full namespace: {accepted:?}");
 
         for id in ["quota/t0", "quota/t1", "quota/t2"] {
-            self.ask_and_wait(Request::Delete { id: id.into(), cancel: false, past: None });
+            self.ask_and_wait(Request::Mutate(Mutation::Delete {
+                id: id.into(),
+                cancel: false,
+                past: None,
+            }));
         }
         let until = self.at + WAIT_MICROS;
         let changes = self.chain.state().changes();

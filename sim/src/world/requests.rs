@@ -1,7 +1,7 @@
 //! Draws the requests that can carry an idempotency key (a *request id*), and repeats them (P8.3).
 
 use bytes::Bytes;
-use dtask_core::ask::{Request, Stretch};
+use dtask_core::ask::{Mutation, Request, Stretch};
 use dtask_core::id::RunNumber;
 use dtask_core::namespace;
 use dtask_core::spec::steps;
@@ -31,14 +31,24 @@ impl World {
         };
         let (recalled, past, stored_run) = Default::default();
         let retry = false;
-        Request::Trigger { id, wish, beside, payload, request, retry, past, recalled, stored_run }
+        Request::Mutate(Mutation::Trigger {
+            id,
+            wish,
+            beside,
+            payload,
+            request,
+            retry,
+            past,
+            recalled,
+            stored_run,
+        })
     }
 
     /// Draws a cancel of a task or of one of its runs.
     pub(super) fn draw_cancel(&mut self, who: usize, id: Box<str>) -> Request {
         let run = self.clients[who].rng.chance(1, 3).then(|| self.draw_run(who, &id));
         let request = self.draw_request_id(who, &id);
-        Request::Cancel { id, run, request, retry: false }
+        Request::Mutate(Mutation::Cancel { id, run, request, retry: false })
     }
 
     /// Draws a backfill of up to the last minute, or the request to stop one.
@@ -52,7 +62,7 @@ impl World {
         let stops = rng.chance(1, if is_active { 2 } else { 12 });
         let range = (!stops).then_some(Stretch { from, to, parallel, dry_run });
         let request = if dry_run { None } else { self.draw_request_id(who, &id) };
-        Request::Backfill { id, range, request, retry: false }
+        Request::Mutate(Mutation::Backfill { id, range, request, retry: false })
     }
 
     /// Draws a claim of a new or recent request id, with the same content or another.
@@ -61,7 +71,7 @@ impl World {
         client.requests += u64::from(client.requests == 0 || client.rng.chance(1, 2));
         let number = client.requests - client.rng.below(client.requests.min(4));
         let request = namespace::whole(namespace::of(task), &format!("r{who}-{number}")).into();
-        Request::Claim { request, content: client.rng.below(2) }
+        Request::Mutate(Mutation::Claim { request, content: client.rng.below(2) })
     }
 
     /// Returns either `request` or a repeat of the client's latest request that had a request id.
@@ -105,9 +115,11 @@ pub(super) fn marked(call: Call) -> Call {
 }
 
 fn marked_request(mut request: Request) -> Request {
-    if let Request::Trigger { retry, .. }
-    | Request::Cancel { retry, .. }
-    | Request::Backfill { retry, .. } = &mut request
+    if let Request::Mutate(
+        Mutation::Trigger { retry, .. }
+        | Mutation::Cancel { retry, .. }
+        | Mutation::Backfill { retry, .. },
+    ) = &mut request
     {
         *retry = true;
     }

@@ -1,6 +1,6 @@
 //! Draws the updates of the cluster's settings that clients send.
 
-use dtask_core::ask::Request;
+use dtask_core::ask::{Mutation, Request};
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Event, SettingsUpdate, Targets};
@@ -18,7 +18,7 @@ pub(super) fn draw_request(rng: &mut Rng) -> Request {
     let tasks = Event::ALL.into_iter().filter_map(|event| Some((event, url()?))).collect();
     let targets = Targets { tasks, node: url() };
     let retain_ms = rng.chance(1, 3).then(|| draw_retention(rng));
-    Request::UpdateSettings(Box::new(SettingsUpdate {
+    Request::Mutate(Mutation::UpdateSettings(Box::new(SettingsUpdate {
         notify: match rng.below(8) {
             0 => Some(Targets::default()),
             1..=3 => None,
@@ -29,5 +29,5 @@ pub(super) fn draw_request(rng: &mut Rng) -> Request {
         ui_url: rng.chance(1, 3).then(|| pick(rng, &["http://ui", "http://ui/2", ""]).into()),
         retain_ms,
         retain_existing: retain_ms.is_some_and(|ms| ms != KEEP_FOREVER) && rng.chance(1, 3),
-    }))
+    })))
 }

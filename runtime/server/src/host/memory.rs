@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::{PoisonError, RwLock};
 
-use dtask_core::ask::{Rejection, Request};
+use dtask_core::ask::{Mutation, Rejection, Request};
 
 /// Memory is freed when tasks finish, which takes longer than a commit.
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -59,9 +59,11 @@ pub(crate) fn refusal(request: &Request) -> Option<Rejection> {
         request,
         Request::Submit(_)
             | Request::Resubmit(_)
-            | Request::Claim { .. }
-            | Request::Trigger { .. }
-            | Request::Backfill { range: Some(_), .. }
+            | Request::Mutate(
+                Mutation::Claim { .. }
+                    | Mutation::Trigger { .. }
+                    | Mutation::Backfill { range: Some(_), .. }
+            )
     );
     let what = adds_work.then(shortage)??.to_string().into();
     Some(Rejection::Full { what, retry_after_ms: RETRY_AFTER_MS })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Request as HttpRequest;
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use futures_util::stream;
@@ -25,10 +25,10 @@ async fn node(mut inbox: Inbox) {
     while let Some(arrival) = inbox.arrivals.recv().await {
         let Arrival::Ask { request, answer: Answer::Once(answer), .. } = arrival else { continue };
         let reply = match request {
-            Request::Claim { .. } => Reply::Claimed { before: false },
+            Request::Mutate(Mutation::Claim { .. }) => Reply::Claimed { before: false },
             Request::Submit(_) => Reply::Submitted(vec![Err(why(false))]),
             Request::Resubmit(_) => Reply::Submitted(vec![Err(why(true))]),
-            Request::Cancel { retry, .. } | Request::Trigger { retry, .. } => {
+            Request::Mutate(Mutation::Cancel { retry, .. } | Mutation::Trigger { retry, .. }) => {
                 Reply::Rejected(why(retry))
             }
             Request::Task { id, .. } => Reply::Rejected(Rejection::NotFound { id }),

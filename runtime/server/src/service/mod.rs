@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 
 use dtask_client::api::{Fault, Reason};
 use dtask_client::net::Channel;
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::ask::{Mutation, Rejection, Reply, Request};
 use dtask_core::pass::Asker;
 use tokio::sync::Semaphore;
 use tonic::{Response, Status};
@@ -257,7 +257,8 @@ impl Api {
         has_memory_for(&request)?;
         let (by, reads) = (self.who(&request)?, !request.is_change());
         // The replies to these are small.
-        let is_light = matches!(request, Request::Claim { .. } | Request::Cluster);
+        let is_light =
+            matches!(request, Request::Mutate(Mutation::Claim { .. }) | Request::Cluster);
         let reply = match self.context.quota.as_ref().filter(|_| !is_light) {
             Some(tab) => Box::pin(self.ask_in_turn(&tab.share, by, request)).await,
             None => self.node.ask_for(by, request).await,

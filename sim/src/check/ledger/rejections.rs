@@ -1,6 +1,6 @@
 //! S67 for the rejections that a node sends without a command, and S66 for the reply to a submit.
 
-use dtask_core::ask::{Accepted, Rejection, Reply, Request, Stretch};
+use dtask_core::ask::{Accepted, Mutation, Rejection, Reply, Request, Stretch};
 use dtask_core::member::SECOND;
 use dtask_core::spec::{Rule, Schedule};
 use dtask_core::state::view::TaskStatus;
@@ -15,31 +15,36 @@ impl Ledger {
         let id = match request {
             Request::Task { id, .. }
             | Request::Attempts { id, .. }
-            | Request::Cancel { id, run: None, .. }
-            | Request::Trigger { id, .. }
-            | Request::Delete { id, .. }
-            | Request::Pause { id, .. }
-            | Request::Resume { id, .. }
-            | Request::Backfill { id, .. } => id,
-            Request::Update { task, .. } => &task.id,
+            | Request::Mutate(
+                Mutation::Cancel { id, run: None, .. }
+                | Mutation::Trigger { id, .. }
+                | Mutation::Delete { id, .. }
+                | Mutation::Pause { id, .. }
+                | Mutation::Resume { id, .. }
+                | Mutation::Backfill { id, .. },
+            ) => id,
+            Request::Mutate(Mutation::Update { task, .. }) => &task.id,
             _ => return Ok(()),
         };
         let Some((serial, task)) = self.find(id) else { return Ok(()) };
         let has_reason = match (request, reply) {
             (_, Reply::NotLive { .. }) => task.done.is_some(),
             (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < SECOND,
-            (Request::Update { seen, .. }, Reply::Rejected(Rejection::Revision { is })) => {
+            (
+                Request::Mutate(Mutation::Update { seen, .. }),
+                Reply::Rejected(Rejection::Revision { is }),
+            ) => {
                 let is_other = seen.serial.is_some_and(|seen| seen.0 != serial);
                 *is == task.revision && (is_other || seen.revision > Some(task.revision))
             }
             (
-                Request::Update { task: new, .. },
+                Request::Mutate(Mutation::Update { task: new, .. }),
                 Reply::Rejected(Rejection::Invalid { field, .. }),
             ) if &**field == "schedule" => {
                 matches!(new.schedule, Schedule::Recurring(_)) != task.recurrence().is_some()
             }
             (
-                Request::Backfill { range: Some(range), .. },
+                Request::Mutate(Mutation::Backfill { range: Some(range), .. }),
                 Reply::Rejected(Rejection::Invalid { .. }),
             ) => !self.has_fire_time_to_backfill(task, range),
             _ => true,

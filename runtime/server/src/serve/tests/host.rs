@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_client::clock::SystemClock;
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{Mutation, Reply, Request};
 use dtask_core::effect::Effect;
 use dtask_core::id::NodeId;
 use dtask_core::log::Persist;
@@ -47,10 +47,10 @@ impl Machine for Scribe {
                 self.persists += 1;
                 out.push(Effect::Persist(persist(self.persists)));
             }
-            Input::Ask { request: Request::Cancel { .. }, .. } => {
+            Input::Ask { request: Request::Mutate(Mutation::Cancel { .. }), .. } => {
                 out.push(Effect::Halt { reason: "it was told to".to_owned() });
             }
-            Input::Ask { request: Request::Delete { .. }, .. } => {
+            Input::Ask { request: Request::Mutate(Mutation::Delete { .. }), .. } => {
                 out.push(Effect::Persist(persist(FATAL)));
             }
             Input::Persisted { n } => {
@@ -202,7 +202,12 @@ async fn request_dropped_while_queued_is_not_delivered() {
 #[tokio::test]
 async fn halt_ends_the_loop_with_its_reason() {
     let running = start();
-    let question = Request::Cancel { id: "a".into(), run: None, request: None, retry: false };
+    let question = Request::Mutate(Mutation::Cancel {
+        id: "a".into(),
+        run: None,
+        request: None,
+        retry: false,
+    });
     assert!(running.node.ask(question).await.is_err());
     let ended = running.ended.await.expect("the host does not panic");
     assert_eq!(ended, Ended::Halted("it was told to".to_owned()));
@@ -232,7 +237,7 @@ async fn busy_loop_notices_shutdown() {
 async fn busy_loop_notices_a_failed_disk() {
     let running = start_with(Scribe { busy: true, ..Scribe::default() });
     // The disk fails on this request's write.
-    let question = Request::Delete { id: "a".into(), cancel: false, past: None };
+    let question = Request::Mutate(Mutation::Delete { id: "a".into(), cancel: false, past: None });
     drop(running.node.ask(question).await);
     let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("it is seen");
     assert_eq!(ended.expect("the host does not panic"), Ended::DiskFailed);

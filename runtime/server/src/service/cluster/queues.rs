@@ -1,7 +1,7 @@
 //! Lists, pauses and limits queues, and pauses the whole cluster. None of this changes a task.
 
 use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{Mutation, Reply, Request};
 use dtask_core::namespace;
 use dtask_core::spec::draft::check_name;
 use dtask_core::state::Missed;
@@ -95,7 +95,7 @@ impl Api {
     ) -> Result<v1::Cluster, Fault> {
         let resumed = match missed(request.missed, Missed::Run)? {
             Missed::Run => self.set_valve("", None).await,
-            Missed::Skip => self.ask_about_queue(Request::SkipAhead).await,
+            Missed::Skip => self.ask_about_queue(Request::Mutate(Mutation::SkipAhead)).await,
         };
         let resumed = self.cluster_after(resumed).await;
         let forward = |channel| async move {
@@ -125,7 +125,7 @@ impl Api {
     async fn set_limit(&self, asked: &v1::LimitQueueRequest) -> Result<v1::Queue, No> {
         check_queue(&asked.name)?;
         let (queue, new) = (asked.name.as_str().into(), limits(asked)?);
-        self.ask_about_queue(Request::Limit { queue, new }).await
+        self.ask_about_queue(Request::Mutate(Mutation::Limit { queue, new })).await
     }
 
     async fn cluster_after(&self, valve: Result<v1::Queue, No>) -> Result<v1::Cluster, No> {
@@ -136,7 +136,8 @@ impl Api {
     /// Pauses a queue, or resumes it if `pause` is `None`. The empty name means the whole cluster.
     async fn set_valve(&self, queue: &str, pause: Option<&str>) -> Result<v1::Queue, No> {
         check_note(pause.unwrap_or_default())?;
-        let question = Request::Valve { queue: queue.into(), pause: pause.map(Into::into) };
+        let question =
+            Request::Mutate(Mutation::Valve { queue: queue.into(), pause: pause.map(Into::into) });
         self.ask_about_queue(question).await
     }
 

@@ -1,7 +1,7 @@
 //! Reads and updates the cluster-wide settings.
 
 use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{Mutation, Reply, Request};
 use dtask_core::spec::SettingsDraft;
 use dtask_core::state::SettingsRow;
 use dtask_core::time::Timestamp;
@@ -35,7 +35,9 @@ impl Api {
             reset: &request.reset,
         };
         let update = draft.check().map_err(|wrong| wrong_fields(&[wrong]))?;
-        let updated = self.ask_for_settings(Request::UpdateSettings(Box::new(update))).await;
+        let updated = self
+            .ask_for_settings(Request::Mutate(Mutation::UpdateSettings(Box::new(update))))
+            .await;
         let forward = |channel| async move {
             ClusterServiceClient::new(channel).update_settings(self.signed(request)).await
         };

@@ -2,7 +2,7 @@
 //! permissions (P12.1).
 
 use dtask_client::api::{Fault, Reason, when};
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{Mutation, Reply, Request};
 use dtask_core::pass::{Pass, Role};
 use dtask_core::spec::draft::check_name;
 use dtask_core::spec::home::check_namespace;
@@ -43,7 +43,10 @@ impl Api {
         })?;
         let pass = Pass { hash: listener::sha256(&secret), ..asked_for(request)? };
         let name = &request.name;
-        let question = Request::Pass { name: (**name).into(), pass: Some(Box::new(pass.clone())) };
+        let question = Request::Mutate(Mutation::Pass {
+            name: (**name).into(),
+            pass: Some(Box::new(pass.clone())),
+        });
         match self.put(question).await.map_err(named_before)? {
             Reply::Applied { .. } => {}
             reply => return Err(odd(&reply).into()),
@@ -83,7 +86,7 @@ impl Api {
             let detail = format!("access token {name:?} not found");
             return Err(Fault::new(Code::NotFound, Reason::NotFound, detail).into());
         };
-        match self.put(Request::Pass { name: name.into(), pass: None }).await? {
+        match self.put(Request::Mutate(Mutation::Pass { name: name.into(), pass: None })).await? {
             Reply::Applied { .. } => Ok(view(name, pass)),
             reply => Err(odd(&reply).into()),
         }

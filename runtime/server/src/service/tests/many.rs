@@ -1,5 +1,6 @@
 //! Tests of bulk actions against a fake node that has the tasks in memory.
 
+use dtask_core::ask::Mutation;
 use dtask_core::ask::TaskFilter;
 use dtask_core::spec::{Details, Misfire, Overlap, Recurrence, Rule};
 use dtask_core::state::view::PauseView;
@@ -38,10 +39,12 @@ async fn node(
                 Reply::Tasks { tasks, deleted: Vec::new(), next }
             }
             Request::Task { id, .. } => Reply::Task(Box::new(named(&id).expect("it was found"))),
-            Request::Trigger { id, .. } | Request::Cancel { id, .. } => match refuse(&id) {
-                Some(why) => Reply::Rejected(why),
-                None => Reply::Task(Box::new(named(&id).expect("it was found"))),
-            },
+            Request::Mutate(Mutation::Trigger { id, .. } | Mutation::Cancel { id, .. }) => {
+                match refuse(&id) {
+                    Some(why) => Reply::Rejected(why),
+                    None => Reply::Task(Box::new(named(&id).expect("it was found"))),
+                }
+            }
             other => panic!("unexpected request {other:?}"),
         };
         // The caller may have gone.

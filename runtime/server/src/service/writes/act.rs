@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::{Reply, Request, StoredTask};
+use dtask_core::ask::{Mutation, Reply, Request, StoredTask};
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::spec::home::check_whole_id;
@@ -72,7 +72,7 @@ impl Api {
     pub async fn delete_task(&self, mut request: v1::DeleteTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id]);
         let (id, cancel) = (&*request.id, request.cancel);
-        let question = |past| Request::Delete { id: id.into(), cancel, past };
+        let question = |past| Request::Mutate(Mutation::Delete { id: id.into(), cancel, past });
         let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
                       `?cancel=true`";
         let deleted = self.act(id, question).await.map_err(|no| no.with(Reason::Running, remedy));
@@ -95,16 +95,18 @@ impl Api {
         }
         let (table, recalled) = Box::pin(self.for_further_run(id, wish, own.all_steps)).await?;
         let payload = payload.or(table);
-        let question = |past, stored_run| Request::Trigger {
-            id: id.into(),
-            wish,
-            beside,
-            payload: payload.clone(),
-            recalled: recalled.clone(),
-            request: request.clone(),
-            retry,
-            past,
-            stored_run,
+        let question = |past, stored_run| {
+            Request::Mutate(Mutation::Trigger {
+                id: id.into(),
+                wish,
+                beside,
+                payload: payload.clone(),
+                recalled: recalled.clone(),
+                request: request.clone(),
+                retry,
+                past,
+                stored_run,
+            })
         };
         let remedy = "wait for the current run to finish or cancel it, then try again";
         // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
@@ -238,12 +240,12 @@ impl Api {
     }
 
     async fn cancel(&self, request: &v1::CancelTaskRequest) -> Result<v1::Task, No> {
-        let question = Request::Cancel {
+        let question = Request::Mutate(Mutation::Cancel {
             id: request.id.as_str().into(),
             run: request.run.map(RunNumber),
             request: checked(&request.request_id)?,
             retry: request.retry,
-        };
+        });
         match self.act_on_live(&request.id, question).await {
             Err(No::Refused(fault)) => Ok(self.cancelled_before(request, fault).await?),
             done => done,

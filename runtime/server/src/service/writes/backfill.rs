@@ -5,7 +5,7 @@
 //! between.
 
 use dtask_client::api::Fault;
-use dtask_core::ask::{Request, Stretch};
+use dtask_core::ask::{Mutation, Request, Stretch};
 use dtask_core::limits;
 use dtask_core::spec::draft::check_moment;
 use dtask_core::spec::schedule::{Clock, Clockwork};
@@ -47,11 +47,13 @@ impl Api {
     async fn backfill(&self, asked: &v1::BackfillTaskRequest) -> Result<v1::Task, No> {
         let range = range(asked)?;
         let request = checked(&asked.request_id)?;
-        let question = |range| Request::Backfill {
-            id: asked.id.as_str().into(),
-            range,
-            request: request.clone(),
-            retry: asked.retry,
+        let question = |range| {
+            Request::Mutate(Mutation::Backfill {
+                id: asked.id.as_str().into(),
+                range,
+                request: request.clone(),
+                retry: asked.retry,
+            })
         };
         let Some(range) = range else {
             return self.act_on_live(&asked.id, question(None)).await;

@@ -5,7 +5,7 @@
 //! merged again.
 
 use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::{Rejection, Request, Seen};
+use dtask_core::ask::{Mutation, Rejection, Request, Seen};
 use dtask_core::id::Serial;
 use dtask_core::state::Missed;
 use dtask_proto::v1;
@@ -47,7 +47,7 @@ impl Api {
                 return Err(No::Refused(rejected(Rejection::Revision { is })));
             }
             let seen = Seen { serial: Some(Serial(held.incarnation)), revision: Some(is) };
-            let question = Request::Update { task: Box::new(task), seen };
+            let question = Request::Mutate(Mutation::Update { task: Box::new(task), seen });
             match self.act_on_live(id, question).await {
                 Err(No::Refused(fault)) if fault.is(Reason::RevisionMismatch) => {}
                 done => return done,
@@ -60,7 +60,7 @@ impl Api {
     pub async fn pause_task(&self, mut request: v1::PauseTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id]);
         let (id, note) = (&*request.id, &*request.note);
-        let question = Request::Pause { id: id.into(), note: note.into() };
+        let question = Request::Mutate(Mutation::Pause { id: id.into(), note: note.into() });
         let paused = match check_note(note) {
             Ok(()) => self.act_on_live(id, question).await,
             Err(wrong) => Err(wrong.into()),
@@ -76,7 +76,10 @@ impl Api {
         let id = &*request.id;
         let resumed = match missed(request.missed, Missed::Skip) {
             Ok(missed) => {
-                self.act(id, |past| Request::Resume { id: id.into(), missed, past }).await
+                self.act(id, |past| {
+                    Request::Mutate(Mutation::Resume { id: id.into(), missed, past })
+                })
+                .await
             }
             Err(wrong) => Err(wrong.into()),
         };

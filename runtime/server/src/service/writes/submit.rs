@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::{Accepted, Rejection, Reply, Request};
+use dtask_core::ask::{Accepted, Mutation, Rejection, Reply, Request};
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
 use dtask_proto::v1;
@@ -212,7 +212,10 @@ impl Api {
     /// before.
     async fn claim(&self, key: &Idempotency, content: u64) -> Result<bool, No> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
-        match self.put(Request::Claim { request: request.into(), content }).await? {
+        match self
+            .put(Request::Mutate(Mutation::Claim { request: request.into(), content }))
+            .await?
+        {
             Reply::Claimed { before } => Ok(before),
             reply => Err(No::Refused(odd(&reply))),
         }
