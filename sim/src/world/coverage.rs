@@ -251,7 +251,7 @@ macro_rules! cover_leaves {
 
 cover_leaves! {
     bool, u8, u16, u32, u64, i32, Timestamp, Token, Serial, RunNumber, NodeId, Incarnation, Trace,
-    Box<str>, std::sync::Arc<str> => |value| *value != Default::default();
+    Box<str>, std::sync::Arc<str> => |value| *value != Self::default();
     TaskStatus, Member, RunInput => |_| true;
 }
 

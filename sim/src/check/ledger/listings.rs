@@ -135,7 +135,7 @@ impl Ledger {
             rate == &limits.rate,
             per_key == &Some(limits.per_key).filter(|most| *most != u32::MAX),
             running == &open,
-            ready == &types.iter().map(|of_type| of_type.ready).sum(),
+            ready == &types.iter().map(|of_type| of_type.ready).sum::<u64>(),
             held == &holds.into_iter().find(|(holds, _)| *holds).map(|(_, code)| code),
         );
         let (mut most, mut least) = (0, 0);
