@@ -36,7 +36,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(3);
 
 /// A client for the gRPC API that finds a responsive node and retries requests where that is safe.
 ///
-/// It can be shared between threads and tokio runtimes, and connects on its first request.
+/// It connects on its first request, and the tokio runtime of that request must keep running.
 #[derive(Debug)]
 pub struct ClusterClient {
     servers: Mutex<ServerList>,

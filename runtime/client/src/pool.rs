@@ -1,6 +1,6 @@
 //! The open connections of a client, and the gRPC stubs that use them.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,13 +14,10 @@ use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use tonic::transport::Endpoint;
 
 use crate::cause::cause;
-use crate::net::{Channel, ClientConfig, RuntimeId, current_runtime, socket_of};
+use crate::net::{Channel, ClientConfig, socket_of};
 
 /// A connection that is idle this long is pinged, and closed after as long without a reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Enough for one runtime per core and a few nodes. Beyond it the oldest connection is dropped, so
-/// those of runtimes that have shut down do not accumulate.
-const CONNECTIONS_MAX: usize = 512;
 
 /// The gRPC services of one node, with which a request is sent once.
 #[derive(Clone, Debug)]
@@ -35,26 +32,11 @@ pub struct Services {
     pub again: bool,
 }
 
-/// One connection for each node and tokio runtime. The runtime that opens a connection also drives
-/// it, so a request from another runtime would hang while the first one is idle.
+/// One connection for each node, which the tokio runtime that opened it drives.
 #[derive(Debug)]
 pub(crate) struct ConnectionPool {
     pub(crate) config: ClientConfig,
-    /// Ordered from oldest to newest.
-    entries: Mutex<VecDeque<PoolEntry>>,
-}
-
-#[derive(Debug)]
-struct PoolEntry {
-    runtime: RuntimeId,
-    server: Box<str>,
-    services: Services,
-}
-
-impl PoolEntry {
-    fn is_for(&self, server: &str) -> bool {
-        *self.server == *server && self.runtime == current_runtime()
-    }
+    entries: Mutex<BTreeMap<Box<str>, Services>>,
 }
 
 impl ConnectionPool {
@@ -62,25 +44,18 @@ impl ConnectionPool {
         Self { config, entries: Mutex::default() }
     }
 
-    /// Returns the services of `server`, and connects first if this runtime has no connection to it.
+    /// Returns the services of `server`, and connects first if necessary.
     pub(crate) async fn get(&self, server: &str) -> Result<Services, String> {
-        if let Some(entry) = self.entries().iter().find(|entry| entry.is_for(server)) {
-            return Ok(entry.services.clone());
+        if let Some(services) = self.entries().get(server) {
+            return Ok(services.clone());
         }
         let services = Services::new(self.connect(server).await?);
-        // A concurrent request may have connected too.
-        self.remove(server);
-        let mut entries = self.entries();
-        if entries.len() >= CONNECTIONS_MAX {
-            entries.pop_front();
-        }
-        let (runtime, server) = (current_runtime(), server.into());
-        entries.push_back(PoolEntry { runtime, server, services: services.clone() });
+        self.entries().insert(server.into(), services.clone());
         Ok(services)
     }
 
     pub(crate) fn remove(&self, server: &str) {
-        self.entries().retain(|entry| !entry.is_for(server));
+        self.entries().remove(server);
     }
 
     pub(crate) fn clear(&self) {
@@ -97,7 +72,7 @@ impl ConnectionPool {
         self.config.dial(endpoint, socket).await.map_err(|error| cause(&error))
     }
 
-    fn entries(&self) -> MutexGuard<'_, VecDeque<PoolEntry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<Box<str>, Services>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -25,12 +25,13 @@ use crate::accepted::Accepted;
 use crate::error::Error;
 use crate::middleware::submit::Layer;
 use crate::middleware::{NextSubmit, Submission};
+use crate::runtime::BackgroundRuntime;
 use crate::target::Target;
 
 /// A client for submitting and managing tasks in a DTask cluster.
 ///
-/// Clones share their connections, and can be used on any tokio runtime that has I/O and time
-/// enabled.
+/// Clones share their connections. A background thread drives them, so you can use a client on any
+/// executor.
 ///
 /// Each request looks for a leader for up to 30 seconds. If a
 /// response is lost, the client repeats the request in a way that the cluster applies only once.
@@ -40,6 +41,7 @@ use crate::target::Target;
 pub struct Client {
     /// `AssertUnwindSafe`, here and below, keeps `Client` unwind safe.
     pub(crate) cluster: Arc<AssertUnwindSafe<ClusterClient>>,
+    runtime: BackgroundRuntime,
     /// The test kit's simulated clock, which replaces the system clock.
     #[cfg(feature = "testing")]
     pub(crate) calendar: Option<Calendar>,
@@ -66,7 +68,7 @@ impl Client {
     /// the client authenticates with the token in that access file.
     ///
     /// # Errors
-    /// - `SETUP` if the access file is unreadable or invalid.
+    /// - `SETUP` if the access file is unreadable or invalid, or the background thread cannot start.
     /// - `FIELD_INVALID` if `DTASK_NAMESPACE` is not a valid name.
     pub fn new(servers: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
         Self::builder().servers(servers).build()
@@ -82,14 +84,16 @@ impl Client {
         ClientBuilder(Target::default())
     }
 
-    pub(crate) fn with_config(servers: &[String], config: ClientConfig) -> Self {
+    pub(crate) fn with_config(servers: &[String], config: ClientConfig) -> Result<Self, Error> {
+        let runtime = BackgroundRuntime::get().map_err(Error::setup)?;
         let cluster = Arc::new(AssertUnwindSafe(ClusterClient::new(servers, config)));
-        Self {
+        Ok(Self {
             cluster,
+            runtime,
             #[cfg(feature = "testing")]
             calendar: None,
             middleware: Arc::default(),
-        }
+        })
     }
 
     /// Adds middleware that wraps each [`Client::submit`] and [`Client::submit_many`]. The first
@@ -129,7 +133,25 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.cluster.call(Duration::ZERO, repeat, request).await.map_err(Error::request)
+        self.call_with_wait(Duration::ZERO, repeat, request).await
+    }
+
+    /// Like [`Client::call`], for a request that the node may hold for `wait`.
+    async fn call_with_wait<T: Send, F>(
+        &self,
+        wait: Duration,
+        repeat: Repeat,
+        request: impl Fn(Services) -> F + Sync,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
+        self.runtime.run(self.cluster.call(wait, repeat, request)).await.map_err(Error::request)
+    }
+
+    /// Handles the status that ended a stream. Succeeds if the caller should open the stream again.
+    async fn stream_failed(&self, status: &Status) -> Result<(), Error> {
+        self.runtime.run(self.cluster.stream_failed(status)).await.map_err(Error::request)
     }
 
     pub(crate) fn now(&self) -> Timestamp {
@@ -170,6 +192,6 @@ impl ClientBuilder {
     /// The same as for [`Client::new`].
     pub fn build(self) -> Result<Client, Error> {
         let (servers, config) = self.0.resolve()?;
-        Ok(Client::with_config(&servers, config))
+        Client::with_config(&servers, config)
     }
 }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtask_client::SendError;
-use dtask_client::api::Fault;
-use dtask_server::convert::spec;
+use dtask_client::api::{Fault, Reason};
 use dtask_worker::TaskError;
 
 use crate::{Accepted, time};
@@ -114,7 +113,8 @@ impl Error {
     }
 
     pub(crate) fn field(wrong: dtask_core::spec::FieldError) -> Self {
-        Self::refused(spec::wrong_fields(&[wrong]))
+        let error = Self::refused(Fault::invalid(&wrong.field, wrong.detail, wrong.hint));
+        Self { reason: Reason::from(wrong.reason).word().to_owned(), ..error }
     }
 
     /// Prefixes the message with the part of the request that caused the error.

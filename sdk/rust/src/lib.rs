@@ -15,6 +15,7 @@ mod json;
 pub mod middleware;
 mod new_task;
 pub mod options;
+mod runtime;
 mod schedule;
 mod target;
 mod task;

@@ -59,7 +59,7 @@ impl Scheduler {
         let config = node.config().map_err(Error::setup)?;
         let (running, calendar) = node::start_skipping(config, moment).map_err(Error::setup)?;
         let servers = vec![running.grpc.to_string()];
-        let mut client = Client::with_config(&servers, ClientConfig::default());
+        let mut client = Client::with_config(&servers, ClientConfig::default())?;
         client.calendar = Some(calendar.clone());
         let mut kit = Self { client, calendar, worker: JoinSet::new(), node };
         kit.node.running = Some(running);

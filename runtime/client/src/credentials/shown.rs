@@ -74,7 +74,11 @@ impl Shown {
     /// reloaded.
     pub fn trouble(&self) -> Option<String> {
         let current = self.current();
-        let (first, last) = validity(current.pair.cert.first()?).unwrap_or((0, u64::MAX));
+        let Some((first, last)) = validity(current.pair.cert.first()?) else {
+            return Some(
+                "has dates that cannot be parsed, so its expiry is not monitored".to_owned(),
+            );
+        };
         let now = UnixTime::now().as_secs();
         if now + WARNING.as_secs().min(last.saturating_sub(first) / 4) < last {
             return current.stale.as_ref().map(|why| {

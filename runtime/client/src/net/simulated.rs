@@ -24,13 +24,6 @@ impl ClientConfig {
     }
 }
 
-/// The simulator has a single runtime.
-pub(crate) type RuntimeId = u8;
-
-pub(crate) const fn current_runtime() -> RuntimeId {
-    0
-}
-
 /// A simulation must not depend on the id of the process that runs it.
 pub(crate) const fn retry_seed() -> u64 {
     1

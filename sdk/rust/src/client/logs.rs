@@ -85,9 +85,7 @@ impl Reader {
                     return Ok(Some(chunk));
                 }
                 Ok(None) => return Ok(None),
-                Err(status) => {
-                    self.client.cluster.stream_failed(&status).await.map_err(Error::request)?
-                }
+                Err(status) => self.client.stream_failed(&status).await?,
             }
         }
     }
@@ -98,10 +96,10 @@ async fn open(
     request: &v1::StreamLogsRequest,
 ) -> Result<Streaming<v1::LogChunk>, Error> {
     let wait = if request.follow { FOLLOW_WAIT } else { Duration::ZERO };
-    let opened = client
-        .cluster
-        .call(wait, Repeat::Read, async |mut to| to.tasks.stream_logs(request.clone()).await);
-    opened.await.map_err(Error::request)
+    let opened = client.call_with_wait(wait, Repeat::Read, async |mut to| {
+        to.tasks.stream_logs(request.clone()).await
+    });
+    opened.await
 }
 
 /// Decodes UTF-8 whose characters may be split between chunks.

@@ -149,10 +149,10 @@ impl Client {
         loop {
             let request =
                 v1::WaitTaskRequest { id: id.to_owned(), run, timeout, include_execution };
-            let response = self
-                .cluster
-                .call(WAIT, Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await);
-            let response = response.await.map_err(Error::request)?;
+            let response = self.call_with_wait(WAIT, Repeat::Read, async |mut to| {
+                to.tasks.wait_task(request.clone()).await
+            });
+            let response = response.await?;
             if let Some(task) = response.task.filter(|_| response.done) {
                 return Ok((task, response.execution));
             }

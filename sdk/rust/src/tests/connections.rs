@@ -1,7 +1,10 @@
-//! Clients with their own credentials and namespaces, and one client on several tokio runtimes.
+//! Clients with their own credentials and namespaces, and one client on several executors.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
 
 use dtask_client::ClientConfig;
 use dtask_client::credentials::keys;
@@ -13,7 +16,7 @@ use tokio::runtime::Builder;
 
 use super::{HALVE, NEW_YEAR, halve, start};
 use crate::testing::TempNode;
-use crate::{Client, Error, ErrorKind, Worker};
+use crate::{Client, Error, Worker};
 
 /// Creates an access token, and returns the path of its access file.
 async fn access_file(
@@ -43,7 +46,7 @@ async fn clients_in_one_process_have_their_own_tokens_and_namespaces() -> Result
     let running =
         node::start(ServeConfig { proof: Some(proof), ..config }).map_err(Error::setup)?;
     let servers = [secured.running.insert(running).grpc.to_string()];
-    let admin = Client::with_config(&servers, admin);
+    let admin = Client::with_config(&servers, admin)?;
     let submit = access_file(&secured, &admin, v1::AccessRole::Submit).await?;
     let read = access_file(&secured, &admin, v1::AccessRole::Read).await?;
     let work = access_file(&secured, &admin, v1::AccessRole::Worker).await?;
@@ -52,9 +55,9 @@ async fn clients_in_one_process_have_their_own_tokens_and_namespaces() -> Result
     let (shop, mail, reader) =
         (client(&submit, "shop")?, client(&submit, "mail")?, client(&read, "mail")?);
     let task = shop.submit(HALVE.with(8).id("a")).await?;
-    assert_eq!(reader.get("a").await.expect_err("another namespace").kind(), ErrorKind::NotFound);
     assert!(mail.submit(HALVE.with(6).id("a")).await?.created());
     assert_eq!(reader.get("a").await?.payload::<u32>()?, 6);
+    assert_eq!(shop.get("a").await?.payload::<u32>()?, 8);
     assert_eq!(reader.cancel("a").await.expect_err("a read token").reason(), "FORBIDDEN");
     let anonymous = Client::new(servers)?.get("a").await.expect_err("no token");
     assert!(anonymous.to_string().contains("requires authentication"), "{anonymous}");
@@ -68,17 +71,31 @@ async fn clients_in_one_process_have_their_own_tokens_and_namespaces() -> Result
     Ok(())
 }
 
-#[test]
-fn client_works_on_one_runtime_while_others_are_idle_or_gone() -> Result<(), Error> {
-    let runtime = || Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let idle = runtime();
-    let (kit, _ran) = idle.block_on(start(NEW_YEAR))?;
-    for _ in 0..2 {
-        let delete =
-            async { tokio::time::timeout(Duration::from_secs(9), kit.client().delete("a")).await };
-        // A resent delete would succeed, so this also shows that no dead connection was tried.
-        let deleted = runtime().block_on(delete).expect("no wait for the idle runtime");
-        assert_eq!(deleted.expect_err("no such task").kind(), ErrorKind::NotFound);
+/// Runs a future without any tokio runtime.
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
     }
+    let (waker, mut future) = (Waker::from(Arc::new(Unpark(thread::current()))), pin!(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
+        }
+    }
+}
+
+#[test]
+fn client_works_on_any_executor_while_its_first_runtime_is_idle() -> Result<(), Error> {
+    let idle = Builder::new_current_thread().enable_all().build().map_err(Error::setup)?;
+    let (kit, _ran) = idle.block_on(start(NEW_YEAR))?;
+    let without_drivers = Builder::new_current_thread().build().map_err(Error::setup)?;
+    let (connected, fresh) = (kit.client(), Client::new([kit.address()])?);
+    assert!(block_on(fresh.submit(HALVE.with(2).id("a")))?.created());
+    assert!(block_on(connected.submit(HALVE.with(2).id("b")))?.created());
+    assert!(!without_drivers.block_on(connected.submit(HALVE.with(2).id("a")))?.created());
     Ok(())
 }

@@ -38,7 +38,7 @@ impl Proxy {
             }
         });
         Ok(Self {
-            client: Client::with_config(&[address.to_string()], Default::default()),
+            client: Client::with_config(&[address.to_string()], Default::default())?,
             faults,
             _listener: tasks,
         })

@@ -10,7 +10,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-pub(crate) use tokio::runtime::Id as RuntimeId;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Endpoint, Error};
 use tower::service_fn;
@@ -63,10 +62,6 @@ impl ClientConfig {
         let endpoint = endpoint.max_frame_size(FRAME_BYTES).keep_alive_timeout(PONG_MAX);
         Ok(Channel::new(endpoint.connect_with_connector(connector).await?, self.headers.clone()))
     }
-}
-
-pub(crate) fn current_runtime() -> RuntimeId {
-    tokio::runtime::Handle::current().id()
 }
 
 /// Seeds the jitter that spreads the retries of many processes.
