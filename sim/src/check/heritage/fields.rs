@@ -89,7 +89,12 @@ impl Comparison<'_> {
         let has_finished = runs.iter().any(|run| run.finished_at == now)
             || [view.last_success_at, view.last_failure_at].contains(&now);
         let is_warned = self.warnings.iter().any(|line| line.starts_with(&format!("task {id}:")));
-        if is_warned || has_finished && may_have_conditions(known) {
+        // A schedule without a next fire time ends if history lacks the rows of its unfinished runs.
+        let has_no_work = source == Source::History
+            && view.finished_at == now
+            && (recurrence.is_some() && next_run_at.is_none() && paused.is_none())
+            && self.unfinished_runs(known, last_run.as_ref(), source).next().is_none();
+        if is_warned || has_no_work || has_finished && may_have_conditions(known) {
             return Ok(());
         }
         same!(id, view, last_success_at, last_failure_at, consecutive_failures);
