@@ -8,27 +8,27 @@ use std::time::Duration;
 
 use dtask_core::frame::Hello;
 use dtask_core::id::{IndexKey, InstanceId, SessionId};
-use dtask_core::leader::dispatch::{Floor, pair};
+use dtask_core::leader::dispatch::{SlotPool, pair};
 use dtask_core::leader::workers::sessions::Sessions;
 use dtask_core::limits::{ENTRY_COMMANDS_MAX, LEASE_TTL};
 use dtask_core::machine::Outbox;
-use dtask_core::spec::{About, Backoff, Profile, Retry};
+use dtask_core::spec::{Backoff, Profile, RetryPolicy, TaskMetadata};
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::{
-    Applied, Becomes, Changes, Command, Create, NewLimits, Open, Start, State,
+    Applied, Changes, Command, Create, LimitsPatch, Open, Patch, Start, State,
 };
 use dtask_core::time::{Instant, Timestamp};
 
 const NOW: Instant = Instant::from_micros(0);
 const START: Timestamp = Timestamp::from_seconds(1_000_000);
 /// The kernel counts CPU time in ticks, so each case runs for many of them.
-const LONG: Duration = Duration::from_millis(500);
+const CASE_DURATION: Duration = Duration::from_millis(500);
 
 fn profile(queue: &str) -> Profile {
     Profile {
         kind: "resize".into(),
         queue: queue.into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 3,
             backoff: Backoff::Exponential,
             backoff_base_ms: 1_000,
@@ -38,13 +38,13 @@ fn profile(queue: &str) -> Profile {
         run_timeout_ms: 60_000,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     }
 }
 
 /// Builds a state with `queues` queues of `runs` runs each, and an optional concurrency limit.
-fn state(queues: usize, runs: usize, most: Option<u32>) -> State {
+fn state(queues: usize, runs: usize, concurrency: Option<u32>) -> State {
     let (mut state, mut changes, mut index) =
         (State::new(IndexKey([3; 16])), Changes::default(), 0);
     let mut apply = |entry: EntryBuilder| {
@@ -64,18 +64,19 @@ fn state(queues: usize, runs: usize, most: Option<u32>) -> State {
                     payload: b"",
                     profile,
                     priority: (run % 10) as u8,
-                    retry: false,
+                    is_resend: false,
                     start: Start::Ready,
                     open: None,
-                    recalled: Vec::new(),
+                    archived_upstreams: Vec::new(),
                     trace: "",
                 }));
             }
             apply(entry);
         }
-        if let Some(most) = most {
+        if let Some(concurrency) = concurrency {
             let mut entry = EntryBuilder::new(1, START);
-            let new = NewLimits { concurrency: Becomes::Is(most), ..NewLimits::default() };
+            let new =
+                LimitsPatch { concurrency: Patch::Set(concurrency), ..LimitsPatch::default() };
             entry.push(&Command::Limit { queue: &name, new });
             apply(entry);
         }
@@ -85,17 +86,17 @@ fn state(queues: usize, runs: usize, most: Option<u32>) -> State {
 
 fn create(id: &str, priority: u8) -> Command<'_> {
     let (name, payload, start) = ("", &b""[..], Start::Ready);
-    let (profile, retry, open) = (0, false, None);
+    let (profile, is_resend, open) = (0, false, None);
     Command::Create(Create {
         id,
         name,
         payload,
         profile,
         priority,
-        retry,
+        is_resend,
         start,
         open,
-        recalled: Vec::new(),
+        archived_upstreams: Vec::new(),
         trace: "",
     })
 }
@@ -138,7 +139,7 @@ fn many_keys(keys: usize, runs: usize) -> State {
         state.apply(index, &entry.finish(), &mut changes).expect("the level is ours");
     };
     let mut entry = EntryBuilder::new(1, START);
-    let new = NewLimits { per_key: Becomes::Is(1), ..NewLimits::default() };
+    let new = LimitsPatch { per_key: Patch::Set(1), ..LimitsPatch::default() };
     entry.push(&Command::Limit { queue: "queue", new });
     apply(entry);
     for first in (0..runs).step_by(ENTRY_COMMANDS_MAX) {
@@ -183,12 +184,12 @@ fn cpu() -> Duration {
 }
 
 fn measure(name: &str, state: &State) {
-    let (mut sessions, mut floor) = (workers(), Floor::default());
+    let (mut sessions, mut slots) = (workers(), SlotPool::default());
     let (begun, mut plans) = (cpu(), 0);
-    while cpu() - begun < LONG {
+    while cpu() - begun < CASE_DURATION {
         for _ in 0..100 {
-            floor.renew(NOW, &mut sessions);
-            let (pairings, _) = pair(START, state, (&mut floor, &sessions), ENTRY_COMMANDS_MAX);
+            slots.refresh(NOW, &mut sessions);
+            let (pairings, _) = pair(START, state, (&mut slots, &sessions), ENTRY_COMMANDS_MAX);
             assert_eq!(black_box(pairings).len(), 10);
         }
         plans += 100;
@@ -204,8 +205,8 @@ fn main() {
         ("1,000 queues, 10 runs each", 1_000, 10, None),
         ("1,000 queues, 10 runs each, a limit of 10 each", 1_000, 10, Some(10)),
     ];
-    for (name, queues, runs, most) in cases {
-        measure(name, &state(queues, runs, most));
+    for (name, queues, runs, concurrency) in cases {
+        measure(name, &state(queues, runs, concurrency));
     }
     for (name, keys) in [("1,000", 1_000), ("100,000", 100_000)] {
         measure(&format!("{name} keys, 1,000,000 runs"), &many_keys(keys, 1_000_000));

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group};
 use dtask_core::id::{IndexKey, InstanceId, Slot, Token};
 use dtask_core::limits::ENTRY_COMMANDS_MAX;
-use dtask_core::spec::{About, AttemptOutcome, Backoff, Profile, Retry};
+use dtask_core::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy, TaskMetadata};
 use dtask_core::state::command::entry::{EntryBuilder, EntryRef};
-use dtask_core::state::snapshot::Loader;
+use dtask_core::state::snapshot::SnapshotLoader;
 use dtask_core::state::{Applied, Changes, Close, Command, Create, Open, Start, State};
 use dtask_core::time::Timestamp;
 
@@ -24,12 +24,12 @@ const WORKER: InstanceId = InstanceId(1);
 const START: Timestamp = Timestamp::from_seconds(1_000_000);
 
 /// An allocator that counts the bytes currently allocated.
-struct Counting;
+struct CountingAllocator;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: every call is handed to `System` unchanged; the counter does not touch the memory.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(layout.size(), Ordering::Relaxed);
         // SAFETY: the caller upholds `alloc`'s contract.
@@ -44,13 +44,13 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn profile() -> Profile {
     Profile {
         kind: "resize".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 3,
             backoff: Backoff::Exponential,
             backoff_base_ms: 1_000,
@@ -60,20 +60,20 @@ fn profile() -> Profile {
         run_timeout_ms: 60_000,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     }
 }
 
 /// A state, with helpers that build and apply entries.
-struct Bench {
+struct StateBench {
     state: State,
     index: u64,
     changes: Changes,
     created: u64,
 }
 
-impl Bench {
+impl StateBench {
     fn new() -> Self {
         let state = State::new(IndexKey([3; 16]));
         let mut bench = Self { state, index: 0, changes: Changes::default(), created: 0 };
@@ -111,10 +111,10 @@ impl Bench {
                 payload: &[7; 100],
                 profile,
                 priority: 5,
-                retry: false,
+                is_resend: false,
                 start: start(self.created),
                 open: None,
-                recalled: Vec::new(),
+                archived_upstreams: Vec::new(),
                 trace: "",
             }));
         }
@@ -129,7 +129,7 @@ impl Bench {
     }
 
     /// Takes `count` tasks from submit to stored in history, in entries of `count` commands.
-    fn live(&mut self, count: usize) {
+    fn run_lifecycles(&mut self, count: usize) {
         let submit = self.creates(count, |_| Start::Ready);
         self.apply(&submit);
         let mut opens = EntryBuilder::new(1, START);
@@ -203,17 +203,17 @@ fn timed(iterations: u64, mut call: impl FnMut()) -> Duration {
 
 /// A memory measurement: its name, each task's start time, and whether history has stored the
 /// tasks.
-type Kind = (&'static str, fn(u64) -> Start, bool);
+type MemoryCase = (&'static str, fn(u64) -> Start, bool);
 
-fn weigh() {
-    let kinds: [Kind; 3] = [
+fn measure_memory() {
+    let kinds: [MemoryCase; 3] = [
         ("waiting, stored", later, true),
         ("waiting, not stored", later, false),
         ("ready, stored", |_| Start::Ready, true),
     ];
     for (name, start, stored) in kinds {
         let (held, before) = (HELD.load(Ordering::Relaxed), resident());
-        let mut bench = Bench::new();
+        let mut bench = StateBench::new();
         bench.submit(TASKS, start);
         if stored {
             bench.store_all();
@@ -230,8 +230,8 @@ fn weigh() {
 }
 
 /// Prints the longest pauses with a million tasks, which averages hide.
-fn pauses() {
-    let mut bench = Bench::new();
+fn measure_pauses() {
+    let mut bench = StateBench::new();
     let mut worst = Duration::ZERO;
     for _ in 0..TASKS / ENTRY_COMMANDS_MAX {
         let entry = bench.creates(ENTRY_COMMANDS_MAX, later);
@@ -252,7 +252,7 @@ fn pauses() {
         }
     }
     println!("snapshot walk: {:?} in all, longest step of 256 KiB {worst:?}", cpu() - begun);
-    let (mut loader, begun) = (Loader::new(), cpu());
+    let (mut loader, begun) = (SnapshotLoader::new(), cpu());
     for piece in &stream {
         loader.push(piece).expect("it is whole");
     }
@@ -268,15 +268,15 @@ fn pauses() {
     println!("waking {TASKS} tasks, 1,000 an entry: {:?}", cpu() - begun);
 }
 
-fn lives(criterion: &mut Criterion) {
-    weigh();
-    pauses();
+fn lifecycles(criterion: &mut Criterion) {
+    measure_memory();
+    measure_pauses();
     let mut group = criterion.benchmark_group("life, submit to stored");
     for count in [1, 100, 1_000] {
         group.throughput(Throughput::Elements(count as u64));
-        let mut bench = Bench::new();
+        let mut bench = StateBench::new();
         group.bench_function(format!("{count} a time"), |b| {
-            b.iter_custom(|iterations| timed(iterations, || bench.live(count)))
+            b.iter_custom(|iterations| timed(iterations, || bench.run_lifecycles(count)))
         });
     }
     group.finish();
@@ -284,7 +284,7 @@ fn lives(criterion: &mut Criterion) {
 
 fn timers(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("timers among a million");
-    let mut bench = Bench::new();
+    let mut bench = StateBench::new();
     bench.submit(TASKS, later);
     bench.store_all();
     group.throughput(Throughput::Elements(1_000));
@@ -308,7 +308,7 @@ fn timers(criterion: &mut Criterion) {
 
 fn encoding(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("codec");
-    let mut bench = Bench::new();
+    let mut bench = StateBench::new();
     let entry = bench.creates(1_000, |_| Start::Ready);
     group.throughput(Throughput::Elements(1_000));
     group.bench_function("read 1,000 creates", |b| {
@@ -325,15 +325,15 @@ fn encoding(criterion: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().sample_size(20).measurement_time(Duration::from_secs(3));
-    targets = lives, timers, encoding
+    targets = lifecycles, timers, encoding
 }
 
 /// With `--lives`, runs only 100,000 task lifecycles, for an instruction counter
 /// (docs/internals/profiling.md).
 fn main() {
     if std::env::args().any(|word| word == "--lives") {
-        let mut bench = Bench::new();
-        return (0..1_000).for_each(|_| bench.live(100));
+        let mut bench = StateBench::new();
+        return (0..1_000).for_each(|_| bench.run_lifecycles(100));
     }
     benches();
 }

@@ -4,13 +4,13 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use dtask_core::spec::cron::Calendar;
+use dtask_core::spec::cron::CronSchedule;
 use dtask_core::spec::{DstFold, DstGap};
 use dtask_core::time::Timestamp;
 
 fn main() {
     for expr in ["* * * * *", "*/5 9-17 * * 1-5", "30 2 * * *", "0 0 L * *", "0 0 */29 2 1"] {
-        let parse = || Calendar::parse(expr, "Europe/Paris", DstGap::Auto, DstFold::Auto);
+        let parse = || CronSchedule::parse(expr, "Europe/Paris", DstGap::Auto, DstFold::Auto);
         let start = Instant::now();
         for _ in 0..1_000 {
             let _ = black_box(parse());

@@ -101,11 +101,11 @@ impl<'a> Cursor<'a> {
     /// Reads a 16-bit count and that many values. Fails if the count exceeds `max_len`.
     pub fn list<T>(
         &mut self,
-        most: usize,
+        max_len: usize,
         mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
         let len = usize::from(self.u16()?);
-        if len > most {
+        if len > max_len {
             return Err(DecodeError::Range("a list"));
         }
         (0..len).map(|_| read(self)).collect()
@@ -118,7 +118,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads an optional final field, which is absent if the input has ended.
-    pub fn last<T>(
+    pub fn trailing<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, DecodeError> {
@@ -200,8 +200,8 @@ pub trait Put {
     /// Appends fields that total `N` bytes with a single capacity check. This matters because the
     /// rows of a simple task are encoded about a dozen times during its lifecycle.
     #[inline]
-    fn put_fixed<const N: usize>(&mut self, put: impl FnOnce(&mut Fixed<N>)) {
-        let mut fixed = Fixed { bytes: [0; N], len: 0 };
+    fn put_fixed<const N: usize>(&mut self, put: impl FnOnce(&mut FixedBuf<N>)) {
+        let mut fixed = FixedBuf { bytes: [0; N], len: 0 };
         put(&mut fixed);
         debug_assert_eq!(fixed.len, N);
         self.raw(&fixed.bytes);
@@ -233,12 +233,12 @@ pub trait Put {
 }
 
 /// The stack buffer that [`Put::put_fixed`] fills.
-pub struct Fixed<const N: usize> {
+pub struct FixedBuf<const N: usize> {
     bytes: [u8; N],
     len: usize,
 }
 
-impl<const N: usize> Put for Fixed<N> {
+impl<const N: usize> Put for FixedBuf<N> {
     #[inline]
     fn raw(&mut self, bytes: &[u8]) {
         self.bytes[self.len..][..bytes.len()].copy_from_slice(bytes);

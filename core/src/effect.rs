@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::ask::{Rejection, Reply};
+use crate::api::{Rejection, Reply};
 use crate::consensus::Envelope;
 use crate::frame::LeaderFrame;
+use crate::grant::TokenGrants;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 use crate::log::Persist;
-use crate::pass::Passes;
 use crate::state::AttemptSample;
 use crate::state::outbox::HistoryBatch;
 
@@ -33,7 +33,7 @@ pub enum Effect {
     },
     /// Stream a backup to a client as `Reply::BackupChunk`: first `head`, then the local snapshot
     /// file `index`.
-    Copy {
+    SendBackup {
         ticket: Ticket,
         index: u64,
         head: Bytes,
@@ -52,7 +52,7 @@ pub enum Effect {
         index: u64,
     },
     /// Reply to a client. More replies follow a `Reply::Output` without `end`.
-    Answer {
+    Reply {
         ticket: Ticket,
         reply: Reply,
     },
@@ -76,10 +76,10 @@ pub enum Effect {
     /// Close the history database, because this node no longer leads.
     CloseHistory,
     /// Keep connections to exactly these peers. Try each peer's addresses in order (P13.6).
-    Links(Links),
+    Links(PeerAddresses),
     /// From now on, accept exactly these access tokens (P12.1).
-    Passes(Box<Passes>),
-    Note(Note),
+    SetTokenGrants(Box<TokenGrants>),
+    Note(LogEvent),
     /// Exit the process because the node cannot continue. `reason` is one line that includes the
     /// remedy.
     Halt {
@@ -89,16 +89,16 @@ pub enum Effect {
 
 impl Effect {
     pub(crate) const fn reject(ticket: Ticket, why: Rejection) -> Self {
-        Self::Answer { ticket, reply: Reply::Rejected(why) }
+        Self::Reply { ticket, reply: Reply::Rejected(why) }
     }
 }
 
 /// The candidate gRPC addresses of each peer.
-pub type Links = BTreeMap<NodeId, Vec<Box<str>>>;
+pub type PeerAddresses = BTreeMap<NodeId, Vec<Box<str>>>;
 
 /// An event that operators care about. The host logs it or counts it in the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
+pub enum LogEvent {
     /// This node leads `term` and has applied the term's first entry (P2.4).
     Leading {
         term: u64,
@@ -123,14 +123,14 @@ pub enum Note {
         worker: Box<str>,
     },
     /// A run failed permanently. These events are rate-limited.
-    Failed {
+    RunFailed {
         task: Box<str>,
         run: crate::id::RunNumber,
         attempts: u16,
         /// The error of the last attempt.
         why: Box<str>,
         /// The number of failures that the rate limit suppressed since the previous event.
-        untold: u64,
+        suppressed: u64,
     },
     /// A report with a stale fencing token was refused (S12).
     Fenced {
@@ -143,9 +143,9 @@ pub enum Note {
         index: u64,
     },
     /// This node is unfit to lead and is transferring leadership.
-    HandsOn {
+    TransferringLeadership {
         to: NodeId,
-        why: Unfit,
+        why: UnfitReason,
     },
     /// This node's state differs from that of a majority of the voters (P5.3). Until it restarts,
     /// it serves no requests and never leads. [`DIVERGED`] has the remedy.
@@ -170,7 +170,7 @@ pub const DIVERGED: &str = "this node's state has diverged from the majority, so
 
 /// Why a node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum UnfitReason {
     /// The node's wall clock is more than 1 second from the voters' median (P6.2).
     Clock,
     /// The node's state differs from that of a majority of the voters (P5.3).
@@ -178,16 +178,16 @@ pub enum Unfit {
     /// An fsync takes longer than half the election timeout (P3.9).
     Disk,
     /// The node is being removed from the cluster (P13.2).
-    Leaves,
+    Removed,
 }
 
-impl Unfit {
+impl UnfitReason {
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Clock => "its clock differs from the voters' median by more than 1 second",
             Self::State => "its state has diverged from the majority",
             Self::Disk => "fsync on its disk takes longer than half the election timeout",
-            Self::Leaves => "it is being removed from the cluster",
+            Self::Removed => "it is being removed from the cluster",
         }
     }
 }

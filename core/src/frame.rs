@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
-use crate::spec::Trace;
+use crate::spec::TraceContext;
 use crate::spec::task::defaults;
-use crate::spec::{AttemptOutcome, StopWhy};
+use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::Timestamp;
 
 /// A message from a worker to the leader.
@@ -31,7 +31,7 @@ pub enum WorkerFrame {
     /// Confirms that these attempts' handlers have started, with their start times.
     Started(Vec<(Token, Timestamp)>),
     /// Results of finished attempts. The worker keeps each until it is acknowledged (P7.2).
-    Reports(Vec<Report>),
+    Reports(Vec<AttemptReport>),
     /// A chunk of live output that the leader requested with `Follow`.
     Output {
         token: Token,
@@ -41,7 +41,7 @@ pub enum WorkerFrame {
         /// True if this is the last chunk.
         end: bool,
         /// Set if the chunk is for an attached reader, which applies backpressure to the handler.
-        attached: Option<Kept>,
+        attached: Option<AttachedChunk>,
     },
     /// The worker is shutting down and wants no new attempts.
     Draining,
@@ -73,10 +73,10 @@ impl Progress {
 
 /// Extra information on an output chunk that is sent to an attached reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct AttachedChunk {
     pub pipe: Pipe,
     /// The worker retains all output from this offset on, and resends it on request.
-    pub from: u64,
+    pub retained_from: u64,
 }
 
 /// One of a handler's two output streams.
@@ -111,7 +111,7 @@ pub struct Hello {
 
 /// The result of an attempt, as reported by the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct AttemptReport {
     pub token: Token,
     pub outcome: AttemptOutcome,
     /// When the handler started, by the worker's clock. `None` if it never did or the time is
@@ -138,10 +138,10 @@ pub struct Report {
     pub not_started: bool,
 }
 
-impl Report {
+impl AttemptReport {
     /// Enforces the limits of `limits.rs`. An oversized result fails the attempt permanently, but
     /// the output tail is kept (P7.8).
-    pub fn bound(&mut self) {
+    pub fn enforce_limits(&mut self) {
         if self.output.len() > limits::RESULT_BYTES_MAX {
             self.outcome = AttemptOutcome::Failed;
             self.retryable = false;
@@ -164,15 +164,15 @@ impl Report {
             )
             .into();
         }
-        let asked = self.again_after_ms.filter(|_| self.outcome == AttemptOutcome::Interrupted);
+        let requested = self.again_after_ms.filter(|_| self.outcome == AttemptOutcome::Interrupted);
         if self.outcome == AttemptOutcome::Interrupted {
             // An interruption uses up no attempt, so its results could fill history although no
             // client ever receives them.
             self.output = Bytes::new();
         }
-        self.again_after_ms = asked.map(|ms| ms.min(limits::DURATION_MS_MAX));
-        let asked = self.retry_after_ms.filter(|_| self.outcome == AttemptOutcome::Failed);
-        self.retry_after_ms = asked.map(|ms| ms.min(limits::DURATION_MS_MAX));
+        self.again_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
+        let requested = self.retry_after_ms.filter(|_| self.outcome == AttemptOutcome::Failed);
+        self.retry_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
         if self.error.len() > limits::ERROR_BYTES_MAX {
             let cut = self.error.floor_char_boundary(limits::ERROR_BYTES_MAX);
             self.error = self.error[..cut].into();
@@ -219,7 +219,7 @@ pub enum LeaderFrame {
     Stop {
         token: Token,
         /// Determines the outcome that the worker reports.
-        why: StopWhy,
+        why: StopReason,
     },
     /// Inclusive token ranges of reports that were committed or were stale. The worker forgets
     /// them.
@@ -243,22 +243,25 @@ pub enum LeaderFrame {
 
 impl LeaderFrame {
     /// The approximate size of the frame in memory, in bytes.
-    pub fn weight(&self) -> usize {
-        const REST: usize = 128;
-        REST + match self {
-            Self::Open(attempts) => attempts.iter().map(|it| 2 * REST + it.weight()).sum(),
-            Self::Welcome { extends, .. } | Self::Renewed { extends, .. } => {
-                size_of_val(&**extends)
+    pub fn size_bytes(&self) -> usize {
+        const OVERHEAD: usize = 128;
+        OVERHEAD
+            + match self {
+                Self::Open(attempts) => {
+                    attempts.iter().map(|it| 2 * OVERHEAD + it.size_bytes()).sum()
+                }
+                Self::Welcome { extends, .. } | Self::Renewed { extends, .. } => {
+                    size_of_val(&**extends)
+                }
+                Self::Acknowledged(ranges) => size_of_val(&**ranges),
+                Self::NotLeader { .. }
+                | Self::Refused { .. }
+                | Self::Dismiss
+                | Self::Stop { .. }
+                | Self::Follow { .. }
+                | Self::Unfollow { .. }
+                | Self::Taken { .. } => 0,
             }
-            Self::Acknowledged(ranges) => size_of_val(&**ranges),
-            Self::NotLeader { .. }
-            | Self::Refused { .. }
-            | Self::Dismiss
-            | Self::Stop { .. }
-            | Self::Follow { .. }
-            | Self::Unfollow { .. }
-            | Self::Taken { .. } => 0,
-        }
     }
 }
 
@@ -293,12 +296,12 @@ pub struct Assignment {
     /// The task's tags, ascending by name. A step has those of its workflow.
     pub tags: Vec<(Box<str>, Box<str>)>,
     /// The trace context of the submit. A step has that of its workflow.
-    pub trace: Trace,
+    pub trace: TraceContext,
 }
 
 impl Assignment {
     /// The total size in bytes of the fields that can be large.
-    pub fn weight(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         let tags: usize = self.tags.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.payload.len()
             + self.upstreams.len()

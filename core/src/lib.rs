@@ -9,7 +9,7 @@
 extern crate alloc;
 
 #[cfg(feature = "node")]
-pub mod ask;
+pub mod api;
 pub mod client;
 #[cfg(feature = "node")]
 pub mod consensus;
@@ -17,6 +17,7 @@ pub mod cursor;
 #[cfg(feature = "node")]
 pub mod effect;
 pub mod frame;
+pub mod grant;
 pub mod id;
 #[cfg(feature = "node")]
 pub mod leader;
@@ -28,7 +29,6 @@ pub mod member;
 pub mod namespace;
 #[cfg(feature = "node")]
 pub mod node;
-pub mod pass;
 pub mod rng;
 pub mod seeded_bugs;
 pub mod spec;

@@ -31,7 +31,7 @@ pub const EXPRESSIONS_MAX: usize = 8;
 /// edits, and in one event-loop iteration for fire times. Each takes tens of microseconds, or up to
 /// 0.5 ms if daylight saving skips all its times. A workflow's step table that is checked against
 /// an access token counts as one expression.
-pub const EXPRESSIONS_OF_TURN_MAX: u32 = 128;
+pub const EXPRESSIONS_PER_TURN_MAX: u32 = 128;
 /// Excluded dates of a schedule: a full year.
 pub const EXCEPT_MAX: usize = 366;
 /// The most recent missed fire times that `fire_all` runs. More would be hard to review.
@@ -61,26 +61,26 @@ pub const LIVE_TASKS_MAX: u64 = 10_000_000;
 /// A namespace's quota: a million small tasks, or a tenth of the cluster's limit. Above it, the
 /// namespace accepts no new work. At twice the quota, its fire times are skipped and its steps
 /// fail.
-pub const NAMESPACE_WEIGHT_MAX: u64 = 512 << 20;
+pub const NAMESPACE_QUOTA: u64 = 512 << 20;
 /// The quota charge for a task or run, in addition to its id, name and payload.
-pub const RECORD_WEIGHT: u64 = 512;
+pub const RECORD_COST: u64 = 512;
 /// The quota charge for a schedule that can fire more than once a minute. It limits a namespace to
 /// about 16,000 runs per second, which the history database can sustain.
-pub const FREQUENT_WEIGHT: u64 = 60 * RECORD_WEIGHT;
+pub const FREQUENT_SCHEDULE_COST: u64 = 60 * RECORD_COST;
 /// The quota charge for each combination of queue, type and required labels. Every plan visits each
 /// of them, so the charge limits a namespace to about 5,000.
-pub const CLASS_WEIGHT: u64 = 100 << 10;
+pub const CLASS_COST: u64 = 100 << 10;
 /// Bytes that are proposed but not yet applied. This limits memory and the time to drain.
 pub const INFLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Bytes of assignments that a leader builds in one event-loop iteration: up to 20 ms if all of it
 /// needs JSON escaping.
-pub const HANDOUT_BYTES_MAX: usize = 4 << 20;
+pub const ASSIGNMENT_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// The history outbox, measured by the bytes that its records keep in memory.
 pub const OUTBOX_BYTES_MAX: u64 = 1 << 30;
 /// The smallest useful outbox limit: the largest task and its result fit between 75% and 95% of it.
 pub const OUTBOX_BYTES_MIN: u64 = 16 << 20;
 /// Finished tasks and runs that `--history none` keeps in memory (P9.5).
-pub const ENDED_KEPT: u64 = 10_000;
+pub const FINISHED_KEPT: u64 = 10_000;
 /// Commands in a log entry. With the byte limit, it keeps an event-loop iteration to 1–2 ms (P1.3).
 pub const ENTRY_COMMANDS_MAX: usize = 1_000;
 /// Bytes in a log entry. A larger command gets an entry of its own (P1.3).
@@ -103,7 +103,7 @@ pub const ADDRESS_BYTES_MAX: usize = 264;
 /// A gRPC message. It fits a full log entry or a full batch, with a margin.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// A snapshot chunk on the wire. It must be small enough not to delay heartbeats.
-pub const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
+pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Snapshot bytes that are queued for the disk. Encoding can continue while part of the file is
 /// synced, and a slow disk cannot exhaust memory.
 pub const SNAPSHOT_AHEAD_BYTES_MAX: usize = 16 << 20;
@@ -147,13 +147,13 @@ pub const TOKEN_STREAMS_MAX: usize = 1_000;
 /// Event streams among those: half of what a node accepts on one port.
 pub const TOKEN_EVENTS_MAX: usize = 50;
 /// Concurrent queries of one access token on one node. Each response can be 1 MB.
-pub const TOKEN_QUESTIONS_MAX: usize = 32;
+pub const TOKEN_QUERIES_MAX: usize = 32;
 /// The size of a request that carries no payload.
 pub const PLAIN_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The time limit for a connection's handshake and, in HTTP/1, for the next request's headers.
-pub const HEADERS_MAX: Duration = Duration::from_secs(30);
+pub const HEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for a request body: a full batch over a slow link.
-pub const BODY_MAX: Duration = Duration::from_secs(60);
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Changes in one history transaction: enough to amortize the commit.
 pub const HISTORY_BATCH_CHANGES_MAX: usize = 2_000;
 /// Payload and text bytes in one history transaction. A larger row gets its own. Without this
@@ -209,15 +209,15 @@ pub const NOTE_BYTES_MAX: usize = 1_000;
 /// Queues that are paused at one time. Each is a row that every plan may visit.
 pub const QUEUES_PAUSED_MAX: usize = 10_000;
 /// Access tokens in a cluster. Every node keeps them all in memory.
-pub const PASSES_MAX: usize = 10_000;
+pub const GRANTS_MAX: usize = 10_000;
 /// Task types and queues in the scope of one access token.
-pub const PASS_WORDS_MAX: usize = 100;
+pub const GRANT_SCOPE_MAX: usize = 100;
 /// The largest queue position that is counted for a status query.
 pub const POSITION_MAX: usize = 1_000;
 /// Queues that have their own limits.
-pub const QUEUES_SET_MAX: usize = 10_000;
+pub const QUEUES_LIMITED_MAX: usize = 10_000;
 /// Paused queues in one namespace, and likewise limited queues, so that other namespaces get some.
-pub const QUEUES_OF_NAMESPACE_MAX: usize = 1_000;
+pub const QUEUES_PER_NAMESPACE_MAX: usize = 1_000;
 /// The shortest interval between two starts in a rate-limited queue: 10,000 per second. Higher
 /// rates would be distorted by rounding.
 pub const RATE_GAP_MICROS_MIN: i64 = 100;
@@ -238,15 +238,15 @@ pub const BROADCAST_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// Dependencies of one task.
 pub const UPSTREAMS_MAX: usize = 100;
 /// Runs that depend on one task. All of them are touched when it finishes (P1.5).
-pub const AWAITING_MAX: usize = 1_000;
+pub const DEPENDENTS_MAX: usize = 1_000;
 /// A result that is passed downstream by value. A larger one is passed as its execution id.
-pub const HANDED_BYTES_MAX: usize = 64 << 10;
+pub const UPSTREAM_RESULT_BYTES_MAX: usize = 64 << 10;
 /// All results passed to one run. They are stored in its record and sent to the joining step.
-pub const HANDED_OF_RUN_BYTES_MAX: usize = 1 << 20;
+pub const UPSTREAM_BYTES_PER_RUN_MAX: usize = 1 << 20;
 /// All results that are being passed downstream in a cluster.
-pub const HANDED_ALL_BYTES_MAX: usize = 256 << 20;
+pub const UPSTREAM_BYTES_TOTAL_MAX: usize = 256 << 20;
 /// All results that are being passed downstream in one namespace.
-pub const HANDED_OF_NAMESPACE_BYTES_MAX: usize = HANDED_ALL_BYTES_MAX / 4;
+pub const UPSTREAM_BYTES_PER_NAMESPACE_MAX: usize = UPSTREAM_BYTES_TOTAL_MAX / 4;
 /// Labels that a task requires, and likewise labels that it prefers.
 pub const TASK_LABELS_MAX: usize = 16;
 /// The length of a notification URL.

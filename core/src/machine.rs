@@ -69,14 +69,14 @@ impl<E> Default for Outbox<E> {
 /// The time at which a machine wants to be woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
-    pub at: When,
+    pub at: WakeTime,
     /// The reason, which helps to read the trace of a stuck machine.
     pub why: &'static str,
 }
 
 /// A time on the monotonic clock or on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
+pub enum WakeTime {
     Mono(Instant),
     /// The wall clock can jump, so hosts sleep towards this for at most one second at a time
     /// (P1.4).
@@ -90,13 +90,13 @@ impl Deadline {
     /// How long a host may sleep from `now` before it wakes the machine.
     pub fn sleep_from(&self, now: Now) -> Duration {
         match self.at {
-            When::Mono(at) => at.since(now.mono),
-            When::Wall(at) => at.since(now.wall).min(WALL_SLEEP_MAX),
+            WakeTime::Mono(at) => at.since(now.mono),
+            WakeTime::Wall(at) => at.since(now.wall).min(WALL_SLEEP_MAX),
         }
     }
 
     /// Returns whichever deadline comes first, as seen from `now`.
-    pub fn nearer(self, other: Option<Self>, now: Now) -> Self {
+    pub fn earliest(self, other: Option<Self>, now: Now) -> Self {
         match other {
             Some(other) if other.sleep_from(now) < self.sleep_from(now) => other,
             _ => self,

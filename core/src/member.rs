@@ -15,63 +15,63 @@ pub const REPLACE: &str = "repair the disk (never put back an older copy of the 
 
 /// The inclusive range of feature levels that a release supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Levels {
-    pub from: u32,
-    pub to: u32,
+pub struct FeatureLevels {
+    pub min: u32,
+    pub max: u32,
 }
 
-impl Levels {
+impl FeatureLevels {
     /// The levels that this release supports.
-    pub const OWN: Self = Self { from: FIRST, to: SECOND };
+    pub const SUPPORTED: Self = Self { min: LEVEL_1, max: LEVEL_2 };
 
-    pub const fn know(self, level: u32) -> bool {
-        self.from <= level && level <= self.to
+    pub const fn supports(self, level: u32) -> bool {
+        self.min <= level && level <= self.max
     }
 }
 
 /// The feature level of release 0.1.0.
-pub const FIRST: u32 = 1;
+pub const LEVEL_1: u32 = 1;
 
 /// The level of release 0.2.0. docs/operations/upgrades.md lists what it changes. Level 1 is frozen: any change to
 /// `apply` or to stored bytes must check for this level.
-pub const SECOND: u32 = 2;
+pub const LEVEL_2: u32 = 2;
 
 /// A level that no release has. Tests and simulators raise a cluster to it, to exercise upgrades
 /// before the next real level exists. Its only difference is that the state counts the entries
 /// applied at this level.
-pub const REHEARSAL: u32 = Levels::OWN.to + 1;
+pub const TEST_LEVEL: u32 = FeatureLevels::SUPPORTED.max + 1;
 
 /// The first release that supports `level`.
 pub const fn release(level: u32) -> &'static str {
     match level {
-        FIRST => "0.1.0",
-        SECOND => "0.2.0",
+        LEVEL_1 => "0.1.0",
+        LEVEL_2 => "0.2.0",
         _ => "the next release",
     }
 }
 
-impl Default for Levels {
+impl Default for FeatureLevels {
     fn default() -> Self {
-        Self::OWN
+        Self::SUPPORTED
     }
 }
 
-impl fmt::Display for Levels {
+impl fmt::Display for FeatureLevels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.from == self.to {
-            write!(f, "level {}", self.to)
+        if self.min == self.max {
+            write!(f, "level {}", self.max)
         } else {
-            write!(f, "levels {} to {}", self.from, self.to)
+            write!(f, "levels {} to {}", self.min, self.max)
         }
     }
 }
 
 /// The addresses and feature levels that a node advertises to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
+pub struct NodeInfo {
     /// The gRPC address, as `host:port`.
     pub grpc: Box<str>,
     /// The HTTP address, as `host:port`. Empty if the node serves no HTTP.
     pub http: Box<str>,
-    pub levels: Levels,
+    pub levels: FeatureLevels,
 }

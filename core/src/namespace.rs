@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 
 /// The local queue name that stands for all queues of a namespace.
-pub const ALL: &str = "*";
+pub const WILDCARD: &str = "*";
 
 /// The namespace of `name`, or an empty string if it has none.
 pub fn of(name: &str) -> &str {
@@ -14,33 +14,33 @@ pub fn of(name: &str) -> &str {
 }
 
 /// Strips `namespace` from `name`. A name in another namespace is returned unchanged.
-pub fn short<'a>(namespace: &str, name: &'a str) -> &'a str {
+pub fn local_name<'a>(namespace: &str, name: &'a str) -> &'a str {
     let rest = name.strip_prefix(namespace).filter(|_| !namespace.is_empty());
     rest.and_then(|rest| rest.strip_prefix('/')).unwrap_or(name)
 }
 
 /// Prefixes `name` with `namespace`, unless it already has that prefix. The result is always inside
 /// the namespace.
-pub fn whole(namespace: &str, name: &str) -> String {
+pub fn qualify(namespace: &str, name: &str) -> String {
     match namespace {
         "" => name.into(),
-        _ => format!("{namespace}/{}", short(namespace, name)),
+        _ => format!("{namespace}/{}", local_name(namespace, name)),
     }
 }
 
 /// The prefix of a wildcard pattern (`shop/` for `shop/*`), or `None` for a plain queue name.
-pub fn stem(word: &str) -> Option<&str> {
-    word.strip_suffix(ALL).filter(|stem| stem.ends_with('/'))
+pub fn wildcard_prefix(pattern: &str) -> Option<&str> {
+    pattern.strip_suffix(WILDCARD).filter(|stem| stem.ends_with('/'))
 }
 
 /// Whether a queue pattern of an access token, worker or filter matches `queue`.
-pub fn means(word: &str, queue: &str) -> bool {
-    word == queue || stem(word).is_some_and(|stem| queue.starts_with(stem))
+pub fn matches(pattern: &str, queue: &str) -> bool {
+    pattern == queue || wildcard_prefix(pattern).is_some_and(|stem| queue.starts_with(stem))
 }
 
 /// Whether any pattern matches `queue`. An empty list matches every queue.
-pub fn covers(words: &[impl AsRef<str>], queue: &str) -> bool {
-    words.is_empty() || words.iter().any(|word| means(word.as_ref(), queue))
+pub fn matches_any(patterns: &[impl AsRef<str>], queue: &str) -> bool {
+    patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern.as_ref(), queue))
 }
 
 #[cfg(test)]
@@ -50,17 +50,17 @@ mod tests {
     #[test]
     fn qualified_name_never_escapes_its_namespace() {
         for name in ["a", "shop", "shop/a", "shop2/a", "bank/a", "/a", "../a", "shop/shop/a"] {
-            let once = whole("shop", name);
+            let once = qualify("shop", name);
             assert_eq!(of(&once), "shop");
-            assert_eq!(whole("shop", &once), once);
+            assert_eq!(qualify("shop", &once), once);
         }
     }
 
     #[test]
     fn wildcard_matches_the_queues_of_one_namespace() {
-        assert!(means("shop/*", "shop/mail") && means("mail", "mail"));
-        assert!(!means("shop/*", "shop2/mail") && !means("shop/*", "shop"));
-        assert!(!means("*", "mail") && !means("mail", "shop/mail"));
-        assert!(!means("shop/mail", "shop/*"));
+        assert!(matches("shop/*", "shop/mail") && matches("mail", "mail"));
+        assert!(!matches("shop/*", "shop2/mail") && !matches("shop/*", "shop"));
+        assert!(!matches("*", "mail") && !matches("mail", "shop/mail"));
+        assert!(!matches("shop/mail", "shop/*"));
     }
 }

@@ -14,7 +14,7 @@ const NOTICE_SUFFIX: &str = " bytes before this were not kept]\n";
 
 /// Builds the tail of an output of `written` bytes. `last` holds the newest bytes: all of them, or
 /// at least a full tail.
-pub(super) fn keep(written: u64, mut last: Vec<u8>) -> Bytes {
+pub(super) fn truncate(written: u64, mut last: Vec<u8>) -> Bytes {
     if written <= OUTPUT_TAIL_BYTES_MAX as u64 {
         return last.into();
     }
@@ -51,9 +51,9 @@ fn missing(tail: &[u8]) -> Option<(u64, usize)> {
     let digits = tail.strip_prefix(NOTICE_PREFIX.as_bytes())?;
     let len = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let missing = core::str::from_utf8(&digits[..len]).ok()?.parse().ok()?;
-    let said = digits[len..].starts_with(NOTICE_SUFFIX.as_bytes());
+    let has_suffix = digits[len..].starts_with(NOTICE_SUFFIX.as_bytes());
     // A handler can print a fake notice. The limit keeps later sums from overflowing.
-    (said && missing < limits::NUMBER_MAX)
+    (has_suffix && missing < limits::NUMBER_MAX)
         .then_some((missing, NOTICE_PREFIX.len() + len + NOTICE_SUFFIX.len()))
 }
 
@@ -68,7 +68,7 @@ mod tests {
         // Around the lengths at which the number gains a digit.
         for written in [65_537_u64, 66_535, 75_500, 75_501, 75_502, 165_499, 165_500, 1 << 40] {
             let last: Vec<u8> = (0..OUTPUT_TAIL_BYTES_MAX).map(|at| (at % 251) as u8).collect();
-            let tail = keep(written, last.clone());
+            let tail = truncate(written, last.clone());
             assert_eq!(tail.len(), OUTPUT_TAIL_BYTES_MAX);
             let (begin, data) = read(&tail);
             assert_eq!(begin + data.len() as u64, written);
@@ -82,7 +82,7 @@ mod tests {
         for output in
             [vec![], b"[5 bytes before this were not kept]\n".to_vec(), vec![b'a'; 65_536]]
         {
-            let tail = keep(output.len() as u64, output.clone());
+            let tail = truncate(output.len() as u64, output.clone());
             assert_eq!((&tail[..], read(&tail)), (&output[..], (0, tail.clone())));
         }
     }

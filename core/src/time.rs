@@ -51,7 +51,7 @@ impl Timestamp {
     /// The range from 0001-01-01 to 9998-12-31, which RFC 3339 and every database can represent in
     /// any zone. Times from clients and workers must lie in it. A node adds only limited durations
     /// to them, so its results can still be displayed.
-    pub const CALENDAR: RangeInclusive<Self> =
+    pub const VALID_RANGE: RangeInclusive<Self> =
         Self(-62_135_596_800_000_000)..=Self(253_370_764_799_999_999);
 
     pub const fn from_micros(micros: i64) -> Self {
@@ -60,8 +60,8 @@ impl Timestamp {
 
     /// Clamps the timestamp to the valid range.
     #[must_use]
-    pub fn in_calendar(self) -> Self {
-        self.clamp(*Self::CALENDAR.start(), *Self::CALENDAR.end())
+    pub fn clamped(self) -> Self {
+        self.clamp(*Self::VALID_RANGE.start(), *Self::VALID_RANGE.end())
     }
 
     pub const fn from_seconds(seconds: i64) -> Self {
@@ -96,7 +96,7 @@ impl fmt::Display for Timestamp {
     /// RFC 3339 in UTC, with microseconds only where they are not zero.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match jiff::Timestamp::from_microsecond(self.0) {
-            Ok(moment) => write!(f, "{moment}"),
+            Ok(time) => write!(f, "{time}"),
             Err(_) => write!(f, "{}us", self.0),
         }
     }

@@ -1,23 +1,23 @@
 //! Tests how fire times are annotated around daylight saving transitions.
 
-use dtask_core::spec::cron::{Calendar, Mark, MarkedFire};
+use dtask_core::spec::cron::{AnnotatedFire, CronSchedule, DstEffect};
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{DstFold, DstGap};
 
 /// The first fire times in Paris from `from` on, one line each.
 fn fires(expr: &str, gap: DstGap, fold: DstFold, from: &str, count: usize) -> Vec<String> {
-    let calendar = Calendar::parse(expr, "Europe/Paris", gap, fold).expect(expr);
+    let calendar = CronSchedule::parse(expr, "Europe/Paris", gap, fold).expect(expr);
     let from = parse_time("from", from, None).expect("a moment").plus_micros(-1);
-    calendar.marked(from).take(count).map(|fire| line(&fire)).collect()
+    calendar.annotated(from).take(count).map(|fire| line(&fire)).collect()
 }
 
-fn line(fire: &MarkedFire) -> String {
+fn line(fire: &AnnotatedFire) -> String {
     let mark = match fire.mark {
         None => String::new(),
-        Some(Mark::Moved) => format!(" for {}", fire.named.as_deref().expect("a moved one")),
-        Some(Mark::FirstPass) => " first".to_owned(),
-        Some(Mark::SecondPass) => " second".to_owned(),
-        Some(Mark::Skipped) => "skipped".to_owned(),
+        Some(DstEffect::Moved) => format!(" for {}", fire.named.as_deref().expect("a moved one")),
+        Some(DstEffect::FirstPass) => " first".to_owned(),
+        Some(DstEffect::SecondPass) => " second".to_owned(),
+        Some(DstEffect::Skipped) => "skipped".to_owned(),
     };
     format!("{} {}{mark}", fire.reading.local, fire.reading.abbreviation)
 }

@@ -9,7 +9,7 @@ use croner::parser::{CronParser, Seconds};
 use croner::{
     CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, JobType, Resolution, Weekday,
 };
-use dtask_core::spec::cron::Calendar;
+use dtask_core::spec::cron::CronSchedule;
 use dtask_core::spec::{DstFold, DstGap};
 use dtask_core::time::Timestamp;
 use jiff::SignedDuration;
@@ -17,18 +17,18 @@ use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 
 /// Adapts jiff's time zones to croner, so that both engines use the same database.
 #[derive(Clone)]
-struct Clock {
+struct ZonedTime {
     stamp: jiff::Timestamp,
     zone: TimeZone,
 }
 
-impl Clock {
+impl ZonedTime {
     fn civil(&self) -> jiff::civil::DateTime {
         self.zone.to_datetime(self.stamp)
     }
 }
 
-impl CronDateTime for Clock {
+impl CronDateTime for ZonedTime {
     fn to_civil(&self) -> CivilDateTime {
         let at = self.civil();
         let date = CivilDate::from_parts_unchecked(
@@ -105,7 +105,7 @@ fn croner(expr: &str) -> Cron {
 }
 
 fn theirs(cron: &Cron, zone: &TimeZone, from: i64, to: i64) -> Result<Vec<i64>, CronError> {
-    let mut at = Clock { stamp: stamp(from), zone: zone.clone() };
+    let mut at = ZonedTime { stamp: stamp(from), zone: zone.clone() };
     let mut fired = Vec::new();
     loop {
         at = cron.find_next_occurrence(&at, false)?;
@@ -117,7 +117,7 @@ fn theirs(cron: &Cron, zone: &TimeZone, from: i64, to: i64) -> Result<Vec<i64>, 
 }
 
 fn ours(expr: &str, zone: &str, rules: (DstGap, DstFold), from: i64, to: i64) -> Vec<i64> {
-    Calendar::parse(expr, zone, rules.0, rules.1)
+    CronSchedule::parse(expr, zone, rules.0, rules.1)
         .expect(expr)
         .after(Timestamp::from_seconds(from))
         .map(|moment| moment.as_micros() / 1_000_000)

@@ -1,12 +1,12 @@
 //! Tests of cron syntax: fields, names, shorthands, error messages and English descriptions.
 
-use dtask_core::spec::cron::{Calendar, Expression, Part, explain};
+use dtask_core::spec::cron::{CronExpression, CronFieldKind, CronSchedule, explain};
 use dtask_core::spec::{DstFold, DstGap};
 use dtask_core::time::Timestamp;
 
 /// The first fire times after 2026-01-01T00:00:00Z, in UTC.
 fn fires(expr: &str, count: usize) -> Vec<String> {
-    let calendar = Calendar::parse(expr, "UTC", DstGap::Auto, DstFold::Auto).expect(expr);
+    let calendar = CronSchedule::parse(expr, "UTC", DstGap::Auto, DstFold::Auto).expect(expr);
     let after = Timestamp::from_seconds(1_767_225_600);
     calendar.after(after).take(count).map(|moment| moment.to_string()).collect()
 }
@@ -104,7 +104,7 @@ fn rare_days_are_found_and_impossible_ones_refused() {
     assert_eq!(fires("0 0 */29 2 1", 1), ["2027-02-01T00:00:00Z"]);
     assert!(fires("0 0 0 1 1 * 2020", 1).is_empty());
     for never in ["0 0 30 2 *", "0 0 31 4,6,9,11 *", "0 0 0 29 2 * 2027"] {
-        let error = Expression::parse(never).expect_err(never);
+        let error = CronExpression::parse(never).expect_err(never);
         assert_eq!(error.detail, "the expression never matches any date");
     }
 }
@@ -112,49 +112,54 @@ fn rare_days_are_found_and_impossible_ones_refused() {
 #[test]
 fn error_has_field_span_and_hint() {
     for (expr, part, span, detail) in [
-        ("61 * * * *", Part::Minute, 0..2, "minute (field 1): 61 is above 59"),
-        ("0 25 * * *", Part::Hour, 2..4, "hour (field 2): 25 is above 23"),
-        ("0 0 0 * *", Part::DayOfMonth, 4..5, "day of month (field 3): 0 is below 1"),
-        ("0 0 0 * 13 *", Part::Month, 8..10, "month (field 5): 13 is above 12"),
-        ("0 0 * * 8", Part::DayOfWeek, 8..9, "day of week (field 5): 8 is above 7"),
+        ("61 * * * *", CronFieldKind::Minute, 0..2, "minute (field 1): 61 is above 59"),
+        ("0 25 * * *", CronFieldKind::Hour, 2..4, "hour (field 2): 25 is above 23"),
+        ("0 0 0 * *", CronFieldKind::DayOfMonth, 4..5, "day of month (field 3): 0 is below 1"),
+        ("0 0 0 * 13 *", CronFieldKind::Month, 8..10, "month (field 5): 13 is above 12"),
+        ("0 0 * * 8", CronFieldKind::DayOfWeek, 8..9, "day of week (field 5): 8 is above 7"),
         (
             "0 0 * * foo",
-            Part::DayOfWeek,
+            CronFieldKind::DayOfWeek,
             8..11,
             "day of week (field 5): \"foo\" is not a valid value",
         ),
-        ("0 0 0 1 1 * 1969", Part::Year, 12..16, "year (field 7): 1969 is below 1970"),
-        ("*/0 * * * *", Part::Minute, 0..3, "minute (field 1): the step must not be 0"),
+        ("0 0 0 1 1 * 1969", CronFieldKind::Year, 12..16, "year (field 7): 1969 is below 1970"),
+        ("*/0 * * * *", CronFieldKind::Minute, 0..3, "minute (field 1): the step must not be 0"),
         (
             "*/90 * * * *",
-            Part::Minute,
+            CronFieldKind::Minute,
             0..4,
             "minute (field 1): the step 90 is larger than the field's range",
         ),
-        ("0 22-2 * * *", Part::Hour, 2..6, "hour (field 2): the range 22-2 runs backwards"),
-        ("0 1,,2 * * *", Part::Hour, 2..6, "hour (field 2): a value is missing"),
-        ("0 L * * *", Part::Hour, 2..3, "hour (field 2): \"L\" is not a valid value"),
+        (
+            "0 22-2 * * *",
+            CronFieldKind::Hour,
+            2..6,
+            "hour (field 2): the range 22-2 runs backwards",
+        ),
+        ("0 1,,2 * * *", CronFieldKind::Hour, 2..6, "hour (field 2): a value is missing"),
+        ("0 L * * *", CronFieldKind::Hour, 2..3, "hour (field 2): \"L\" is not a valid value"),
         (
             "0 0 * * L",
-            Part::DayOfWeek,
+            CronFieldKind::DayOfWeek,
             8..9,
             "day of week (field 5): L must follow a day of the week",
         ),
         (
             "0 0 * * 5#6",
-            Part::DayOfWeek,
+            CronFieldKind::DayOfWeek,
             8..11,
             "day of week (field 5): \"5#6\" is not a valid week of the month",
         ),
-        ("? * * * *", Part::Minute, 0..1, "minute (field 1): \"?\" is not a valid value"),
-        ("-1 * * * *", Part::Minute, 0..2, "minute (field 1): \"\" is not a valid value"),
+        ("? * * * *", CronFieldKind::Minute, 0..1, "minute (field 1): \"?\" is not a valid value"),
+        ("-1 * * * *", CronFieldKind::Minute, 0..2, "minute (field 1): \"\" is not a valid value"),
     ] {
-        let error = Expression::parse(expr).expect_err(expr);
+        let error = CronExpression::parse(expr).expect_err(expr);
         assert_eq!((error.part, error.span), (Some(part), span), "{expr}");
         assert_eq!(error.detail, detail, "{expr}");
         assert!(!error.hint.is_empty(), "{expr}");
     }
-    let error = Expression::parse("0 22-2 * * *").expect_err("backwards");
+    let error = CronExpression::parse("0 22-2 * * *").expect_err("backwards");
     assert_eq!(error.hint, "write 22-23,0-2");
 }
 
@@ -167,7 +172,7 @@ fn an_expression_of_the_wrong_shape_is_refused_as_a_whole() {
         ("@reboot", "unknown shorthand @reboot"),
         (&"1,".repeat(200), "the expression has 400 characters, but the limit is 256"),
     ] {
-        let error = Expression::parse(expr).expect_err(expr);
+        let error = CronExpression::parse(expr).expect_err(expr);
         assert_eq!((error.part, error.detail.as_str()), (None, detail));
     }
 }
@@ -229,7 +234,7 @@ fn text_around_an_expression_is_named_as_the_cause() {
         ("'0 8 * * *'", "'0 8 * * *'", "quotation marks", "remove"),
         ("cron(0 8 * * ? *)", "cron(0 8 * * ? *)", "EventBridge", "second"),
     ] {
-        let error = Expression::parse(expr).expect_err(expr);
+        let error = CronExpression::parse(expr).expect_err(expr);
         assert_eq!(&expr[error.span.clone()], culprit);
         assert!(error.detail.contains(detail) && error.hint.contains(hint), "{error:?}");
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::cron::Calendar;
+use dtask_core::spec::cron::CronSchedule;
 use dtask_core::spec::{DstFold, DstGap};
 use dtask_core::time::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -31,7 +31,7 @@ const ZONES: [(&str, &str); 15] = [
 ];
 
 #[derive(Clone, Debug)]
-struct Minutely {
+struct OracleRule {
     text: String,
     minutes: Vec<i8>,
     hours: Vec<i8>,
@@ -41,7 +41,7 @@ struct Minutely {
 
 /// The oracle: finds the fire times in `from..to` by checking every minute.
 fn walk(
-    rule: &Minutely,
+    rule: &OracleRule,
     zone: &TimeZone,
     from: i64,
     to: i64,
@@ -118,9 +118,9 @@ fn hour_field() -> impl Strategy<Value = (String, Vec<i8>)> {
     ]
 }
 
-fn rule() -> impl Strategy<Value = Minutely> {
+fn rule() -> impl Strategy<Value = OracleRule> {
     (field(59), hour_field(), prop_oneof![3 => Just(None), 1 => (0..7_i8).prop_map(Some)]).prop_map(
-        |((minute, minutes), (hour, hours), weekday)| Minutely {
+        |((minute, minutes), (hour, hours), weekday)| OracleRule {
             text: match weekday {
                 Some(day) => format!("{minute} {hour} * * {day}"),
                 None => format!("{minute} {hour} * * *"),
@@ -161,7 +161,7 @@ fn fire_times_around_transitions_match_the_oracle() {
                 zone.to_ambiguous_timestamp(noon).compatible().expect("in range").as_second();
             let (from, to) = (noon - 30 * 3_600, noon + 30 * 3_600);
             let expected = walk(&rule, &zone, from, to, gap, fold);
-            let calendar = Calendar::parse(&rule.text, name, gap, fold).expect(&rule.text);
+            let calendar = CronSchedule::parse(&rule.text, name, gap, fold).expect(&rule.text);
             let found: Vec<i64> = calendar
                 .after(Timestamp::from_seconds(from - 1))
                 .map(|moment| moment.as_micros() / 1_000_000)
@@ -183,8 +183,8 @@ fn fire_times_around_transitions_match_the_oracle() {
 
 #[test]
 fn next_fire_time_is_exact_to_the_microsecond() {
-    let calendar =
-        Calendar::parse("30 2 * * *", "Europe/Paris", DstGap::Auto, DstFold::Auto).expect("valid");
+    let calendar = CronSchedule::parse("30 2 * * *", "Europe/Paris", DstGap::Auto, DstFold::Auto)
+        .expect("valid");
     let fire = calendar.next_after(Timestamp::from_seconds(1_780_000_000)).expect("daily");
     assert_eq!(calendar.next_after(fire.plus_micros(-1)), Some(fire));
     assert!(calendar.next_after(fire) > Some(fire));
@@ -196,7 +196,7 @@ proptest! {
 
     #[test]
     fn no_text_makes_the_parser_panic(text in "[0-9*/,LW#?@a-z -]{0,24}") {
-        let _ = Calendar::parse(&text, "Europe/Paris", DstGap::Auto, DstFold::Auto);
+        let _ = CronSchedule::parse(&text, "Europe/Paris", DstGap::Auto, DstFold::Auto);
         let _ = dtask_core::spec::cron::explain(&text);
     }
 
@@ -207,7 +207,7 @@ proptest! {
         zone in prop::sample::select(vec!["UTC", "Pacific/Apia", "America/Sao_Paulo"]),
     ) {
         let after = Timestamp::from_micros(micros);
-        let calendar = Calendar::parse(expr, zone, DstGap::Next, DstFold::Both).expect("valid");
+        let calendar = CronSchedule::parse(expr, zone, DstGap::Next, DstFold::Both).expect("valid");
         let times: Vec<_> = calendar.after(after).take(3).collect();
         prop_assert!(times.iter().all(|moment| *moment > after));
         prop_assert!(times.is_sorted_by(|a, b| a < b));

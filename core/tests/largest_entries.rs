@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::consensus::{Body, Envelope, HardState, LogEntry, RaftMessage};
+use dtask_core::consensus::{Envelope, EnvelopeBody, HardState, LogEntry, RaftMessage};
 use dtask_core::id::{ClusterId, GroupId, Incarnation, IndexKey, NodeId, RecordRef, Serial, Slot};
 use dtask_core::leader::draft::{Drafts, Origin};
 use dtask_core::limits;
-use dtask_core::log::{DiskOp, File, Found, Identity, LogFact, Owner, Persist, Writer, recover};
-use dtask_core::member::FIRST;
-use dtask_core::spec::{About, Backoff, Profile, Retry};
+use dtask_core::log::{
+    DataFile, DiskOp, ExpectedOwner, LogIdentity, LogMetadata, LogWriter, Persist, RecoveredLog,
+    recover,
+};
+use dtask_core::member::LEVEL_1;
+use dtask_core::spec::{Backoff, Profile, RetryPolicy, TaskMetadata};
 use dtask_core::state::{Changes, Command, Create, Start, State, Update};
 use dtask_core::time::Timestamp;
 use dtask_core::wire::peer::{decode_envelope, encode_envelope};
@@ -19,12 +22,12 @@ use prost::Message as _;
 /// Two commands with the largest payload, then one command more than fits in an entry.
 fn entries() -> Vec<Bytes> {
     let at = Timestamp::from_seconds(1);
-    let mut drafts = Drafts::new(FIRST);
+    let mut drafts = Drafts::new(LEVEL_1);
     let payload = vec![b'x'; limits::PAYLOAD_BYTES_MAX];
     let profile = Profile {
         kind: "noop".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 0,
             backoff: Backoff::Fixed,
             backoff_base_ms: 1,
@@ -34,7 +37,7 @@ fn entries() -> Vec<Bytes> {
         run_timeout_ms: 1,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     };
     let largest = Create {
@@ -43,13 +46,13 @@ fn entries() -> Vec<Bytes> {
         payload: &payload,
         profile: 0,
         priority: 0,
-        retry: false,
+        is_resend: false,
         start: Start::Ready,
         open: None,
-        recalled: Vec::new(),
+        archived_upstreams: Vec::new(),
         trace: "",
     };
-    drafts.create(at, &profile, largest, Origin::Heir);
+    drafts.create(at, &profile, largest, Origin::Superseded);
     let payload = vec![b'y'; limits::PAYLOAD_BYTES_MAX];
     let update = Update {
         target: RecordRef { slot: Slot(0), serial: Serial(1) },
@@ -59,11 +62,11 @@ fn entries() -> Vec<Bytes> {
         profile: 0,
         priority: 0,
         start: Start::Ready,
-        passed: None,
+        skipped: None,
     };
-    drafts.update(at, &profile, update, Origin::Heir);
+    drafts.update(at, &profile, update, Origin::Superseded);
     for _ in 0..=limits::ENTRY_COMMANDS_MAX {
-        drafts.push(at, &Command::HistoryDropped { through: 0 }, Origin::Dropped);
+        drafts.push(at, &Command::HistoryDropped { through: 0 }, Origin::HistoryDropped);
     }
     drafts.finish().into_iter().map(|draft| draft.data).collect()
 }
@@ -94,7 +97,7 @@ fn largest_entries_fit_a_message_between_peers() {
         cluster: Some(ClusterId(9)),
         from: (NodeId(2), Incarnation(77)),
         to: NodeId(3),
-        body: Body::Raft(vec![RaftMessage { entries, ..RaftMessage::default() }]),
+        body: EnvelopeBody::Raft(vec![RaftMessage { entries, ..RaftMessage::default() }]),
         vitals: None,
     };
     let bytes = encode_envelope(envelope.clone()).encode_to_vec();
@@ -104,9 +107,9 @@ fn largest_entries_fit_a_message_between_peers() {
 }
 
 /// An in-memory disk without faults.
-type Disk = BTreeMap<File, Vec<u8>>;
+type MemoryDisk = BTreeMap<DataFile, Vec<u8>>;
 
-fn perform(disk: &mut Disk, ops: &[DiskOp]) {
+fn perform(disk: &mut MemoryDisk, ops: &[DiskOp]) {
     for op in ops {
         match op {
             DiskOp::Create { file, len } => {
@@ -129,13 +132,13 @@ fn perform(disk: &mut Disk, ops: &[DiskOp]) {
     }
 }
 
-fn look(disk: &Disk) -> Found {
-    let owner = Owner { group: GroupId(1), node: NodeId(2), others: Vec::new() };
+fn recover_disk(disk: &MemoryDisk) -> RecoveredLog {
+    let owner = ExpectedOwner { group: GroupId(1), node: NodeId(2), others: Vec::new() };
     let segments = disk
         .iter()
         .filter_map(|(file, content)| match file {
-            File::Segment(number) => Some((*number, content.clone())),
-            File::SegmentTemp(_) | File::Snapshot(_) | File::SnapshotTemp(_) => None,
+            DataFile::Segment(number) => Some((*number, content.clone())),
+            DataFile::SegmentTemp(_) | DataFile::Snapshot(_) | DataFile::SnapshotTemp(_) => None,
         })
         .collect();
     recover(&owner, &segments, &[]).expect("sound").expect("it was made")
@@ -144,19 +147,19 @@ fn look(disk: &Disk) -> Found {
 #[test]
 fn largest_entries_are_recovered_from_the_log() {
     const SEGMENT: u64 = 1 << 20;
-    let identity = Identity { group: GroupId(1), node: NodeId(2), incarnation: Incarnation(72) };
-    let mut disk = Disk::default();
-    perform(&mut disk, &Writer::create(identity, SEGMENT));
-    let (mut writer, ops) = Writer::open(&look(&disk), SEGMENT);
+    let identity = LogIdentity { group: GroupId(1), node: NodeId(2), incarnation: Incarnation(72) };
+    let mut disk = MemoryDisk::default();
+    perform(&mut disk, &LogWriter::create(identity, SEGMENT));
+    let (mut writer, ops) = LogWriter::open(&recover_disk(&disk), SEGMENT);
     perform(&mut disk, &ops);
     writer.synced();
     let voters = (1..=3).map(|id| (NodeId(id), Incarnation(70 + id))).collect();
-    let formed = LogFact::Formed { cluster: ClusterId(9), voters };
+    let formed = LogMetadata::Formed { cluster: ClusterId(9), voters };
     let facts = [Some(formed), None, None, None, None];
     let mut data = entries().into_iter();
     let mut written = Vec::new();
-    for (n, fact) in (0..).zip(facts) {
-        let entries: Vec<LogEntry> = match &fact {
+    for (n, metadata) in (0..).zip(facts) {
+        let entries: Vec<LogEntry> = match &metadata {
             Some(_) => Vec::new(),
             None => data
                 .next()
@@ -167,10 +170,10 @@ fn largest_entries_are_recovered_from_the_log() {
         written.extend(entries.iter().cloned());
         let hard_state = HardState { term: 1, vote: 0, commit: 0 };
         let mut ops = Vec::new();
-        writer.append(&[Persist { n: n + 1, hard_state, entries, fact }], &mut ops);
+        writer.append(&[Persist { n: n + 1, hard_state, entries, metadata }], &mut ops);
         perform(&mut disk, &ops);
         writer.synced();
     }
     assert_eq!(written.len(), 4);
-    assert_eq!(look(&disk).recovered.entries, written);
+    assert_eq!(recover_disk(&disk).recovered.entries, written);
 }

@@ -6,22 +6,22 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::ask::{Reply, Request, TaskFilter};
+use dtask_core::api::{Reply, Request, TaskFilter};
 use dtask_core::effect::Effect;
 use dtask_core::id::{Incarnation, NodeId, Ticket};
 use dtask_core::limits;
 use dtask_core::log::Recovered;
 use dtask_core::machine::Driver;
 use dtask_core::node::{Input, Node, NodeConfig};
-use dtask_core::spec::{About, Backoff, NewTask, Profile, Retry, Schedule};
+use dtask_core::spec::{Backoff, NewTask, Profile, RetryPolicy, Schedule, TaskMetadata};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::{Instant, Now, Timestamp};
 
 /// Wraps the system allocator, and counts the allocated bytes.
-struct Counting;
+struct ThreadCountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: ThreadCountingAllocator = ThreadCountingAllocator;
 
 thread_local! {
     /// The total bytes that this thread has allocated.
@@ -30,7 +30,7 @@ thread_local! {
 
 // SAFETY: every call goes to the system's allocator with the arguments as they came; counting
 // touches a thread-local number that needs neither allocation nor destruction.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for ThreadCountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.set(ALLOCATED.get() + layout.size());
         // SAFETY: the caller upholds `alloc`'s contract.
@@ -44,16 +44,16 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// A single-node cluster whose disk syncs instantly.
-struct Sole {
+struct SingleNode {
     driver: Driver<Node>,
     now: Now,
     replies: Vec<Reply>,
 }
 
-impl Sole {
+impl SingleNode {
     fn leading() -> Self {
         let config = NodeConfig::new(NodeId(1), vec![NodeId(1)], Incarnation(7), 1);
-        let disk = Recovered { incarnation: Incarnation(7), life: 1, ..Recovered::default() };
+        let disk = Recovered { incarnation: Incarnation(7), boot_count: 1, ..Recovered::default() };
         let now = Now { mono: Instant::from_micros(1), wall: Timestamp::from_seconds(1_000) };
         let driver = Driver::new(Node::new(config, disk));
         let mut sole = Self { driver, now, replies: Vec::new() };
@@ -82,7 +82,7 @@ impl Sole {
                     Effect::Persist(persist) => {
                         self.driver.feed(self.now, Input::Persisted { n: persist.n });
                     }
-                    Effect::Answer { reply, .. } => self.replies.push(reply),
+                    Effect::Reply { reply, .. } => self.replies.push(reply),
                     _ => {}
                 }
             }
@@ -92,7 +92,7 @@ impl Sole {
     /// Sends a request, and returns the reply and the bytes allocated to produce it.
     fn ask(&mut self, request: Request) -> (Reply, usize) {
         let before = ALLOCATED.get();
-        let ask = Input::Ask { ticket: Ticket(1), request, by: None };
+        let ask = Input::Request { ticket: Ticket(1), request, by: None };
         self.driver.feed(self.now, ask);
         self.settle();
         (self.replies.pop().expect("it is answered"), ALLOCATED.get() - before)
@@ -103,7 +103,7 @@ fn large(number: usize) -> NewTask {
     let profile = Profile {
         kind: "nobody runs it".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 0,
             backoff: Backoff::Fixed,
             backoff_base_ms: 1,
@@ -113,7 +113,7 @@ fn large(number: usize) -> NewTask {
         run_timeout_ms: 1,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     };
     NewTask {
@@ -123,15 +123,15 @@ fn large(number: usize) -> NewTask {
         payload: Bytes::from(vec![b'x'; limits::PAYLOAD_BYTES_MAX]),
         priority: 5,
         schedule: Schedule::Now,
-        recalled: Vec::new(),
-        trace: dtask_core::spec::Trace::default(),
+        archived_upstreams: Vec::new(),
+        trace: dtask_core::spec::TraceContext::default(),
     }
 }
 
 #[test]
 fn listing_large_tasks_does_not_copy_payloads() {
     const TASKS: usize = 60;
-    let mut node = Sole::leading();
+    let mut node = SingleNode::leading();
     for number in 0..TASKS {
         node.ask(Request::Submit(vec![large(number)]));
     }

@@ -1,8 +1,10 @@
 //! Tests of fire times and misfire policies. Each missed fire time is run or skipped exactly once.
 
 use dtask_core::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS};
-use dtask_core::spec::schedule::{Clock, Clockwork, Decision, decide};
-use dtask_core::spec::{Day, Details, DstFold, DstGap, Misfire, Overlap, Recurrence, Rule};
+use dtask_core::spec::schedule::{FireDecision, FireTimes, ParsedRule, decide};
+use dtask_core::spec::{
+    DstFold, DstGap, ExcludedDate, Misfire, Overlap, Recurrence, RecurrenceRule, ScheduleDetails,
+};
 use dtask_core::time::Timestamp;
 use proptest::prelude::*;
 
@@ -12,26 +14,32 @@ fn at(seconds: i64) -> Timestamp {
     Timestamp::from_seconds(T0 + seconds)
 }
 
-fn recurrence(rule: Rule, misfire: Misfire, catch_up_ms: u64) -> Recurrence {
-    Recurrence { rule, misfire, catch_up_ms, overlap: Overlap::Skip, details: Details::default() }
+fn recurrence(rule: RecurrenceRule, misfire: Misfire, catch_up_ms: u64) -> Recurrence {
+    Recurrence {
+        rule,
+        misfire,
+        catch_up_ms,
+        overlap: Overlap::Skip,
+        details: ScheduleDetails::default(),
+    }
 }
 
-fn every(seconds: u64) -> Rule {
-    Rule::Every { period_ms: seconds * 1_000, start: None }
+fn every(seconds: u64) -> RecurrenceRule {
+    RecurrenceRule::Every { period_ms: seconds * 1_000, start: None }
 }
 
-fn cron(expr: &str) -> Rule {
+fn cron(expr: &str) -> RecurrenceRule {
     let zone = "UTC".into();
-    Rule::Cron { expr: expr.into(), zone, gap: DstGap::Auto, fold: DstFold::Auto }
+    RecurrenceRule::Cron { expr: expr.into(), zone, gap: DstGap::Auto, fold: DstFold::Auto }
 }
 
 /// Makes decisions until nothing is due, as a leader does.
-fn catch_up(recurrence: &Recurrence, due: Timestamp, now: Timestamp) -> Vec<Decision> {
-    let clockwork = Clockwork::new(&recurrence.rule).expect("valid");
+fn catch_up(recurrence: &Recurrence, due: Timestamp, now: Timestamp) -> Vec<FireDecision> {
+    let parsed = ParsedRule::new(&recurrence.rule).expect("valid");
     let mut decisions = Vec::new();
     let mut next = Some(due);
     while let Some(due) = next.filter(|next| *next <= now) {
-        let decision = decide(recurrence, &clockwork, due, now);
+        let decision = decide(recurrence, &parsed, due, now);
         let moves_on = decision.next.is_none_or(|next| next > due);
         assert!(moves_on, "each decision moves on: {decision:?}");
         decisions.push(decision);
@@ -40,20 +48,21 @@ fn catch_up(recurrence: &Recurrence, due: Timestamp, now: Timestamp) -> Vec<Deci
     decisions
 }
 
-fn ran(decisions: &[Decision]) -> Vec<Timestamp> {
+fn ran(decisions: &[FireDecision]) -> Vec<Timestamp> {
     decisions.iter().filter(|d| !d.skip).map(|d| d.fire_time).collect()
 }
 
-fn accounted(decisions: &[Decision]) -> u64 {
+fn accounted(decisions: &[FireDecision]) -> u64 {
     decisions.iter().map(|d| 1 + u64::from(d.also_missed)).sum()
 }
 
 #[test]
 fn a_fire_time_that_is_on_time_runs_and_names_the_next() {
     let rule = recurrence(every(60), Misfire::Skip, 0);
-    let clockwork = Clockwork::new(&rule.rule).expect("valid");
-    let decision = decide(&rule, &clockwork, at(60), at(61));
-    let expected = Decision { fire_time: at(60), next: Some(at(120)), skip: false, also_missed: 0 };
+    let parsed = ParsedRule::new(&rule.rule).expect("valid");
+    let decision = decide(&rule, &parsed, at(60), at(61));
+    let expected =
+        FireDecision { fire_time: at(60), next: Some(at(120)), skip: false, also_missed: 0 };
     assert_eq!(decision, expected);
 }
 
@@ -91,7 +100,7 @@ fn a_long_outage_of_a_short_period_takes_few_decisions() {
 
 #[test]
 fn fire_all_runs_the_newest_hundred_of_a_schedule_that_has_ended_meanwhile() {
-    let details = Details { ends_at: Some(at(7_200)), ..Details::default() };
+    let details = ScheduleDetails { ends_at: Some(at(7_200)), ..ScheduleDetails::default() };
     let rule = Recurrence { details, ..recurrence(every(60), Misfire::FireAll, 24 * 3_600_000) };
     let decisions = catch_up(&rule, at(60), at(14_400));
     let ran = ran(&decisions);
@@ -102,72 +111,72 @@ fn fire_all_runs_the_newest_hundred_of_a_schedule_that_has_ended_meanwhile() {
 #[test]
 fn first_fire_time_counts_from_acceptance_or_explicit_start() {
     let first = |start, accepted| {
-        let rule = Rule::Every { period_ms: 60_000, start };
-        let work = Clockwork::new(&rule).expect("valid");
-        Clock::new(&work, &Details::default()).first(accepted)
+        let rule = RecurrenceRule::Every { period_ms: 60_000, start };
+        let parsed = ParsedRule::new(&rule).expect("valid");
+        FireTimes::new(&parsed, &ScheduleDetails::default()).first(accepted)
     };
     assert_eq!(first(None, at(5)), Some(at(65)));
     assert_eq!(first(Some(at(100)), at(5)), Some(at(100)));
     assert_eq!(first(Some(at(0)), at(5)), Some(at(60)));
     assert_eq!(first(Some(at(0)), at(60)), Some(at(60)));
-    let daily = Clockwork::new(&cron("@daily")).expect("valid");
-    let details = Details::default();
-    assert_eq!(Clock::new(&daily, &details).first(at(5)), Some(at(86_400)));
+    let daily = ParsedRule::new(&cron("@daily")).expect("valid");
+    let details = ScheduleDetails::default();
+    assert_eq!(FireTimes::new(&daily, &details).first(at(5)), Some(at(86_400)));
 }
 
 /// The first `count` fire times of 2026.
-fn fires(rule: Rule, details: &Details, count: usize) -> Vec<String> {
-    let work = Clockwork::new(&rule).expect("valid");
-    let clock = Clock::new(&work, details);
+fn fires(rule: RecurrenceRule, details: &ScheduleDetails, count: usize) -> Vec<String> {
+    let parsed = ParsedRule::new(&rule).expect("valid");
+    let clock = FireTimes::new(&parsed, details);
     let first = clock.first(at(0));
     let all = std::iter::successors(first, |fire| clock.next_after(first.expect("one"), *fire));
     all.take(count).map(|fire| fire.to_string()).collect()
 }
 
-fn days(days: &[&str]) -> Vec<Day> {
-    days.iter().map(|day| Day::parse("except", day).expect(day)).collect()
+fn days(days: &[&str]) -> Vec<ExcludedDate> {
+    days.iter().map(|day| ExcludedDate::parse("except", day).expect(day)).collect()
 }
 
 #[test]
 fn an_instant_that_two_expressions_name_is_one_fire_time() {
-    let both = fires(cron("0 0 1 * *; 0 0 * * 1"), &Details::default(), 6);
+    let both = fires(cron("0 0 1 * *; 0 0 * * 1"), &ScheduleDetails::default(), 6);
     let days = ["01-05", "01-12", "01-19", "01-26", "02-01", "02-02"];
     assert_eq!(both, days.map(|day| format!("2026-{day}T00:00:00Z")));
     // The first of June is a Monday.
     let june = cron("0 0 1 6 *; 0 0 * 6 1");
     let expected = ["01", "08", "15"].map(|day| format!("2026-06-{day}T00:00:00Z"));
-    assert_eq!(fires(june, &Details::default(), 3), expected);
+    assert_eq!(fires(june, &ScheduleDetails::default(), 3), expected);
 }
 
 #[test]
 fn a_schedule_fires_on_no_excluded_day_and_not_outside_its_bounds() {
     let except = days(&["01-02", "2026-01-04"]);
-    let details = Details { except, ..Details::default() };
+    let details = ScheduleDetails { except, ..ScheduleDetails::default() };
     let expected = ["03", "05", "06"].map(|day| format!("2026-01-{day}T00:00:00Z"));
     assert_eq!(fires(cron("0 0 * * *"), &details, 3), expected);
     let (starts_at, ends_at) = (Some(at(2 * 86_400)), Some(at(4 * 86_400)));
-    let details = Details { starts_at, ends_at, ..Details::default() };
+    let details = ScheduleDetails { starts_at, ends_at, ..ScheduleDetails::default() };
     let expected = ["03", "04", "05"].map(|day| format!("2026-01-{day}T00:00:00Z"));
     assert_eq!(fires(cron("0 0 * * *"), &details, 9), expected);
-    let details = Details { ends_at: Some(at(150)), ..Details::default() };
+    let details = ScheduleDetails { ends_at: Some(at(150)), ..ScheduleDetails::default() };
     assert_eq!(fires(every(60), &details, 9).len(), 2);
     // If every day is excluded, the search ends without a result.
     let every_day = (1..=12).flat_map(|month| (1..=31).map(move |day| (month, day)));
-    let every_day = every_day.map(|(month, day)| Day { year: 0, month, day }).collect();
-    let details = Details { except: every_day, ..Details::default() };
+    let every_day = every_day.map(|(month, day)| ExcludedDate { year: 0, month, day }).collect();
+    let details = ScheduleDetails { except: every_day, ..ScheduleDetails::default() };
     assert_eq!(fires(cron("* * * * *"), &details, 1), [""; 0]);
 }
 
 #[test]
 fn local_date_decides_whether_a_day_is_excluded() {
     // 00:30 in Paris on the 25th is still the 24th in UTC, and is excluded by its local date.
-    let rule = |expr: &str| Rule::Cron {
+    let rule = |expr: &str| RecurrenceRule::Cron {
         expr: expr.into(),
         zone: "Europe/Paris".into(),
         gap: DstGap::Auto,
         fold: DstFold::Auto,
     };
-    let details = Details { except: days(&["12-25"]), ..Details::default() };
+    let details = ScheduleDetails { except: days(&["12-25"]), ..ScheduleDetails::default() };
     let christmas = fires(rule("30 0,23 24-26 12 *"), &details, 4);
     assert_eq!(
         christmas,
@@ -182,24 +191,24 @@ fn local_date_decides_whether_a_day_is_excluded() {
     // date.
     let zone = "America/Santiago".into();
     let (gap, fold) = (DstGap::Auto, DstFold::Auto);
-    let night = Rule::Cron { expr: "30 0 6,7 9 *".into(), zone, gap, fold };
-    let moved = fires(night.clone(), &Details::default(), 1);
+    let night = RecurrenceRule::Cron { expr: "30 0 6,7 9 *".into(), zone, gap, fold };
+    let moved = fires(night.clone(), &ScheduleDetails::default(), 1);
     assert_eq!(moved, ["2026-09-06T04:00:00Z"]);
-    let details = Details { except: days(&["2026-09-06"]), ..Details::default() };
+    let details = ScheduleDetails { except: days(&["2026-09-06"]), ..ScheduleDetails::default() };
     assert_eq!(fires(night, &details, 1), ["2026-09-07T03:30:00Z"]);
 }
 
 #[test]
 fn interval_from_finish_has_no_next_fire_time_during_a_run() {
-    let details = Details { from_finish: true, ..Details::default() };
-    let work = Clockwork::new(&every(60)).expect("valid");
-    let clock = Clock::new(&work, &details);
+    let details = ScheduleDetails { from_finish: true, ..ScheduleDetails::default() };
+    let parsed = ParsedRule::new(&every(60)).expect("valid");
+    let clock = FireTimes::new(&parsed, &details);
     assert_eq!(clock.first(at(5)), Some(at(65)));
     assert_eq!(clock.next_after(at(65), at(65)), None);
-    assert_eq!(clock.pass_over(at(65), at(1_000)), (Some(at(1_060)), 0));
+    assert_eq!(clock.skip_past(at(65), at(1_000)), (Some(at(1_060)), 0));
 }
 
-fn rules() -> impl Strategy<Value = Rule> {
+fn rules() -> impl Strategy<Value = RecurrenceRule> {
     prop_oneof![
         (1..100_u64).prop_map(every),
         prop::sample::select(vec!["* * * * *", "*/7 * * * *", "*/5 * * * * *", "3 */2 * * *"])
@@ -218,8 +227,8 @@ proptest! {
         outage_s in 0..5_000_i64,
     ) {
         let recurrence = recurrence(rule, misfire, catch_up_s * 1_000);
-        let clockwork = Clockwork::new(&recurrence.rule).expect("valid");
-        let clock = Clock::new(&clockwork, &recurrence.details);
+        let parsed = ParsedRule::new(&recurrence.rule).expect("valid");
+        let clock = FireTimes::new(&parsed, &recurrence.details);
         let due = clock.first(at(0)).expect("recurs");
         let now = at(outage_s);
         let decisions = catch_up(&recurrence, due, now);

@@ -38,10 +38,10 @@ fn play(name: &str) {
 /// B4: an idle cluster neither writes nor wakes more often than its ticks.
 #[test]
 fn an_idle_cluster_writes_nothing_and_sleeps_between_ticks() {
-    let mut world = world::World::new(3, 16 << 20);
-    let pass = |world: &mut world::World, mut span: std::time::Duration| {
+    let mut world = world::TranscriptHost::new(3, 16 << 20);
+    let pass = |world: &mut world::TranscriptHost, mut span: std::time::Duration| {
         while !span.is_zero() {
-            span -= world.pass(span);
+            span -= world.advance(span);
         }
     };
     pass(&mut world, std::time::Duration::from_secs(10));
@@ -56,24 +56,24 @@ fn an_idle_cluster_writes_nothing_and_sleeps_between_ticks() {
 /// Nothing is written after the disk hangs, so its node still looks fully caught up.
 #[test]
 fn voter_with_a_hung_disk_does_not_count_towards_quorum_for_a_removal() {
-    use dtask_core::ask::{MemberWish, Rejection, Reply, Request};
+    use dtask_core::api::{MembershipRequest, Rejection, Reply, Request};
     use dtask_core::id::NodeId;
 
-    let mut world = world::World::new(3, 16 << 20);
-    let pass = |world: &mut world::World| {
+    let mut world = world::TranscriptHost::new(3, 16 << 20);
+    let pass = |world: &mut world::TranscriptHost| {
         let mut span = std::time::Duration::from_secs(12);
         while !span.is_zero() {
-            span -= world.pass(span);
+            span -= world.advance(span);
         }
-        world.nodes().iter().find_map(|node| node.cluster_view().spare())
+        world.nodes().iter().find_map(|node| node.cluster_view().fault_tolerance())
     };
     assert_eq!(pass(&mut world), Some(1));
     let leader = world.leader().expect("all is well");
     let [hung, sound] = [0, 1].map(|next| NodeId((leader.0 + next) % 3 + 1));
     world.hung.insert(hung);
-    let ticket = world.ask(leader, Request::Members(MemberWish::Remove { node: sound }));
+    let ticket = world.ask(leader, Request::Members(MembershipRequest::Remove { node: sound }));
     assert_eq!(pass(&mut world), Some(0));
-    let is_refusal = |seen: &world::Seen| matches!(seen, world::Seen::Answer(to, Reply::Rejected(Rejection::QuorumAtRisk { .. })) if *to == ticket);
+    let is_refusal = |seen: &world::Observation| matches!(seen, world::Observation::Answer(to, Reply::Rejected(Rejection::QuorumAtRisk { .. })) if *to == ticket);
     assert!(world.seen().iter().any(is_refusal));
 }
 

@@ -23,24 +23,24 @@ const TOKENS_BYTES_MAX: usize = 2 << 20;
 pub(crate) struct ProtoCodec<S, R>(PhantomData<(S, R)>);
 
 /// The encoder or decoder for messages of type `M`.
-pub(crate) struct Of<M>(PhantomData<M>);
+pub(crate) struct MessageCodec<M>(PhantomData<M>);
 
 impl<S: Message + 'static, R: Message + Default + 'static> Codec for ProtoCodec<S, R> {
     type Encode = S;
     type Decode = R;
-    type Encoder = Of<S>;
-    type Decoder = Of<R>;
+    type Encoder = MessageCodec<S>;
+    type Decoder = MessageCodec<R>;
 
-    fn encoder(&mut self) -> Of<S> {
-        Of(PhantomData)
+    fn encoder(&mut self) -> MessageCodec<S> {
+        MessageCodec(PhantomData)
     }
 
-    fn decoder(&mut self) -> Of<R> {
-        Of(PhantomData)
+    fn decoder(&mut self) -> MessageCodec<R> {
+        MessageCodec(PhantomData)
     }
 }
 
-impl<M: Message> Encoder for Of<M> {
+impl<M: Message> Encoder for MessageCodec<M> {
     type Item = M;
     type Error = Status;
 
@@ -54,14 +54,14 @@ impl<M: Message> Encoder for Of<M> {
     }
 }
 
-impl<M: Message + Default + 'static> Decoder for Of<M> {
+impl<M: Message + Default + 'static> Decoder for MessageCodec<M> {
     type Item = M;
     type Error = Status;
 
     fn decode(&mut self, frame: &mut DecodeBuf<'_>) -> Result<Option<M>, Status> {
         let bytes = frame.copy_to_bytes(frame.remaining());
         check_parts(TypeId::of::<M>(), &bytes)?;
-        M::decode(bytes).map(Some).map_err(unreadable)
+        M::decode(bytes).map(Some).map_err(decode_error)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
@@ -94,7 +94,7 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
     let is_long = kind == TypeId::of::<v1::WorkerToLeader>()
         && fields(bytes).take(2 * PARTS_MAX).filter_map(names_tokens).sum::<usize>()
             > TOKENS_BYTES_MAX;
-    if is_long || paths.iter().any(|path| parts(bytes, path) > PARTS_MAX) {
+    if is_long || paths.iter().any(|path| count_parts(bytes, path) > PARTS_MAX) {
         return Err(Status::invalid_argument(format!(
             "the message has more than {PARTS_MAX} tasks, steps, reports and list items in total; \
              split it into smaller messages"
@@ -105,12 +105,12 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
 
 /// Counts the nested messages along `path`, a list of field numbers, plus repeated occurrences of
 /// other fields (list and map items). Malformed input is left for the decoder to report.
-fn parts(message: &[u8], path: &[u32]) -> usize {
+fn count_parts(message: &[u8], path: &[u32]) -> usize {
     let (mut sum, mut seen) = (0, 0_u128);
     for (number, mut field) in fields(message) {
         let bit = 1 << (number % u128::BITS);
         if path.first() == Some(&number) && decode_varint(&mut field).is_ok() {
-            sum += 1 + parts(field, &path[1..]);
+            sum += 1 + count_parts(field, &path[1..]);
         } else {
             sum += usize::from(seen & bit != 0);
         }
@@ -142,7 +142,7 @@ fn buffers() -> BufferSettings {
 }
 
 /// The gRPC specification assigns INTERNAL to a message that cannot be parsed.
-fn unreadable(error: prost::DecodeError) -> Status {
+fn decode_error(error: prost::DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 

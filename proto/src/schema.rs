@@ -15,22 +15,22 @@ include!(concat!(env!("OUT_DIR"), "/kinds.rs"));
 
 /// The description and message types of one RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct RpcSchema {
     /// The RPC's comment in its `.proto` file.
-    pub says: String,
+    pub description: String,
     /// The name of the request message.
-    pub takes: String,
+    pub request: String,
     /// The name of the response message.
-    pub answers: String,
+    pub response: String,
 }
 
 /// The types and RPCs of the client API.
 #[derive(Clone, Debug, Default)]
-pub struct Schema {
+pub struct ApiSchema {
     /// The JSON Schema of each message and enum, by name.
-    pub nouns: Map<String, Value>,
+    pub types: Map<String, Value>,
     /// The RPCs, by method name.
-    pub calls: BTreeMap<String, Call>,
+    pub rpcs: BTreeMap<String, RpcSchema>,
 }
 
 /// Field numbers in `descriptor.proto`, which form the path of a source comment.
@@ -39,9 +39,9 @@ const ENUMS: i32 = 5;
 const SERVICES: i32 = 6;
 const PARTS: i32 = 2;
 
-impl Schema {
+impl ApiSchema {
     /// Builds the schema of the client API.
-    pub fn of_clients() -> Self {
+    pub fn client_api() -> Self {
         // The embedded descriptors always decode; a test checks that.
         let files = FileDescriptorSet::decode(crate::DESCRIPTORS).unwrap_or_default().file;
         let mut schema = Self::default();
@@ -53,37 +53,38 @@ impl Schema {
 
     fn add(&mut self, file: &FileDescriptorProto) {
         let comments = comments(file);
-        let said = |path: &[i32]| comments.get(path).cloned().unwrap_or_default();
+        let comment = |path: &[i32]| comments.get(path).cloned().unwrap_or_default();
         for (at, message) in (0..).zip(&file.message_type) {
             let fields = (0..).zip(&message.field).map(|(place, field)| {
                 let mut shape = nullable(shape(message, field));
-                describe(&mut shape, said(&[MESSAGES, at, PARTS, place]));
+                describe(&mut shape, comment(&[MESSAGES, at, PARTS, place]));
                 (field.name().to_owned(), shape)
             });
             let fields: Map<String, Value> = fields.collect();
-            let mut noun = json!({"type": "object", "properties": fields});
-            describe(&mut noun, said(&[MESSAGES, at]));
-            self.nouns.insert(message.name().to_owned(), noun);
+            let mut definition = json!({"type": "object", "properties": fields});
+            describe(&mut definition, comment(&[MESSAGES, at]));
+            self.types.insert(message.name().to_owned(), definition);
         }
         for (at, choice) in (0..).zip(&file.enum_type) {
             let values = (0..).zip(&choice.value).filter(|(_, value)| value.number() != 0);
-            let (mut words, mut lines) = (Vec::new(), vec![said(&[ENUMS, at])]);
+            let (mut words, mut lines) = (Vec::new(), vec![comment(&[ENUMS, at])]);
             for (place, value) in values {
                 let word = word(choice, value.name());
-                let said = said(&[ENUMS, at, PARTS, place]);
-                lines.extend((!said.is_empty()).then(|| format!("- `{word}`: {said}")));
+                let comment = comment(&[ENUMS, at, PARTS, place]);
+                lines.extend((!comment.is_empty()).then(|| format!("- `{word}`: {comment}")));
                 words.push(word);
             }
-            let mut noun = json!({"type": "string", "enum": words});
-            describe(&mut noun, lines.join("\n").trim().to_owned());
-            self.nouns.insert(choice.name().to_owned(), noun);
+            let mut definition = json!({"type": "string", "enum": words});
+            describe(&mut definition, lines.join("\n").trim().to_owned());
+            self.types.insert(choice.name().to_owned(), definition);
         }
         for (at, service) in (0..).zip(&file.service) {
             for (place, call) in (0..).zip(&service.method) {
                 let message = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
-                let (takes, answers) = (message(call.input_type()), message(call.output_type()));
-                let says = said(&[SERVICES, at, PARTS, place]);
-                self.calls.insert(call.name().to_owned(), Call { says, takes, answers });
+                let (request, response) = (message(call.input_type()), message(call.output_type()));
+                let description = comment(&[SERVICES, at, PARTS, place]);
+                self.rpcs
+                    .insert(call.name().to_owned(), RpcSchema { description, request, response });
             }
         }
     }
@@ -92,17 +93,18 @@ impl Schema {
 /// The leading comment of each element of a file, joined into one line and keyed by source path.
 fn comments(file: &FileDescriptorProto) -> BTreeMap<Vec<i32>, String> {
     let places = file.source_code_info.iter().flat_map(|info| &info.location);
-    let said = places.filter(|place| !place.leading_comments().is_empty());
-    said.map(|place| {
-        let lines = place.leading_comments().lines().map(str::trim);
-        (place.path.clone(), lines.collect::<Vec<_>>().join(" ").trim().to_owned())
-    })
-    .collect()
+    let comment = places.filter(|place| !place.leading_comments().is_empty());
+    comment
+        .map(|place| {
+            let lines = place.leading_comments().lines().map(str::trim);
+            (place.path.clone(), lines.collect::<Vec<_>>().join(" ").trim().to_owned())
+        })
+        .collect()
 }
 
-fn describe(noun: &mut Value, said: String) {
-    if !said.is_empty() {
-        noun["description"] = said.into();
+fn describe(definition: &mut Value, comment: String) {
+    if !comment.is_empty() {
+        definition["description"] = comment.into();
     }
 }
 
@@ -181,29 +183,29 @@ mod tests {
 
     #[test]
     fn types_and_rpcs_have_descriptions() {
-        let schema = Schema::of_clients();
-        let status = &schema.nouns["Task"]["properties"]["status"];
+        let schema = ApiSchema::client_api();
+        let status = &schema.types["Task"]["properties"]["status"];
         assert_eq!(status["anyOf"][0]["$ref"], "#/components/schemas/TaskStatus");
-        let at = &schema.nouns["Run"]["properties"]["scheduled_for"];
+        let at = &schema.types["Run"]["properties"]["scheduled_for"];
         assert_eq!(at["format"], "date-time", "{at}");
-        let labels = &schema.nouns["Worker"]["properties"]["labels"];
+        let labels = &schema.types["Worker"]["properties"]["labels"];
         assert_eq!(labels["additionalProperties"]["type"], "string", "{labels}");
-        let list = &schema.calls["ListTasks"];
-        assert_eq!((&*list.takes, &*list.answers), ("ListTasksRequest", "ListTasksResponse"));
-        assert!(list.says.starts_with("Tasks that match"), "{list:?}");
-        assert!(schema.calls.values().all(|call| !call.answers.is_empty()));
+        let list = &schema.rpcs["ListTasks"];
+        assert_eq!((&*list.request, &*list.response), ("ListTasksRequest", "ListTasksResponse"));
+        assert!(list.description.starts_with("Tasks that match"), "{list:?}");
+        assert!(schema.rpcs.values().all(|call| !call.response.is_empty()));
     }
 
     #[test]
     fn enum_values_match_the_json_mapping() {
-        fn check<E: Named>(schema: &Schema, name: &str) {
-            let words = schema.nouns[name]["enum"].as_array().expect("words");
+        fn check<E: Named>(schema: &ApiSchema, name: &str) {
+            let words = schema.types[name]["enum"].as_array().expect("words");
             assert_eq!(words.len(), E::NAMES.len());
             for word in words {
                 number::<E>(word.as_str().expect("a word")).expect("it is known");
             }
         }
-        let schema = Schema::of_clients();
+        let schema = ApiSchema::client_api();
         check::<v1::WaitCode>(&schema, "WaitCode");
         check::<v1::DstFold>(&schema, "DstFold");
         check::<v1::Act>(&schema, "Act");

@@ -30,7 +30,7 @@ fn golden<M: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(name: &
     let expected = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let value = |text: &str| serde_json::from_str::<Value>(text).expect("it is JSON");
     assert!(
-        keeps(&value(&json), &value(&expected)),
+        is_superset(&value(&json), &value(&expected)),
         "{name} differs from its golden file:\n{json}"
     );
     // Parse the text, because `Value` would round a large number in a payload.
@@ -41,13 +41,13 @@ fn golden<M: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(name: &
 
 /// Whether `now` contains every field of `was`, unchanged. New fields are allowed; deserializing
 /// the golden file checks that they have default values.
-fn keeps(now: &Value, was: &Value) -> bool {
+fn is_superset(now: &Value, was: &Value) -> bool {
     match (now, was) {
         (Value::Object(now), Value::Object(was)) => {
-            was.iter().all(|(name, was)| now.get(name).is_some_and(|now| keeps(now, was)))
+            was.iter().all(|(name, was)| now.get(name).is_some_and(|now| is_superset(now, was)))
         }
         (Value::Array(now), Value::Array(was)) => {
-            now.len() == was.len() && now.iter().zip(was).all(|(now, was)| keeps(now, was))
+            now.len() == was.len() && now.iter().zip(was).all(|(now, was)| is_superset(now, was))
         }
         _ => now == was,
     }

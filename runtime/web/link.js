@@ -1,4 +1,4 @@
-// What stands for `import` once a node has joined the modules (`runtime/server/src/http/script.rs`). Those of the
+// What stands for `import` once a node has joined the modules (`runtime/server/src/http/bundle.rs`). Those of the
 // first screen follow in this very script; all others come together, when one of them is first needed.
 {
   /** @type {Map<string, () => unknown>} */

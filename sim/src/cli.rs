@@ -7,11 +7,11 @@ use dtask_core::seeded_bugs::Bug;
 
 use crate::mutants::catalog;
 use crate::run::{
-    EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, Plan, differing, exit_code, report, run,
-    run_seed,
+    EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, RunPlan, exit_code, find_nondeterminism,
+    report, run, run_seed,
 };
 use crate::world::Sabotage;
-use crate::world::config::{Config, Profile};
+use crate::world::config::{Config, FaultProfile};
 use crate::{check, mutants};
 
 /// Runs DTask in deterministic simulations and prints the seed of each failure.
@@ -42,7 +42,7 @@ enum Command {
         /// Fault profile: swarm, elections, disk, snapshot, leases, history, cron, clock or calm
         /// (default: rotate through the profiles that inject faults).
         #[arg(long)]
-        profile: Option<Profile>,
+        profile: Option<FaultProfile>,
         /// Stop after this much real time.
         #[arg(long)]
         seconds: Option<u64>,
@@ -100,7 +100,9 @@ impl Cli {
             mutants::switch_on(bug)?;
         }
         Ok(match self.command {
-            Command::Run { seed: Some(seed), profile, verbose, .. } => one(seed, profile, verbose),
+            Command::Run { seed: Some(seed), profile, verbose, .. } => {
+                run_one(seed, profile, verbose)
+            }
             Command::Run {
                 seeds,
                 first,
@@ -112,7 +114,7 @@ impl Cli {
                 ..
             } => {
                 let count = if seconds.is_some() { u64::MAX } else { seeds };
-                let plan = Plan {
+                let plan = RunPlan {
                     first,
                     count,
                     profile,
@@ -121,7 +123,7 @@ impl Cli {
                     probed_within,
                     sabotage: Sabotage::Honest,
                 };
-                many(&plan, probes)
+                run_many(&plan, probes)
             }
             Command::Hashes { first, seeds } => {
                 print!("{}", hashes(first, seeds));
@@ -142,12 +144,20 @@ impl Cli {
     }
 }
 
-fn plan(first: u64, count: u64, profile: Option<Profile>) -> Plan {
+fn plan(first: u64, count: u64, profile: Option<FaultProfile>) -> RunPlan {
     let sabotage = Sabotage::Honest;
-    Plan { first, count, profile, seconds: None, stop_at_failure: true, probed_within: 0, sabotage }
+    RunPlan {
+        first,
+        count,
+        profile,
+        seconds: None,
+        stop_at_failure: true,
+        probed_within: 0,
+        sabotage,
+    }
 }
 
-fn one(seed: u64, profile: Option<Profile>, verbose: bool) -> i32 {
+fn run_one(seed: u64, profile: Option<FaultProfile>, verbose: bool) -> i32 {
     let config: Config = plan(seed, 1, profile).config(seed);
     let begun = std::time::Instant::now();
     let outcome = run_seed(config.clone(), Sabotage::Honest, verbose);
@@ -176,12 +186,12 @@ fn one(seed: u64, profile: Option<Profile>, verbose: bool) -> i32 {
 }
 
 /// The number of seeds that are run a second time to detect nondeterminism.
-const REPEATED: usize = 4;
+const RERUN_SEEDS: usize = 4;
 
-fn many(plan: &Plan, probes: bool) -> i32 {
+fn run_many(plan: &RunPlan, probes: bool) -> i32 {
     let mut repeat = Vec::new();
     let summary = run(plan, |config, outcome| {
-        if repeat.len() < REPEATED {
+        if repeat.len() < RERUN_SEEDS {
             repeat.push((config.clone(), outcome.hash));
         }
         if outcome.failure.is_some() {
@@ -197,7 +207,7 @@ fn many(plan: &Plan, probes: bool) -> i32 {
             println!("probe never met: {name}");
         }
     }
-    let different = differing(&repeat, plan.sabotage);
+    let different = find_nondeterminism(&repeat, plan.sabotage);
     for it in &different {
         let (seed, profile) = (it.config.seed, it.config.profile);
         println!(
@@ -217,7 +227,7 @@ fn many(plan: &Plan, probes: bool) -> i32 {
 /// Returns one line for each seed: `profile seed hash`.
 pub fn hashes(first: u64, seeds: u64) -> String {
     let mut text = String::new();
-    run(&Plan { stop_at_failure: false, ..plan(first, seeds, None) }, |config, outcome| {
+    run(&RunPlan { stop_at_failure: false, ..plan(first, seeds, None) }, |config, outcome| {
         let (profile, seed) = (config.profile, config.seed);
         text.push_str(&format!("{profile} {seed} {:016x}\n", outcome.hash));
     });
@@ -228,9 +238,9 @@ pub fn hashes(first: u64, seeds: u64) -> String {
 const CANARY_SEEDS: u64 = 64;
 
 fn canary() -> i32 {
-    let lying = Plan {
+    let lying = RunPlan {
         sabotage: Sabotage::PersistedBeforeSync,
-        ..plan(0, CANARY_SEEDS, Some(Profile::Elections))
+        ..plan(0, CANARY_SEEDS, Some(FaultProfile::Elections))
     };
     let summary = run(&lying, |_, _| {});
     match summary.failures.first() {

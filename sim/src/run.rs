@@ -8,9 +8,9 @@ use std::time::Instant;
 use rayon::prelude::*;
 
 use crate::check::Violation;
-use crate::world::config::{Config, Profile};
+use crate::world::config::{Config, FaultProfile};
 use crate::world::trace::Probes;
-use crate::world::{Outcome, Sabotage, World};
+use crate::world::{RunOutcome, Sabotage, World};
 
 /// Exit status when a state machine panicked.
 pub const EXIT_CRASH: i32 = 127;
@@ -30,7 +30,7 @@ thread_local! {
 
 /// Installs a panic hook that saves a seed's panic message for its report. The default hook would
 /// print it in the middle of other output.
-fn quiet_panics() {
+fn capture_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let usual = std::panic::take_hook();
@@ -42,8 +42,8 @@ fn quiet_panics() {
 }
 
 /// Runs one seed. A panic in a state machine ends the run with the violation `PANIC`.
-pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> Outcome {
-    quiet_panics();
+pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> RunOutcome {
+    capture_panics();
     let run = AssertUnwindSafe(|| {
         let mut world = World::new(config, sabotage);
         if verbose {
@@ -58,7 +58,7 @@ pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> Outcome {
         Ok(outcome) => outcome,
         Err(_) => {
             let text = PANIC.with(|slot| slot.borrow_mut().take()).unwrap_or_default();
-            Outcome {
+            RunOutcome {
                 failure: Some(Violation::new("PANIC", text)),
                 hash: 0,
                 events: 0,
@@ -74,22 +74,22 @@ pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> Outcome {
 
 /// The totals of a set of seeds.
 #[derive(Debug, Default)]
-pub struct Summary {
+pub struct RunSummary {
     pub seeds: u64,
     /// Simulated time, in microseconds.
     pub simulated: u64,
     pub events: u64,
     pub probes: Probes,
     /// The failed seeds, in ascending order.
-    pub failures: Vec<(Config, Outcome)>,
+    pub failures: Vec<(Config, RunOutcome)>,
     /// Real time, in milliseconds.
     pub wall_ms: u128,
     /// A hash of all the seeds' trace hashes.
     pub hash: u64,
 }
 
-impl Summary {
-    fn add(&mut self, config: Config, outcome: Outcome) {
+impl RunSummary {
+    fn add(&mut self, config: Config, outcome: RunOutcome) {
         self.seeds += 1;
         self.simulated += outcome.simulated;
         self.events += outcome.events;
@@ -108,7 +108,7 @@ impl Summary {
             self.simulated / 1_000_000,
             self.wall_ms as f64 / 1_000.0,
             self.events,
-            self.probes.met(),
+            self.probes.hit_count(),
             crate::world::trace::Probe::ALL.len(),
             self.failures.len()
         )
@@ -140,11 +140,11 @@ pub fn exit_code(violation: &Violation) -> i32 {
 
 /// Which seeds to run, and when to stop.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub struct RunPlan {
     pub first: u64,
     pub count: u64,
     /// The fault profile. With `None`, each seed gets its [`default_profile`].
-    pub profile: Option<Profile>,
+    pub profile: Option<FaultProfile>,
     /// Stop after this much real time.
     pub seconds: Option<u64>,
     /// Stop after the batch of seeds that has the first failure.
@@ -155,7 +155,7 @@ pub struct Plan {
     pub sabotage: Sabotage,
 }
 
-impl Plan {
+impl RunPlan {
     /// Draws the configuration of a seed.
     pub fn config(&self, seed: u64) -> Config {
         Config::draw(seed, self.profile.unwrap_or(default_profile(seed)))
@@ -163,21 +163,21 @@ impl Plan {
 }
 
 /// The fault profile of a seed when none is specified: seeds rotate through those with faults.
-pub fn default_profile(seed: u64) -> Profile {
-    Profile::HUNTING[(seed % Profile::HUNTING.len() as u64) as usize]
+pub fn default_profile(seed: u64) -> FaultProfile {
+    FaultProfile::WITH_FAULTS[(seed % FaultProfile::WITH_FAULTS.len() as u64) as usize]
 }
 
 /// Runs the seeds in parallel batches, and passes each outcome to `seen` in the order of the seeds.
-pub fn run(plan: &Plan, mut seen: impl FnMut(&Config, &Outcome)) -> Summary {
+pub fn run(plan: &RunPlan, mut seen: impl FnMut(&Config, &RunOutcome)) -> RunSummary {
     let begun = Instant::now();
-    let mut summary = Summary::default();
+    let mut summary = RunSummary::default();
     let mut next = plan.first;
     let end = plan.first.saturating_add(plan.count);
     let most = end.max(plan.first.saturating_add(plan.probed_within));
     while next < end || (next < most && !summary.probes.missed().is_empty()) {
         let end = if next < end { end } else { most };
         let until = next.saturating_add(8 * rayon::current_num_threads() as u64).min(end);
-        let results: Vec<(Config, Outcome)> = (next..until)
+        let results: Vec<(Config, RunOutcome)> = (next..until)
             .into_par_iter()
             .map(|seed| {
                 let config = plan.config(seed);
@@ -201,7 +201,7 @@ pub fn run(plan: &Plan, mut seen: impl FnMut(&Config, &Outcome)) -> Summary {
 
 /// A seed that produced two different traces.
 #[derive(Clone, Debug)]
-pub struct Difference {
+pub struct TraceMismatch {
     pub config: Config,
     /// The trace hash of the first run.
     pub first: u64,
@@ -211,18 +211,18 @@ pub struct Difference {
 
 /// Runs seeds again and returns those whose trace hash differs from the one in `seen`. Any such
 /// seed invalidates all other results.
-pub fn differing(seen: &[(Config, u64)], sabotage: Sabotage) -> Vec<Difference> {
+pub fn find_nondeterminism(seen: &[(Config, u64)], sabotage: Sabotage) -> Vec<TraceMismatch> {
     seen.into_par_iter()
         .map(|(config, first)| {
             let second = run_seed(config.clone(), sabotage, false).hash;
-            Difference { config: config.clone(), first: *first, second }
+            TraceMismatch { config: config.clone(), first: *first, second }
         })
         .filter(|it| it.first != it.second)
         .collect()
 }
 
 /// Formats a failure with the end of its trace and the command that repeats it.
-pub fn report(config: &Config, outcome: &Outcome) -> String {
+pub fn report(config: &Config, outcome: &RunOutcome) -> String {
     let violation = outcome.failure.as_ref().map_or_else(String::new, ToString::to_string);
     let (seed, profile) = (config.seed, config.profile);
     format!(

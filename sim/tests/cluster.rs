@@ -5,15 +5,15 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dtask_sim::shells::run::{Outcome, Sabotage, run_seed};
-use dtask_sim::shells::seen::Seen;
+use dtask_sim::shells::coverage::EventCounts;
+use dtask_sim::shells::run::{Sabotage, SeedOutcome, run_seed};
 
 /// The seeds that run unless the environment selects others.
 const SEEDS: std::ops::Range<u64> = 0..120;
 /// The number of seeds that run twice to detect nondeterminism.
-const TWICE: u64 = 4;
+const RERUN_SEEDS: u64 = 4;
 
-fn hunted() -> std::ops::Range<u64> {
+fn selected_seeds() -> std::ops::Range<u64> {
     let number = |text: &str| text.parse::<u64>().expect("a seed is a number");
     if let Ok(seed) = std::env::var("DTASK_SEED") {
         return number(&seed)..number(&seed) + 1;
@@ -28,7 +28,7 @@ fn hunted() -> std::ops::Range<u64> {
 }
 
 /// Runs seeds on one thread per core, and returns the outcomes in the order of the seeds.
-fn run_all(seeds: impl IntoIterator<Item = u64>, verbose: bool) -> Vec<Outcome> {
+fn run_all(seeds: impl IntoIterator<Item = u64>, verbose: bool) -> Vec<SeedOutcome> {
     let seeds: Vec<u64> = seeds.into_iter().collect();
     let (next, outcomes) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let threads = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
@@ -50,11 +50,11 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, verbose: bool) -> Vec<Outcome> 
 #[test]
 fn default_seeds_pass_and_reach_every_probe() {
     let single = std::env::var("DTASK_SEED").is_ok();
-    let seeds = hunted();
+    let seeds = selected_seeds();
     let outcomes = run_all(seeds.clone(), single);
-    let mut seen = Seen::default();
+    let mut seen = EventCounts::default();
     outcomes.iter().for_each(|outcome| seen.add(&outcome.seen));
-    let failed: Vec<&Outcome> = outcomes.iter().filter(|it| it.failure.is_some()).collect();
+    let failed: Vec<&SeedOutcome> = outcomes.iter().filter(|it| it.failure.is_some()).collect();
     println!(
         "seeds={} simulated_s={} events={} acknowledged={} violations={}",
         outcomes.len(),
@@ -77,8 +77,8 @@ fn default_seeds_pass_and_reach_every_probe() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace_twice() {
-    let first = run_all(0..TWICE, false);
-    let second = run_all(0..TWICE, false);
+    let first = run_all(0..RERUN_SEEDS, false);
+    let second = run_all(0..RERUN_SEEDS, false);
     for (one, other) in first.iter().zip(&second) {
         assert_eq!((one.hash, one.events), (other.hash, other.events), "seed {}", one.seed);
     }

@@ -4,15 +4,15 @@
 
 use std::process::Command;
 
-use dtask_sim::run::{differing, run_seed};
+use dtask_sim::run::{find_nondeterminism, run_seed};
 use dtask_sim::world::Sabotage;
-use dtask_sim::world::config::{Config, Profile};
+use dtask_sim::world::config::{Config, FaultProfile};
 
 /// The committed trace hashes. Refresh them with `dtask-sim hashes --seeds 20 >
 /// sim/seeds/golden.txt`.
 const GOLDEN: &str = include_str!("../seeds/golden.txt");
 /// The number of seeds that also run in a second process.
-const TWICE: usize = 8;
+const RERUN_SEEDS: usize = 8;
 
 fn hashes(seeds: usize) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_dtask-sim"))
@@ -27,8 +27,8 @@ fn hashes(seeds: usize) -> String {
 fn traces_match_across_processes_and_the_golden_hashes() {
     let golden: Vec<_> = GOLDEN.lines().collect();
     assert_eq!(golden.len(), 20);
-    let (first, second) = (hashes(golden.len()), hashes(TWICE));
-    assert_eq!(second.lines().count(), TWICE);
+    let (first, second) = (hashes(golden.len()), hashes(RERUN_SEEDS));
+    assert_eq!(second.lines().count(), RERUN_SEEDS);
     for (one, other) in first.lines().zip(second.lines()) {
         assert_eq!(one, other, "two processes disagree");
     }
@@ -43,10 +43,10 @@ fn traces_match_across_processes_and_the_golden_hashes() {
 
 #[test]
 fn differing_trace_is_reported() {
-    let config = Config::draw(1, Profile::Calm);
+    let config = Config::draw(1, FaultProfile::Calm);
     let hash = run_seed(config.clone(), Sabotage::Honest, false).hash;
     let seen = [(config.clone(), hash), (config, !hash)];
-    let different = differing(&seen, Sabotage::Honest);
+    let different = find_nondeterminism(&seen, Sabotage::Honest);
     let hashes: Vec<_> = different.iter().map(|it| (it.first, it.second)).collect();
     assert_eq!(hashes, [(!hash, hash)]);
 }

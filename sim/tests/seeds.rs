@@ -1,9 +1,9 @@
 //! Runs a few simulator seeds, the seeds that once failed, and the canary.
 #![cfg(not(madsim))]
 
-use dtask_sim::run::{Plan, exit_code, report, run, run_seed};
+use dtask_sim::run::{RunPlan, exit_code, report, run, run_seed};
 use dtask_sim::world::Sabotage;
-use dtask_sim::world::config::{Config, Profile};
+use dtask_sim::world::config::{Config, FaultProfile};
 
 /// Few seeds, because this build is barely optimized. `cargo xtask test` runs hundreds in a release
 /// build.
@@ -11,7 +11,7 @@ const SEEDS: u64 = 16;
 
 #[test]
 fn first_seeds_pass() {
-    let plan = Plan {
+    let plan = RunPlan {
         first: 0,
         count: SEEDS,
         profile: None,
@@ -35,7 +35,7 @@ fn regression_seeds_pass() {
         let (Some(profile), Some(seed)) = (words.next(), words.next()) else {
             panic!("a regression is `profile seed what it caught`: {line}");
         };
-        let profile: Profile = profile.parse().expect("a profile of config.rs");
+        let profile: FaultProfile = profile.parse().expect("a profile of config.rs");
         let config = Config::draw(seed.parse().expect("a number"), profile);
         let outcome = run_seed(config.clone(), Sabotage::Honest, false);
         assert!(outcome.failure.is_none(), "{}", report(&config, &outcome));
@@ -44,10 +44,10 @@ fn regression_seeds_pass() {
 
 #[test]
 fn persisted_before_fsync_is_caught() {
-    let plan = Plan {
+    let plan = RunPlan {
         first: 0,
         count: 64,
-        profile: Some(Profile::Elections),
+        profile: Some(FaultProfile::Elections),
         seconds: None,
         probed_within: 0,
         stop_at_failure: true,

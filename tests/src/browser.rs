@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::process::free_port;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(40);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 const HEIGHT: u32 = 900;
 
 /// A browser with one tab. Dropping it closes the browser.
@@ -33,7 +33,7 @@ impl Browser {
             .spawn()
             .context("cannot start chromedriver: install chromium and chromium-driver")?;
         let agent = ureq::Agent::config_builder()
-            .timeout_global(Some(PATIENCE))
+            .timeout_global(Some(TIMEOUT))
             .http_status_as_error(false)
             .build()
             .into();
@@ -46,7 +46,7 @@ impl Browser {
             // A secured cluster uses its own CA.
             "acceptInsecureCerts": true,
         }}});
-        let session = within("a session", || browser.call("session", &wanted).ok())?;
+        let session = poll("a session", || browser.call("session", &wanted).ok())?;
         let id = session["sessionId"].as_str().context("the session has no name")?.to_owned();
         write!(browser.session, "/session/{id}")?;
         browser.devtools("Emulation.setTimezoneOverride", &json!({"timezoneId": zone}))?;
@@ -54,7 +54,7 @@ impl Browser {
     }
 
     /// Sets the viewport width and the colour scheme, `light` or `dark`.
-    pub fn look(&self, width: u32, theme: &str) -> Result<()> {
+    pub fn set_viewport(&self, width: u32, theme: &str) -> Result<()> {
         let size =
             json!({"width": width, "height": HEIGHT, "deviceScaleFactor": 1, "mobile": false});
         self.devtools("Emulation.setDeviceMetricsOverride", &size)?;
@@ -84,7 +84,7 @@ impl Browser {
 
     /// Waits until a script returns true.
     pub fn until(&self, what: &str, script: &str) -> Result<()> {
-        let met = within(what, || (self.run(script).ok()? == Value::Bool(true)).then_some(()));
+        let met = poll(what, || (self.run(script).ok()? == Value::Bool(true)).then_some(()));
         met.with_context(|| {
             let page = self.run("return location.href + '\\n' + document.body.innerText");
             format!(
@@ -112,7 +112,7 @@ impl Browser {
             json!(selector),
             json!(text)
         );
-        within(&format!("{selector} that says {text:?}"), || {
+        poll(&format!("{selector} that says {text:?}"), || {
             let found = self.run(&script).ok()?;
             let element = found.as_object()?.values().next()?.as_str()?.to_owned();
             self.call(&format!("element/{element}/click"), &json!({})).ok()
@@ -131,14 +131,14 @@ impl Browser {
     }
 
     /// The browser's log since the last call: script errors, policy violations and missing files.
-    pub fn complaints(&self) -> Result<Vec<String>> {
+    pub fn console_errors(&self) -> Result<Vec<String>> {
         let entries = self.call("se/log", &json!({"type": "browser"}))?;
         let entries = entries.as_array().context("no log")?.iter();
         Ok(entries.filter_map(|entry| entry["message"].as_str().map(str::to_owned)).collect())
     }
 
     /// Takes a screenshot from the top of the page, as `png` or `webp`.
-    pub fn picture(&self, width: u32, height_max: u32, format: &str) -> Result<Vec<u8>> {
+    pub fn screenshot(&self, width: u32, height_max: u32, format: &str) -> Result<Vec<u8>> {
         let height = self.run("return document.documentElement.scrollHeight")?;
         let height = height.as_u64().context("no height")?.min(height_max.into());
         let clip = json!({"x": 0, "y": 0, "width": width, "height": height, "scale": 1});
@@ -172,15 +172,15 @@ impl Drop for Browser {
 }
 
 /// Polls until `there` returns a value, or times out.
-fn within<T>(what: &str, mut there: impl FnMut() -> Option<T>) -> Result<T> {
+fn poll<T>(what: &str, mut there: impl FnMut() -> Option<T>) -> Result<T> {
     let begin = Instant::now();
     loop {
         if let Some(it) = there() {
             return Ok(it);
         }
-        if begin.elapsed() > PATIENCE {
-            bail!("no {what} within {} s", PATIENCE.as_secs());
+        if begin.elapsed() > TIMEOUT {
+            bail!("no {what} within {} s", TIMEOUT.as_secs());
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -10,39 +10,39 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::process::{after, dtask_in, free_port, spawn};
 pub use crate::process::{binary, dtask};
+use crate::process::{dtask_in, free_port, spawn, with_prelude};
 
 /// A cluster of `dtask serve` processes and its workers, killed when dropped.
 #[derive(Debug)]
 pub struct Cluster {
     folder: tempfile::TempDir,
-    nodes: Vec<Node>,
-    workers: Vec<Worker>,
+    nodes: Vec<NodeProcess>,
+    workers: Vec<WorkerProcess>,
     history: String,
 }
 
 #[derive(Debug)]
-struct Node {
+struct NodeProcess {
     grpc: u16,
     http: u16,
-    place: Place,
+    place: ProcessOptions,
     child: Option<Child>,
-    lives: u32,
+    starts: u32,
 }
 
 #[derive(Debug)]
-struct Worker {
+struct WorkerProcess {
     name: String,
     slots: usize,
-    place: Place,
+    place: ProcessOptions,
     child: Option<Child>,
-    lives: u32,
+    starts: u32,
 }
 
 /// Where a process runs, and its additional options.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ProcessOptions {
     /// The IP address of the machine or network namespace.
     pub host: String,
     /// The network namespace, if it is not the test's own.
@@ -55,12 +55,12 @@ pub struct Place {
     /// The gRPC address that the node advertises, if it differs from its own.
     pub advertise: Option<String>,
     /// Additional command-line arguments.
-    pub words: Vec<String>,
+    pub args: Vec<String>,
     /// A shell command to run in the process before it starts, such as `ulimit`.
-    pub before: Option<String>,
+    pub shell_prelude: Option<String>,
 }
 
-impl Default for Place {
+impl Default for ProcessOptions {
     fn default() -> Self {
         Self {
             host: "127.0.0.1".to_owned(),
@@ -69,8 +69,8 @@ impl Default for Place {
             data: None,
             peers: BTreeMap::new(),
             advertise: None,
-            words: Vec::new(),
-            before: None,
+            args: Vec::new(),
+            shell_prelude: None,
         }
     }
 }
@@ -78,9 +78,9 @@ impl Default for Place {
 impl Cluster {
     /// Ports for `count` nodes; nothing runs yet.
     pub fn new(count: usize) -> Result<Self> {
-        let node = || -> Result<Node> {
+        let node = || -> Result<NodeProcess> {
             let (grpc, http) = (free_port()?, free_port()?);
-            Ok(Node { grpc, http, place: Place::default(), child: None, lives: 0 })
+            Ok(NodeProcess { grpc, http, place: ProcessOptions::default(), child: None, starts: 0 })
         };
         let nodes = (0..count).map(|_| node()).collect::<Result<_>>()?;
         let folder = tempfile::tempdir()?;
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Uses this history database instead of the SQLite file.
-    pub fn keep_history_in(&mut self, url: String) {
+    pub fn set_history_url(&mut self, url: String) {
         self.history = url;
     }
 
@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     /// The options of node `id`, which can be changed before it starts.
-    pub fn place(&mut self, id: usize) -> &mut Place {
+    pub fn options(&mut self, id: usize) -> &mut ProcessOptions {
         &mut self.nodes[id - 1].place
     }
 
@@ -126,13 +126,13 @@ impl Cluster {
     }
 
     /// `host:port` by which clients reach node `id`.
-    pub fn front(&self, id: usize) -> String {
+    pub fn client_address(&self, id: usize) -> String {
         self.nodes[id - 1].place.advertise.clone().unwrap_or_else(|| self.address(id))
     }
 
     /// The gRPC URL of node `id` (from 1).
     pub fn grpc(&self, id: usize) -> String {
-        format!("http://{}", self.front(id))
+        format!("http://{}", self.client_address(id))
     }
 
     /// The gRPC port of node `id` (from 1).
@@ -147,7 +147,7 @@ impl Cluster {
 
     /// The value of `--server`, which lists every node.
     pub fn servers(&self) -> String {
-        self.ids().map(|id| self.front(id)).collect::<Vec<_>>().join(",")
+        self.ids().map(|id| self.client_address(id)).collect::<Vec<_>>().join(",")
     }
 
     /// The data directory of node `id`.
@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     /// Starts node `id` with only these peers.
-    pub fn start_of(&mut self, id: usize, peers: &[usize]) -> Result<()> {
+    pub fn start_with_peers(&mut self, id: usize, peers: &[usize]) -> Result<()> {
         let command = self.serve(id, id, peers);
         self.run(id, command)
     }
@@ -179,7 +179,7 @@ impl Cluster {
             .arg("--data")
             .arg(self.data(id))
             .args(["--history", &self.history])
-            .args(&node.place.words)
+            .args(&node.place.args)
             .envs(node.place.environment.iter().cloned());
         self.run(id, command)
     }
@@ -207,7 +207,7 @@ impl Cluster {
             .arg("--data")
             .arg(self.data(of))
             .args(["--history", &self.history])
-            .args(&place.words)
+            .args(&place.args)
             .envs(place.environment.iter().cloned());
         if place.namespace.is_some() {
             command.arg("--insecure");
@@ -223,15 +223,15 @@ impl Cluster {
     }
 
     fn run(&mut self, id: usize, command: Command) -> Result<()> {
-        let log = self.folder().join(format!("node{id}.{}.log", self.nodes[id - 1].lives));
-        let command = match &self.nodes[id - 1].place.before {
-            Some(line) => after(line, &command),
+        let log = self.folder().join(format!("node{id}.{}.log", self.nodes[id - 1].starts));
+        let command = match &self.nodes[id - 1].place.shell_prelude {
+            Some(line) => with_prelude(line, &command),
             None => command,
         };
         let child = spawn(command, &log)?;
         let node = &mut self.nodes[id - 1];
         node.child = Some(child);
-        node.lives += 1;
+        node.starts += 1;
         Ok(())
     }
 
@@ -241,13 +241,18 @@ impl Cluster {
 
     /// Starts a worker whose `effect` handler records its executions in `effects.txt`.
     pub fn start_worker(&mut self, name: &str, slots: usize) -> Result<()> {
-        self.start_worker_at(name, slots, Place::default())
+        self.start_worker_at(name, slots, ProcessOptions::default())
     }
 
     /// As [`Self::start_worker`], in another namespace or with further environment.
-    pub fn start_worker_at(&mut self, name: &str, slots: usize, place: Place) -> Result<()> {
+    pub fn start_worker_at(
+        &mut self,
+        name: &str,
+        slots: usize,
+        place: ProcessOptions,
+    ) -> Result<()> {
         let name = name.to_owned();
-        self.workers.push(Worker { name, slots, place, child: None, lives: 0 });
+        self.workers.push(WorkerProcess { name, slots, place, child: None, starts: 0 });
         self.restart_worker(self.workers.len())
     }
 
@@ -262,14 +267,14 @@ impl Cluster {
             .args(["--slots", &worker.slots.to_string(), "--allow-exec", "--pass-env", "EFFECTS"])
             .arg("--handler")
             .arg(format!("effect={}", binary("dtask-effect").display()))
-            .args(&worker.place.words)
+            .args(&worker.place.args)
             .env("EFFECTS", effects)
             // The shortest lease, so that lost attempts are retried soon.
             .env("DTASK_LEASE", "15s")
             .envs(worker.place.environment.iter().cloned());
-        let log = folder.join(format!("{}.{}.log", worker.name, worker.lives));
+        let log = folder.join(format!("{}.{}.log", worker.name, worker.starts));
         worker.child = Some(spawn(command, &log)?);
-        worker.lives += 1;
+        worker.starts += 1;
         Ok(())
     }
 
@@ -332,7 +337,7 @@ impl Cluster {
     }
 
     /// Waits until node `id` exits by itself.
-    pub fn ended(&mut self, id: usize, within: Duration) -> Result<ExitStatus> {
+    pub fn wait_for_exit(&mut self, id: usize, within: Duration) -> Result<ExitStatus> {
         let deadline = Instant::now() + within;
         loop {
             let child = self.nodes[id - 1].child.as_mut().context("the node does not run")?;
@@ -405,7 +410,7 @@ impl Cluster {
     pub fn converged(&self) -> Result<Value> {
         self.until("all nodes converge", Duration::from_secs(60), |cluster| {
             let Ok(views) = cluster.views() else { return Ok(None) };
-            Ok(agreed(&views).then(|| views[0].clone()))
+            Ok(have_converged(&views).then(|| views[0].clone()))
         })
     }
 
@@ -435,15 +440,15 @@ impl Cluster {
 
     /// The logs of all starts of node `id`.
     pub fn log_of(&self, id: usize) -> String {
-        (0..self.nodes[id - 1].lives)
+        (0..self.nodes[id - 1].starts)
             .map(|life| self.folder().join(format!("node{id}.{life}.log")))
             .map(|path| std::fs::read_to_string(path).unwrap_or_default())
             .collect()
     }
 
     /// The log of the latest start of node `id`.
-    pub fn log_of_life(&self, id: usize) -> String {
-        let life = self.nodes[id - 1].lives.saturating_sub(1);
+    pub fn latest_log(&self, id: usize) -> String {
+        let life = self.nodes[id - 1].starts.saturating_sub(1);
         let path = self.folder().join(format!("node{id}.{life}.log"));
         std::fs::read_to_string(path).unwrap_or_default()
     }
@@ -466,7 +471,7 @@ impl Cluster {
 }
 
 /// Whether all nodes have the same state and the history backlog is empty.
-pub fn agreed(views: &[Value]) -> bool {
+pub fn have_converged(views: &[Value]) -> bool {
     let Some(first) = views.first() else { return false };
     let equal = |view: &Value| {
         view["digest"] == first["digest"] && view["applied_index"] == first["applied_index"]

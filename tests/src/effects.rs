@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 
 /// One attempt, as its handler recorded it. Times are monotonic nanoseconds.
 #[derive(Clone, Debug)]
-pub struct Effect {
+pub struct HandlerExecution {
     /// The fencing token that the handler was given.
     pub token: u64,
     pub run: u32,
@@ -19,16 +19,16 @@ pub struct Effect {
 }
 
 /// All effects by task id, in the order of their start.
-pub type Effects = BTreeMap<String, Vec<Effect>>;
+pub type HandlerExecutions = BTreeMap<String, Vec<HandlerExecution>>;
 
 /// Reads the file that `dtask-effect` appends to.
-pub fn read(path: &Path) -> Result<Effects> {
+pub fn read(path: &Path) -> Result<HandlerExecutions> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         Err(error) => return Err(error.into()),
     };
-    let mut effects = Effects::new();
+    let mut effects = HandlerExecutions::new();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let [what, token, task, run, _attempt, at] = words[..] else {
@@ -37,7 +37,7 @@ pub fn read(path: &Path) -> Result<Effects> {
         let (token, run, at) = (token.parse()?, run.parse()?, at.parse()?);
         let of_task = effects.entry(task.to_owned()).or_default();
         if what == "start" {
-            of_task.push(Effect { token, run, start: at, seen: at, end: None });
+            of_task.push(HandlerExecution { token, run, start: at, seen: at, end: None });
             continue;
         }
         let effect = of_task
@@ -53,7 +53,7 @@ pub fn read(path: &Path) -> Result<Effects> {
 }
 
 /// S11: at most one live attempt per run, and the tokens of a run strictly increase.
-pub fn never_two_at_once(effects: &Effects) -> Result<()> {
+pub fn never_two_at_once(effects: &HandlerExecutions) -> Result<()> {
     for (task, of_task) in effects {
         for (index, later) in of_task.iter().enumerate() {
             for earlier in of_task[..index].iter().filter(|earlier| earlier.run == later.run) {
@@ -74,7 +74,7 @@ pub fn never_two_at_once(effects: &Effects) -> Result<()> {
 }
 
 /// The instants at which handlers started, ascending.
-pub fn starts(effects: &Effects) -> Vec<u64> {
+pub fn starts(effects: &HandlerExecutions) -> Vec<u64> {
     let mut starts: Vec<u64> = effects.values().flatten().map(|effect| effect.start).collect();
     starts.sort_unstable();
     starts
@@ -84,9 +84,10 @@ pub fn starts(effects: &Effects) -> Vec<u64> {
 mod tests {
     use super::*;
 
-    fn one(triples: &[(u64, u64, u64)]) -> Effects {
-        let effect = |&(token, start, seen)| Effect { token, run: 1, start, seen, end: None };
-        Effects::from([("t".to_owned(), triples.iter().map(effect).collect())])
+    fn one(triples: &[(u64, u64, u64)]) -> HandlerExecutions {
+        let effect =
+            |&(token, start, seen)| HandlerExecution { token, run: 1, start, seen, end: None };
+        HandlerExecutions::from([("t".to_owned(), triples.iter().map(effect).collect())])
     }
 
     #[test]

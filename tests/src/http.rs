@@ -9,18 +9,18 @@ use crate::cluster::Cluster;
 
 /// An HTTP response with any status.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     /// The JSON body, or null if the body is not JSON.
     pub body: Value,
     /// The response has a `Retry-After` header.
-    pub again: bool,
+    pub has_retry_after: bool,
     /// Its `ETag`; empty when it has none.
-    pub tag: String,
+    pub etag: String,
 }
 
 /// `GET path` at node `id`.
-pub fn get(cluster: &Cluster, id: usize, path: &str) -> Result<Answer> {
+pub fn get(cluster: &Cluster, id: usize, path: &str) -> Result<TestResponse> {
     read(agent().get(url(cluster, id, path)).call()?)
 }
 
@@ -33,17 +33,23 @@ pub fn text(cluster: &Cluster, id: usize, path: &str) -> Result<String> {
 }
 
 /// `POST path` at node `id`.
-pub fn post(cluster: &Cluster, id: usize, path: &str, body: &Value) -> Result<Answer> {
+pub fn post(cluster: &Cluster, id: usize, path: &str, body: &Value) -> Result<TestResponse> {
     read(agent().post(url(cluster, id, path)).send_json(body)?)
 }
 
 /// `PATCH path` at node `id`, with `tag` in `If-Match`.
-pub fn patch(cluster: &Cluster, id: usize, path: &str, tag: &str, body: &Value) -> Result<Answer> {
+pub fn patch(
+    cluster: &Cluster,
+    id: usize,
+    path: &str,
+    tag: &str,
+    body: &Value,
+) -> Result<TestResponse> {
     read(agent().patch(url(cluster, id, path)).header("if-match", tag).send_json(body)?)
 }
 
 /// `PUT path` at node `id`.
-pub fn put(cluster: &Cluster, id: usize, path: &str, body: &Value) -> Result<Answer> {
+pub fn put(cluster: &Cluster, id: usize, path: &str, body: &Value) -> Result<TestResponse> {
     read(agent().put(url(cluster, id, path)).send_json(body)?)
 }
 
@@ -59,9 +65,14 @@ fn agent() -> ureq::Agent {
         .into()
 }
 
-fn read(mut answer: ureq::http::Response<ureq::Body>) -> Result<Answer> {
-    let again = answer.headers().contains_key("retry-after");
-    let tag = answer.headers().get("etag").and_then(|tag| tag.to_str().ok()).unwrap_or_default();
-    let (tag, status) = (tag.to_owned(), answer.status().as_u16());
-    Ok(Answer { status, body: answer.body_mut().read_json().unwrap_or_default(), again, tag })
+fn read(mut answer: ureq::http::Response<ureq::Body>) -> Result<TestResponse> {
+    let has_retry_after = answer.headers().contains_key("retry-after");
+    let etag = answer.headers().get("etag").and_then(|etag| etag.to_str().ok()).unwrap_or_default();
+    let (etag, status) = (etag.to_owned(), answer.status().as_u16());
+    Ok(TestResponse {
+        status,
+        body: answer.body_mut().read_json().unwrap_or_default(),
+        has_retry_after,
+        etag,
+    })
 }

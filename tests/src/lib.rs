@@ -4,24 +4,22 @@
 #[cfg(not(madsim))]
 pub mod browser;
 #[cfg(not(madsim))]
-pub mod callers;
-#[cfg(not(madsim))]
 pub mod cluster;
 #[cfg(not(madsim))]
-pub mod cut;
+pub mod command_log;
+#[cfg(not(madsim))]
+pub mod commit_proxy;
 #[cfg(not(madsim))]
 pub mod disk;
 pub mod effects;
 #[cfg(not(madsim))]
 pub mod http;
 #[cfg(not(madsim))]
-pub mod judge;
-#[cfg(not(madsim))]
 pub mod load;
 #[cfg(not(madsim))]
 pub mod matrix;
 #[cfg(not(madsim))]
-pub mod notes;
+pub mod netns;
 #[cfg(not(madsim))]
 pub mod postgres;
 #[cfg(not(madsim))]
@@ -33,11 +31,13 @@ pub mod releases;
 #[cfg(not(madsim))]
 pub mod rows;
 #[cfg(not(madsim))]
+pub mod sample_data;
+#[cfg(not(madsim))]
 pub mod shim;
 #[cfg(not(madsim))]
-pub mod spaces;
+pub mod verdict;
 #[cfg(not(madsim))]
-pub mod story;
+pub mod workload;
 
 use std::path::{Path, PathBuf};
 

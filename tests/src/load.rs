@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 
 /// One acknowledged submit, with its latency and number of tries.
 #[derive(Clone, Debug)]
-pub struct Submitted {
+pub struct AckedSubmit {
     pub id: String,
     /// From the first try to the acknowledgement.
     pub took: Duration,
@@ -43,7 +43,7 @@ pub async fn submit_until(
     callers: usize,
     spec: impl Fn(String) -> TaskSpec + Clone + Send + 'static,
     stop: Arc<AtomicBool>,
-) -> Result<Vec<Submitted>> {
+) -> Result<Vec<AckedSubmit>> {
     let mut running = Vec::new();
     for caller in 0..callers {
         let (mut clients, spec, stop) = (clients(&servers)?, spec.clone(), stop.clone());
@@ -76,7 +76,7 @@ pub async fn submit_until(
                         }
                     }
                 }
-                told.push(Submitted { id, took: begin.elapsed(), tries: tries as u32 });
+                told.push(AckedSubmit { id, took: begin.elapsed(), tries: tries as u32 });
             }
             Ok(told)
         }));

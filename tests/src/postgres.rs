@@ -36,11 +36,11 @@ pub const RESTORED: &str = "being_restored";
 pub const UNDONE: &str = "undone";
 
 /// How long the server may take to start, to stop, or to recover.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The supervising shell. It starts its arguments, prints their process id and waits. When its
 /// standard input closes, the test is gone, so it stops the server and removes its files.
-const GUARDIAN: &str = r#"
+const SUPERVISOR: &str = r#"
 trap '' INT
 exec 3<&0
 "$@" >>"$FOLDER/log" 2>&1 3<&- &
@@ -56,7 +56,7 @@ if [ -e "$FOLDER/orphaned" ]; then rm -rf "$FOLDER"; fi
 
 /// PostgreSQL's shutdown modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum ShutdownMode {
     /// Waits for the clients to disconnect.
     Smart,
     /// Aborts the clients' transactions and writes a checkpoint.
@@ -72,11 +72,11 @@ pub struct Postgres {
     bin: PathBuf,
     port: u16,
     options: Vec<String>,
-    running: Option<Running>,
+    running: Option<RunningServer>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningServer {
     guardian: Child,
     server: Pid,
 }
@@ -147,7 +147,7 @@ impl Postgres {
             words.extend(["-c".to_owned(), option.to_owned()]);
         }
         let mut guardian = as_other_user(Command::new("/bin/sh"))?;
-        guardian.args(["-c", GUARDIAN, "guardian"]).args(words);
+        guardian.args(["-c", SUPERVISOR, "guardian"]).args(words);
         guardian.env("FOLDER", self.folder.path()).process_group(0);
         guardian.stdin(Stdio::piped()).stdout(Stdio::piped()).current_dir("/");
         let mut guardian = guardian.spawn().context("cannot start /bin/sh")?;
@@ -155,12 +155,12 @@ impl Postgres {
         let said = guardian.stdout.take().context("its output is a pipe")?;
         BufReader::new(said).read_line(&mut line)?;
         let server = Pid::from_raw(line.trim().parse()?).context("a process id")?;
-        self.running = Some(Running { guardian, server });
+        self.running = Some(RunningServer { guardian, server });
         self.until_it_answers()
     }
 
     fn until_it_answers(&mut self) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let running = self.running.as_mut().context("it was started")?;
             if let Some(status) = running.guardian.try_wait()? {
@@ -178,12 +178,12 @@ impl Postgres {
     }
 
     /// Stops the server and waits until it has exited.
-    pub fn stop(&mut self, mode: Stop) -> Result<()> {
+    pub fn stop(&mut self, mode: ShutdownMode) -> Result<()> {
         let running = self.running.as_mut().context("it does not run")?;
         let signal = match mode {
-            Stop::Smart => Signal::TERM,
-            Stop::Fast => Signal::INT,
-            Stop::Immediate => Signal::QUIT,
+            ShutdownMode::Smart => Signal::TERM,
+            ShutdownMode::Fast => Signal::INT,
+            ShutdownMode::Immediate => Signal::QUIT,
         };
         kill_process(running.server, signal)?;
         self.until_it_is_gone()
@@ -200,7 +200,7 @@ impl Postgres {
             let _ = kill_process(*pid, Signal::KILL);
         }
         self.until_it_is_gone()?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while all.iter().any(|pid| alive(*pid)) {
             ensure!(Instant::now() < deadline, "a process of the server survives kill -9");
             std::thread::sleep(Duration::from_millis(5));
@@ -210,7 +210,7 @@ impl Postgres {
 
     fn until_it_is_gone(&mut self) -> Result<()> {
         let Some(mut running) = self.running.take() else { return Ok(()) };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             // The guardian ends with the server.
             if running.guardian.try_wait()?.is_some() {
@@ -319,7 +319,7 @@ impl Postgres {
     /// Replaces a database with a dump from [`Postgres::dump`], and disconnects its clients.
     pub fn restore(&self, database: &str, file: &Path) -> Result<()> {
         self.restore_beside(file)?;
-        self.put_in_place(database)
+        self.swap_in_restored(database)
     }
 
     /// Restores a dump as the database [`RESTORED`], so that no node uses it before it is complete.
@@ -333,7 +333,7 @@ impl Postgres {
 
     /// Disconnects a database's clients, renames it to [`UNDONE`] and gives its name to
     /// [`RESTORED`].
-    pub fn put_in_place(&self, database: &str) -> Result<()> {
+    pub fn swap_in_restored(&self, database: &str) -> Result<()> {
         let steps = [
             format!("ALTER DATABASE {database} ALLOW_CONNECTIONS false"),
             format!(

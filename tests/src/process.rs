@@ -21,7 +21,7 @@ pub fn dtask() -> Command {
 }
 
 /// Runs a `dtask` command against `servers`, and returns its exit status and all its output.
-pub fn say(servers: &str, words: &[&str]) -> Result<(i32, String)> {
+pub fn run_cli(servers: &str, words: &[&str]) -> Result<(i32, String)> {
     let output = dtask().args(["--server", servers]).args(words).output()?;
     let text = [output.stdout, output.stderr].concat();
     Ok((output.status.code().unwrap_or(-1), String::from_utf8(text)?))
@@ -48,7 +48,7 @@ pub fn binary(name: &str) -> PathBuf {
 }
 
 /// Wraps `command` so that the shell command `line` runs first in the same process.
-pub(crate) fn after(line: &str, command: &Command) -> Command {
+pub(crate) fn with_prelude(line: &str, command: &Command) -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("{line} && exec \"$0\" \"$@\"")]).arg(command.get_program());
     shell.args(command.get_args());

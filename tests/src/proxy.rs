@@ -21,14 +21,14 @@ const CHUNKS_MAX: usize = 256;
 
 /// The direction of traffic on a proxied connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    There,
-    Back,
+pub enum ProxyDirection {
+    ToServer,
+    ToClient,
 }
 
 /// The faults that apply to one direction.
 #[derive(Debug, Default)]
-struct Faults {
+struct DirectionFaults {
     delay_us: AtomicU64,
     jitter_us: AtomicU64,
     bytes_per_s: AtomicU64,
@@ -40,14 +40,14 @@ struct Faults {
 #[derive(Debug)]
 pub struct Proxy {
     address: String,
-    lines: Arc<Lines>,
+    lines: Arc<ProxyState>,
     listener: JoinHandle<()>,
 }
 
 #[derive(Debug)]
-struct Lines {
-    there: Faults,
-    back: Faults,
+struct ProxyState {
+    to_server: DirectionFaults,
+    to_client: DirectionFaults,
     /// Incremented to reset every open connection.
     resets: watch::Sender<u64>,
     /// Incremented to reset only the server side of every connection, without telling the client.
@@ -60,9 +60,9 @@ impl Proxy {
     pub fn new(runtime: &Handle, port: u16, target: String) -> Result<Self> {
         let listener = std::net::TcpListener::bind(("127.0.0.1", port))?;
         listener.set_nonblocking(true)?;
-        let lines = Arc::new(Lines {
-            there: Faults::default(),
-            back: Faults::default(),
+        let lines = Arc::new(ProxyState {
+            to_server: DirectionFaults::default(),
+            to_client: DirectionFaults::default(),
             resets: watch::channel(0).0,
             halves: watch::channel(0).0,
             open: Mutex::new(Vec::new()),
@@ -84,16 +84,16 @@ impl Proxy {
         &self.address
     }
 
-    fn faults(&self, way: Way) -> &Faults {
+    fn faults(&self, way: ProxyDirection) -> &DirectionFaults {
         match way {
-            Way::There => &self.lines.there,
-            Way::Back => &self.lines.back,
+            ProxyDirection::ToServer => &self.lines.to_server,
+            ProxyDirection::ToClient => &self.lines.to_client,
         }
     }
 
     /// Every chunk takes this long, and up to `jitter` longer, in each direction.
     pub fn delay(&self, delay: Duration, jitter: Duration) {
-        for way in [Way::There, Way::Back] {
+        for way in [ProxyDirection::ToServer, ProxyDirection::ToClient] {
             self.faults(way).delay_us.store(delay.as_micros() as u64, Ordering::Relaxed);
             self.faults(way).jitter_us.store(jitter.as_micros() as u64, Ordering::Relaxed);
         }
@@ -102,20 +102,20 @@ impl Proxy {
     /// Delays `permille` of the chunks by 200 ms, like a TCP retransmission. Later chunks wait
     /// behind them.
     pub fn lose(&self, permille: u64) {
-        for way in [Way::There, Way::Back] {
+        for way in [ProxyDirection::ToServer, ProxyDirection::ToClient] {
             self.faults(way).loss_permille.store(permille, Ordering::Relaxed);
         }
     }
 
     /// Limits the bandwidth in each direction. Zero means no limit.
-    pub fn narrow(&self, bytes_per_s: u64) {
-        for way in [Way::There, Way::Back] {
+    pub fn limit_bandwidth(&self, bytes_per_s: u64) {
+        for way in [ProxyDirection::ToServer, ProxyDirection::ToClient] {
             self.faults(way).bytes_per_s.store(bytes_per_s, Ordering::Relaxed);
         }
     }
 
     /// Stalls or resumes one direction. Connections stay open.
-    pub fn silence(&self, way: Way, silent: bool) {
+    pub fn silence(&self, way: ProxyDirection, silent: bool) {
         self.faults(way).silent.store(silent, Ordering::Relaxed);
     }
 
@@ -125,7 +125,7 @@ impl Proxy {
     }
 
     /// Resets the server side of every connection, which leaves the client's side half-open.
-    pub fn halve(&self) {
+    pub fn half_open(&self) {
         self.lines.halves.send_modify(|count| *count += 1);
     }
 
@@ -133,9 +133,9 @@ impl Proxy {
     pub fn heal(&self) {
         self.delay(Duration::ZERO, Duration::ZERO);
         self.lose(0);
-        self.narrow(0);
-        self.silence(Way::There, false);
-        self.silence(Way::Back, false);
+        self.limit_bandwidth(0);
+        self.silence(ProxyDirection::ToServer, false);
+        self.silence(ProxyDirection::ToClient, false);
     }
 }
 
@@ -148,7 +148,7 @@ impl Drop for Proxy {
 }
 
 /// Proxies one connection until a side closes it or it is reset.
-async fn line(near: TcpStream, target: String, lines: Arc<Lines>) {
+async fn line(near: TcpStream, target: String, lines: Arc<ProxyState>) {
     let (mut resets, mut halves) = (lines.resets.subscribe(), lines.halves.subscribe());
     let Ok(far) = TcpStream::connect(&target).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
@@ -158,31 +158,31 @@ async fn line(near: TcpStream, target: String, lines: Arc<Lines>) {
         biased;
         _ = resets.changed() => {}
         _ = halves.changed() => {
-            forget(&far_read);
+            reset_on_close(&far_read);
             drop((far_read, far_write));
             let _ = resets.changed().await;
-            forget(&near_read);
+            reset_on_close(&near_read);
             return;
         }
         _ = async {
-            let there = pump(&mut near_read, &mut far_write, &lines.there);
-            let back = pump(&mut far_read, &mut near_write, &lines.back);
+            let there = pump(&mut near_read, &mut far_write, &lines.to_server);
+            let back = pump(&mut far_read, &mut near_write, &lines.to_client);
             tokio::join!(there, back)
         } => return,
     }
-    forget(&near_read);
-    forget(&far_read);
+    reset_on_close(&near_read);
+    reset_on_close(&far_read);
 }
 
 /// Makes closing this socket send a reset and drop unsent data.
-fn forget(end: &OwnedReadHalf) {
+fn reset_on_close(end: &OwnedReadHalf) {
     let _ = end.as_ref().set_zero_linger();
 }
 
 /// Forwards one direction until its source closes or a write fails.
-async fn pump(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, faults: &Faults) {
+async fn pump(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, faults: &DirectionFaults) {
     let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
-    let mut chance = Chance(0x9e37_79b9_7f4a_7c15 ^ u64::from(std::process::id()));
+    let mut chance = Xorshift(0x9e37_79b9_7f4a_7c15 ^ u64::from(std::process::id()));
     let read = async move {
         let mut due = Instant::now();
         loop {
@@ -193,7 +193,7 @@ async fn pump(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, faults: &Faults
             }
             chunk.truncate(len);
             // In order: a chunk never overtakes the one before it.
-            due = due.max(Instant::now() + faults.flight(&mut chance));
+            due = due.max(Instant::now() + faults.transit_time(&mut chance));
             if sender.send((due, chunk)).await.is_err() {
                 break;
             }
@@ -218,8 +218,8 @@ async fn pump(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, faults: &Faults
     tokio::join!(read, write);
 }
 
-impl Faults {
-    fn flight(&self, chance: &mut Chance) -> Duration {
+impl DirectionFaults {
+    fn transit_time(&self, chance: &mut Xorshift) -> Duration {
         let jitter = self.jitter_us.load(Ordering::Relaxed);
         let mut us = self.delay_us.load(Ordering::Relaxed) + chance.below(jitter + 1);
         if chance.below(1_000) < self.loss_permille.load(Ordering::Relaxed) {
@@ -230,9 +230,9 @@ impl Faults {
 }
 
 /// A xorshift generator, which is enough for jitter.
-struct Chance(u64);
+struct Xorshift(u64);
 
-impl Chance {
+impl Xorshift {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

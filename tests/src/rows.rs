@@ -6,16 +6,16 @@ use anyhow::{Context as _, Result};
 use dtask_core::id::Token;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::TaskStatus;
-use dtask_sim::check::history::TaskLine;
+use dtask_sim::check::history::TaskRowSummary;
 use sqlx::Row as _;
 
 /// The contents of the history tables that the checkers need.
 #[derive(Clone, Debug, Default)]
-pub struct Rows {
+pub struct StoredRows {
     /// The last change stored.
     pub through: u64,
     /// The serial and status of each task, by id. The table keeps only the newest task with an id.
-    pub tasks: BTreeMap<String, (u64, TaskLine)>,
+    pub tasks: BTreeMap<String, (u64, TaskRowSummary)>,
     /// The fencing token and outcome of each execution row.
     pub attempts: Vec<(Token, Option<AttemptOutcome>)>,
     /// The task and fire time of each row in `runs`.
@@ -60,7 +60,7 @@ macro_rules! read_all {
 }
 
 /// Reads a `sqlite:` or `postgres:` URL.
-pub async fn read(url: &str) -> Result<Rows> {
+pub async fn read(url: &str) -> Result<StoredRows> {
     if url.starts_with("sqlite:") {
         let pool = sqlx::SqlitePool::connect(&format!("{url}?mode=ro")).await?;
         read_all!(&pool, RUNS)

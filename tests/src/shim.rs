@@ -19,7 +19,7 @@ pub struct Shim {
 
 /// The control file through which a test sets and counts the faults of one process.
 #[derive(Debug)]
-pub struct Faults {
+pub struct ShimControl {
     library: PathBuf,
     control: PathBuf,
     folder: PathBuf,
@@ -42,15 +42,15 @@ impl Shim {
     }
 
     /// Creates the control file for one process, whose syncs below `folder` are affected.
-    pub fn faults(&self, control: PathBuf, folder: PathBuf) -> Result<Faults> {
+    pub fn faults(&self, control: PathBuf, folder: PathBuf) -> Result<ShimControl> {
         let file =
             File::options().create(true).truncate(true).read(true).write(true).open(&control)?;
         file.set_len(40)?;
-        Ok(Faults { library: self.library.clone(), control, folder, file })
+        Ok(ShimControl { library: self.library.clone(), control, folder, file })
     }
 }
 
-impl Faults {
+impl ShimControl {
     /// The environment variables that load the library into the process.
     pub fn environment(&self) -> Vec<(String, String)> {
         let words = [

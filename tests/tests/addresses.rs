@@ -14,12 +14,12 @@ use dtask_tests::process::{free_port, spawn};
 use rustix::process::Signal;
 
 /// Processes with arbitrary options, which are killed when this is dropped.
-struct Stage {
+struct ProcessSet {
     folder: tempfile::TempDir,
     running: Vec<Child>,
 }
 
-impl Stage {
+impl ProcessSet {
     fn new() -> Result<Self> {
         Ok(Self { folder: tempfile::tempdir()?, running: Vec::new() })
     }
@@ -47,7 +47,7 @@ impl Stage {
     }
 
     /// Waits until a process has logged a line that contains all `words`.
-    fn says(&self, name: &str, words: &[&str]) -> Result<()> {
+    fn wait_for_log(&self, name: &str, words: &[&str]) -> Result<()> {
         let begun = Instant::now();
         let deadline = begun + Duration::from_secs(30);
         loop {
@@ -62,7 +62,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for ProcessSet {
     fn drop(&mut self) {
         for child in &mut self.running {
             let _already_over = child.kill();
@@ -81,7 +81,7 @@ fn status(port: u16) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn said(output: &Output) -> String {
+fn stderr_text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -90,7 +90,7 @@ const ONE_TRY: Duration = Duration::from_secs(10);
 
 /// Starts a listener that accepts connections and never responds, like a frozen process. Returns
 /// its port and a connection counter.
-fn mute() -> Result<(u16, Arc<AtomicUsize>)> {
+fn silent_listener() -> Result<(u16, Arc<AtomicUsize>)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let (port, came) = (listener.local_addr()?.port(), Arc::new(AtomicUsize::new(0)));
     let count = came.clone();
@@ -109,7 +109,7 @@ fn unresponsive_node_is_skipped_and_then_tried_last() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.leader()?;
-    let (port, came) = mute()?;
+    let (port, came) = silent_listener()?;
     let servers = format!("{},{}", at(port), cluster.servers());
     for (home, expected) in [("home", 1), ("home", 1), ("/proc/read-only", 2)] {
         let begin = Instant::now();
@@ -117,7 +117,7 @@ fn unresponsive_node_is_skipped_and_then_tried_last() -> Result<()> {
             .args(["submit", "nobody-runs-this", "--server", &servers])
             .env("XDG_RUNTIME_DIR", cluster.folder().join(home))
             .output()?;
-        ensure!(output.status.success(), "{}", said(&output));
+        ensure!(output.status.success(), "{}", stderr_text(&output));
         println!("took {:?}", begin.elapsed());
         ensure!(begin.elapsed() < ONE_TRY, "{:?} for a node that says nothing", begin.elapsed());
         let came = came.load(Ordering::SeqCst);
@@ -132,8 +132,8 @@ fn a_frozen_follower_costs_no_command_ten_seconds() -> Result<()> {
     cluster.start_all()?;
     let frozen = cluster.follower()?;
     cluster.signal(frozen, Signal::STOP)?;
-    let others = cluster.ids().filter(|id| *id != frozen).map(|id| cluster.front(id));
-    let servers: Vec<_> = std::iter::once(cluster.front(frozen)).chain(others).collect();
+    let others = cluster.ids().filter(|id| *id != frozen).map(|id| cluster.client_address(id));
+    let servers: Vec<_> = std::iter::once(cluster.client_address(frozen)).chain(others).collect();
     for words in [["submit", "nobody-runs-this"], ["task", "list"], ["cluster", "status"]] {
         let begin = Instant::now();
         let output = dtask()
@@ -144,7 +144,7 @@ fn a_frozen_follower_costs_no_command_ten_seconds() -> Result<()> {
         println!("{words:?} took {:?}", begin.elapsed());
         ensure!(begin.elapsed() < ONE_TRY, "{words:?} took {:?}", begin.elapsed());
         // A cluster with an unreachable node reports that it is degraded.
-        ensure!(matches!(output.status.code(), Some(0 | 4)), "{words:?}: {}", said(&output));
+        ensure!(matches!(output.status.code(), Some(0 | 4)), "{words:?}: {}", stderr_text(&output));
     }
     Ok(())
 }
@@ -156,7 +156,7 @@ fn wrong_port_error_names_the_right_port() -> Result<()> {
     cluster.leader()?;
     let (http, grpc) = (at(cluster.http_port(1)), cluster.address(1));
     let output = dtask().args(["task", "list", "--server", &http]).output()?;
-    let text = said(&output);
+    let text = stderr_text(&output);
     ensure!(output.status.code() == Some(2), "{:?}: {text}", output.status);
     let line = format!("--server {http}: this is the node's HTTP port; its gRPC address is {grpc}");
     ensure!(text.contains(&line), "{text}");
@@ -179,29 +179,32 @@ fn disconnected_worker_logs_each_address_and_error() -> Result<()> {
     cluster.start_all()?;
     cluster.leader()?;
     let (nobody, http) = (at(free_port()?), at(cluster.http_port(1)));
-    let mut stage = Stage::new()?;
+    let mut stage = ProcessSet::new()?;
     let servers = format!("{nobody},{http}");
     let words = ["work", "--allow-exec", "--server", &servers].map(String::from);
     stage.start("worker", &words)?;
     let found =
         [format!("{nobody}: connection refused"), format!("{http}: this is the node's HTTP port")];
-    stage.says("worker", &["cannot connect to a leader", &found[0], &found[1]])
+    stage.wait_for_log("worker", &["cannot connect to a leader", &found[0], &found[1]])
 }
 
 #[test]
 fn peer_lists_that_differ_are_named_on_both_sides() -> Result<()> {
     let (one, two, three) = (free_port()?, free_port()?, free_port()?);
-    let mut stage = Stage::new()?;
+    let mut stage = ProcessSet::new()?;
     stage.node("one", 1, one, &[(1, one), (2, two), (3, three)])?;
     stage.node("two", 2, two, &[(1, one), (2, two)])?;
     let line = format!(
         "node 2 at {} has nodes 1, 2 in its --peer list, but this node has 1, 2, 3",
         at(two)
     );
-    stage.says("one", &[&line])?;
-    stage.says("two", &[&format!("node 1 at {} has nodes 1, 2, 3 in its --peer list", at(one))])?;
+    stage.wait_for_log("one", &[&line])?;
+    stage.wait_for_log(
+        "two",
+        &[&format!("node 1 at {} has nodes 1, 2, 3 in its --peer list", at(one))],
+    )?;
     let absent = format!("node 3 at {}: connection refused", at(three));
-    stage.says("one", &[&absent])?;
+    stage.wait_for_log("one", &[&absent])?;
     let shown = status(one)?;
     ensure!(shown.contains(&line) && shown.contains(&absent), "{shown}");
     Ok(())
@@ -211,7 +214,7 @@ fn peer_lists_that_differ_are_named_on_both_sides() -> Result<()> {
 fn an_id_that_is_in_use_is_named_with_its_addresses() -> Result<()> {
     let (one, two, three) = (free_port()?, free_port()?, free_port()?);
     let peers = [(1, one), (2, two), (3, three)];
-    let mut stage = Stage::new()?;
+    let mut stage = ProcessSet::new()?;
     stage.node("one", 1, one, &peers)?;
     stage.node("two", 2, two, &peers)?;
     // The configuration was copied from the second machine, including its --id.
@@ -223,7 +226,7 @@ fn an_id_that_is_in_use_is_named_with_its_addresses() -> Result<()> {
         at(two)
     );
     for name in ["one", "two", "three"] {
-        stage.says(name, &[&line])?;
+        stage.wait_for_log(name, &[&line])?;
     }
     ensure!(status(three)?.contains(&line), "{}", status(three)?);
     Ok(())
@@ -232,26 +235,26 @@ fn an_id_that_is_in_use_is_named_with_its_addresses() -> Result<()> {
 #[test]
 fn an_id_that_a_formed_cluster_has_already_is_refused() -> Result<()> {
     let (one, two, other) = (free_port()?, free_port()?, free_port()?);
-    let mut stage = Stage::new()?;
+    let mut stage = ProcessSet::new()?;
     stage.node("one", 1, one, &[(1, one), (2, two)])?;
     stage.node("two", 2, two, &[(1, one), (2, two)])?;
     // The newcomer contacts node 1, which must already know that the cluster is formed.
-    stage.says("one", &["term=", "became "])?;
+    stage.wait_for_log("one", &["term=", "became "])?;
     stage.node("other", 2, other, &[(1, one), (2, other)])?;
     let known = "node 2 is registered with a different data directory";
-    stage.says("other", &[known, "start this node with its own --id"])
+    stage.wait_for_log("other", &[known, "start this node with its own --id"])
 }
 
 #[test]
 fn resolved_peer_problem_is_no_longer_shown() -> Result<()> {
     let (one, two) = (free_port()?, free_port()?);
     let peers = [(1, one), (2, two)];
-    let mut stage = Stage::new()?;
+    let mut stage = ProcessSet::new()?;
     stage.node("one", 1, one, &peers)?;
     let absent = format!("node 2 at {}: connection refused", at(two));
-    stage.says("one", &[&absent])?;
+    stage.wait_for_log("one", &[&absent])?;
     stage.node("two", 2, two, &peers)?;
-    stage.says("one", &["cluster formed"])?;
+    stage.wait_for_log("one", &["cluster formed"])?;
     let formed = Instant::now();
     while status(one)?.contains(&absent) {
         ensure!(formed.elapsed() < Duration::from_secs(3), "{}", status(one)?);
@@ -263,12 +266,12 @@ fn resolved_peer_problem_is_no_longer_shown() -> Result<()> {
 #[test]
 fn the_address_of_another_cluster_is_told_apart() -> Result<()> {
     let (one, other) = (free_port()?, free_port()?);
-    let mut stage = Stage::new()?;
+    let mut stage = ProcessSet::new()?;
     stage.node("other", 1, other, &[(1, other)])?;
-    stage.says("other", &["became leader"])?;
+    stage.wait_for_log("other", &["became leader"])?;
     // A new node 1 whose peer belongs to a cluster that already has a node 1.
     stage.node("one", 1, one, &[(1, one), (2, other)])?;
-    stage.says("one", &["node 1 is registered with a different data directory"])
+    stage.wait_for_log("one", &["node 1 is registered with a different data directory"])
 }
 
 #[test]
@@ -279,7 +282,7 @@ fn request_is_not_forwarded_to_another_cluster() -> Result<()> {
     // The options were copied from production, and one was not changed.
     let mut staging = Cluster::new(2)?;
     for id in staging.ids() {
-        staging.place(id).words = vec!["--advertise-grpc".to_owned(), production.address(1)];
+        staging.options(id).args = vec!["--advertise-grpc".to_owned(), production.address(1)];
     }
     staging.start_all()?;
     staging.until("the follower refuses", Duration::from_secs(30), |staging| {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
 use dtask_tests::effects::{self, never_two_at_once};
 use dtask_tests::postgres::Postgres;
-use dtask_tests::process::say;
+use dtask_tests::process::run_cli;
 
 /// Waits until `runs` runs of a task have finished.
 fn until_ran(cluster: &Cluster, task: &str, runs: usize) -> Result<()> {
@@ -20,13 +20,13 @@ fn until_ran(cluster: &Cluster, task: &str, runs: usize) -> Result<()> {
 }
 
 fn ok(cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let (code, said) = say(&cluster.servers(), words)?;
+    let (code, said) = run_cli(&cluster.servers(), words)?;
     ensure!(code == 0, "{words:?}: {said}\n{}", cluster.logs());
     Ok(said)
 }
 
 fn refused(cluster: &Cluster, words: &[&str], why: &str) -> Result<()> {
-    let (code, said) = say(&cluster.servers(), words)?;
+    let (code, said) = run_cli(&cluster.servers(), words)?;
     ensure!(code != 0 && said.contains(why), "{words:?} ended with {code}: {said}");
     Ok(())
 }
@@ -51,22 +51,22 @@ fn cluster_is_restored_from_a_backup() -> Result<()> {
     spoilt[middle] ^= 1;
     let other = format!("{file}.spoilt");
     std::fs::write(&other, spoilt)?;
-    let (code, said) = say(&cluster.servers(), &["cluster", "verify", &other])?;
+    let (code, said) = run_cli(&cluster.servers(), &["cluster", "verify", &other])?;
     ensure!(code != 0, "a spoilt file passes for a backup: {said}");
 
     let data = cluster.data(1);
     let data = data.to_str().context("a path of letters")?.to_owned();
     let restore = ["cluster", "restore", &file, "--data", &data, "--history", "none"];
-    let (code, said) = say(&cluster.servers(), &restore)?;
+    let (code, said) = run_cli(&cluster.servers(), &restore)?;
     ensure!(code != 0, "a directory in use is written over: {said}");
     cluster.kill_all();
-    let (code, said) = say(&cluster.servers(), &restore)?;
+    let (code, said) = run_cli(&cluster.servers(), &restore)?;
     ensure!(code != 0, "a directory with a log is written over: {said}");
     for id in cluster.ids() {
         std::fs::remove_dir_all(cluster.data(id))?;
     }
     ok(&cluster, &restore)?;
-    cluster.keep_history_in(format!("sqlite:{}", cluster.folder().join("new.db").display()));
+    cluster.set_history_url(format!("sqlite:{}", cluster.folder().join("new.db").display()));
     cluster.start_all()?;
     cluster.until("three nodes vote", Duration::from_secs(30), |cluster| {
         let Ok(view) = cluster.http(1, "/v1/cluster") else { return Ok(None) };
@@ -95,13 +95,13 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
     let postgres = Postgres::start()?;
     let url = postgres.create_database("survivor")?;
     let mut old = Cluster::new(3)?;
-    old.keep_history_in(url.clone());
+    old.set_history_url(url.clone());
     old.start_all()?;
     let file = old.folder().join("all.dtask").display().to_string();
-    a_day_with_a_backup(&mut old, &file)?;
+    back_up_and_change_tasks(&mut old, &file)?;
 
     let mut new = Cluster::new(1)?;
-    new.keep_history_in(url.clone());
+    new.set_history_url(url.clone());
     let data = new.data(1).display().to_string();
     let restore = ["cluster", "restore", &file, "--data", &data, "--history", &url];
     refused(&new, &restore, "uses this database is still running")?;
@@ -137,7 +137,7 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
 
     old.start_all()?;
     old.until("the old cluster gives place", Duration::from_secs(30), |old| {
-        let (_, said) = say(&old.servers(), &["cluster", "doctor"])?;
+        let (_, said) = run_cli(&old.servers(), &["cluster", "doctor"])?;
         Ok(said.contains("was restored from its backup and has replaced it").then_some(()))
     })?;
     ensure!(new.http(1, "/v1/cluster")?["paused"].is_null(), "the new one has paused");
@@ -153,7 +153,7 @@ fn line(cluster: &Cluster, line: &str) -> Result<String> {
 
 /// Takes a backup and then changes the tasks. Each is named after its final state, which history
 /// has.
-fn a_day_with_a_backup(cluster: &mut Cluster, file: &str) -> Result<()> {
+fn back_up_and_change_tasks(cluster: &mut Cluster, file: &str) -> Result<()> {
     for id in ["ended", "cancelled", "deleted", "resting", "tick --every 1s"] {
         line(cluster, &format!("submit effect --payload 3 --id {id}"))?;
     }
@@ -166,7 +166,11 @@ fn a_day_with_a_backup(cluster: &mut Cluster, file: &str) -> Result<()> {
     cluster.start_worker("w1", 8)?;
     for _ in 0..MANY / 500 {
         let tasks = vec![serde_json::json!({"type": "other"}); 500];
-        dtask_tests::story::post(cluster, "/v1/tasks/batch", &serde_json::json!({"tasks": tasks}))?;
+        dtask_tests::sample_data::post(
+            cluster,
+            "/v1/tasks/batch",
+            &serde_json::json!({"tasks": tasks}),
+        )?;
     }
     until_ran(cluster, "tick", 2)?;
     line(cluster, "cluster pause")?;

@@ -13,10 +13,10 @@ use dtask_tests::root;
 fn runs(command: &mut Command) -> Result<()> {
     let line = format!("{command:?}");
     let output = command.output().with_context(|| format!("cannot start {line}"))?;
-    let (said, cried) =
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    println!("$ {line}\n{said}");
-    ensure!(output.status.success(), "{line} ended with {}:\n{cried}", output.status);
+    println!("$ {line}\n{stdout}");
+    ensure!(output.status.success(), "{line} ended with {}:\n{stderr}", output.status);
     Ok(())
 }
 
@@ -39,7 +39,7 @@ fn address(cluster: &Cluster, node: usize) -> String {
 }
 
 /// The directory that caches generated stubs and packages between runs.
-fn kept(language: &str) -> Result<std::path::PathBuf> {
+fn cache_directory(language: &str) -> Result<std::path::PathBuf> {
     let folder = root().join("target/clients").join(language);
     std::fs::create_dir_all(&folder)?;
     Ok(folder)
@@ -51,7 +51,7 @@ fn sources(language: &str) -> std::path::PathBuf {
 
 #[test]
 fn python_client_and_worker_need_nothing_but_the_proto_files() -> Result<()> {
-    let (folder, sources) = (kept("python")?, sources("python"));
+    let (folder, sources) = (cache_directory("python")?, sources("python"));
     let proto = root().join("proto");
     runs(Command::new("sh").arg(sources.join("generate.sh")).arg(proto).arg(&folder))?;
     let cluster = cluster()?;
@@ -70,7 +70,7 @@ fn python_client_and_worker_need_nothing_but_the_proto_files() -> Result<()> {
 
 #[test]
 fn javascript_client_needs_nothing_but_the_proto_files() -> Result<()> {
-    let (folder, sources) = (kept("javascript")?, sources("javascript"));
+    let (folder, sources) = (cache_directory("javascript")?, sources("javascript"));
     for file in ["package.json", "client.js"] {
         std::fs::copy(sources.join(file), folder.join(file))?;
     }

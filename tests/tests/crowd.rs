@@ -22,9 +22,9 @@ const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Starts a node under `ulimit`, and a worker.
 fn start(limit: &str) -> Result<Cluster> {
     let mut cluster = Cluster::new(1)?;
-    let place = cluster.place(1);
-    place.before = Some(format!("ulimit {limit} {FILES}"));
-    place.words = vec!["--snapshot-log-bytes-min".to_owned(), (64 << 10).to_string()];
+    let place = cluster.options(1);
+    place.shell_prelude = Some(format!("ulimit {limit} {FILES}"));
+    place.args = vec!["--snapshot-log-bytes-min".to_owned(), (64 << 10).to_string()];
     cluster.start(1)?;
     cluster.leader()?;
     cluster.start_worker("w1", 2)?;
@@ -45,13 +45,13 @@ fn crowd(cluster: &Cluster, ports: (u16, u16)) -> Result<Vec<TcpStream>> {
             stream.write_all(words)?;
             crowd.push(stream);
         }
-        works(cluster)?;
+        check_serving(cluster)?;
     }
     Ok(crowd)
 }
 
 /// Checks that a submit is accepted and that the worker runs a task.
-fn works(cluster: &Cluster) -> Result<()> {
+fn check_serving(cluster: &Cluster) -> Result<()> {
     let server = cluster.address(1);
     let payload = cluster.folder().join("payload");
     std::fs::write(&payload, "x".repeat(40 << 10))?;
@@ -67,7 +67,7 @@ fn works(cluster: &Cluster) -> Result<()> {
 }
 
 /// The number of connections that the node has closed.
-fn sent_away(crowd: &mut [TcpStream]) -> Result<usize> {
+fn count_closed(crowd: &mut [TcpStream]) -> Result<usize> {
     let mut count = 0;
     for stream in crowd {
         stream.set_nonblocking(true)?;
@@ -86,7 +86,7 @@ fn sent_away(crowd: &mut [TcpStream]) -> Result<usize> {
 /// Waits for a snapshot, which needs new file descriptors.
 fn takes_a_snapshot(cluster: &Cluster) -> Result<()> {
     cluster.until("a snapshot is in place", Duration::from_secs(30), |cluster| {
-        works(cluster)?;
+        check_serving(cluster)?;
         let mut names = std::fs::read_dir(cluster.data(1))?.flatten().map(|file| file.file_name());
         Ok(names.any(|name| name.to_string_lossy().ends_with(".bin")).then_some(()))
     })
@@ -99,7 +99,7 @@ fn idle_connections_do_not_starve_other_clients() -> Result<()> {
         let ports = (cluster.grpc_port(1), cluster.http_port(1));
         let mut crowd = crowd(&cluster, ports)?;
         takes_a_snapshot(&cluster)?;
-        let gone = sent_away(&mut crowd)?;
+        let gone = count_closed(&mut crowd)?;
         println!("ulimit {limit} {FILES}: {gone} of {} were sent away", crowd.len());
         ensure!(cluster.is_up(1), "{}", cluster.logs());
         let limits = std::fs::read_to_string(format!("/proc/{}/limits", cluster.pid(1)?))?;
@@ -121,7 +121,7 @@ fn incomplete_headers_time_out() -> Result<()> {
     let mut streams = Vec::new();
     for (port, half) in halves {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(2 * dtask_core::limits::HEADERS_MAX))?;
+        stream.set_read_timeout(Some(2 * dtask_core::limits::HEADERS_TIMEOUT))?;
         stream.write_all(half)?;
         streams.push(stream);
     }
@@ -157,7 +157,7 @@ fn request_bodies_share_a_memory_limit() -> Result<()> {
     })?;
     ensure!(refusal.contains("retry-after: 1"), "{refusal}");
     // Small requests still fit beside the held ones.
-    works(&cluster)?;
+    check_serving(&cluster)?;
     drop(held);
     Ok(())
 }

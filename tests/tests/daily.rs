@@ -18,12 +18,12 @@ use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn say(cluster: &Cluster, words: &[&str]) -> Result<Output> {
+fn run_cli(cluster: &Cluster, words: &[&str]) -> Result<Output> {
     Ok(dtask().args(["--server", &cluster.servers()]).args(words).output()?)
 }
 
 fn ok(cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let output = say(cluster, words)?;
+    let output = run_cli(cluster, words)?;
     let [out, error] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     println!("$ dtask {}\n{out}{error}", words.join(" "));
     ensure!(output.status.success(), "{words:?} ended with {}: {error}", output.status);
@@ -71,7 +71,7 @@ fn schedule_is_updated_paused_and_resumed() -> Result<()> {
     ensure!(after["payload"] == before["payload"], "{after}");
 
     // A submit with the same id and another spec is refused with a hint to use `task update`.
-    let taken = say(&cluster, &[&NIGHTLY[..8], &["false"]].concat())?;
+    let taken = run_cli(&cluster, &[&NIGHTLY[..8], &["false"]].concat())?;
     let said = String::from_utf8_lossy(&taken.stderr).into_owned();
     ensure!(taken.status.code() == Some(4) && said.contains("dtask task update"), "{said}");
 
@@ -124,12 +124,12 @@ fn concurrent_update_with_a_stale_revision_is_refused() -> Result<()> {
     let cluster = cluster(3)?;
     ok(&cluster, &NIGHTLY)?;
     let path = "/v1/tasks/nightly";
-    let seen = get(&cluster, 1, path)?.tag;
+    let seen = get(&cluster, 1, path)?.etag;
     let first = patch(&cluster, 1, path, &seen, &json!({"priority": 9}))?;
-    ensure!(first.status == 200 && first.tag != seen, "{first:?}");
+    ensure!(first.status == 200 && first.etag != seen, "{first:?}");
     let second = patch(&cluster, 2, path, &seen, &json!({"timeout": "1h"}))?;
     ensure!(second.status == 412 && second.body["reason"] == "REVISION_MISMATCH", "{second:?}");
-    let again = patch(&cluster, 2, path, &first.tag, &json!({"timeout": "1h"}))?;
+    let again = patch(&cluster, 2, path, &first.etag, &json!({"timeout": "1h"}))?;
     ensure!(again.status == 200 && again.body["priority"] == 9, "{again:?}");
 
     let whole = json!({"type": "exec", "payload": {"argv": ["true"]}, "every": "24h"});

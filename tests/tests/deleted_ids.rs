@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 const NIGHTLY: [&str; 4] = ["submit", "--cron", "30 2 * * *", "--id"];
 
-fn say(cluster: &Cluster, words: &[&str]) -> Result<Output> {
+fn run_cli(cluster: &Cluster, words: &[&str]) -> Result<Output> {
     Ok(dtask().args(["--server", &cluster.servers()]).args(words).output()?)
 }
 
 fn ok(cluster: &Cluster, words: &[&str]) -> Result<(String, String)> {
-    let output = say(cluster, words)?;
+    let output = run_cli(cluster, words)?;
     let [out, error] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     ensure!(output.status.success(), "{words:?} ended with {}: {error}", output.status);
     Ok((out.into_owned(), error.into_owned()))
@@ -41,10 +41,10 @@ fn waits(cluster: &Cluster, id: &str) -> Result<(Value, Value)> {
     Ok((task.body["created_at"].clone(), task.body["payload"].clone()))
 }
 
-fn story(history: Option<&str>) -> Result<()> {
+fn delete_and_resubmit(history: Option<&str>) -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     if let Some(history) = history {
-        cluster.keep_history_in(history.to_owned());
+        cluster.set_history_url(history.to_owned());
     }
     cluster.start_all()?;
     cluster.leader()?;
@@ -62,11 +62,11 @@ fn story(history: Option<&str>) -> Result<()> {
 
     // Through HTTP, where the status distinguishes a new task from a repeat.
     let task = json!({"id": "report", "type": "x", "every": "24h", "payload": 1});
-    let mended = json!({"id": "report", "type": "x", "every": "24h", "payload": 2});
+    let changed = json!({"id": "report", "type": "x", "every": "24h", "payload": 2});
     ensure!(post(&cluster, 1, "/v1/tasks", &task)?.status == 201);
     ensure!(post(&cluster, 1, "/v1/tasks", &task)?.status == 200);
-    ensure!(post(&cluster, 1, "/v1/tasks", &mended)?.status == 409);
-    for again in [&task, &mended] {
+    ensure!(post(&cluster, 1, "/v1/tasks", &changed)?.status == 409);
+    for again in [&task, &changed] {
         ok(&cluster, &["task", "delete", "report"])?;
         ensure!(get(&cluster, 1, "/v1/tasks/report")?.status == 404);
         let answer = post(&cluster, 1, "/v1/tasks", again)?;
@@ -78,12 +78,12 @@ fn story(history: Option<&str>) -> Result<()> {
 
 #[test]
 fn deleted_id_can_be_reused() -> Result<()> {
-    story(None)
+    delete_and_resubmit(None)
 }
 
 #[test]
 fn deleted_id_can_be_reused_without_history() -> Result<()> {
-    story(Some("none"))
+    delete_and_resubmit(Some("none"))
 }
 
 #[test]

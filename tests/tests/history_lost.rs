@@ -12,7 +12,7 @@ use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::effects;
 use dtask_tests::http;
 use dtask_tests::postgres::Postgres;
-use dtask_tests::rows::{self, Rows};
+use dtask_tests::rows::{self, StoredRows};
 use tokio::runtime::Runtime;
 
 /// The timeout for something that normally takes seconds.
@@ -38,7 +38,7 @@ fn waits(cluster: &Cluster, id: &str) -> Result<()> {
 }
 
 /// Waits until the database satisfies `ready`, and returns all its rows.
-fn rows(cluster: &Cluster, url: &str, ready: impl Fn(&Rows) -> bool) -> Result<Rows> {
+fn rows(cluster: &Cluster, url: &str, ready: impl Fn(&StoredRows) -> bool) -> Result<StoredRows> {
     let runtime = Runtime::new()?;
     cluster.until("history holds it", SOON, |_| {
         Ok(runtime.block_on(rows::read(url)).ok().filter(&ready))
@@ -47,7 +47,7 @@ fn rows(cluster: &Cluster, url: &str, ready: impl Fn(&Rows) -> bool) -> Result<R
 
 /// Checks that the new database has one gap from the first change, all live tasks and all later
 /// changes.
-fn goes_on(cluster: &Cluster, url: &str, tasks: &[&str]) -> Result<()> {
+fn check_history_continues(cluster: &Cluster, url: &str, tasks: &[&str]) -> Result<()> {
     runs(cluster, "after")?;
     cluster.converged()?;
     let found = rows(cluster, url, |rows| rows.tasks.contains_key("after"))?;
@@ -76,7 +76,7 @@ fn goes_on(cluster: &Cluster, url: &str, tasks: &[&str]) -> Result<()> {
 fn three_nodes(history: Option<String>) -> Result<Cluster> {
     let mut cluster = Cluster::new(3)?;
     if let Some(url) = history {
-        cluster.keep_history_in(url);
+        cluster.set_history_url(url);
     }
     cluster.start_all()?;
     cluster.start_worker("w1", 4)?;
@@ -98,7 +98,7 @@ fn a_deleted_sqlite_file_is_noticed_while_nothing_happens_and_history_goes_on_in
         Ok(cluster.logs().contains("was deleted or replaced").then_some(()))
     })?;
     cluster.until("there is another file", SOON, |_| Ok(file.exists().then_some(())))?;
-    goes_on(&cluster, &format!("sqlite:{}", file.display()), &["after", "waits"])
+    check_history_continues(&cluster, &format!("sqlite:{}", file.display()), &["after", "waits"])
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn a_dropped_postgresql_database_is_replaced_by_an_empty_one() -> Result<()> {
     let output = run(&cluster, &["task", "cancel", "meanwhile"])?;
     ensure!(output.status.success(), "it is not cancelled: {output:?}");
     server.psql("postgres", "CREATE DATABASE dtask")?;
-    goes_on(&cluster, &server.url(), &["after", "meanwhile", "waits"])
+    check_history_continues(&cluster, &server.url(), &["after", "meanwhile", "waits"])
 }
 
 /// Restarts the single node with another history database.
 fn restart_with(cluster: &mut Cluster, file: &Path) -> Result<()> {
     cluster.kill(1)?;
-    cluster.keep_history_in(format!("sqlite:{}", file.display()));
+    cluster.set_history_url(format!("sqlite:{}", file.display()));
     cluster.start(1)?;
     cluster.leader().map(drop)
 }

@@ -12,9 +12,9 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_proto::v1::TaskSpec;
 use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::effects::{self, never_two_at_once};
-use dtask_tests::http::{self, Answer};
-use dtask_tests::load::{self, Submitted};
-use dtask_tests::postgres::{Postgres, Stop};
+use dtask_tests::http::{self, TestResponse};
+use dtask_tests::load::{self, AckedSubmit};
+use dtask_tests::postgres::{Postgres, ShutdownMode};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -29,19 +29,19 @@ fn long() -> bool {
 }
 
 /// A PostgreSQL server, a cluster that stores its history there, and a continuous workload.
-struct Field {
+struct PostgresFixture {
     server: Postgres,
     cluster: Cluster,
     runtime: Runtime,
     stop: Arc<AtomicBool>,
-    load: Option<JoinHandle<Result<Vec<Submitted>>>>,
+    load: Option<JoinHandle<Result<Vec<AckedSubmit>>>>,
 }
 
-impl Field {
+impl PostgresFixture {
     fn new(settings: &[&str]) -> Result<Self> {
         let server = Postgres::start_with(settings)?;
         let mut cluster = Cluster::new(3)?;
-        cluster.keep_history_in(server.url());
+        cluster.set_history_url(server.url());
         cluster.start_all()?;
         cluster.start_worker("w1", 8)?;
         cluster.start_worker("w2", 8)?;
@@ -63,7 +63,7 @@ impl Field {
 
     /// Stops the workload and waits until all tasks have run and are stored. Returns the
     /// acknowledged submits and the handlers' records.
-    fn settle(&mut self) -> Result<(Vec<Submitted>, effects::Effects)> {
+    fn settle(&mut self) -> Result<(Vec<AckedSubmit>, effects::HandlerExecutions)> {
         self.stop.store(true, Ordering::Relaxed);
         let load = self.load.take().context("it was started")?;
         let told = self.runtime.block_on(load)??;
@@ -153,14 +153,14 @@ impl Field {
     }
 
     /// Checks that handlers kept starting from `down` until now.
-    fn runs_go_on(&self, what: &str, down: u64) -> Result<()> {
+    fn check_runs_continue(&self, what: &str, down: u64) -> Result<()> {
         let gap = self.longest_gap((down, monotonic_ns()))?;
         println!("{what}: longest time without a start {gap:?}");
         ensure!(gap < START_GAP_MAX, "{what}: no start for {gap:?}");
         Ok(())
     }
 
-    fn get(&self, node: usize, path: &str) -> Result<Answer> {
+    fn get(&self, node: usize, path: &str) -> Result<TestResponse> {
         http::get(&self.cluster, node, path)
     }
 
@@ -187,17 +187,17 @@ impl Field {
     }
 
     fn list_is_partial(&self, node: usize) -> Result<()> {
-        let Answer { status, body, .. } = self.get(node, "/v1/tasks?status=succeeded")?;
+        let TestResponse { status, body, .. } = self.get(node, "/v1/tasks?status=succeeded")?;
         let partial = status == 200 && body["partial"] == true;
         ensure!(partial, "a list without the database is {status}, {body}");
         Ok(())
     }
 
     fn unavailable(&self, node: usize, path: &str) -> Result<()> {
-        let Answer { status, body, again, .. } = self.get(node, path)?;
+        let TestResponse { status, body, has_retry_after, .. } = self.get(node, path)?;
         ensure!(
-            status == 503 && body["reason"] == "HISTORY_UNAVAILABLE" && again,
-            "{path} at node {node} is {status}, {body}, to be repeated: {again}"
+            status == 503 && body["reason"] == "HISTORY_UNAVAILABLE" && has_retry_after,
+            "{path} at node {node} is {status}, {body}, to be repeated: {has_retry_after}"
         );
         Ok(())
     }
@@ -230,77 +230,77 @@ fn monotonic_ns() -> u64 {
 
 #[test]
 fn while_postgresql_is_stopped_runs_go_on_and_its_history_outlives_the_leader() -> Result<()> {
-    let mut field = Field::new(&[])?;
-    field.finished("before")?;
-    field.load();
+    let mut fixture = PostgresFixture::new(&[])?;
+    fixture.finished("before")?;
+    fixture.load();
     std::thread::sleep(Duration::from_secs(1));
-    field.server.stop(Stop::Fast)?;
+    fixture.server.stop(ShutdownMode::Fast)?;
     let (begin, down) = (Instant::now(), monotonic_ns());
-    field.reads_are_unavailable("before")?;
+    fixture.reads_are_unavailable("before")?;
     println!("reads of a stopped database are refused within {:?}", begin.elapsed());
     // The backlog is replicated, so it must survive the death of the leader.
     let half = if long() { Duration::from_secs(90) } else { Duration::ZERO };
     std::thread::sleep(half);
-    let leader = field.cluster.leader()?;
-    field.cluster.kill(leader)?;
+    let leader = fixture.cluster.leader()?;
+    fixture.cluster.kill(leader)?;
     std::thread::sleep(Duration::from_secs(3));
-    field.cluster.start(leader)?;
-    field.cluster.until("the node that was killed answers", Duration::from_secs(30), |_| {
-        Ok(field.get(leader, "/v1/cluster").ok().filter(|answer| answer.status == 200))
+    fixture.cluster.start(leader)?;
+    fixture.cluster.until("the node that was killed answers", Duration::from_secs(30), |_| {
+        Ok(fixture.get(leader, "/v1/cluster").ok().filter(|answer| answer.status == 200))
     })?;
     std::thread::sleep(half);
-    field.reads_are_unavailable("before")?;
-    field.runs_go_on("PostgreSQL stopped, and its leader killed", down)?;
+    fixture.reads_are_unavailable("before")?;
+    fixture.check_runs_continue("PostgreSQL stopped, and its leader killed", down)?;
     println!("PostgreSQL was stopped for {:?}", begin.elapsed());
-    field.server.start_again()?;
-    field.reads_are_back("before")?;
-    field.nothing_lost_nothing_doubled()
+    fixture.server.start_again()?;
+    fixture.reads_are_back("before")?;
+    fixture.nothing_lost_nothing_doubled()
 }
 
 #[test]
 fn a_backend_killed_in_commit_loses_and_doubles_nothing() -> Result<()> {
     // Each COMMIT takes 100 ms to reach the disk.
-    let mut field = Field::new(&["commit_delay=100000", "commit_siblings=0"])?;
-    field.load();
+    let mut fixture = PostgresFixture::new(&["commit_delay=100000", "commit_siblings=0"])?;
+    fixture.load();
     let down = monotonic_ns();
     let kills = if long() { 4 } else { 1 };
     for kill in 1..=kills {
         std::thread::sleep(Duration::from_secs(1));
         let committing = "SELECT pid FROM pg_stat_activity WHERE application_name = 'dtask' \
                           AND state = 'active' AND query = 'COMMIT'";
-        kill_one(&field, committing).with_context(|| format!("kill {kill}"))?;
+        kill_one(&fixture, committing).with_context(|| format!("kill {kill}"))?;
     }
     for kill in 1..=kills {
         std::thread::sleep(Duration::from_secs(1));
-        commit_waits_for_a_standby(&field, true)?;
+        commit_waits_for_a_standby(&fixture, true)?;
         let waiting = "SELECT pid FROM pg_stat_activity WHERE application_name = 'dtask' \
                        AND wait_event = 'SyncRep'";
-        kill_one(&field, waiting).with_context(|| format!("kill {kill} after COMMIT"))?;
-        commit_waits_for_a_standby(&field, false)?;
+        kill_one(&fixture, waiting).with_context(|| format!("kill {kill} after COMMIT"))?;
+        commit_waits_for_a_standby(&fixture, false)?;
     }
-    field.runs_go_on("backends killed in COMMIT", down)?;
-    field.nothing_lost_nothing_doubled()
+    fixture.check_runs_continue("backends killed in COMMIT", down)?;
+    fixture.nothing_lost_nothing_doubled()
 }
 
 /// Makes each COMMIT wait, once it is on disk, for a standby that does not exist, or undoes that.
-fn commit_waits_for_a_standby(field: &Field, waits: bool) -> Result<()> {
+fn commit_waits_for_a_standby(fixture: &PostgresFixture, waits: bool) -> Result<()> {
     let sql = if waits {
         "ALTER SYSTEM SET synchronous_standby_names = 'nobody'"
     } else {
         "ALTER SYSTEM RESET synchronous_standby_names"
     };
-    field.cluster.until("the server has recovered", Duration::from_secs(30), |_| {
-        let set = field.server.psql("postgres", sql);
-        Ok(set.ok().and_then(|_| field.server.psql("postgres", "SELECT pg_reload_conf()").ok()))
+    fixture.cluster.until("the server has recovered", Duration::from_secs(30), |_| {
+        let set = fixture.server.psql("postgres", sql);
+        Ok(set.ok().and_then(|_| fixture.server.psql("postgres", "SELECT pg_reload_conf()").ok()))
     })?;
     Ok(())
 }
 
 /// Kills the first backend that `sql` finds with SIGKILL. The server then restarts all others and
 /// recovers.
-fn kill_one(field: &Field, sql: &str) -> Result<()> {
-    field.cluster.until("a COMMIT is under way", Duration::from_secs(30), |_| {
-        let Ok(found) = field.server.psql("postgres", sql) else { return Ok(None) };
+fn kill_one(fixture: &PostgresFixture, sql: &str) -> Result<()> {
+    fixture.cluster.until("a COMMIT is under way", Duration::from_secs(30), |_| {
+        let Ok(found) = fixture.server.psql("postgres", sql) else { return Ok(None) };
         let Some(pid) = found.lines().next().and_then(|line| line.parse().ok()) else {
             return Ok(None);
         };
@@ -311,74 +311,74 @@ fn kill_one(field: &Field, sql: &str) -> Result<()> {
 
 #[test]
 fn while_postgresql_is_frozen_or_locked_runs_go_on() -> Result<()> {
-    let mut field = Field::new(&[])?;
-    field.finished("before")?;
-    field.load();
+    let mut fixture = PostgresFixture::new(&[])?;
+    fixture.finished("before")?;
+    fixture.load();
     std::thread::sleep(Duration::from_secs(1));
     // The server neither responds nor closes connections.
-    field.server.freeze()?;
+    fixture.server.freeze()?;
     let (begin, down) = (Instant::now(), monotonic_ns());
-    field.reads_are_unavailable("before")?;
+    fixture.reads_are_unavailable("before")?;
     let took = begin.elapsed();
     println!("reads of a frozen database are refused within {took:?}");
     ensure!(took < Duration::from_secs(15), "reads of a frozen database took {took:?}");
-    field.runs_go_on("PostgreSQL frozen", down)?;
-    field.server.thaw()?;
-    field.reads_are_back("before")?;
+    fixture.check_runs_continue("PostgreSQL frozen", down)?;
+    fixture.server.thaw()?;
+    fixture.reads_are_back("before")?;
     // Another client locks the table for 4 seconds.
     let down = monotonic_ns();
     let lock = "BEGIN; LOCK TABLE tasks IN ACCESS EXCLUSIVE MODE; SELECT pg_sleep(4); COMMIT";
-    field.server.psql("dtask", lock)?;
-    field.runs_go_on("tasks locked", down)?;
-    field.reads_are_back("before")?;
-    field.nothing_lost_nothing_doubled()
+    fixture.server.psql("dtask", lock)?;
+    fixture.check_runs_continue("tasks locked", down)?;
+    fixture.reads_are_back("before")?;
+    fixture.nothing_lost_nothing_doubled()
 }
 
 #[test]
 fn after_an_older_dump_is_restored_the_gap_is_named_and_current_tasks_are_written_again()
 -> Result<()> {
-    let field = Field::new(&[])?;
-    field.finished("kept")?;
-    let dump = field.cluster.folder().join("dump");
-    field.cluster.converged()?;
+    let fixture = PostgresFixture::new(&[])?;
+    fixture.finished("kept")?;
+    let dump = fixture.cluster.folder().join("dump");
+    fixture.cluster.converged()?;
     let through = "SELECT through FROM dtask_cursor";
-    let old: u64 = field.server.psql("dtask", through)?.parse()?;
-    field.server.dump("dtask", &dump)?;
+    let old: u64 = fixture.server.psql("dtask", through)?.parse()?;
+    fixture.server.dump("dtask", &dump)?;
     // After the dump, one task finishes and one keeps waiting.
-    let servers = field.cluster.servers();
+    let servers = fixture.cluster.servers();
     let words = ["submit", "--server", &servers, "--id", "waits", "--in", "1h", "effect"];
     ensure!(dtask().args(words).output()?.status.success(), "submit failed");
-    field.finished("undone")?;
-    field.cluster.converged()?;
-    let new: u64 = field.server.psql("dtask", through)?.parse()?;
-    field.server.restore("dtask", &dump)?;
+    fixture.finished("undone")?;
+    fixture.cluster.converged()?;
+    let new: u64 = fixture.server.psql("dtask", through)?.parse()?;
+    fixture.server.restore("dtask", &dump)?;
     // The next batch finds the older cursor.
     let words = ["submit", "--server", &servers, "--id", "after", "--wait", "effect"];
     ensure!(dtask().args(words).output()?.status.success(), "submit failed");
-    field.cluster.converged()?;
-    let gaps = field.server.psql("dtask", "SELECT first, last FROM dtask_gaps")?;
+    fixture.cluster.converged()?;
+    let gaps = fixture.server.psql("dtask", "SELECT first, last FROM dtask_gaps")?;
     ensure!(gaps == format!("{}|{new}", old + 1), "the gap is {gaps}, not {}..={new}", old + 1);
-    let ids = field.ids("SELECT id FROM tasks")?;
+    let ids = fixture.ids("SELECT id FROM tasks")?;
     for (id, there) in [("kept", true), ("waits", true), ("after", true), ("undone", false)] {
         ensure!(ids.contains(id) == there, "{id} in tasks is not {there}: {ids:?}");
     }
     // A task that is in neither memory nor history is reported as not found.
-    let status = field.get(1, "/v1/tasks/undone")?.status;
+    let status = fixture.get(1, "/v1/tasks/undone")?.status;
     ensure!(status == 404, "what the restore has undone is {status}");
-    let leader = field.cluster.leader()?;
+    let leader = fixture.cluster.leader()?;
     println!("restored at change {old} of {new}: {gaps}; node {leader} said so");
     Ok(())
 }
 
 #[test]
 fn the_database_of_another_cluster_is_refused_and_left_alone() -> Result<()> {
-    let field = Field::new(&[])?;
-    field.finished("ours")?;
-    field.cluster.converged()?;
+    let fixture = PostgresFixture::new(&[])?;
+    fixture.finished("ours")?;
+    fixture.cluster.converged()?;
     let (rows, cursor) = ("SELECT count(*) FROM tasks", "SELECT * FROM dtask_cursor");
-    let before = (field.server.psql("dtask", rows)?, field.server.psql("dtask", cursor)?);
+    let before = (fixture.server.psql("dtask", rows)?, fixture.server.psql("dtask", cursor)?);
     let mut stranger = Cluster::new(1)?;
-    stranger.keep_history_in(field.server.url());
+    stranger.set_history_url(fixture.server.url());
     stranger.start_all()?;
     stranger.start_worker("w9", 2)?;
     stranger.leader()?;
@@ -390,14 +390,14 @@ fn the_database_of_another_cluster_is_refused_and_left_alone() -> Result<()> {
         Ok(cluster.logs().contains("the history database belongs to cluster").then_some(()))
     })?;
     // It does not serve the first cluster's tasks.
-    let Answer { status, body, .. } = http::get(&stranger, 1, "/v1/tasks/ours")?;
+    let TestResponse { status, body, .. } = http::get(&stranger, 1, "/v1/tasks/ours")?;
     let said = body["detail"].as_str().unwrap_or_default();
     let refused = status == 503 && said.contains("belongs to a different cluster");
     ensure!(refused, "a task of the other cluster is {status}, {body}");
     let body = http::get(&stranger, 1, "/v1/tasks")?.body;
     let hidden = body["partial"] == true && !body.to_string().contains("ours");
     ensure!(hidden, "it lists {body}");
-    let after = (field.server.psql("dtask", rows)?, field.server.psql("dtask", cursor)?);
+    let after = (fixture.server.psql("dtask", rows)?, fixture.server.psql("dtask", cursor)?);
     ensure!(before == after, "another cluster changed the database: {before:?}, {after:?}");
     Ok(())
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_proto::v1::TaskSpec;
 use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::effects::{self, never_two_at_once};
-use dtask_tests::load::{self, Submitted};
+use dtask_tests::load::{self, AckedSubmit};
 use sqlx::Row as _;
 
 fn cluster_of_three_and_two_workers() -> Result<Cluster> {
@@ -45,15 +45,15 @@ fn an_acknowledged_task_survives_leaders_killed_in_a_loop() -> Result<()> {
     }
     std::thread::sleep(Duration::from_secs(2));
     stop.store(true, Ordering::Relaxed);
-    let told = runtime.block_on(load)??;
+    let acked = runtime.block_on(load)??;
     let view = cluster.converged()?;
-    println!("{} tasks acknowledged; the cluster stands at {}", told.len(), view["applied_index"]);
+    println!("{} tasks acknowledged; the cluster stands at {}", acked.len(), view["applied_index"]);
 
-    wait_until_all_ran(&cluster, &told)?;
+    wait_until_all_ran(&cluster, &acked)?;
     let effects = effects::read(&cluster.effects())?;
     never_two_at_once(&effects)?;
-    print_gaps(&kills, &effects::starts(&effects), &told);
-    runtime.block_on(history_agrees(&cluster, &told, &effects))?;
+    print_gaps(&kills, &effects::starts(&effects), &acked);
+    runtime.block_on(history_agrees(&cluster, &acked, &effects))?;
     let took = cluster.stop()?;
     println!("SIGTERM to everything: {} ms", took.as_millis());
     ensure!(took < Duration::from_secs(15), "a clean stop took {took:?}");
@@ -61,15 +61,15 @@ fn an_acknowledged_task_survives_leaders_killed_in_a_loop() -> Result<()> {
 }
 
 /// S7: every acknowledged task runs to its end.
-fn wait_until_all_ran(cluster: &Cluster, told: &[Submitted]) -> Result<()> {
+fn wait_until_all_ran(cluster: &Cluster, acked: &[AckedSubmit]) -> Result<()> {
     let done = cluster.until("every acknowledged task has run", Duration::from_secs(60), |c| {
         let effects = effects::read(&c.effects())?;
         let ran = |id: &str| effects.get(id).is_some_and(|e| e.iter().any(|e| e.end.is_some()));
-        Ok(told.iter().all(|task| ran(&task.id)).then_some(()))
+        Ok(acked.iter().all(|task| ran(&task.id)).then_some(()))
     });
     if done.is_err() {
         let effects = effects::read(&cluster.effects())?;
-        let lost: Vec<_> = told.iter().filter(|t| !effects.contains_key(&t.id)).take(5).collect();
+        let lost: Vec<_> = acked.iter().filter(|t| !effects.contains_key(&t.id)).take(5).collect();
         for task in &lost {
             println!("lost? {} {:?}", task.id, cluster.http(1, &format!("/v1/tasks/{}", task.id)));
         }
@@ -81,8 +81,8 @@ fn wait_until_all_ran(cluster: &Cluster, told: &[Submitted]) -> Result<()> {
 /// task's row says that it succeeded.
 async fn history_agrees(
     cluster: &Cluster,
-    told: &[Submitted],
-    effects: &effects::Effects,
+    acked: &[AckedSubmit],
+    effects: &effects::HandlerExecutions,
 ) -> Result<()> {
     let url = format!("sqlite:{}?mode=ro", cluster.history().display());
     let pool = sqlx::SqlitePool::connect(&url).await?;
@@ -106,14 +106,14 @@ async fn history_agrees(
         .iter()
         .map(|row| row.get::<String, _>("id"))
         .collect::<std::collections::BTreeSet<_>>();
-    for task in told {
+    for task in acked {
         ensure!(succeeded.contains(&task.id), "S18: {} has no row that says succeeded", task.id);
     }
     println!("history: {} executions, {} succeeded tasks", rows.len(), succeeded.len());
     Ok(())
 }
 
-fn print_gaps(kills: &[u64], starts: &[u64], told: &[Submitted]) {
+fn print_gaps(kills: &[u64], starts: &[u64], acked: &[AckedSubmit]) {
     let gaps: Vec<u64> = kills
         .iter()
         .filter_map(|kill| {
@@ -128,8 +128,8 @@ fn print_gaps(kills: &[u64], starts: &[u64], told: &[Submitted]) {
         })
         .map(|gap| gap / 1_000_000)
         .collect();
-    let slowest = told.iter().map(|task| task.took).max().unwrap_or_default();
-    let repeated = told.iter().filter(|task| task.tries > 1).count();
+    let slowest = acked.iter().map(|task| task.took).max().unwrap_or_default();
+    let repeated = acked.iter().filter(|task| task.tries > 1).count();
     println!("failover gaps, last start before to first start after: {gaps:?} ms");
     println!("slowest submit {} ms, {repeated} submits were repeated", slowest.as_millis());
 }
@@ -183,17 +183,17 @@ fn a_node_whose_log_is_behind_the_snapshot_catches_up() -> Result<()> {
         Ok(found.then_some(()))
     })?;
     stop.store(true, Ordering::Relaxed);
-    let told = runtime.block_on(load)??;
+    let acked = runtime.block_on(load)??;
     let begin = Instant::now();
     cluster.start(behind)?;
     let view = cluster.converged()?;
     println!(
         "{} tasks of 256 KiB; node {behind} caught up to {} in {} ms",
-        told.len(),
+        acked.len(),
         view["applied_index"],
         begin.elapsed().as_millis()
     );
-    let id = &told[0].id;
+    let id = &acked[0].id;
     let task = cluster.http(behind, &format!("/v1/tasks/{id}?consistency=stale"))?;
     ensure!(task["id"] == id.as_str(), "the node that caught up does not know {id}: {task}");
     Ok(())

@@ -10,7 +10,7 @@ use dtask_proto::v1::TaskSpec;
 use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::effects::{self, never_two_at_once};
 use dtask_tests::load;
-use dtask_tests::process::say;
+use dtask_tests::process::run_cli;
 use serde_json::Value;
 
 /// Waits until exactly these nodes are members, and all of them vote.
@@ -38,7 +38,7 @@ fn every_machine_is_replaced_under_load() -> Result<()> {
     cluster.start_worker("w1", 8)?;
     cluster.leader()?;
     let every = ["submit", "tick", "--id", "tick", "--every", "1s"];
-    ensure!(say(&cluster.servers(), &every)?.0 == 0, "it takes a schedule");
+    ensure!(run_cli(&cluster.servers(), &every)?.0 == 0, "it takes a schedule");
     let runtime = tokio::runtime::Runtime::new()?;
     let stop = Arc::new(AtomicBool::new(false));
     let servers: Vec<_> = cluster.ids().map(|id| cluster.grpc(id)).collect();
@@ -52,10 +52,10 @@ fn every_machine_is_replaced_under_load() -> Result<()> {
         cluster.kill(machine)?;
         std::fs::remove_dir_all(cluster.data(machine))?;
         cluster.start(machine)?;
-        let refused = cluster.ended(machine, Duration::from_secs(10))?;
-        let log = cluster.log_of_life(machine);
+        let refused = cluster.wait_for_exit(machine, Duration::from_secs(10))?;
+        let log = cluster.latest_log(machine);
         ensure!(refused.code() == Some(4) && log.contains("dtask cluster remove"), "{log}");
-        let (code, said) = say(&cluster.servers(), &["cluster", "remove", &lost.to_string()])?;
+        let (code, said) = run_cli(&cluster.servers(), &["cluster", "remove", &lost.to_string()])?;
         ensure!(code == 0 && said.contains("can be shut down"), "{said}\n{}", cluster.logs());
         cluster.start(machine)?;
         ids.remove(0);
@@ -70,7 +70,7 @@ fn every_machine_is_replaced_under_load() -> Result<()> {
         Ok(told.iter().all(|task| ran(&task.id)).then_some(()))
     })?;
     never_two_at_once(&effects::read(&cluster.effects())?)?;
-    let (code, said) = say(&cluster.servers(), &["cluster", "doctor"])?;
+    let (code, said) = run_cli(&cluster.servers(), &["cluster", "doctor"])?;
     ensure!(code == 0, "{said}");
     let slowest = told.iter().map(|task| task.took).max().context("some were submitted")?;
     println!("{} tasks, the slowest submit took {} ms", told.len(), slowest.as_millis());
@@ -86,10 +86,11 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     let key = key.to_str().context("a path of letters")?.to_owned();
     ensure!(dtask().args(["cluster", "key", &key]).status()?.success(), "it makes a key");
     for id in cluster.ids() {
-        cluster.place(id).words = vec!["--cluster-key".to_owned(), key.clone()];
+        cluster.options(id).args = vec!["--cluster-key".to_owned(), key.clone()];
     }
-    (1..=3).try_for_each(|id| cluster.start_of(id, &[1, 2, 3]))?;
-    let ask = |words: &[&str]| say(&cluster.servers(), &[&["--cluster-key", &key], words].concat());
+    (1..=3).try_for_each(|id| cluster.start_with_peers(id, &[1, 2, 3]))?;
+    let ask =
+        |words: &[&str]| run_cli(&cluster.servers(), &[&["--cluster-key", &key], words].concat());
     let (code, said) = ask(&["cluster", "add"])?;
     let join = said.split("--join ").nth(1).and_then(|rest| rest.split_whitespace().next());
     ensure!(code == 0 && said.contains("--cluster-key"), "{said}");
@@ -109,10 +110,10 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     })?;
     // The learner is promoted only when a voter's seat is free.
     let words = ["--cluster-key", &key, "cluster", "remove", &leader.to_string()];
-    let (code, said) = say(&cluster.servers(), &words)?;
+    let (code, said) = run_cli(&cluster.servers(), &words)?;
     ensure!(code == 0, "{said}\n{}", cluster.logs());
-    let ended = cluster.ended(leader as usize, Duration::from_secs(10))?;
-    let log = cluster.log_of_life(leader as usize);
+    let ended = cluster.wait_for_exit(leader as usize, Duration::from_secs(10))?;
+    let log = cluster.latest_log(leader as usize);
     ensure!(ended.code() == Some(4) && log.contains("was removed from the cluster"), "{log}");
     cluster.until("the newcomer votes", Duration::from_secs(20), |cluster| {
         let view = status(cluster)?;
@@ -122,7 +123,8 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     // A removal must leave a live quorum, and a node that has just died does not count as alive.
     let other = (1..=3).find(|id| *id != leader as usize).context("three nodes")?;
     cluster.kill(other)?;
-    let (code, said) = say(&cluster.servers(), &["--cluster-key", &key, "cluster", "remove", "4"])?;
+    let (code, said) =
+        run_cli(&cluster.servers(), &["--cluster-key", &key, "cluster", "remove", "4"])?;
     ensure!(code == 4 && said.contains(&format!("remove node {other}")), "{code}: {said}");
     Ok(())
 }
@@ -131,7 +133,7 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
 fn auto_replace_refuses_the_directory_of_another_node() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     for id in cluster.ids() {
-        cluster.place(id).words = vec!["--auto-replace".to_owned()];
+        cluster.options(id).args = vec!["--auto-replace".to_owned()];
     }
     cluster.start_all()?;
     until_voting(&cluster, &[1, 2, 3])?;
@@ -143,10 +145,10 @@ fn auto_replace_refuses_the_directory_of_another_node() -> Result<()> {
     cluster.kill_all();
     // Node 2 founded the cluster, and node 3 has joined it under another id.
     for (other, error) in [(2, "belongs to node 2"), (3, "belongs to the node with --id 3")] {
-        cluster.place(1).data = Some(cluster.data(other));
+        cluster.options(1).data = Some(cluster.data(other));
         cluster.start(1)?;
-        let status = cluster.ended(1, Duration::from_secs(10))?;
-        let log = cluster.log_of_life(1);
+        let status = cluster.wait_for_exit(1, Duration::from_secs(10))?;
+        let log = cluster.latest_log(1);
         ensure!(status.code() == Some(4) && log.contains(error), "{status}: {log}");
     }
     Ok(())

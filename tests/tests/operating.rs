@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
-use dtask_tests::process::{binary, say, spawn};
+use dtask_tests::netns::NetNamespaces;
+use dtask_tests::process::{binary, run_cli, spawn};
 use dtask_tests::root;
 use dtask_tests::shim::Shim;
-use dtask_tests::spaces::Spaces;
 
 const MACHINES: [&str; 4] = ["one", "two", "three", "work"];
 /// The directories that each machine has its own copy of, besides its home directory.
@@ -32,15 +32,15 @@ while [ $# -gt 1 ]; do cp -p "$1" "$to/" || exit 1; shift; done
 "#;
 
 /// The simulated machines on which the manual's commands run.
-struct Team {
+struct Machines {
     folder: tempfile::TempDir,
-    spaces: Spaces,
+    spaces: NetNamespaces,
     /// The environment variables exported on each machine.
     variables: BTreeMap<String, Vec<(String, String)>>,
     running: Vec<(String, Child)>,
 }
 
-impl Team {
+impl Machines {
     fn new() -> Result<Self> {
         let folder = tempfile::tempdir()?;
         for machine in MACHINES {
@@ -55,7 +55,7 @@ impl Team {
         std::fs::create_dir(&bin)?;
         std::fs::write(bin.join("scp"), SCP)?;
         std::fs::set_permissions(bin.join("scp"), std::fs::Permissions::from_mode(0o755))?;
-        let spaces = Spaces::new(MACHINES.len())?;
+        let spaces = NetNamespaces::new(MACHINES.len())?;
         Ok(Self { folder, spaces, variables: BTreeMap::new(), running: Vec::new() })
     }
 
@@ -89,7 +89,7 @@ impl Team {
         Ok(command)
     }
 
-    fn type_in(&mut self, machine: &str, line: &str) -> Result<()> {
+    fn run_line(&mut self, machine: &str, line: &str) -> Result<()> {
         println!("{machine}# {line}");
         if let Some((name, value)) = line.strip_prefix("export ").and_then(|it| it.split_once('='))
         {
@@ -113,13 +113,13 @@ impl Team {
         let output = self.command(machine, line)?.output()?;
         let said = String::from_utf8_lossy(&output.stdout);
         println!("{said}");
-        let cried = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{machine}# {line}\n{}: {said}{cried}", output.status);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{machine}# {line}\n{}: {said}{stderr}", output.status);
         Ok(())
     }
 }
 
-impl Drop for Team {
+impl Drop for Machines {
     fn drop(&mut self) {
         for (_, child) in &mut self.running {
             let _over = child.kill();
@@ -136,10 +136,10 @@ impl Drop for Team {
 fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
     let read = |name: &str| std::fs::read_to_string(root().join(name));
     let page = read("docs/operations/deploy.md")? + &read("docs/operations/troubleshooting.md")?;
-    let mut team = Team::new()?;
+    let mut machines = Machines::new()?;
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
-    let file = team.here(file.context("a configuration")?);
-    std::fs::write(team.path("one", "etc").join("dtask.toml"), file)?;
+    let file = machines.here(file.context("a configuration")?);
+    std::fs::write(machines.path("one", "etc").join("dtask.toml"), file)?;
     let begun = Instant::now();
     let mut typed = 0;
     for line in page.lines().map(str::trim_start) {
@@ -149,7 +149,7 @@ fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
             Some((*machine, rest))
         });
         if let Some((machine, line)) = prompt {
-            team.type_in(machine, line)?;
+            machines.run_line(machine, line)?;
             typed += 1;
         }
     }
@@ -158,7 +158,7 @@ fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
     // The replacement machine becomes a voter.
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let status = team.command("one", "dtask cluster doctor")?.output()?;
+        let status = machines.command("one", "dtask cluster doctor")?.output()?;
         if status.status.success() {
             return Ok(());
         }
@@ -173,23 +173,23 @@ fn doctor_says(cluster: &Cluster, all: &[&str]) -> Result<()> {
     let mut last = String::new();
     let said = cluster.until(&format!("{all:?}"), Duration::from_secs(60), |cluster| {
         let code;
-        (code, last) = say(&cluster.servers(), &["cluster", "doctor"])?;
-        let right = code == if all == [WELL] { 0 } else { 4 };
+        (code, last) = run_cli(&cluster.servers(), &["cluster", "doctor"])?;
+        let right = code == if all == [HEALTHY] { 0 } else { 4 };
         Ok((right && all.iter().all(|words| last.contains(words))).then_some(()))
     });
     said.context(last)
 }
 
-const WELL: &str = "no problems found";
+const HEALTHY: &str = "no problems found";
 
 #[test]
 fn doctor_reports_problems_until_they_are_fixed() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     let shim = Shim::build(cluster.folder())?;
     let faults = shim.faults(cluster.folder().join("faults"), cluster.data(3))?;
-    cluster.place(3).environment = faults.environment();
+    cluster.options(3).environment = faults.environment();
     cluster.start_all()?;
-    doctor_says(&cluster, &[WELL])?;
+    doctor_says(&cluster, &[HEALTHY])?;
 
     // Several problems at once, none of which may hide another.
     faults.shift_clock(-3_600)?;
@@ -201,8 +201,8 @@ fn doctor_reports_problems_until_they_are_fixed() -> Result<()> {
     while std::fs::create_dir(cluster.history()).is_err() {
         std::fs::remove_file(cluster.history())?;
     }
-    say(&cluster.servers(), &["submit", "effect"])?;
-    say(&cluster.servers(), &["cluster", "pause"])?;
+    run_cli(&cluster.servers(), &["submit", "effect"])?;
+    run_cli(&cluster.servers(), &["cluster", "pause"])?;
     let remove = format!("dtask cluster remove {dead}");
     doctor_says(&cluster, &[&remove, "no fault tolerance", "history", "dtask cluster resume"])?;
     cluster.kill(3)?;
@@ -212,6 +212,6 @@ fn doctor_reports_problems_until_they_are_fixed() -> Result<()> {
     std::fs::remove_dir(cluster.history())?;
     cluster.start(dead)?;
     cluster.start(3)?;
-    say(&cluster.servers(), &["cluster", "resume"])?;
-    doctor_says(&cluster, &[WELL])
+    run_cli(&cluster.servers(), &["cluster", "resume"])?;
+    doctor_says(&cluster, &[HEALTHY])
 }

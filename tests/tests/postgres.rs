@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtask_tests::postgres::{Postgres, Stop};
+use dtask_tests::postgres::{Postgres, ShutdownMode};
 
 #[test]
 fn a_server_keeps_what_was_committed_through_every_way_of_stopping() {
@@ -13,7 +13,9 @@ fn a_server_keeps_what_was_committed_through_every_way_of_stopping() {
         server.psql("dtask", &format!("INSERT INTO kept VALUES ({n})")).expect("inserts");
     };
     insert(&server, 1);
-    for (n, mode) in [(2, Stop::Smart), (3, Stop::Fast), (4, Stop::Immediate)] {
+    for (n, mode) in
+        [(2, ShutdownMode::Smart), (3, ShutdownMode::Fast), (4, ShutdownMode::Immediate)]
+    {
         server.stop(mode).expect("stops");
         assert!(server.psql("dtask", "SELECT 1").is_err(), "{mode:?} leaves it running");
         server.start_again().expect("starts again");

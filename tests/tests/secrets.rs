@@ -8,8 +8,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dtask_tests::cluster::{Cluster, Place};
-use dtask_tests::process::say;
+use dtask_tests::cluster::{Cluster, ProcessOptions};
+use dtask_tests::process::run_cli;
 
 const FROM_FILE: &str = "file-value-4f9a1c";
 const FROM_ENVIRONMENT: &str = "environment-value-77be02";
@@ -39,15 +39,15 @@ fn values_reach_handlers_but_not_the_log_history_or_backup() -> Result<()> {
     let directory = outside.path().display().to_string();
     let words =
         ["--allow-secret", "db,ops,B", "--secrets-dir", &directory, "--allow-http", &origin];
-    let place = Place {
-        words: words.map(str::to_owned).into(),
+    let place = ProcessOptions {
+        args: words.map(str::to_owned).into(),
         environment: vec![("B".into(), FROM_ENVIRONMENT.into())],
-        ..Place::default()
+        ..ProcessOptions::default()
     };
     cluster.start_worker_at("w", 2, place)?;
     let servers = cluster.servers();
     let run = |line: &str, rest: &[&str]| {
-        say(&servers, &[&line.split(' ').collect::<Vec<_>>(), rest].concat())
+        run_cli(&servers, &[&line.split(' ').collect::<Vec<_>>(), rest].concat())
     };
     cluster.until("level 2", Duration::from_secs(20), |cluster| {
         Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == 2))

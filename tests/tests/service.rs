@@ -18,7 +18,7 @@ fn leads(cluster: &Cluster) -> Result<()> {
 #[test]
 fn metrics_count_what_ran_without_history_too() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
-    cluster.keep_history_in("none".to_owned());
+    cluster.set_history_url("none".to_owned());
     cluster.start_alone(1)?;
     cluster.start_worker("w", 1)?;
     leads(&cluster)?;
@@ -74,7 +74,7 @@ fn exit_code_says_whether_a_restart_may_help() -> Result<()> {
     let mut cluster = Cluster::new(2)?;
     let shim = Shim::build(cluster.folder())?;
     let faults = shim.faults(cluster.folder().join("faults"), cluster.data(1))?;
-    cluster.place(1).environment = faults.environment();
+    cluster.options(1).environment = faults.environment();
     cluster.start_alone(1)?;
     leads(&cluster)?;
 
@@ -82,7 +82,7 @@ fn exit_code_says_whether_a_restart_may_help() -> Result<()> {
     faults.fail_sync(1)?;
     // The submit only has to cause a sync, so its result does not matter.
     let _ = dtask().args(["submit", "--server", &cluster.address(1), "x"]).output()?;
-    let status = cluster.ended(1, Duration::from_secs(20))?;
+    let status = cluster.wait_for_exit(1, Duration::from_secs(20))?;
     ensure!(status.code() == Some(1), "a failed disk: {status}\n{}", cluster.logs());
     cluster.start_alone(1)?;
     leads(&cluster)?;

@@ -6,8 +6,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dtask_tests::cluster::{Cluster, Place};
-use dtask_tests::process::say;
+use dtask_tests::cluster::{Cluster, ProcessOptions};
+use dtask_tests::process::run_cli;
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -32,7 +32,7 @@ fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
     let (leader, follower) = (cluster.leader()?, cluster.follower()?);
     let server = cluster.address(follower);
     let run = |line: &str, rest: &[&str]| {
-        say(&server, &[&line.split(' ').collect::<Vec<_>>(), rest].concat())
+        run_cli(&server, &[&line.split(' ').collect::<Vec<_>>(), rest].concat())
     };
 
     // On a busy machine, other faults can really last for the second that this test allows.
@@ -52,7 +52,8 @@ fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
     let (_, said) = run("submit --id loud --max-retries 0 -- sh -c", &[script])?;
     ensure!(said.contains(WARNING), "{said}");
 
-    let place = Place { words: vec!["--allow-http".into(), hook], ..Place::default() };
+    let place =
+        ProcessOptions { args: vec!["--allow-http".into(), hook], ..ProcessOptions::default() };
     cluster.start_worker_at("w", 1, place)?;
     let body = next()?;
     let link = "https://ui.example/tasks/loud/runs/1";

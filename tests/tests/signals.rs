@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use dtask_tests::process::{binary, free_port, say};
+use dtask_tests::process::{binary, free_port, run_cli};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// Runs a command as PID 1 of a new namespace, which ends when `unshare` is killed.
@@ -72,7 +72,7 @@ impl Cluster {
     }
 
     fn call(&self, arguments: &[&str]) -> (i32, String) {
-        say(&self.server, arguments).expect("the command runs")
+        run_cli(&self.server, arguments).expect("the command runs")
     }
 
     fn path(&self, name: &str) -> PathBuf {

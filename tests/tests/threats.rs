@@ -10,14 +10,14 @@ use dtask_tests::process::{dtask, free_port};
 use serde_json::Value;
 
 /// `dtask dev` on ports of its own, killed when dropped.
-struct Dev {
+struct DevProcess {
     _folder: tempfile::TempDir,
     child: Child,
     grpc: u16,
     http: u16,
 }
 
-impl Dev {
+impl DevProcess {
     fn start(words: &[&str]) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (grpc, http) = (free_port()?, free_port()?);
@@ -44,7 +44,7 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         // A process that cannot be killed has already exited.
         let _ = self.child.kill();
@@ -53,7 +53,7 @@ impl Drop for Dev {
 }
 
 /// Sends a raw HTTP request, and returns the response's status and JSON body.
-fn say(port: u16, request: &str) -> Result<(u16, Value)> {
+fn raw_http(port: u16, request: &str) -> Result<(u16, Value)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     stream.write_all(request.as_bytes())?;
@@ -68,7 +68,7 @@ fn say(port: u16, request: &str) -> Result<(u16, Value)> {
 /// Any page that is open on a developer's machine can make the browser send these requests.
 #[test]
 fn cross_site_requests_are_refused() -> Result<()> {
-    let dev = Dev::start(&["--http-name", "dtask.example"])?;
+    let dev = DevProcess::start(&["--http-name", "dtask.example"])?;
     let post = |host: &str, headers: &str, word: &str| {
         let task = format!(r#"{{"type":"exec","payload":{{"argv":["echo","{word}"]}}}}"#);
         format!(
@@ -88,7 +88,7 @@ fn cross_site_requests_are_refused() -> Result<()> {
         // DNS rebinding: the page's own host name now resolves to this machine.
         ("evil.example", format!("Origin: http://evil.example\r\n{json}"), 403, "--http-name"),
     ] {
-        let (got, answer) = say(dev.http, &post(host, &headers, "owned"))?;
+        let (got, answer) = raw_http(dev.http, &post(host, &headers, "owned"))?;
         ensure!(got == status, "{host} {headers:?}: {got} {answer}");
         let hint = answer["errors"][0]["hint"].as_str().unwrap_or_default();
         ensure!(hint.contains(remedy), "{host} {headers:?}: no remedy in {answer}");
@@ -106,10 +106,10 @@ fn cross_site_requests_are_refused() -> Result<()> {
         task.len() + 5,
         char::from(u8::try_from(task.len())?),
     );
-    let (got, answer) = say(dev.grpc, &call)?;
+    let (got, answer) = raw_http(dev.grpc, &call)?;
     ensure!(got == 421, "the gRPC port takes HTTP/1.1: {got} {answer}");
 
-    let (got, answer) = say(dev.http, &post("dtask.example", json, "asked for"))?;
+    let (got, answer) = raw_http(dev.http, &post("dtask.example", json, "asked for"))?;
     ensure!(got == 201, "a program, and a name that was given: {got} {answer}");
     let listed = dev.call(&["task", "list", "--full", "-o", "json"])?;
     ensure!(listed.contains("asked for") && !listed.contains("owned"), "{listed}");

@@ -67,12 +67,12 @@ fn write_files(blocks: &[(String, String)], folder: &Path) -> Result<()> {
 }
 
 /// `dtask dev`, interrupted when dropped.
-struct Dev {
+struct TourServer {
     child: Child,
     said: std::sync::mpsc::Receiver<String>,
 }
 
-impl Dev {
+impl TourServer {
     fn start(folder: &Path) -> Result<Self> {
         let mut child = dtask()
             .arg("dev")
@@ -113,7 +113,7 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
+impl Drop for TourServer {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -142,7 +142,7 @@ fn documented_commands_run_as_printed() -> Result<()> {
         }
         let folder = tempfile::tempdir()?;
         write_files(&blocks, folder.path())?;
-        let dev = Dev::start(folder.path())?;
+        let dev = TourServer::start(folder.path())?;
         dev.until("Press Ctrl-C", Duration::from_secs(20))?;
         for line in &commands {
             let output = shell(folder.path(), line)?;
@@ -159,14 +159,14 @@ fn documented_commands_run_as_printed() -> Result<()> {
 }
 
 /// The quickstart promises that Ctrl-C stops `dtask dev` and that the next start has its tasks.
-fn restart_keeps_tasks(mut dev: Dev, folder: &Path) -> Result<()> {
+fn restart_keeps_tasks(mut dev: TourServer, folder: &Path) -> Result<()> {
     let shell = |line: &str| shell(folder, line);
     ensure!(shell("dtask submit --id later --in 1h -- date")?.status.success());
     let took = dev.interrupt()?;
     println!("Ctrl-C to the end: {} ms", took.as_millis());
     ensure!(took < Duration::from_secs(10), "a clean stop took {took:?}");
 
-    let mut dev = Dev::start(folder)?;
+    let mut dev = TourServer::start(folder)?;
     dev.until("7180", Duration::from_secs(20))?;
     let listed = shell("dtask task list -o json")?;
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 const SHORTEST: &str = "15s";
 
 /// A node and the workers that a test starts. Dropping it kills them all.
-struct Stage {
+struct WatchdogFixture {
     folder: tempfile::TempDir,
     server: String,
     http: String,
@@ -24,13 +24,13 @@ struct Stage {
 /// The line that a handler records at its start: its process id, its child's, and its fencing
 /// token.
 #[derive(Debug)]
-struct Started {
+struct HandlerStart {
     first: String,
     grandchild: String,
     token: u64,
 }
 
-impl Stage {
+impl WatchdogFixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let port = || {
@@ -39,9 +39,9 @@ impl Stage {
         };
         let (server, http) = (port(), port());
         let node = Self::node(&folder, &server, &http);
-        let stage = Self { folder, server, http, node, workers: Vec::new() };
-        stage.dtask(&["task", "list"]);
-        stage
+        let fixture = Self { folder, server, http, node, workers: Vec::new() };
+        fixture.dtask(&["task", "list"]);
+        fixture
     }
 
     fn node(folder: &tempfile::TempDir, server: &str, http: &str) -> Child {
@@ -104,13 +104,13 @@ impl Stage {
     }
 
     /// Waits for the `n`th handler to start.
-    fn started(&self, n: usize, within: Duration) -> Started {
+    fn started(&self, n: usize, within: Duration) -> HandlerStart {
         until("a handler starts", within, || {
             let text = fs::read_to_string(self.marks()).unwrap_or_default();
             let line = text.lines().nth(n - 1)?.to_owned();
             let words: Vec<&str> = line.split(' ').collect();
             let [first, grandchild, token] = words[..] else { return None };
-            Some(Started {
+            Some(HandlerStart {
                 first: first.to_owned(),
                 grandchild: grandchild.to_owned(),
                 token: token.parse().ok()?,
@@ -119,7 +119,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for WatchdogFixture {
     fn drop(&mut self) {
         for child in self.workers.iter_mut().chain([&mut self.node]) {
             let _already_over = child.kill();
@@ -145,7 +145,7 @@ fn is_alive(pid: &str) -> bool {
         .is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-fn dead_within(started: &Started, within: Duration) -> Duration {
+fn dead_within(started: &HandlerStart, within: Duration) -> Duration {
     let begin = Instant::now();
     until(&format!("{started:?} is dead"), within, || {
         (!is_alive(&started.first) && !is_alive(&started.grandchild)).then_some(())
@@ -155,10 +155,10 @@ fn dead_within(started: &Started, within: Duration) -> Duration {
 
 #[test]
 fn handlers_of_a_killed_worker_die_with_it() {
-    let mut stage = Stage::new();
-    let worker = stage.worker("w1", SHORTEST);
-    stage.dtask(&["submit", "sleep", "--id", "long"]);
-    let started = stage.started(1, Duration::from_secs(30));
+    let mut fixture = WatchdogFixture::new();
+    let worker = fixture.worker("w1", SHORTEST);
+    fixture.dtask(&["submit", "sleep", "--id", "long"]);
+    let started = fixture.started(1, Duration::from_secs(30));
     assert!(is_alive(&started.grandchild));
     kill_process(worker, Signal::KILL).expect("it runs");
     let took = dead_within(&started, Duration::from_secs(5));
@@ -167,14 +167,14 @@ fn handlers_of_a_killed_worker_die_with_it() {
 
 #[test]
 fn the_run_of_a_killed_worker_starts_elsewhere_long_before_its_lease_ends() {
-    let mut stage = Stage::new();
-    let worker = stage.worker("w1", "1h");
-    stage.dtask(&["submit", "sleep", "--id", "long", "--max-retries", "1"]);
-    let first = stage.started(1, Duration::from_secs(30));
-    stage.worker("w2", "1h");
+    let mut fixture = WatchdogFixture::new();
+    let worker = fixture.worker("w1", "1h");
+    fixture.dtask(&["submit", "sleep", "--id", "long", "--max-retries", "1"]);
+    let first = fixture.started(1, Duration::from_secs(30));
+    fixture.worker("w2", "1h");
     kill_process(worker, Signal::KILL).expect("it runs");
     let begin = Instant::now();
-    let second = stage.started(2, Duration::from_secs(30));
+    let second = fixture.started(2, Duration::from_secs(30));
     println!("started again {:?} after the death", begin.elapsed());
     assert!(!is_alive(&first.first) && !is_alive(&first.grandchild), "two at once");
     assert!(second.token > first.token, "{first:?} {second:?}");
@@ -182,35 +182,35 @@ fn the_run_of_a_killed_worker_starts_elsewhere_long_before_its_lease_ends() {
 
 #[test]
 fn a_job_outlives_the_absence_of_all_schedulers() {
-    let mut stage = Stage::new();
-    stage.worker("w1", "90s");
-    stage.dtask(&["submit", "sleep", "--payload", "18", "--id", "long"]);
-    stage.started(1, Duration::from_secs(30));
+    let mut fixture = WatchdogFixture::new();
+    fixture.worker("w1", "90s");
+    fixture.dtask(&["submit", "sleep", "--payload", "18", "--id", "long"]);
+    fixture.started(1, Duration::from_secs(30));
     // With a 15 s lease, the handler would be stopped after 9 s.
-    stage.without_scheduler(Duration::from_secs(14));
+    fixture.without_scheduler(Duration::from_secs(14));
     until("it has succeeded", Duration::from_secs(60), || {
-        let shown = stage.dtask(&["task", "get", "long", "-o", "json"]);
+        let shown = fixture.dtask(&["task", "get", "long", "-o", "json"]);
         shown.contains("succeeded").then_some(())
     });
-    let marks = fs::read_to_string(stage.marks()).expect("it was written");
+    let marks = fs::read_to_string(fixture.marks()).expect("it was written");
     assert_eq!(marks.lines().count(), 1, "one attempt is enough: {marks}");
 }
 
 #[test]
 fn handlers_of_a_frozen_worker_die_within_the_fence_and_the_next_attempt_has_a_higher_token() {
-    let mut stage = Stage::new();
-    let frozen = stage.worker("w1", SHORTEST);
-    stage.dtask(&["submit", "sleep", "--id", "long", "--max-retries", "3"]);
-    let first = stage.started(1, Duration::from_secs(30));
-    stage.worker("w2", SHORTEST);
+    let mut fixture = WatchdogFixture::new();
+    let frozen = fixture.worker("w1", SHORTEST);
+    fixture.dtask(&["submit", "sleep", "--id", "long", "--max-retries", "3"]);
+    let first = fixture.started(1, Duration::from_secs(30));
+    fixture.worker("w2", SHORTEST);
     kill_process(frozen, Signal::STOP).expect("it runs");
     // The deadline is 13 s after the last acknowledged heartbeat, which was sent before the freeze.
     let took = dead_within(&first, Duration::from_millis(13_500));
     println!("dead {took:?} after the freeze");
-    let second = stage.started(2, Duration::from_secs(30));
+    let second = fixture.started(2, Duration::from_secs(30));
     assert!(!is_alive(&first.grandchild), "two at once");
     assert!(second.token > first.token, "{first:?} {second:?}");
-    let log = fs::read_to_string(stage.folder.path().join("node.log")).expect("it was made");
+    let log = fs::read_to_string(fixture.folder.path().join("node.log")).expect("it was made");
     let line = log.lines().find(|line| line.contains("lease expired because")).unwrap_or_default();
     assert!(line.contains("long") && line.contains("w1"), "it names task and worker: {log}");
     // The first worker's report after it resumes changes nothing.
@@ -224,10 +224,10 @@ fn handlers_of_a_frozen_worker_die_within_the_fence_and_the_next_attempt_has_a_h
 
 #[test]
 fn a_drained_worker_leaves_no_watchdog() {
-    let mut stage = Stage::new();
-    let worker = stage.worker("w1", SHORTEST);
-    stage.dtask(&["submit", "sleep", "--id", "long"]);
-    let started = stage.started(1, Duration::from_secs(30));
+    let mut fixture = WatchdogFixture::new();
+    let worker = fixture.worker("w1", SHORTEST);
+    fixture.dtask(&["submit", "sleep", "--id", "long"]);
+    let started = fixture.started(1, Duration::from_secs(30));
     let watchdog = watchdog_of(worker).expect("it watches the handler");
     let comm = fs::read_to_string(format!("/proc/{watchdog}/comm")).expect("it runs");
     // The portable implementation names the watchdog only in its first argument.
@@ -239,17 +239,17 @@ fn a_drained_worker_leaves_no_watchdog() {
     files.retain(|file| !inherited.contains(file) && file != Path::new("/dev/null"));
     assert!(files.is_empty(), "{files:?}");
     kill_process(worker, Signal::TERM).expect("it runs");
-    assert!(stage.workers[0].wait().expect("it was started here").success());
+    assert!(fixture.workers[0].wait().expect("it was started here").success());
     dead_within(&started, Duration::from_secs(1));
     until("it has ended", Duration::from_secs(5), || (!is_alive(&watchdog)).then_some(()));
 }
 
 #[test]
 fn a_killed_watchdog_is_replaced_and_knows_what_runs() {
-    let mut stage = Stage::new();
-    let worker = stage.worker("w1", SHORTEST);
-    stage.dtask(&["submit", "sleep", "--id", "long"]);
-    let started = stage.started(1, Duration::from_secs(30));
+    let mut fixture = WatchdogFixture::new();
+    let worker = fixture.worker("w1", SHORTEST);
+    fixture.dtask(&["submit", "sleep", "--id", "long"]);
+    let started = fixture.started(1, Duration::from_secs(30));
     let first = watchdog_of(worker).expect("it watches the handler");
     let pid = Pid::from_raw(first.parse().expect("a number")).expect("not zero");
     kill_process(pid, Signal::KILL).expect("it runs");
@@ -259,8 +259,8 @@ fn a_killed_watchdog_is_replaced_and_knows_what_runs() {
     });
     assert!(is_alive(&started.grandchild), "the handler has nothing to do with it");
     // A new handler starts only after the new watchdog knows the older ones.
-    stage.dtask(&["submit", "sleep", "--id", "longer"]);
-    let second = stage.started(2, Duration::from_secs(10));
+    fixture.dtask(&["submit", "sleep", "--id", "longer"]);
+    let second = fixture.started(2, Duration::from_secs(10));
     kill_process(worker, Signal::KILL).expect("it runs");
     dead_within(&started, Duration::from_secs(5));
     dead_within(&second, Duration::from_secs(5));

@@ -15,10 +15,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_tests::cluster::{Cluster, dtask};
-use dtask_tests::http::{Answer, get, patch};
+use dtask_tests::command_log::{self, CommandRecord, command, max_concurrency};
+use dtask_tests::http::{TestResponse, get, patch};
 use dtask_tests::load::clients;
-use dtask_tests::notes::{self, Note, command, most_at_once};
-use dtask_tests::story::{exec, post};
+use dtask_tests::sample_data::{exec, post};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustix::process::Signal;
@@ -39,14 +39,14 @@ fn cluster() -> Result<Cluster> {
 }
 
 /// Kills the leader with SIGKILL and restarts it.
-fn the_leader_dies(cluster: &mut Cluster) -> Result<()> {
+fn restart_leader(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;
     cluster.kill(leader)?;
     cluster.start(leader)
 }
 
 /// Runs `dtask` and returns its output. `words` is split at spaces, and `rest` is passed unchanged.
-fn tell(cluster: &Cluster, words: &str, rest: &[&str]) -> Result<String> {
+fn run_cli(cluster: &Cluster, words: &str, rest: &[&str]) -> Result<String> {
     let output = dtask()
         .args(["--server", &cluster.servers()])
         .args(words.split(' '))
@@ -60,27 +60,37 @@ fn tell(cluster: &Cluster, words: &str, rest: &[&str]) -> Result<String> {
 }
 
 /// Retries a request on all nodes until one replies with a status other than 503.
-fn anyone(cluster: &Cluster, ask: impl Fn(usize) -> Result<Answer>) -> Result<Answer> {
+fn any_node(
+    cluster: &Cluster,
+    ask: impl Fn(usize) -> Result<TestResponse>,
+) -> Result<TestResponse> {
     cluster.until("a node answers", PATIENCE, |cluster| {
         Ok(cluster.ids().filter_map(|id| ask(id).ok()).find(|answer| answer.status != 503))
     })
 }
 
-fn look(cluster: &Cluster, path: &str) -> Result<Value> {
-    let answer = anyone(cluster, |id| get(cluster, id, path))?;
+fn get_json(cluster: &Cluster, path: &str) -> Result<Value> {
+    let answer = any_node(cluster, |id| get(cluster, id, path))?;
     ensure!(answer.status == 200, "{path}: {answer:?}");
     Ok(answer.body)
 }
 
 fn rows(cluster: &Cluster, path: &str, name: &str) -> Result<Vec<Value>> {
-    look(cluster, path)?[name].as_array().cloned().with_context(|| format!("{path} has no {name}"))
+    get_json(cluster, path)?[name]
+        .as_array()
+        .cloned()
+        .with_context(|| format!("{path} has no {name}"))
 }
 
 /// Waits until the commands' records satisfy `enough`.
-fn until(cluster: &Cluster, what: &str, enough: impl Fn(&[Note]) -> bool) -> Result<Vec<Note>> {
+fn until(
+    cluster: &Cluster,
+    what: &str,
+    enough: impl Fn(&[CommandRecord]) -> bool,
+) -> Result<Vec<CommandRecord>> {
     cluster.until(what, PATIENCE, |cluster| {
-        let book = notes::read(&cluster.effects())?;
-        Ok(enough(&book).then_some(book))
+        let records = command_log::read(&cluster.effects())?;
+        Ok(enough(&records).then_some(records))
     })
 }
 
@@ -95,16 +105,18 @@ fn seconds(from: i64, to: i64) -> impl Iterator<Item = i64> {
 }
 
 /// Attempts by their fire time.
-fn by_fire_time<'a>(book: impl IntoIterator<Item = &'a Note>) -> BTreeMap<i64, Vec<&'a Note>> {
-    let mut fired = BTreeMap::<i64, Vec<&Note>>::new();
-    for note in book {
+fn by_fire_time<'a>(
+    records: impl IntoIterator<Item = &'a CommandRecord>,
+) -> BTreeMap<i64, Vec<&'a CommandRecord>> {
+    let mut fired = BTreeMap::<i64, Vec<&CommandRecord>>::new();
+    for note in records {
         fired.entry(note.fire).or_default().push(note);
     }
     fired
 }
 
 /// One version of a schedule. It took effect at some time between the request and its reply.
-struct Told {
+struct ScheduleVersion {
     asked: i64,
     answered: i64,
     /// The seconds between two fire times.
@@ -113,7 +125,7 @@ struct Told {
     word: &'static str,
 }
 
-impl Told {
+impl ScheduleVersion {
     /// Applies a version through `say`. Each run fails once and is retried after 1 second, so that
     /// updates arrive during a run.
     fn by(every: i64, word: &'static str, say: impl FnOnce(&str) -> Result<()>) -> Result<Self> {
@@ -128,10 +140,10 @@ impl Told {
 }
 
 /// The versions that may have been in effect between `from` and `to`.
-fn counting(told: &[Told], from: i64, to: i64) -> &[Told] {
-    let first = told.iter().rposition(|it| it.answered < from).unwrap_or(0);
-    let last = told.iter().rposition(|it| it.asked <= to).unwrap_or(0);
-    &told[first..=last.max(first)]
+fn in_effect(versions: &[ScheduleVersion], from: i64, to: i64) -> &[ScheduleVersion] {
+    let first = versions.iter().rposition(|it| it.answered < from).unwrap_or(0);
+    let last = versions.iter().rposition(|it| it.asked <= to).unwrap_or(0);
+    &versions[first..=last.max(first)]
 }
 
 /// Updates the schedule through the CLI, then through HTTP during a failover, where a stale update
@@ -141,28 +153,28 @@ fn schedule_updates_lose_no_fire_time() -> Result<()> {
     const PRICES: &str = "/v1/tasks/prices";
     let mut cluster = cluster()?;
     let runs = |cluster: &Cluster, word: &str| {
-        until(cluster, word, |book| book.iter().any(|note| note.word == word)).map(drop)
+        until(cluster, word, |records| records.iter().any(|note| note.label == word)).map(drop)
     };
-    let mut told = vec![Told::by(2, "first", |line| {
+    let mut versions = vec![ScheduleVersion::by(2, "first", |line| {
         let words = "submit --id prices --overlap allow --misfire fire-all --backoff fixed --cron";
-        tell(&cluster, words, &["*/2 * * * * *", "--", "sh", "-c", line]).map(drop)
+        run_cli(&cluster, words, &["*/2 * * * * *", "--", "sh", "-c", line]).map(drop)
     })?];
     runs(&cluster, "first")?;
-    told.push(Told::by(1, "second", |line| {
+    versions.push(ScheduleVersion::by(1, "second", |line| {
         let rest = ["* * * * * *", "--", "sh", "-c", line];
-        tell(&cluster, "task update prices --cron", &rest).map(drop)
+        run_cli(&cluster, "task update prices --cron", &rest).map(drop)
     })?);
     runs(&cluster, "second")?;
 
     let payload = |line: &str| json!({"argv": ["sh", "-c", line]});
-    let seen = anyone(&cluster, |id| get(&cluster, id, PRICES))?.tag;
+    let seen = any_node(&cluster, |id| get(&cluster, id, PRICES))?.etag;
     let edit = |cluster: &Cluster, line: &str| {
         let edit = json!({ "payload": payload(line) });
-        anyone(cluster, |id| patch(cluster, id, PRICES, &seen, &edit))
+        any_node(cluster, |id| patch(cluster, id, PRICES, &seen, &edit))
     };
     let leader = cluster.leader()?;
     cluster.kill(leader)?;
-    told.push(Told::by(1, "third", |line| {
+    versions.push(ScheduleVersion::by(1, "third", |line| {
         let answer = edit(&cluster, line)?;
         ensure!(answer.status == 200, "{answer:?}");
         Ok(())
@@ -171,39 +183,42 @@ fn schedule_updates_lose_no_fire_time() -> Result<()> {
     ensure!(late.status == 412 && late.body["reason"] == "REVISION_MISMATCH", "{late:?}");
     cluster.start(leader)?;
     runs(&cluster, "third")?;
-    told.push(Told::by(1, "fourth", |line| update_by_grpc(&cluster, "prices", &payload(line)))?);
+    versions.push(ScheduleVersion::by(1, "fourth", |line| {
+        update_by_grpc(&cluster, "prices", &payload(line))
+    })?);
     runs(&cluster, "fourth")?;
-    each_fire_time_ran_once_as_told(&cluster, &told)
+    each_fire_time_ran_once_as_told(&cluster, &versions)
 }
 
-fn each_fire_time_ran_once_as_told(cluster: &Cluster, told: &[Told]) -> Result<()> {
+fn each_fire_time_ran_once_as_told(cluster: &Cluster, versions: &[ScheduleVersion]) -> Result<()> {
     let closing = now();
-    let due = seconds(told[0].answered, closing);
+    let due = seconds(versions[0].answered, closing);
     let due: Vec<_> =
-        due.filter(|at| counting(told, *at, *at).iter().all(|it| it.fires_at(*at))).collect();
-    let ended = |note: &&Note| note.attempt == 2 && note.end.is_some();
-    let book = until(cluster, "every fire time has run", |book| {
-        let fired = by_fire_time(book);
+        due.filter(|at| in_effect(versions, *at, *at).iter().all(|it| it.fires_at(*at))).collect();
+    let ended = |note: &&CommandRecord| note.attempt == 2 && note.end.is_some();
+    let records = until(cluster, "every fire time has run", |records| {
+        let fired = by_fire_time(records);
         due.iter().all(|at| fired.contains_key(at))
             && fired.range(..=closing).all(|(_, attempts)| attempts.iter().any(ended))
     })?;
-    let mut fired = by_fire_time(&book);
+    let mut fired = by_fire_time(&records);
     fired.retain(|at, _| *at <= closing);
     for (at, attempts) in &fired {
         let [first, second] = attempts[..] else {
             bail!("fire time {at} has other attempts than two: {attempts:?}")
         };
-        let asked_for = counting(told, *at, *at).iter().any(|it| it.fires_at(*at));
+        let asked_for = in_effect(versions, *at, *at).iter().any(|it| it.fires_at(*at));
         ensure!(asked_for, "nobody asked for fire time {at}: {first:?}");
         // A run that has started keeps its payload for every attempt.
-        let may = counting(told, *at, first.start).iter().any(|it| it.word == first.word);
-        ensure!(may && first.word == second.word, "a wrong payload: {attempts:?}");
+        let may = in_effect(versions, *at, first.start).iter().any(|it| it.word == first.label);
+        ensure!(may && first.label == second.label, "a wrong payload: {attempts:?}");
     }
-    let under_way = |edit: &Told| {
-        let between = |it: &Vec<&Note>| it[0].start < edit.asked && edit.answered < it[1].start;
+    let under_way = |edit: &ScheduleVersion| {
+        let between =
+            |it: &Vec<&CommandRecord>| it[0].start < edit.asked && edit.answered < it[1].start;
         fired.values().any(between)
     };
-    ensure!(told[1..].iter().any(under_way), "no edit came between two attempts of a run");
+    ensure!(versions[1..].iter().any(under_way), "no edit came between two attempts of a run");
     let listed = rows(cluster, "/v1/tasks/prices/runs?page_size=1000", "runs")?;
     let listed: Vec<_> = listed.iter().map(fire_time).collect::<Result<_>>()?;
     ensure!(listed.iter().filter(|at| **at <= closing).eq(fired.keys()), "{listed:?}");
@@ -260,7 +275,7 @@ fn per_key_limit_keeps_a_flood_from_starving_others() -> Result<()> {
     const FLOOD: usize = 2_000;
     const OTHERS: usize = 10;
     let mut cluster = cluster()?;
-    tell(&cluster, "queue limit import --concurrency 5 --per-key 2", &[])?;
+    run_cli(&cluster, "queue limit import --concurrency 5 --per-key 2", &[])?;
     let line = command("import", "sleep 0.05");
     let file = |number| {
         let mut task = exec(&format!("flood-{number}"), &line);
@@ -269,36 +284,36 @@ fn per_key_limit_keeps_a_flood_from_starving_others() -> Result<()> {
     };
     let flood: Vec<_> = (1..=FLOOD).map(file).collect();
     submit_by_grpc(&cluster, &flood)?;
-    until(&cluster, "the flood runs", |book| !book.is_empty())?;
-    the_leader_dies(&mut cluster)?;
+    until(&cluster, "the flood runs", |records| !records.is_empty())?;
+    restart_leader(&mut cluster)?;
     for number in 1..=OTHERS {
         let words = format!("submit --id other-{number} --queue import --key customer-{number}");
-        tell(&cluster, &words, &["--", "sh", "-c", &line])?;
+        run_cli(&cluster, &words, &["--", "sh", "-c", &line])?;
     }
-    let is_flood = |note: &&Note| note.task.starts_with("flood");
-    let book = until(&cluster, "the others are served", |book| {
-        let others = book.iter().filter(|note| !is_flood(note));
+    let is_flood = |note: &&CommandRecord| note.task.starts_with("flood");
+    let records = until(&cluster, "the others are served", |records| {
+        let others = records.iter().filter(|note| !is_flood(note));
         others.filter(|note| note.end.is_some()).count() == OTHERS
     })?;
-    let flood: Vec<_> = book.iter().filter(is_flood).collect();
+    let flood: Vec<_> = records.iter().filter(is_flood).collect();
     ensure!(flood.len() < FLOOD / 2, "the others have waited for {} of the flood", flood.len());
-    let (of_all, of_one) = (most_at_once(&book), most_at_once(flood));
+    let (of_all, of_one) = (max_concurrency(&records), max_concurrency(flood));
     ensure!(of_all <= 5 && of_one == 2, "{of_all} at once, {of_one} of one customer");
-    let last = look(&cluster, &format!("/v1/tasks/flood-{FLOOD}"))?;
+    let last = get_json(&cluster, &format!("/v1/tasks/flood-{FLOOD}"))?;
     ensure!(last["wait"]["code"] == "key_limit", "{last}");
-    let listed = tell(&cluster, "queue list", &[])?;
+    let listed = run_cli(&cluster, "queue list", &[])?;
     let import = listed.lines().find(|line| line.starts_with("import")).unwrap_or_default();
     let limits = import.split_whitespace().skip(2).take(3);
     ensure!(limits.eq(["of", "5", "2"]), "five at once, two of a customer: {listed}");
 
     // Cancel the rest of the flood. Each of its tasks has then either succeeded or been cancelled.
-    tell(&cluster, "task cancel --queue import --yes", &[])?;
+    run_cli(&cluster, "task cancel --queue import --yes", &[])?;
     cluster.until("nothing is left", PATIENCE, |cluster| {
         let left = rows(cluster, "/v1/tasks?queue=import&status=pending,running", "tasks")?;
         Ok(left.is_empty().then_some(()))
     })?;
     let ended = "task delete --queue import --status succeeded,cancelled --dry-run -o json";
-    let ended: Value = serde_json::from_str(&tell(&cluster, ended, &[])?)?;
+    let ended: Value = serde_json::from_str(&run_cli(&cluster, ended, &[])?)?;
     ensure!(ended["count"] == FLOOD + OTHERS, "{ended}");
     Ok(())
 }
@@ -316,24 +331,26 @@ fn nothing_runs_on_a_holiday() -> Result<()> {
     for (id, holiday) in [("till", today), ("alarm", today.yesterday()?)] {
         let line = command(id, "true");
         let words = format!("submit --id {id} --except {holiday} --cron");
-        tell(&cluster, &words, &[&rule[..], &["--", "sh", "-c", &line]].concat())?;
+        run_cli(&cluster, &words, &[&rule[..], &["--", "sh", "-c", &line]].concat())?;
     }
-    let of = |book: &[Note], id: &str| book.iter().filter(|note| note.task == id).count();
-    until(&cluster, "the alarm is on", |book| of(book, "alarm") > 0)?;
-    the_leader_dies(&mut cluster)?;
-    let so_far = of(&notes::read(&cluster.effects())?, "alarm");
-    let book = until(&cluster, "the alarm is still on", |book| of(book, "alarm") > so_far + 1)?;
-    ensure!(of(&book, "till") == 0, "it ran on a holiday: {book:?}");
+    let of =
+        |records: &[CommandRecord], id: &str| records.iter().filter(|note| note.task == id).count();
+    until(&cluster, "the alarm is on", |records| of(records, "alarm") > 0)?;
+    restart_leader(&mut cluster)?;
+    let so_far = of(&command_log::read(&cluster.effects())?, "alarm");
+    let records =
+        until(&cluster, "the alarm is still on", |records| of(records, "alarm") > so_far + 1)?;
+    ensure!(of(&records, "till") == 0, "it ran on a holiday: {records:?}");
     ensure!(rows(&cluster, "/v1/tasks/till/runs", "runs")?.is_empty(), "nothing was due");
     let next: Value =
-        serde_json::from_str(&tell(&cluster, "fires till --page-size 1 -o json", &[])?)?;
+        serde_json::from_str(&run_cli(&cluster, "fires till --page-size 1 -o json", &[])?)?;
     ensure!(next["fires"][0]["local"] == opens, "it opens at {opens}: {next}");
 
     // Remove the holiday again.
     let task = Some(v1::TaskSpec { id: "till".into(), ..v1::TaskSpec::default() });
     let open = v1::UpdateTaskRequest { task, reset: vec!["except".into()], ..Default::default() };
     by_grpc(&cluster, async |client| client.update_task(open.clone()).await)?;
-    until(&cluster, "the till is open", |book| of(book, "till") > 0)?;
+    until(&cluster, "the till is open", |records| of(records, "till") > 0)?;
     Ok(())
 }
 
@@ -342,7 +359,7 @@ fn queue_concurrency_limit_holds_across_a_failover() -> Result<()> {
     const QUERIES: usize = 20;
     let mut cluster = cluster()?;
     cluster.start_worker("w2", 8)?;
-    tell(&cluster, "queue limit database --concurrency 5", &[])?;
+    run_cli(&cluster, "queue limit database --concurrency 5", &[])?;
     let query = |number| {
         let mut task = exec(&format!("query-{number}"), &command("query", "sleep 0.6"));
         task["queue"] = "database".into();
@@ -351,12 +368,12 @@ fn queue_concurrency_limit_holds_across_a_failover() -> Result<()> {
     let queries: Vec<_> = (1..=QUERIES).map(query).collect();
     post(&cluster, "/v1/tasks/batch", &json!({ "tasks": queries[..QUERIES / 2] }))?;
     submit_by_grpc(&cluster, &queries[QUERIES / 2..])?;
-    until(&cluster, "all connections are taken", |book| most_at_once(book) >= 5)?;
-    the_leader_dies(&mut cluster)?;
-    let book = until(&cluster, "all queries have ended", |book| {
-        book.iter().filter(|note| note.end.is_some()).count() == QUERIES
+    until(&cluster, "all connections are taken", |records| max_concurrency(records) >= 5)?;
+    restart_leader(&mut cluster)?;
+    let records = until(&cluster, "all queries have ended", |records| {
+        records.iter().filter(|note| note.end.is_some()).count() == QUERIES
     })?;
-    ensure!(most_at_once(&book) == 5 && book.len() == QUERIES, "{book:?}");
+    ensure!(max_concurrency(&records) == 5 && records.len() == QUERIES, "{records:?}");
     cluster.until("all have succeeded", PATIENCE, |cluster| {
         let done = rows(cluster, "/v1/executions?queue=database&status=succeeded", "executions")?;
         Ok((done.len() == QUERIES).then_some(()))
@@ -370,7 +387,7 @@ fn backfill_runs_each_fire_time_once_beside_the_live_schedule() -> Result<()> {
     let mut cluster = cluster()?;
     let words = "submit --id figures --overlap allow --misfire fire-all --cron";
     let line = command("figures", "sleep 0.3");
-    tell(&cluster, words, &["* * * * * *", "--", "sh", "-c", &line])?;
+    run_cli(&cluster, words, &["* * * * * *", "--", "sh", "-c", &line])?;
     let accepted = now();
     let to = (accepted / SECOND - DAYS) * SECOND;
     let from = to - DAYS * SECOND;
@@ -385,25 +402,25 @@ fn backfill_runs_each_fire_time_once_beside_the_live_schedule() -> Result<()> {
     };
     let counted = by_grpc(&cluster, async |client| client.backfill_task(count.clone()).await)?;
     ensure!(counted.backfill.as_ref().and_then(|it| it.fires) == Some(DAYS as u32), "{counted:?}");
-    tell(&cluster, "task backfill figures --parallel 3", &range)?;
-    let is_past = |note: &&Note| note.fire < to;
-    until(&cluster, "a week is done", |book| book.iter().filter(is_past).count() > 7)?;
-    the_leader_dies(&mut cluster)?;
+    run_cli(&cluster, "task backfill figures --parallel 3", &range)?;
+    let is_past = |note: &&CommandRecord| note.fire < to;
+    until(&cluster, "a week is done", |records| records.iter().filter(is_past).count() > 7)?;
+    restart_leader(&mut cluster)?;
     cluster.until("the month is done", PATIENCE, |cluster| {
-        Ok(look(cluster, "/v1/tasks/figures")?["backfill"].is_null().then_some(()))
+        Ok(get_json(cluster, "/v1/tasks/figures")?["backfill"].is_null().then_some(()))
     })?;
 
     let closing = now();
     let due: Vec<_> = seconds(from - 1, to - 1).chain(seconds(accepted, closing)).collect();
-    let book = until(&cluster, "every fire time has run", |book| {
-        let fired = by_fire_time(book.iter().filter(|note| note.end.is_some()));
+    let records = until(&cluster, "every fire time has run", |records| {
+        let fired = by_fire_time(records.iter().filter(|note| note.end.is_some()));
         due.iter().all(|at| fired.contains_key(at))
     })?;
-    let fired = by_fire_time(&book);
+    let fired = by_fire_time(&records);
     let twice = fired.values().find(|runs| runs.len() > 1);
     ensure!(twice.is_none(), "a fire time ran twice: {twice:?}");
-    let past: Vec<_> = book.iter().filter(is_past).collect();
-    let (days, most) = (past.len(), most_at_once(past));
+    let past: Vec<_> = records.iter().filter(is_past).collect();
+    let (days, most) = (past.len(), max_concurrency(past));
     ensure!(days == DAYS as usize && most == 3, "{days} days, {most} at once");
     let listed = rows(&cluster, "/v1/tasks/figures/runs?page_size=1000", "runs")?;
     let again = listed.iter().filter(|run| run["cause"] == "backfill").count();

@@ -1,5 +1,5 @@
 // The page's files: what is carried, what is imported, and what others made. What they weigh as they are
-// sent is tested in `runtime/server/src/http/page.rs`.
+// sent is tested in `runtime/server/src/http/web_ui.rs`.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -78,7 +78,7 @@ test('modules keep to what a node can join by their lines', async () => {
     assert.ok(!imports(name).some((other) => closure(other).has(name)), `${name} imports in a circle`);
     for (const node of nodes(await parsers.babel.parse(text, {}))) {
       const source = text.slice(node.start, node.end);
-      const place = `${name}: runtime/server/src/http/script.rs misreads ${source}`;
+      const place = `${name}: runtime/server/src/http/bundle.rs misreads ${source}`;
       if (/^(Import|Export\w+)Declaration$/.test(node.type)) assert.match(source, known, place);
       if (node.type === 'ImportExpression') assert.equal(text[node.start - 1], ' ', place);
       if (/^(StringLiteral|RegExpLiteral|TemplateElement|CommentLine)$/.test(node.type))

@@ -18,21 +18,21 @@ const BINARIES: &str = "fuzz/target/x86_64-unknown-linux-gnu/release";
 const WORK: &str = "fuzz/target/work";
 /// Time and memory limits. The timeout is generous, so that a busy machine does not cause a false
 /// finding.
-const BOUNDS: &[&str] = &["-timeout=60", "-report_slow_units=60", "-rss_limit_mb=2048"];
+const LIMITS: &[&str] = &["-timeout=60", "-report_slow_units=60", "-rss_limit_mb=2048"];
 /// The interval between progress lines.
 const PROGRESS: Duration = Duration::from_secs(30);
 
 /// The parsed command-line arguments.
-struct Plan {
+struct FuzzOptions {
     targets: Vec<String>,
     minutes: u64,
     minimise: bool,
 }
 
 /// Runs the fuzz targets, or minimises their corpora.
-pub(crate) fn run(words: &[&str]) -> Result<()> {
-    let plan = plan(words)?;
-    cargo_fuzz_is_there()?;
+pub(crate) fn run(args: &[&str]) -> Result<()> {
+    let plan = parse_options(args)?;
+    require_cargo_fuzz()?;
     for target in &plan.targets {
         build(target)?;
     }
@@ -46,25 +46,25 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
     }
     println!("\n| target | executions | per second | edges | features | inputs | finding |");
     println!("|---|---|---|---|---|---|---|");
-    for (target, Figures { executions, per_second, edges, features, inputs, finding }) in &rows {
+    for (target, FuzzStats { executions, per_second, edges, features, inputs, finding }) in &rows {
         let finding = finding.as_deref().unwrap_or("");
         println!(
             "| `{target}` | {executions} | {per_second} | {edges} | {features} | {inputs} | {finding} |"
         );
     }
-    let found = rows.iter().filter(|(_, figures)| figures.finding.is_some()).count();
+    let found = rows.iter().filter(|(_, stats)| stats.finding.is_some()).count();
     ensure!(found == 0, "{found} of the fuzz targets failed; see docs/internals/fuzzing.md");
     Ok(())
 }
 
-fn plan(words: &[&str]) -> Result<Plan> {
+fn parse_options(args: &[&str]) -> Result<FuzzOptions> {
     let all = targets()?;
-    let mut plan = Plan { targets: Vec::new(), minutes: 10, minimise: false };
-    let mut words = words.iter();
-    while let Some(&word) = words.next() {
+    let mut plan = FuzzOptions { targets: Vec::new(), minutes: 10, minimise: false };
+    let mut args = args.iter();
+    while let Some(&word) = args.next() {
         match word {
             "--minutes" => {
-                let number = words.next().context("--minutes needs a number")?;
+                let number = args.next().context("--minutes needs a number")?;
                 plan.minutes = number.parse().context("--minutes needs a number")?;
             }
             "--minimise" => plan.minimise = true,
@@ -97,7 +97,7 @@ fn targets() -> Result<Vec<String>> {
     Ok(names)
 }
 
-fn cargo_fuzz_is_there() -> Result<()> {
+fn require_cargo_fuzz() -> Result<()> {
     let version = Command::new("cargo").args(["+nightly", "fuzz", "--version"]).output();
     if version.is_ok_and(|output| output.status.success()) {
         return Ok(());
@@ -126,7 +126,7 @@ fn work(target: &str) -> Result<PathBuf> {
 
 /// Statistics parsed from libFuzzer's output.
 #[derive(Default)]
-struct Figures {
+struct FuzzStats {
     executions: String,
     per_second: String,
     edges: String,
@@ -139,7 +139,7 @@ struct Figures {
 
 /// Fuzzes one target for `minutes` or until it fails. A failing input is saved under
 /// `fuzz/artifacts`.
-fn campaign(target: &str, minutes: u64) -> Result<Figures> {
+fn campaign(target: &str, minutes: u64) -> Result<FuzzStats> {
     let artifacts = format!("fuzz/artifacts/{target}/");
     fs::create_dir_all(&artifacts)?;
     let mut command = binary(target);
@@ -154,33 +154,33 @@ fn campaign(target: &str, minutes: u64) -> Result<Figures> {
     if Path::new(&dictionary).exists() {
         command.arg(format!("-dict={dictionary}"));
     }
-    command.args(BOUNDS).args(["-print_final_stats=1", "-max_len=4096"]);
+    command.args(LIMITS).args(["-print_final_stats=1", "-max_len=4096"]);
     command.arg(format!("-artifact_prefix={artifacts}"));
     command.arg(format!("-max_total_time={}", minutes * 60));
     let mut process = command.stderr(Stdio::piped()).stdout(Stdio::null()).spawn()?;
-    let said = BufReader::new(process.stderr.take().context("cannot read the fuzzer's output")?);
-    let mut figures = Figures::default();
-    let (mut shown, mut talks) = (Instant::now(), false);
-    for line in said.split(b'\n') {
+    let stderr = BufReader::new(process.stderr.take().context("cannot read the fuzzer's output")?);
+    let mut stats = FuzzStats::default();
+    let (mut shown, mut crashed) = (Instant::now(), false);
+    for line in stderr.split(b'\n') {
         let line = line?;
         let line = String::from_utf8_lossy(&line);
-        figures.hear(&line);
+        stats.parse_line(&line);
         // Print every line from the first sign of a crash.
-        talks |= line.contains("panicked at") || line.starts_with("==");
-        if talks || shown.elapsed() >= PROGRESS {
+        crashed |= line.contains("panicked at") || line.starts_with("==");
+        if crashed || shown.elapsed() >= PROGRESS {
             println!("{line}");
             shown = Instant::now();
         }
     }
-    if !process.wait()?.success() && figures.finding.is_none() {
-        figures.finding = Some("the fuzzer exited early".to_owned());
+    if !process.wait()?.success() && stats.finding.is_none() {
+        stats.finding = Some("the fuzzer exited early".to_owned());
     }
-    Ok(figures)
+    Ok(stats)
 }
 
-impl Figures {
+impl FuzzStats {
     /// Updates the statistics from one line of libFuzzer's output.
-    fn hear(&mut self, line: &str) {
+    fn parse_line(&mut self, line: &str) {
         let after = |name: &str| {
             let rest = line.split_once(name)?.1.trim_start();
             Some(rest.split([' ', '/']).next().unwrap_or(rest).to_owned())
@@ -217,7 +217,7 @@ fn minimise(target: &str) -> Result<()> {
     fs::create_dir_all(&fresh)?;
     let mut command = binary(target);
     // Ignore hit counts, which keeps hundreds of files instead of thousands.
-    command.args(["-set_cover_merge=1", "-use_counters=0"]).args(BOUNDS);
+    command.args(["-set_cover_merge=1", "-use_counters=0"]).args(LIMITS);
     command.arg(&fresh).arg(&corpus).arg(work(target)?);
     crate::stages::check(command)?;
     fs::remove_dir_all(&corpus)?;
@@ -236,16 +236,16 @@ mod tests {
 
     #[test]
     fn stats_are_parsed_from_libfuzzer_output() {
-        let mut figures = Figures::default();
+        let mut stats = FuzzStats::default();
         for line in [
             "#8192\tNEW    cov: 100 ft: 90 corp: 12/34b lim: 4 exec/s: 5 rss: 30Mb L: 4/4 MS: 1 X-",
             "#9000\tDONE   cov: 120 ft: 340 corp: 56/7890b lim: 1346 exec/s: 898 rss: 55Mb",
             "stat::number_of_executed_units: 9000",
             "stat::average_exec_per_sec:     898",
         ] {
-            figures.hear(line);
+            stats.parse_line(line);
         }
-        let Figures { executions, per_second, edges, features, inputs, finding } = figures;
+        let FuzzStats { executions, per_second, edges, features, inputs, finding } = stats;
         assert_eq!([&*executions, &*per_second], ["9000", "898"]);
         assert_eq!([&*edges, &*features, &*inputs], ["120", "340", "56"]);
         assert_eq!(finding, None);
@@ -253,8 +253,8 @@ mod tests {
 
     #[test]
     fn a_finding_names_its_input() {
-        let mut figures = Figures::default();
-        figures.hear("artifact_prefix='a/'; Test unit written to a/crash-1");
-        assert_eq!(figures.finding.as_deref(), Some("a/crash-1"));
+        let mut stats = FuzzStats::default();
+        stats.parse_line("artifact_prefix='a/'; Test unit written to a/crash-1");
+        assert_eq!(stats.finding.as_deref(), Some("a/crash-1"));
     }
 }

@@ -22,7 +22,7 @@ const MADSIM: &[&str] =
 const SEEDS: &str = "200";
 
 /// Fault-injection tests in `tests/` whose scenarios do not fit the matrix.
-const STORIES: &[&str] = &["kill", "history_postgres", "network"];
+const FAULT_TESTS: &[&str] = &["kill", "history_postgres", "network"];
 
 const FMT: Stage = Stage { name: "fmt", summary: "Rust formatting check", steps: &[First(fmt)] };
 const LINT: Stage = Stage {
@@ -265,10 +265,10 @@ pub(crate) fn matrix(words: &[&str]) -> Result<()> {
     if !words.is_empty() {
         return Ok(());
     }
-    let mut stories = cargo(&["test"]);
-    stories.args(WORKSPACE).args(STORIES.iter().flat_map(|test| ["--test", test]));
-    stories.args(["--", "--nocapture", "--test-threads", "1"]).env("DTASK_LONG", "1");
-    check(stories)
+    let mut tests = cargo(&["test"]);
+    tests.args(WORKSPACE).args(FAULT_TESTS.iter().flat_map(|test| ["--test", test]));
+    tests.args(["--", "--nocapture", "--test-threads", "1"]).env("DTASK_LONG", "1");
+    check(tests)
 }
 
 fn faults(words: &[&str]) -> Result<()> {

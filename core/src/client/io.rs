@@ -9,9 +9,9 @@ use core::time::Duration;
 pub struct CallConfig {
     /// The gRPC addresses of the nodes to try, with the likely leader first. At least one.
     pub servers: Vec<Box<str>>,
-    pub repeat: Repeat,
+    pub repeat: ResendPolicy,
     /// The time limit for the whole call.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The time limit for one try.
     pub try_timeout: Duration,
     /// The number of rounds over all servers after which the call fails if none is reachable. Zero
@@ -23,7 +23,7 @@ pub struct CallConfig {
 
 /// Whether a request can be resent when its reply is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Repeat {
+pub enum ResendPolicy {
     /// The request changes nothing, so it can be resent freely.
     Read,
     /// The request has an id that makes it idempotent (P8.2), and is resent with the same id. If no
@@ -46,14 +46,14 @@ pub enum Input {
     /// effect.
     Flush,
     /// A try has finished. The host sends this once for every `Send` that was not abandoned.
-    Ended { attempt: TryId, verdict: Verdict },
+    Finished { attempt: TryId, result: TryResult },
 }
 
 /// The result of one try, as the host classifies it from the reply or the transport error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum TryResult {
     /// The node sent a final reply, which may be a refusal. The host keeps the reply.
-    Answered,
+    Replied,
     /// The node is not the leader and did nothing.
     NotLeader {
         /// The leader's gRPC address, if known.
@@ -75,19 +75,19 @@ pub enum Effect {
         attempt: TryId,
         server: Box<str>,
         /// An earlier try may have taken effect, so the request must be marked as a resend (P8.2).
-        again: bool,
+        resend: bool,
     },
     /// The try has timed out, and its result is no longer needed.
     Abandon { attempt: TryId },
     /// The call is over. This is the last effect.
-    Done(Outcome),
+    Done(CallOutcome),
 }
 
 /// The result of a whole call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CallOutcome {
     /// A final reply arrived, and the host has it.
-    Answered {
+    Replied {
         attempt: TryId,
         /// The server that replied, which the next call should try first.
         server: Box<str>,

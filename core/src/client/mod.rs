@@ -8,12 +8,12 @@ pub mod io;
 #[cfg(test)]
 mod tests;
 
-pub use io::{CallConfig, Effect, Input, Outcome, Repeat, TryId, Verdict};
+pub use io::{CallConfig, CallOutcome, Effect, Input, ResendPolicy, TryId, TryResult};
 
 use alloc::boxed::Box;
 use core::time::Duration;
 
-use crate::machine::{Deadline, Machine, Outbox, When};
+use crate::machine::{Deadline, Machine, Outbox, WakeTime};
 use crate::rng::Rng;
 use crate::time::{Instant, Now};
 
@@ -32,8 +32,8 @@ pub struct Client {
     config: CallConfig,
     rng: Rng,
     /// The call's deadline, set by the first step.
-    until: Option<Instant>,
-    state: State,
+    deadline: Option<Instant>,
+    state: CallState,
     attempt: TryId,
     /// The index of the server to try next if there is no leader hint.
     next: usize,
@@ -44,13 +44,13 @@ pub struct Client {
     /// Consecutive tries that did not reach their node.
     unreached: u32,
     /// An earlier try may have taken effect.
-    perhaps_done: bool,
+    maybe_applied: bool,
     /// The latest try found its node busy.
     busy: bool,
 }
 
 #[derive(Debug)]
-enum State {
+enum CallState {
     Waiting { until: Instant },
     Sent { server: Box<str>, until: Instant },
     Done,
@@ -62,29 +62,29 @@ impl Client {
         Self {
             config,
             rng,
-            until: None,
-            state: State::Waiting { until: Instant::from_micros(0) },
+            deadline: None,
+            state: CallState::Waiting { until: Instant::from_micros(0) },
             attempt: TryId(0),
             next: 0,
             hint: None,
             hops: 0,
             waits: 0,
             unreached: 0,
-            perhaps_done: false,
+            maybe_applied: false,
             busy: false,
         }
     }
 
     pub const fn is_done(&self) -> bool {
-        matches!(self.state, State::Done)
+        matches!(self.state, CallState::Done)
     }
 
     fn tick(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        let until = *self.until.get_or_insert(now + self.config.patience);
-        let late = matches!(&self.state, State::Sent { until, .. } if now >= *until);
+        let until = *self.deadline.get_or_insert(now + self.config.timeout);
+        let late = matches!(&self.state, CallState::Sent { until, .. } if now >= *until);
         if late {
             out.push(Effect::Abandon { attempt: self.attempt });
-            self.judge(now, Verdict::Unknown, out);
+            self.on_result(now, TryResult::Unknown, out);
         }
         if self.is_done() {
             return;
@@ -92,45 +92,45 @@ impl Client {
         if now >= until {
             return self.give_up(out);
         }
-        if let State::Waiting { until: at } = self.state
+        if let CallState::Waiting { until: at } = self.state
             && now >= at
         {
-            let server = self.choose();
+            let server = self.next_server();
             self.attempt.0 += 1;
-            let (attempt, again) = (self.attempt, self.perhaps_done);
-            out.push(Effect::Send { attempt, server: server.clone(), again });
+            let (attempt, resend) = (self.attempt, self.maybe_applied);
+            out.push(Effect::Send { attempt, server: server.clone(), resend });
             let at = (now + self.config.try_timeout).min(until);
-            self.state = State::Sent { server, until: at };
+            self.state = CallState::Sent { server, until: at };
         }
     }
 
-    fn judge(&mut self, now: Instant, verdict: Verdict, out: &mut Outbox<Effect>) {
-        let State::Sent { server, .. } = &mut self.state else { return };
+    fn on_result(&mut self, now: Instant, result: TryResult, out: &mut Outbox<Effect>) {
+        let CallState::Sent { server, .. } = &mut self.state else { return };
         let server = core::mem::take(server);
         self.busy = false;
         let unreached = core::mem::take(&mut self.unreached);
-        match verdict {
-            Verdict::Answered => {
-                let outcome = Outcome::Answered { attempt: self.attempt, server };
+        match result {
+            TryResult::Replied => {
+                let outcome = CallOutcome::Replied { attempt: self.attempt, server };
                 self.finish(outcome, out);
             }
-            Verdict::NotLeader { leader: Some(leader) } if self.hops < HOPS_MAX => {
+            TryResult::NotLeader { leader: Some(leader) } if self.hops < HOPS_MAX => {
                 self.hops += 1;
                 self.hint = Some(leader);
-                self.state = State::Waiting { until: now };
+                self.state = CallState::Waiting { until: now };
             }
-            Verdict::NotLeader { leader } => {
+            TryResult::NotLeader { leader } => {
                 self.hops = 0;
                 self.hint = leader;
-                self.wait(now);
+                self.back_off(now);
             }
-            Verdict::Busy { retry_after_ms } => {
+            TryResult::Busy { retry_after_ms } => {
                 self.busy = true;
                 self.hint = Some(server);
                 let wait = Duration::from_millis(retry_after_ms.max(1)).min(BUSY_WAIT_MAX);
-                self.state = State::Waiting { until: now + wait };
+                self.state = CallState::Waiting { until: now + wait };
             }
-            Verdict::Unreachable => {
+            TryResult::Unreachable => {
                 self.unreached = unreached + 1;
                 let servers = u32::try_from(self.config.servers.len()).unwrap_or(u32::MAX).max(1);
                 let rounds = self.unreached / servers;
@@ -139,47 +139,47 @@ impl Client {
                 }
                 // Try every server before the first backoff, so that one dead node adds no delay.
                 if self.unreached.is_multiple_of(servers) {
-                    self.wait(now);
+                    self.back_off(now);
                 } else {
-                    self.state = State::Waiting { until: now };
+                    self.state = CallState::Waiting { until: now };
                 }
             }
-            Verdict::Unknown => {
+            TryResult::Unknown => {
                 match self.config.repeat {
-                    Repeat::Read => {}
-                    Repeat::SameId => self.perhaps_done = true,
-                    Repeat::Once => return self.finish(Outcome::Unknown, out),
+                    ResendPolicy::Read => {}
+                    ResendPolicy::SameId => self.maybe_applied = true,
+                    ResendPolicy::Once => return self.finish(CallOutcome::Unknown, out),
                 }
-                self.wait(now);
+                self.back_off(now);
             }
         }
     }
 
-    fn wait(&mut self, now: Instant) {
+    fn back_off(&mut self, now: Instant) {
         let full = (BACKOFF_MIN * (1 << self.waits.min(8))).min(BACKOFF_MAX);
         self.waits = self.waits.saturating_add(1);
         let micros = u64::try_from(full.as_micros()).unwrap_or(u64::MAX);
         let wait = Duration::from_micros(self.rng.range(micros / 2, micros));
-        self.state = State::Waiting { until: now + wait };
+        self.state = CallState::Waiting { until: now + wait };
     }
 
     fn give_up(&mut self, out: &mut Outbox<Effect>) {
-        let outcome = if self.perhaps_done {
-            Outcome::Unknown
+        let outcome = if self.maybe_applied {
+            CallOutcome::Unknown
         } else if self.busy {
-            Outcome::Busy
+            CallOutcome::Busy
         } else {
-            Outcome::Unreachable
+            CallOutcome::Unreachable
         };
         self.finish(outcome, out);
     }
 
-    fn finish(&mut self, outcome: Outcome, out: &mut Outbox<Effect>) {
-        self.state = State::Done;
+    fn finish(&mut self, outcome: CallOutcome, out: &mut Outbox<Effect>) {
+        self.state = CallState::Done;
         out.push(Effect::Done(outcome));
     }
 
-    fn choose(&mut self) -> Box<str> {
+    fn next_server(&mut self) -> Box<str> {
         if let Some(hint) = self.hint.take() {
             return hint;
         }
@@ -196,9 +196,9 @@ impl Machine for Client {
     fn step(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
         match input {
             Input::Wake | Input::Flush => {}
-            Input::Ended { attempt, verdict } => {
+            Input::Finished { attempt, result } => {
                 if attempt == self.attempt {
-                    self.judge(now.mono, verdict, out);
+                    self.on_result(now.mono, result, out);
                 }
             }
         }
@@ -209,15 +209,15 @@ impl Machine for Client {
 
     fn next_deadline(&self) -> Option<Deadline> {
         let (at, why) = match &self.state {
-            State::Waiting { until } => (*until, "send the request"),
-            State::Sent { until, .. } => (*until, "the answer is late"),
-            State::Done => return None,
+            CallState::Waiting { until } => (*until, "send the request"),
+            CallState::Sent { until, .. } => (*until, "the answer is late"),
+            CallState::Done => return None,
         };
-        let (at, why) = match self.until {
+        let (at, why) = match self.deadline {
             Some(until) if until < at => (until, "patience ends"),
             Some(_) | None => (at, why),
         };
-        Some(Deadline { at: When::Mono(at), why })
+        Some(Deadline { at: WakeTime::Mono(at), why })
     }
 
     fn wake() -> Input {

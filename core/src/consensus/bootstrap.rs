@@ -15,8 +15,8 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::config::ConsensusConfig;
-use super::membership::{Membership, Standing};
-use super::message::{Body, Envelope};
+use super::membership::{MemberStatus, Membership};
+use super::message::{Envelope, EnvelopeBody};
 use crate::id::{ClusterId, Incarnation, NodeId};
 
 /// Ticks between introductions to a voter that has not replied.
@@ -42,14 +42,14 @@ pub(super) struct Bootstrap {
 
 /// How to respond to a peer's introduction.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Met {
-    Noted,
+pub(super) enum IntroductionResponse {
+    Ignore,
     /// Introduce this node in return.
-    Answer,
+    Reply,
     /// Tell the sender to halt.
     Reject(String),
     /// Log this warning for the operator.
-    Odd(String),
+    Warn(String),
 }
 
 impl Bootstrap {
@@ -59,15 +59,15 @@ impl Bootstrap {
     }
 
     /// Handles another voter's introduction.
-    pub(super) fn meet(
+    pub(super) fn on_introduction(
         &mut self,
         config: &ConsensusConfig,
         from: (NodeId, Incarnation),
         voters: &[NodeId],
-        ask: bool,
-    ) -> Met {
+        wants_reply: bool,
+    ) -> IntroductionResponse {
         if !config.voters.contains(&from.0) {
-            return Met::Odd(format!(
+            return IntroductionResponse::Warn(format!(
                 "node {} connected but is not in this node's --peer list (its own list is {}); \
                  start all nodes with the same --peer list",
                 from.0,
@@ -77,9 +77,9 @@ impl Bootstrap {
         if voters != config.voters {
             // A different incarnation sent this list, so do not blame the node known by this id.
             if self.known.get(&from.0).is_some_and(|earlier| *earlier != from.1) {
-                return two_of(from.0);
+                return duplicate_id(from.0);
             }
-            return Met::Odd(format!(
+            return IntroductionResponse::Warn(format!(
                 "{} has nodes {} in its --peer list, but this node has {}; start all nodes with \
                  the same --peer list",
                 config.describe(from.0),
@@ -94,14 +94,18 @@ impl Bootstrap {
         {
             // If this happens once, the directory was emptied. If it repeats, two nodes share an
             // id.
-            return two_of(from.0);
+            return duplicate_id(from.0);
         }
-        if ask { Met::Answer } else { Met::Noted }
+        if wants_reply { IntroductionResponse::Reply } else { IntroductionResponse::Ignore }
     }
 
     /// Adopts the founder list of an existing cluster, if it matches this node's configuration and
     /// incarnation.
-    pub(super) fn told(&mut self, config: &ConsensusConfig, founders: Vec<(NodeId, Incarnation)>) {
+    pub(super) fn on_founders(
+        &mut self,
+        config: &ConsensusConfig,
+        founders: Vec<(NodeId, Incarnation)>,
+    ) {
         if self.forming.is_none()
             && founders.iter().map(|(id, _)| id).eq(&config.voters)
             && founders.contains(&(config.id, config.incarnation))
@@ -133,19 +137,27 @@ impl Bootstrap {
     }
 }
 
-fn two_of(id: NodeId) -> Met {
-    Met::Odd(format!("two nodes claim to be node {id}; give each node a unique --id"))
+fn duplicate_id(id: NodeId) -> IntroductionResponse {
+    IntroductionResponse::Warn(format!(
+        "two nodes claim to be node {id}; give each node a unique --id"
+    ))
 }
 
 /// Handles an introduction after bootstrap. A new node must ask to join (P13.5), so its own
 /// `--peer` list does not make it a member.
-pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask: bool) -> Met {
+pub(super) fn on_introduction_after_bootstrap(
+    members: &Membership,
+    from: (NodeId, Incarnation),
+    wants_reply: bool,
+) -> IntroductionResponse {
     let id = from.0;
-    match members.standing(from) {
-        Standing::Member if ask => Met::Answer,
-        Standing::Member => Met::Noted,
-        Standing::OtherDisk => Met::Reject(other_disk(id)),
-        Standing::Removed | Standing::Unheard => Met::Reject(format!(
+    match members.status_of(from) {
+        MemberStatus::Member if wants_reply => IntroductionResponse::Reply,
+        MemberStatus::Member => IntroductionResponse::Ignore,
+        MemberStatus::IncarnationMismatch => {
+            IntroductionResponse::Reject(incarnation_mismatch_message(id))
+        }
+        MemberStatus::Removed | MemberStatus::NotYetKnown => IntroductionResponse::Reject(format!(
             "the cluster already exists with nodes {}, and node {id} is not a member; restart \
              this node to join it",
             list(&members.ids().collect::<Vec<_>>())
@@ -154,7 +166,7 @@ pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask
 }
 
 /// The error for a node whose id is registered with another data directory.
-pub fn other_disk(id: NodeId) -> String {
+pub fn incarnation_mismatch_message(id: NodeId) -> String {
     format!(
         "node {id} is registered with a different data directory. Mount the original directory \
          (never an older copy of it), or, if node {id} is running elsewhere, start this node with \
@@ -163,13 +175,13 @@ pub fn other_disk(id: NodeId) -> String {
     )
 }
 
-pub(super) fn introduction(config: &ConsensusConfig, to: NodeId, ask: bool) -> Envelope {
+pub(super) fn introduction(config: &ConsensusConfig, to: NodeId, wants_reply: bool) -> Envelope {
     Envelope {
         group: config.group,
         cluster: None,
         from: (config.id, config.incarnation),
         to,
-        body: Body::Introduce { voters: config.voters.clone(), ask },
+        body: EnvelopeBody::Introduce { voters: config.voters.clone(), wants_reply },
         vitals: None,
     }
 }

@@ -57,12 +57,12 @@ pub(super) fn conf_in(members: &Membership) -> eraftpb::ConfState {
 
 /// The raft-rs configuration change from `before` to `next`, which differ in at most one member.
 pub(super) fn change_in(before: &Membership, next: &Membership) -> Option<eraftpb::ConfChangeV2> {
-    let gone = before.ids().find(|id| !next.has(*id));
-    let changed = next.nodes.iter().find(|place| before.place(place.id) != Some(place));
-    let (kind, id) = match (gone, changed) {
+    let removed = before.ids().find(|id| !next.contains(*id));
+    let changed = next.nodes.iter().find(|member| before.get(member.id) != Some(member));
+    let (kind, id) = match (removed, changed) {
         (Some(id), _) => (ConfChangeType::RemoveNode, id),
-        (None, Some(place)) if place.votes => (ConfChangeType::AddNode, place.id),
-        (None, Some(place)) => (ConfChangeType::AddLearnerNode, place.id),
+        (None, Some(member)) if member.votes => (ConfChangeType::AddNode, member.id),
+        (None, Some(member)) => (ConfChangeType::AddLearnerNode, member.id),
         (None, None) => return None,
     };
     let mut single =
@@ -75,7 +75,7 @@ pub(super) fn change_in(before: &Membership, next: &Membership) -> Option<eraftp
 
 /// The membership is carried in the snapshot's `data` field, which raft-rs does not read.
 pub(super) fn snapshot_in(meta: &SnapshotMeta) -> eraftpb::Snapshot {
-    let mut data = Vec::with_capacity(meta.members.len());
+    let mut data = Vec::with_capacity(meta.members.encoded_len());
     meta.members.put(&mut data);
     let mut snapshot = eraftpb::Snapshot { data: data.into(), ..eraftpb::Snapshot::default() };
     let into = snapshot.mut_metadata();

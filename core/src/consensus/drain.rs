@@ -7,37 +7,37 @@ use raft::eraftpb::{EntryType, Message, MessageType};
 use raft::{ReadState, Ready, StateRole};
 
 use super::convert;
-use super::group::{Group, Held};
+use super::group::{HeldMessage, RaftGroup};
 use super::message::{HardState, LogEntry, RaftMessage};
 use super::turn::Turn;
-use super::unsynced::{Added, Written};
-use crate::consensus::Role;
-use crate::consensus::{LogFact, Persist};
+use super::unsynced::{Appended, WriteReason};
+use crate::consensus::RaftRole;
+use crate::consensus::{LogMetadata, Persist};
 use crate::id::NodeId;
 use crate::seeded_bugs::Bug;
 
-impl Group {
+impl RaftGroup {
     /// Processes every pending `Ready`. Outgoing messages are appended to `outgoing`, and all other
     /// work to `turn`.
-    pub(super) fn drain(&mut self, turn: &mut Turn, mail: &mut Vec<(NodeId, RaftMessage)>) {
+    pub(super) fn drain(&mut self, turn: &mut Turn, outgoing: &mut Vec<(NodeId, RaftMessage)>) {
         self.try_reads();
-        self.release_held(mail);
+        self.release_held(outgoing);
         while self.raw.has_ready() {
-            self.drain_ready(turn, mail);
-            self.settle_reads();
+            self.drain_ready(turn, outgoing);
+            self.retry_reads_on_leader_change();
             // The leader or its first commit may have become known, so a dropped read can succeed.
             self.try_reads();
         }
-        self.record_compaction(turn);
+        self.persist_compaction(turn);
         let commit = self.raw.raft.raft_log.committed;
-        let overtaken = self.inbound.overtaken(commit);
+        let overtaken = self.inbound.discard_through(commit);
         if turn.installed.is_none() {
             turn.refused_snapshot = overtaken;
         }
-        self.outbound_mail(mail);
+        self.poll_outbound_snapshots(outgoing);
         let role = self.current_role();
         if role != self.role {
-            if role.role != Role::Leader || role.term != self.role.term {
+            if role.role != RaftRole::Leader || role.term != self.role.term {
                 self.outbound.clear();
             }
             self.role = role;
@@ -45,7 +45,7 @@ impl Group {
         }
     }
 
-    fn drain_ready(&mut self, turn: &mut Turn, mail: &mut Vec<(NodeId, RaftMessage)>) {
+    fn drain_ready(&mut self, turn: &mut Turn, outgoing: &mut Vec<(NodeId, RaftMessage)>) {
         let mut ready = self.raw.ready();
         self.last_ready = ready.number();
         let before = self.hard_state;
@@ -53,11 +53,11 @@ impl Group {
             self.hard_state = convert::hard_state_out(state);
         }
         if ready.must_sync() {
-            self.record(&ready, before, turn);
+            self.persist_ready(&ready, before, turn);
         }
         let committed = ready.take_committed_entries();
         let reads = ready.take_read_states();
-        let at_once = ready.take_messages();
+        let immediate = ready.take_messages();
         let after_persist = ready.take_persisted_messages();
         self.call(|raw| raw.advance_append_async(ready));
         if self.unsynced.is_empty() {
@@ -66,28 +66,30 @@ impl Group {
             let number = self.last_ready;
             self.call(|raw| raw.on_persist_ready(number));
         }
-        self.hand_out(committed, turn);
+        self.deliver_committed(committed, turn);
         for ReadState { index, request_ctx } in reads {
-            self.reads.answered(&request_ctx, index, &mut turn.reads);
+            self.reads.on_response(&request_ctx, index, &mut turn.reads);
         }
         // P3.3: a leader may send appends before its own fsync, but not before its term and vote
         // are durable.
-        self.post(self.unsynced.newest_vote(), at_once, turn, mail);
+        self.send_or_hold(self.unsynced.newest_vote(), immediate, turn, outgoing);
         // P3.2, upholds S4: a follower's or candidate's messages wait for every earlier `Persist`,
         // even if their own `Ready` wrote nothing. An append that is repeated during the fsync of
         // its first copy yields an empty `Ready` whose acknowledgement is not true yet.
-        let until =
-            self.unsynced.newest_of_raft().filter(|_| !Bug::FollowerRepliesBeforeFsync.is_on());
-        self.post(until, after_persist, turn, mail);
+        let until = self
+            .unsynced
+            .newest_ready_persist()
+            .filter(|_| !Bug::FollowerRepliesBeforeFsync.is_on());
+        self.send_or_hold(until, after_persist, turn, outgoing);
     }
 
     /// Emits the log record for a `Ready` that must be synced. A `Ready` that only advances the
     /// commit index writes nothing, and the next record carries that index (P3.1).
-    fn record(&mut self, ready: &Ready, before: HardState, turn: &mut Turn) {
+    fn persist_ready(&mut self, ready: &Ready, before: HardState, turn: &mut Turn) {
         let meta = (!ready.snapshot().is_empty()).then(|| convert::snapshot_out(ready.snapshot()));
         if let Some(meta) = &meta {
             self.raw.mut_store().reset(meta.clone());
-            self.handed = meta.index;
+            self.delivered_index = meta.index;
             self.members = meta.members.clone();
             turn.installed = Some(meta.clone());
         }
@@ -95,32 +97,32 @@ impl Group {
         let entries: Vec<LogEntry> =
             ready.entries().iter().cloned().map(convert::entry_out).collect();
         let adds = match &meta {
-            Some(_) => Some(Added::Snapshot),
-            None => (!entries.is_empty()).then_some(Added::Entries),
+            Some(_) => Some(Appended::Snapshot),
+            None => (!entries.is_empty()).then_some(Appended::Entries),
         };
         let after = self.hard_state;
         let votes = (before.term, before.vote) != (after.term, after.vote);
-        let written = Written::Ready { number: ready.number(), votes, adds };
-        self.persist(written, entries, meta.map(LogFact::Reset), turn);
+        let written = WriteReason::Ready { number: ready.number(), votes, adds };
+        self.persist(written, entries, meta.map(LogMetadata::Reset), turn);
     }
 
     /// Emits the record that allows older segments to be deleted, after all other records of this
     /// turn.
-    fn record_compaction(&mut self, turn: &mut Turn) {
+    fn persist_compaction(&mut self, turn: &mut Turn) {
         let Some(meta) = self.compacted.take() else { return };
         if meta.index < self.raw.store().snapshot_index() {
             // Upholds S25: a newer snapshot was installed in this turn and its record is already
             // emitted. The start of the log must not move back.
             return;
         }
-        self.persist(Written::Compaction, Vec::new(), Some(LogFact::Compacted(meta)), turn);
+        self.persist(WriteReason::Compaction, Vec::new(), Some(LogMetadata::Compacted(meta)), turn);
     }
 
     fn persist(
         &mut self,
-        written: Written,
+        written: WriteReason,
         entries: Vec<LogEntry>,
-        fact: Option<LogFact>,
+        metadata: Option<LogMetadata>,
         turn: &mut Turn,
     ) {
         let (n, mut hard_state) = (self.next_persist, self.hard_state);
@@ -129,14 +131,14 @@ impl Group {
         }
         self.next_persist += 1;
         self.unsynced.push(n, written);
-        turn.persists.push(Persist { n, hard_state, entries, fact });
+        turn.persists.push(Persist { n, hard_state, entries, metadata });
     }
 
-    fn hand_out(&mut self, committed: Vec<raft::eraftpb::Entry>, turn: &mut Turn) {
+    fn deliver_committed(&mut self, committed: Vec<raft::eraftpb::Entry>, turn: &mut Turn) {
         for entry in committed {
-            self.handed = entry.index;
+            self.delivered_index = entry.index;
             if entry.entry_type != EntryType::EntryNormal {
-                self.take_step(&entry.data);
+                self.apply_conf_change(&entry.data);
             }
             turn.committed.push(convert::entry_out(entry));
         }
@@ -144,34 +146,34 @@ impl Group {
     }
 
     fn try_reads(&mut self) {
-        if let Some(context) = self.reads.next_try(self.tick) {
+        if let Some(context) = self.reads.next_request(self.tick) {
             self.call(|raw| raw.read_index(context.to_vec()));
         }
     }
 
     /// Retries pending reads early when the leader changes or first commits in its term.
-    fn settle_reads(&mut self) {
+    fn retry_reads_on_leader_change(&mut self) {
         let raft = &self.raw.raft;
         let committed_own = raft.state == StateRole::Leader
-            && self.settled_term < raft.term
+            && self.committed_term < raft.term
             && raft.commit_to_current_term();
         if committed_own {
-            self.settled_term = raft.term;
+            self.committed_term = raft.term;
         }
         let leader = raft.leader_id;
         if committed_own || leader != self.read_leader {
             self.read_leader = leader;
-            self.reads.hasten();
+            self.reads.retry_now();
         }
     }
 
     /// Queues messages for sending, or holds them until the `Persist` numbered `until` is durable.
-    fn post(
+    fn send_or_hold(
         &mut self,
         until: Option<u64>,
         messages: Vec<Message>,
         turn: &mut Turn,
-        mail: &mut Vec<(NodeId, RaftMessage)>,
+        outgoing: &mut Vec<(NodeId, RaftMessage)>,
     ) {
         for message in messages {
             let to = NodeId(message.to);
@@ -180,9 +182,9 @@ impl Group {
             if snapshot {
                 turn.send_snapshots.extend(self.outbound.begin(to, message));
             } else if let Some(until) = until {
-                self.held.push(Held { until, to, message });
+                self.held.push(HeldMessage { until, to, message });
             } else {
-                mail.push((to, message));
+                outgoing.push((to, message));
             }
         }
     }
@@ -192,16 +194,16 @@ impl Group {
     /// Upholds S4: an append response from an older term is dropped. Within one turn, the next
     /// leader may have truncated the acknowledged entries, which then never reached the disk
     /// (decision 11).
-    fn release_held(&mut self, mail: &mut Vec<(NodeId, RaftMessage)>) {
+    fn release_held(&mut self, outgoing: &mut Vec<(NodeId, RaftMessage)>) {
         let (durable, term) = (self.durable, self.raw.raft.term);
         let released = self.held.extract_if(.., |held| held.until <= durable);
-        let true_still = released.filter(|Held { message, .. }| {
+        let still_valid = released.filter(|HeldMessage { message, .. }| {
             message.kind != MessageType::MsgAppendResponse as u8 || message.term >= term
         });
-        mail.extend(true_still.map(|Held { to, message, .. }| (to, message)));
+        outgoing.extend(still_valid.map(|HeldMessage { to, message, .. }| (to, message)));
     }
 
-    fn outbound_mail(&mut self, mail: &mut Vec<(NodeId, RaftMessage)>) {
+    fn poll_outbound_snapshots(&mut self, outgoing: &mut Vec<(NodeId, RaftMessage)>) {
         let raft = &self.raw.raft;
         let in_snapshot = |id: NodeId| {
             raft.state == StateRole::Leader
@@ -211,6 +213,6 @@ impl Group {
                     .is_some_and(|progress| progress.state == raft::ProgressState::Snapshot)
         };
         self.outbound.retain(in_snapshot);
-        self.outbound.repeats(self.tick, |to, message| mail.push((to, message)));
+        self.outbound.resend_due(self.tick, |to, message| outgoing.push((to, message)));
     }
 }

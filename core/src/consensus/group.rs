@@ -11,19 +11,19 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 use super::config::ConsensusConfig;
 use super::convert;
-use super::guard::{self, Facts, Stop};
 use super::inbound::InboundSnapshot;
 use super::liveness::Liveness;
-use super::membership::{Membership, Step};
+use super::membership::{ConfChangeEntry, Membership};
 use super::message::{HardState, RaftMessage, SnapshotMeta};
 use super::outbound::OutboundSnapshots;
-use super::reads::Rounds;
+use super::reads::PendingReads;
 use super::storage::MemoryLog;
 use super::timeout::election_timeout;
-use super::turn::RoleChange;
+use super::turn::RoleState;
 use super::unsynced::Unsynced;
+use super::validate::{self, InvalidMessage, RaftView};
+use crate::consensus::RaftRole;
 use crate::consensus::Recovered;
-use crate::consensus::Role;
 use crate::id::{Incarnation, NodeId};
 use crate::member::REPLACE;
 
@@ -35,10 +35,10 @@ const APPENDS_MAX: usize = 256;
 const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 
 /// The extra wait of a node that defers elections, in minimum election timeouts.
-const RELUCTANT_TIMEOUTS: usize = 8;
+const DEFER_TIMEOUTS: usize = 8;
 
 /// An outgoing message that depends on state that is not durable yet.
-pub(super) struct Held {
+pub(super) struct HeldMessage {
     /// The number of the `Persist` that must be durable first.
     pub(super) until: u64,
     pub(super) to: NodeId,
@@ -46,7 +46,7 @@ pub(super) struct Held {
 }
 
 /// The Raft state of a node whose cluster is bootstrapped.
-pub(super) struct Group {
+pub(super) struct RaftGroup {
     pub(super) raw: RawNode<MemoryLog>,
     /// The membership as of the last delivered entry.
     pub(super) members: Membership,
@@ -56,37 +56,37 @@ pub(super) struct Group {
     election_ticks: usize,
     campaigns: u64,
     /// Let other nodes campaign first.
-    pub(super) reluctant: bool,
+    pub(super) defer_elections: bool,
     /// Set once the node's state has diverged (P5.3).
-    pub(super) barred: bool,
+    pub(super) never_campaign: bool,
     /// Ticks skipped to defer an election since this node last had a leader.
-    withheld: usize,
+    deferred_ticks: usize,
     pub(super) tick: u64,
     pub(super) liveness: Liveness,
     pub(super) next_persist: u64,
     /// Every `Persist` up to this one is durable.
     pub(super) durable: u64,
     pub(super) unsynced: Unsynced,
-    pub(super) held: Vec<Held>,
+    pub(super) held: Vec<HeldMessage>,
     pub(super) last_ready: u64,
     /// The hard state of the latest `Ready`.
     pub(super) hard_state: HardState,
     /// The last index that was delivered for applying, or installed by a snapshot.
-    pub(super) handed: u64,
+    pub(super) delivered_index: u64,
     timeout_now: Option<Message>,
-    pub(super) reads: Rounds,
+    pub(super) reads: PendingReads,
     pub(super) outbound: OutboundSnapshots,
     pub(super) inbound: InboundSnapshot,
     pub(super) compacted: Option<SnapshotMeta>,
-    pub(super) role: RoleChange,
+    pub(super) role: RoleState,
     /// The latest term in which this node, as leader, committed an entry. ReadIndex needs such an
     /// entry.
-    pub(super) settled_term: u64,
+    pub(super) committed_term: u64,
     /// The leader at the time that pending reads were last retried.
     pub(super) read_leader: u64,
 }
 
-impl Group {
+impl RaftGroup {
     pub(super) fn new(
         config: &ConsensusConfig,
         recovered: &Recovered,
@@ -94,7 +94,7 @@ impl Group {
         next_persist: u64,
     ) -> Self {
         let snapshot = recovered.meta.clone().unwrap_or_else(|| SnapshotMeta {
-            members: Membership::founded(formed),
+            members: Membership::from_founders(formed),
             ..SnapshotMeta::default()
         });
         let (applied, members) = (snapshot.index, snapshot.members.clone());
@@ -117,9 +117,9 @@ impl Group {
             incarnation: config.incarnation,
             election_ticks: config.election_ticks,
             campaigns: 0,
-            reluctant: false,
-            barred: false,
-            withheld: 0,
+            defer_elections: false,
+            never_campaign: false,
+            deferred_ticks: 0,
             tick: 0,
             liveness: Liveness::new(config.election_ticks),
             next_persist,
@@ -128,33 +128,33 @@ impl Group {
             held: Vec::new(),
             last_ready: 0,
             hard_state: recovered.hard_state,
-            handed: applied,
+            delivered_index: applied,
             timeout_now: None,
-            reads: Rounds::new(config.id, recovered.life),
+            reads: PendingReads::new(config.id, recovered.boot_count),
             outbound: OutboundSnapshots::default(),
             inbound: InboundSnapshot::default(),
             compacted: None,
-            role: RoleChange { role: Role::Follower, term, leader: None },
-            settled_term: 0,
+            role: RoleState { role: RaftRole::Follower, term, leader: None },
+            committed_term: 0,
             read_leader: 0,
         };
-        group.impose();
+        group.reset_election_timeout();
         group
     }
 
     /// Calls into raft-rs, then replaces any election timeout that it drew at random (P3.5).
     pub(super) fn call<R>(&mut self, act: impl FnOnce(&mut RawNode<MemoryLog>) -> R) -> R {
         let result = act(&mut self.raw);
-        self.impose();
+        self.reset_election_timeout();
         result
     }
 
-    fn impose(&mut self) {
-        let ticks = self.imposed_timeout();
+    fn reset_election_timeout(&mut self) {
+        let ticks = self.deterministic_timeout();
         self.raw.raft.set_randomized_election_timeout(ticks);
     }
 
-    pub(super) fn imposed_timeout(&self) -> usize {
+    pub(super) fn deterministic_timeout(&self) -> usize {
         election_timeout(
             self.seed,
             self.id,
@@ -171,23 +171,23 @@ impl Group {
         let raft = &self.raw.raft;
         let waits = raft.state != StateRole::Leader && raft.promotable();
         let elects = waits && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-        if self.reluctant && waits && (elects || raft.leader_id == 0) {
+        if self.defer_elections && waits && (elects || raft.leader_id == 0) {
             // Count from the moment the leader is lost. Otherwise all nodes that defer for the same
             // reason would campaign together when the reason ends.
-            if self.withheld < RELUCTANT_TIMEOUTS * self.election_ticks {
-                self.withheld += 1;
+            if self.deferred_ticks < DEFER_TIMEOUTS * self.election_ticks {
+                self.deferred_ticks += 1;
                 return;
             }
         } else if raft.leader_id != 0 {
-            self.withheld = 0;
+            self.deferred_ticks = 0;
         }
-        if elects && self.barred {
+        if elects && self.never_campaign {
             return;
         }
         if elects {
             // P3.4: raft-rs panics if it campaigns while entries or a snapshot are being synced.
             // Skip the tick, so that the campaign starts after the sync.
-            if !self.disk_is_still() {
+            if !self.is_log_synced() {
                 return;
             }
             self.campaigns += 1;
@@ -199,46 +199,53 @@ impl Group {
     }
 
     /// Whether all entries and snapshots are durable.
-    pub(super) fn disk_is_still(&self) -> bool {
+    pub(super) fn is_log_synced(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         log.persisted == log.last_index() && !self.unsynced.adds_to_log()
     }
 
     /// Validates a member's message and passes it to raft-rs.
-    pub(super) fn step(&mut self, from: NodeId, message: RaftMessage) -> Result<(), Stop> {
-        let Some(kind) = guard::kind_of(message.kind) else {
-            return Err(Stop::Hostile(alloc::format!("a message of kind {}", message.kind)));
+    pub(super) fn step(
+        &mut self,
+        from: NodeId,
+        message: RaftMessage,
+    ) -> Result<(), InvalidMessage> {
+        let Some(kind) = validate::kind_of(message.kind) else {
+            return Err(InvalidMessage::Malformed(alloc::format!(
+                "a message of kind {}",
+                message.kind
+            )));
         };
         let raft = &self.raw.raft;
-        let facts = Facts {
+        let view = RaftView {
             me: self.id,
             term: raft.term,
             last_index: raft.raft_log.last_index(),
             leading: raft.state == StateRole::Leader,
             matched: raft.prs().get(from.0).map_or(0, |progress| progress.matched),
         };
-        guard::judge(kind, &message, &facts)?;
-        if message.term == facts.term {
+        validate::validate(kind, &message, &view)?;
+        if message.term == view.term {
             self.liveness.record(from, kind, self.tick);
         }
         if kind == MessageType::MsgAppendResponse
-            && facts.leading
-            && message.term == facts.term
+            && view.leading
+            && message.term == view.term
             && message.request_snapshot != 0
         {
-            self.resend(from, message.request_snapshot);
+            self.on_snapshot_lost(from, message.request_snapshot);
             return Ok(());
         }
         let Some(message) = convert::message_in(from, self.id, message) else { return Ok(()) };
         match kind {
             // P3.4, P5.3, P10.2
-            MessageType::MsgTimeoutNow if self.barred => {}
-            MessageType::MsgTimeoutNow if !self.disk_is_still() => self.timeout_now = Some(message),
-            MessageType::MsgSnapshot if self.holds(&message) => self.step_now(message),
+            MessageType::MsgTimeoutNow if self.never_campaign => {}
+            MessageType::MsgTimeoutNow if !self.is_log_synced() => self.timeout_now = Some(message),
+            MessageType::MsgSnapshot if self.covers_snapshot(&message) => self.step_now(message),
             MessageType::MsgSnapshot => {
-                self.ask_again(from, &message);
+                self.request_snapshot_resend(from, &message);
                 self.inbound.hold(message);
-                self.take_snapshot();
+                self.step_held_snapshot();
             }
             _ => self.step_now(message),
         }
@@ -248,7 +255,7 @@ impl Group {
     /// Whether the log already covers the snapshot in `message`. Then raft-rs needs no snapshot
     /// data and only replies. The leader waits for that reply, because its log starts after this
     /// node's known match index.
-    fn holds(&self, message: &Message) -> bool {
+    fn covers_snapshot(&self, message: &Message) -> bool {
         let meta = message.get_snapshot().get_metadata();
         let log = &self.raw.raft.raft_log;
         meta.index <= log.committed || log.match_term(meta.index, meta.term)
@@ -256,37 +263,37 @@ impl Group {
 
     /// Asks the leader to resend its snapshot if chunks were lost, using Raft's `request_snapshot`
     /// field. The message acknowledges nothing, and is held until its term is durable (P3.2).
-    fn ask_again(&mut self, leader: NodeId, message: &Message) {
+    fn request_snapshot_resend(&mut self, leader: NodeId, message: &Message) {
         let meta = message.get_snapshot().get_metadata();
         if message.term != self.raw.raft.term
             || message.term != self.hard_state.term
-            || !self.inbound.lacks(meta.index, meta.term)
+            || !self.inbound.detect_loss(meta.index, meta.term)
         {
             return;
         }
-        let mut answer = Message::default();
-        answer.set_msg_type(MessageType::MsgAppendResponse);
-        answer.to = leader.0;
-        answer.term = message.term;
-        answer.reject = true;
-        answer.reject_hint = self.raw.raft.raft_log.last_index();
-        answer.request_snapshot = meta.index;
-        let (until, message) = (self.next_persist - 1, convert::message_out(answer));
-        self.held.push(Held { until, to: leader, message });
+        let mut reply = Message::default();
+        reply.set_msg_type(MessageType::MsgAppendResponse);
+        reply.to = leader.0;
+        reply.term = message.term;
+        reply.reject = true;
+        reply.reject_hint = self.raw.raft.raft_log.last_index();
+        reply.request_snapshot = meta.index;
+        let (until, message) = (self.next_persist - 1, convert::message_out(reply));
+        self.held.push(HeldMessage { until, to: leader, message });
     }
 
     /// Handles a follower that lost delivered chunks of the snapshot at `index`. Reporting a
     /// failure makes raft-rs probe the follower and send a snapshot again. The request itself is
     /// not passed on, because it would tie raft-rs to an index that the newest snapshot may not
     /// have.
-    fn resend(&mut self, to: NodeId, index: u64) {
+    fn on_snapshot_lost(&mut self, to: NodeId, index: u64) {
         if self.outbound.lost(to, index) {
             self.call(|raw| raw.report_snapshot(to.0, SnapshotStatus::Failure));
         }
     }
 
     /// Steps the held `MsgSnapshot` if its data has been decoded and saved.
-    pub(super) fn take_snapshot(&mut self) {
+    pub(super) fn step_held_snapshot(&mut self) {
         if let Some(message) = self.inbound.release() {
             self.step_now(message);
         }
@@ -307,7 +314,7 @@ impl Group {
         if installed {
             self.advance_applied();
         }
-        if self.disk_is_still()
+        if self.is_log_synced()
             && let Some(message) = self.timeout_now.take()
         {
             self.step_now(message);
@@ -317,8 +324,8 @@ impl Group {
     /// Advances raft-rs's applied index. The node applies all delivered entries before the next
     /// step. This waits while a snapshot is being synced (P3.4).
     pub(super) fn advance_applied(&mut self) {
-        if !self.unsynced.installs() {
-            let handed = self.handed;
+        if !self.unsynced.has_snapshot() {
+            let handed = self.delivered_index;
             self.call(|raw| raw.advance_apply_to(handed));
         }
     }
@@ -326,7 +333,7 @@ impl Group {
     pub(super) fn unreachable(&mut self, id: NodeId) {
         self.call(|raw| raw.report_unreachable(id.0));
         // The follower may have crashed while decoding the snapshot, and would then never reply.
-        if self.outbound.awaits_answer(id) && self.outbound.end(id) {
+        if self.outbound.awaits_reply(id) && self.outbound.end(id) {
             self.call(|raw| raw.report_snapshot(id.0, SnapshotStatus::Failure));
         }
     }
@@ -343,10 +350,10 @@ impl Group {
 
     pub(super) fn compact(&mut self, meta: SnapshotMeta) {
         assert!(
-            meta.index <= self.handed,
+            meta.index <= self.delivered_index,
             "a snapshot at {} of a state at {}",
             meta.index,
-            self.handed
+            self.delivered_index
         );
         if meta.index <= self.raw.store().snapshot_index() {
             // A newer snapshot was installed while this one was being written.
@@ -358,8 +365,10 @@ impl Group {
 
     /// P13.2: applies a committed membership change. A change that is undecodable or invalid for
     /// the current membership is ignored on every node.
-    pub(super) fn take_step(&mut self, data: &[u8]) {
-        let Some(next) = Step::decode(data).and_then(|step| self.members.after(step)) else {
+    pub(super) fn apply_conf_change(&mut self, data: &[u8]) {
+        let Some(next) =
+            ConfChangeEntry::decode(data).and_then(|change_entry| self.members.after(change_entry))
+        else {
             return;
         };
         if let Some(change) = convert::change_in(&self.members, &next) {
@@ -367,7 +376,7 @@ impl Group {
                 .expect("the membership accepts only changes that raft-rs accepts");
         }
         self.members = next;
-        let votes = self.members.place(self.id).is_some_and(|place| place.votes);
+        let votes = self.members.get(self.id).is_some_and(|member| member.votes);
         if !votes && self.raw.raft.state == StateRole::Leader {
             // P13.2: raft-rs would let a removed leader continue, and panic at its next commit.
             let term = self.raw.raft.term;
@@ -375,20 +384,20 @@ impl Group {
         }
     }
 
-    pub(super) fn current_role(&self) -> RoleChange {
+    pub(super) fn current_role(&self) -> RoleState {
         let raft = &self.raw.raft;
         let role = match raft.state {
-            StateRole::Leader => Role::Leader,
-            StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
-            StateRole::Follower if raft.promotable() => Role::Follower,
-            StateRole::Follower => Role::Learner,
+            StateRole::Leader => RaftRole::Leader,
+            StateRole::Candidate | StateRole::PreCandidate => RaftRole::Candidate,
+            StateRole::Follower if raft.promotable() => RaftRole::Follower,
+            StateRole::Follower => RaftRole::Learner,
         };
         let leader = (raft.leader_id != 0).then_some(NodeId(raft.leader_id));
-        RoleChange { role, term: raft.term, leader }
+        RoleState { role, term: raft.term, leader }
     }
 
     /// The operator's error message for `InvalidMessage::LostTail`.
-    pub(super) fn lost_tail(why: &str) -> String {
+    pub(super) fn lost_tail_message(why: &str) -> String {
         alloc::format!(
             "this node's disk has lost acknowledged log entries ({why}), so it must not vote \
              again; {REPLACE}"

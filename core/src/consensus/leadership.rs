@@ -7,20 +7,23 @@ use bytes::Bytes;
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::group::Group;
-use super::membership::Step;
+use super::group::RaftGroup;
+use super::membership::ConfChangeEntry;
 use super::turn::{PeerProgress, ProposeError};
 use crate::id::NodeId;
 
-impl Group {
+impl RaftGroup {
     pub(super) fn propose(&mut self, data: Bytes) -> Result<(u64, u64), ProposeError> {
         self.propose_entry(data, EntryType::EntryNormal)
     }
 
     /// Proposes a membership change. raft-rs replaces it with an empty entry if another may be
     /// pending.
-    pub(super) fn propose_step(&mut self, step: Step) -> Result<(u64, u64), ProposeError> {
-        self.propose_entry(step.encode(), EntryType::EntryConfChange)
+    pub(super) fn propose_conf_change(
+        &mut self,
+        change_entry: ConfChangeEntry,
+    ) -> Result<(u64, u64), ProposeError> {
+        self.propose_entry(change_entry.encode(), EntryType::EntryConfChange)
     }
 
     fn propose_entry(
@@ -29,7 +32,7 @@ impl Group {
         entry_type: EntryType,
     ) -> Result<(u64, u64), ProposeError> {
         if self.raw.raft.state != StateRole::Leader {
-            return Err(ProposeError::NotLeading);
+            return Err(ProposeError::NotLeader);
         }
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
@@ -49,7 +52,7 @@ impl Group {
         if self.raw.raft.state != StateRole::Leader {
             return false;
         }
-        let votes = |id| self.members.place(id).is_some_and(|place| place.votes);
+        let votes = |id| self.members.get(id).is_some_and(|member| member.votes);
         let best = self
             .progress()
             .into_iter()
@@ -87,11 +90,11 @@ impl Group {
     }
 
     /// P13.5: whether a member needs a snapshot but joined after the newest one was taken.
-    pub(super) fn lacks_snapshot(&self) -> bool {
+    pub(super) fn needs_new_snapshot(&self) -> bool {
         let (raft, log) = (&self.raw.raft, self.raw.store());
         raft.state == StateRole::Leader
             && raft.prs().iter().any(|(id, progress)| {
-                progress.next_idx <= log.snapshot_index() && !log.names(NodeId(*id))
+                progress.next_idx <= log.snapshot_index() && !log.snapshot_includes(NodeId(*id))
             })
     }
 }

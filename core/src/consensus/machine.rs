@@ -10,16 +10,16 @@ use bytes::Bytes;
 
 use super::bootstrap::{self, Bootstrap};
 use super::config::ConsensusConfig;
-use super::group::Group;
-use super::guard::Stop;
-use super::membership::Step;
-use super::message::{Body, Envelope, RaftMessage, SnapshotMeta, SnapshotPiece};
-use super::turn::{ProposeError, ReadId, RoleChange, Turn};
-use crate::consensus::Role;
-use crate::consensus::{LogFact, Persist, Recovered};
+use super::group::RaftGroup;
+use super::membership::ConfChangeEntry;
+use super::message::{Envelope, EnvelopeBody, RaftMessage, SnapshotChunk, SnapshotMeta};
+use super::turn::{ProposeError, ReadId, RoleState, Turn};
+use super::validate::InvalidMessage;
+use crate::consensus::RaftRole;
+use crate::consensus::{LogMetadata, Persist, Recovered};
 use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::limits;
-use crate::member::Member;
+use crate::member::NodeInfo;
 use crate::time::{Instant, Now};
 
 /// The most ticks that are replayed after a pause, so that a suspended node reads its messages
@@ -37,21 +37,21 @@ pub struct Consensus {
     recovered: Recovered,
     /// The cluster id and the founders, once bootstrap is complete.
     pub(super) formed: Option<(ClusterId, Vec<(NodeId, Incarnation)>)>,
-    pub(super) stage: Stage,
+    pub(super) stage: ConsensusStage,
     next_tick: Option<Instant>,
     /// This field and the following ones buffer output until the next `drain`.
     pub(super) replies: Vec<Envelope>,
-    mail: Vec<(NodeId, RaftMessage)>,
-    pieces: Vec<SnapshotPiece>,
-    announced: Vec<(NodeId, Member)>,
+    outgoing: Vec<(NodeId, RaftMessage)>,
+    chunks: Vec<SnapshotChunk>,
+    announced: Vec<(NodeId, NodeInfo)>,
     warnings: Vec<String>,
     pub(super) halt: Option<String>,
     newly_formed: Option<ClusterId>,
 }
 
-pub(super) enum Stage {
-    Introducing { bootstrap: Bootstrap, tick: u64 },
-    Running(Box<Group>),
+pub(super) enum ConsensusStage {
+    Bootstrapping { bootstrap: Bootstrap, tick: u64 },
+    Running(Box<RaftGroup>),
 }
 
 impl Consensus {
@@ -60,13 +60,13 @@ impl Consensus {
         let formed = recovered.formed.clone();
         let stage = match &formed {
             Some((_, voters)) => {
-                Stage::Running(Box::new(Group::new(&config, recovered, voters, 1)))
+                ConsensusStage::Running(Box::new(RaftGroup::new(&config, recovered, voters, 1)))
             }
-            None => Stage::Introducing { bootstrap: Bootstrap::new(&config), tick: 0 },
+            None => ConsensusStage::Bootstrapping { bootstrap: Bootstrap::new(&config), tick: 0 },
         };
         // The group has copied what it needs. Only the boot count is used again, when bootstrap
         // completes.
-        let recovered = Recovered { life: recovered.life, ..Recovered::default() };
+        let recovered = Recovered { boot_count: recovered.boot_count, ..Recovered::default() };
         Self {
             config,
             recovered,
@@ -74,8 +74,8 @@ impl Consensus {
             stage,
             next_tick: None,
             replies: Vec::new(),
-            mail: Vec::new(),
-            pieces: Vec::new(),
+            outgoing: Vec::new(),
+            chunks: Vec::new(),
             announced: Vec::new(),
             warnings: Vec::new(),
             halt: None,
@@ -96,41 +96,46 @@ impl Consensus {
         }
         let (from, cluster) = (envelope.from, envelope.cluster);
         match envelope.body {
-            Body::Introduce { voters, ask } => self.meet(from, &voters, ask),
-            Body::Reject { reason } => self.rejected(from.0, cluster, &reason),
-            Body::Founded { founders } => {
-                if let Stage::Introducing { bootstrap, .. } = &mut self.stage {
-                    bootstrap.told(&self.config, founders);
+            EnvelopeBody::Introduce { voters, wants_reply } => {
+                self.on_introduction(from, &voters, wants_reply)
+            }
+            EnvelopeBody::Reject { reason } => self.on_rejected(from.0, cluster, &reason),
+            EnvelopeBody::Founders { founders } => {
+                if let ConsensusStage::Bootstrapping { bootstrap, .. } = &mut self.stage {
+                    bootstrap.on_founders(&self.config, founders);
                 }
             }
-            Body::Farewell { changes } if self.is_member(from, cluster) => {
-                self.bid_farewell(changes)
+            EnvelopeBody::Removed { changes } if self.is_member(from, cluster) => {
+                self.on_removed(changes)
             }
-            _ if self.was_removed(from, cluster) => self.say_farewell(from.0),
-            Body::Raft(messages) if self.is_member(from, cluster) => {
+            _ if self.was_removed(from, cluster) => self.notify_removed(from.0),
+            EnvelopeBody::Raft(messages) if self.is_member(from, cluster) => {
                 for message in messages {
                     self.step_raft(from.0, message);
                 }
             }
-            Body::Snapshot(piece) if self.is_member(from, cluster) => {
-                if let Stage::Running(group) = &mut self.stage {
+            EnvelopeBody::Snapshot(chunk) if self.is_member(from, cluster) => {
+                if let ConsensusStage::Running(group) = &mut self.stage {
                     let commit = group.raw.raft.raft_log.committed;
-                    if group.inbound.accepts(from.0, &piece, commit) {
-                        self.pieces.push(piece);
+                    if group.inbound.accepts(from.0, &chunk, commit) {
+                        self.chunks.push(chunk);
                     }
                 }
             }
-            Body::Announce(member) if self.is_member(from, cluster) => {
+            EnvelopeBody::Announce(member) if self.is_member(from, cluster) => {
                 if self.announced.len() < limits::NODES_MAX {
                     self.announced.push((from.0, member));
                 }
             }
-            Body::Raft(_) | Body::Snapshot(_) | Body::Announce(_) | Body::Farewell { .. } => {}
+            EnvelopeBody::Raft(_)
+            | EnvelopeBody::Snapshot(_)
+            | EnvelopeBody::Announce(_)
+            | EnvelopeBody::Removed { .. } => {}
         }
     }
 
     /// Whether an envelope is addressed to this node and comes from a member of its cluster.
-    pub fn hears(&self, envelope: &Envelope) -> bool {
+    pub fn is_from_member(&self, envelope: &Envelope) -> bool {
         envelope.group == self.config.group
             && envelope.to == self.config.id
             && envelope.from.0 != self.config.id
@@ -139,30 +144,30 @@ impl Consensus {
 
     /// An envelope to `to` that contains no Raft messages.
     pub fn empty_envelope(&self, to: NodeId) -> Envelope {
-        self.envelope(to, Body::Raft(Vec::new()))
+        self.envelope(to, EnvelopeBody::Raft(Vec::new()))
     }
 
     /// While `defer` is set, this node lets others campaign first. It starts an election only after
     /// several election timeouts without a leader.
-    pub fn set_reluctant(&mut self, reluctant: bool) {
-        if let Stage::Running(group) = &mut self.stage {
-            group.reluctant = reluctant;
+    pub fn set_defer_elections(&mut self, defer: bool) {
+        if let ConsensusStage::Running(group) = &mut self.stage {
+            group.defer_elections = defer;
         }
     }
 
     /// Permanently stops this node from campaigning or accepting a leadership transfer, because its
     /// state has diverged (P5.3). It still replicates the log and votes.
-    pub fn bar(&mut self) {
-        if let Stage::Running(group) = &mut self.stage {
-            group.barred = true;
+    pub fn disable_campaigning(&mut self) {
+        if let ConsensusStage::Running(group) = &mut self.stage {
+            group.never_campaign = true;
         }
     }
 
     /// Records that every `Persist` up to `n` is durable.
     pub fn persisted(&mut self, now: Now, n: u64) {
         match &mut self.stage {
-            Stage::Running(group) => group.persisted(n),
-            Stage::Introducing { bootstrap, .. } => {
+            ConsensusStage::Running(group) => group.persisted(n),
+            ConsensusStage::Bootstrapping { bootstrap, .. } => {
                 if let Some(voters) = bootstrap.forming.take() {
                     self.start(voters);
                 }
@@ -181,9 +186,9 @@ impl Consensus {
             }
             next = next + tick;
             match &mut self.stage {
-                Stage::Running(group) if self.halt.is_none() => group.tick(),
-                Stage::Introducing { tick, .. } => *tick += 1,
-                Stage::Running(_) => {}
+                ConsensusStage::Running(group) if self.halt.is_none() => group.tick(),
+                ConsensusStage::Bootstrapping { tick, .. } => *tick += 1,
+                ConsensusStage::Running(_) => {}
             }
         }
         // The remaining ticks of a longer pause are dropped.
@@ -192,34 +197,34 @@ impl Consensus {
 
     /// Reports that the connection to a peer broke or could not be opened.
     pub fn unreachable(&mut self, id: NodeId) {
-        if let Stage::Running(group) = &mut self.stage {
+        if let ConsensusStage::Running(group) = &mut self.stage {
             group.unreachable(id);
         }
     }
 
     /// Reports whether a snapshot file was delivered to `to`.
     pub fn snapshot_sent(&mut self, to: NodeId, delivered: bool) {
-        if let Stage::Running(group) = &mut self.stage
+        if let ConsensusStage::Running(group) = &mut self.stage
             && let Some(message) = group.snapshot_sent(to, delivered)
         {
-            self.mail.push((to, message));
+            self.outgoing.push((to, message));
         }
     }
 
     /// Reports that the received snapshot at `index` is decoded and its file is durable, so that
     /// raft-rs may install it. `Turn::installed` or `Turn::refused_snapshot` follows.
     pub fn snapshot_received(&mut self, index: u64) {
-        if let Stage::Running(group) = &mut self.stage
+        if let ConsensusStage::Running(group) = &mut self.stage
             && group.inbound.decoded(index)
         {
-            group.take_snapshot();
+            group.step_held_snapshot();
         }
     }
 
     /// Reports that the received snapshot at `index` could not be decoded or saved. The leader will
     /// resend it.
     pub fn snapshot_failed(&mut self, index: u64) {
-        if let Stage::Running(group) = &mut self.stage {
+        if let ConsensusStage::Running(group) = &mut self.stage {
             group.inbound.failed(index);
         }
     }
@@ -227,7 +232,7 @@ impl Consensus {
     /// Discards the log up to a local snapshot whose file is durable. Do not call this while
     /// [`Self::transferring`], or the follower would need another snapshot (P10.3).
     pub fn compact(&mut self, meta: SnapshotMeta) {
-        if let Stage::Running(group) = &mut self.stage {
+        if let ConsensusStage::Running(group) = &mut self.stage {
             group.compact(meta);
         }
     }
@@ -236,8 +241,8 @@ impl Consensus {
     /// that index, the proposal was lost (P3.6).
     pub fn propose(&mut self, data: Bytes) -> Result<(u64, u64), ProposeError> {
         match &mut self.stage {
-            Stage::Running(group) => group.propose(data),
-            Stage::Introducing { .. } => Err(ProposeError::NotLeading),
+            ConsensusStage::Running(group) => group.propose(data),
+            ConsensusStage::Bootstrapping { .. } => Err(ProposeError::NotLeader),
         }
     }
 
@@ -245,17 +250,20 @@ impl Consensus {
     /// appears in `Turn::reads`. Returns `None` during bootstrap.
     pub fn read(&mut self) -> Option<ReadId> {
         match &mut self.stage {
-            Stage::Running(group) => Some(group.reads.ask()),
-            Stage::Introducing { .. } => None,
+            ConsensusStage::Running(group) => Some(group.reads.begin()),
+            ConsensusStage::Bootstrapping { .. } => None,
         }
     }
 
     /// Like [`Self::propose`], for a membership change. Once its index is applied, the membership
     /// shows whether it took effect.
-    pub fn propose_step(&mut self, step: Step) -> Result<(u64, u64), ProposeError> {
+    pub fn propose_conf_change(
+        &mut self,
+        step: ConfChangeEntry,
+    ) -> Result<(u64, u64), ProposeError> {
         match &mut self.stage {
-            Stage::Running(group) => group.propose_step(step),
-            Stage::Introducing { .. } => Err(ProposeError::NotLeading),
+            ConsensusStage::Running(group) => group.propose_conf_change(step),
+            ConsensusStage::Bootstrapping { .. } => Err(ProposeError::NotLeader),
         }
     }
 
@@ -263,16 +271,16 @@ impl Consensus {
     /// is no such voter or this node is not the leader.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> bool {
         match &mut self.stage {
-            Stage::Running(group) => group.transfer_leader(to),
-            Stage::Introducing { .. } => false,
+            ConsensusStage::Running(group) => group.transfer_leader(to),
+            ConsensusStage::Bootstrapping { .. } => false,
         }
     }
 
     /// Sends this node's addresses and feature levels to `to` (P3.6). Does nothing during
     /// bootstrap.
-    pub fn announce(&mut self, to: NodeId, member: Member) {
+    pub fn announce(&mut self, to: NodeId, member: NodeInfo) {
         if self.formed.is_some() {
-            self.replies.push(self.envelope(to, Body::Announce(member)));
+            self.replies.push(self.envelope(to, EnvelopeBody::Announce(member)));
         }
     }
 
@@ -285,10 +293,10 @@ impl Consensus {
             return;
         }
         turn.formed = self.newly_formed.take();
-        turn.pieces.append(&mut self.pieces);
+        turn.chunks.append(&mut self.chunks);
         turn.announced.append(&mut self.announced);
         match &mut self.stage {
-            Stage::Introducing { bootstrap, tick } => {
+            ConsensusStage::Bootstrapping { bootstrap, tick } => {
                 turn.sends.append(&mut self.replies);
                 turn.sends.append(&mut bootstrap.introductions(&self.config, *tick));
                 if let Some(voters) = bootstrap.complete(&self.config) {
@@ -297,41 +305,43 @@ impl Consensus {
                         n: 1,
                         hard_state: super::HardState::default(),
                         entries: Vec::new(),
-                        fact: Some(LogFact::Formed {
+                        metadata: Some(LogMetadata::Formed {
                             cluster: bootstrap::cluster_id(&voters),
                             voters,
                         }),
                     });
                 }
             }
-            Stage::Running(group) => {
-                group.drain(turn, &mut self.mail);
+            ConsensusStage::Running(group) => {
+                group.drain(turn, &mut self.outgoing);
                 turn.sends.append(&mut self.replies);
-                let mail = core::mem::take(&mut self.mail);
-                self.pack(mail, &mut turn.sends);
+                let outgoing = core::mem::take(&mut self.outgoing);
+                self.pack(outgoing, &mut turn.sends);
             }
         }
         turn.sends.sort_by_key(|envelope| envelope.to);
     }
 
-    pub fn role(&self) -> Role {
-        self.standing().role
+    pub fn role(&self) -> RaftRole {
+        self.role_state().role
     }
 
     /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
-        self.standing().leader
+        self.role_state().leader
     }
 
     pub fn term(&self) -> u64 {
-        self.standing().term
+        self.role_state().term
     }
 
     /// The current role, term and leader. The next `drain` reports a change in `Turn::role`.
-    pub fn standing(&self) -> RoleChange {
+    pub fn role_state(&self) -> RoleState {
         match &self.stage {
-            Stage::Running(group) => group.current_role(),
-            Stage::Introducing { .. } => RoleChange { role: Role::Follower, term: 0, leader: None },
+            ConsensusStage::Running(group) => group.current_role(),
+            ConsensusStage::Bootstrapping { .. } => {
+                RoleState { role: RaftRole::Follower, term: 0, leader: None }
+            }
         }
     }
 
@@ -341,7 +351,7 @@ impl Consensus {
     }
 
     /// The nodes that bootstrapped the cluster, with their incarnations.
-    pub fn formed_by(&self) -> Option<&[(NodeId, Incarnation)]> {
+    pub fn founders(&self) -> Option<&[(NodeId, Incarnation)]> {
         self.formed.as_ref().map(|(_, voters)| &**voters)
     }
 
@@ -355,29 +365,31 @@ impl Consensus {
         self.config.tick * u32::try_from(self.config.election_ticks).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn group(&self) -> Option<&Group> {
+    pub(super) fn group(&self) -> Option<&RaftGroup> {
         match &self.stage {
-            Stage::Running(group) => Some(group),
-            Stage::Introducing { .. } => None,
+            ConsensusStage::Running(group) => Some(group),
+            ConsensusStage::Bootstrapping { .. } => None,
         }
     }
 
     fn start(&mut self, voters: Vec<(NodeId, Incarnation)>) {
         let cluster = bootstrap::cluster_id(&voters);
-        let group = Group::new(&self.config, &self.recovered, &voters, 2);
-        self.stage = Stage::Running(Box::new(group));
+        let group = RaftGroup::new(&self.config, &self.recovered, &voters, 2);
+        self.stage = ConsensusStage::Running(Box::new(group));
         self.formed = Some((cluster, voters));
         self.newly_formed = Some(cluster);
     }
 
     fn step_raft(&mut self, from: NodeId, message: RaftMessage) {
-        let Stage::Running(group) = &mut self.stage else { return };
+        let ConsensusStage::Running(group) = &mut self.stage else { return };
         match group.step(from, message) {
-            Ok(()) | Err(Stop::Stale) => {}
-            Err(Stop::Hostile(why)) => {
+            Ok(()) | Err(InvalidMessage::Stale) => {}
+            Err(InvalidMessage::Malformed(why)) => {
                 self.warn(format!("rejected an invalid Raft message from node {from}: {why}"))
             }
-            Err(Stop::LostTail(why)) => self.halt = Some(Group::lost_tail(&why)),
+            Err(InvalidMessage::LostTail(why)) => {
+                self.halt = Some(RaftGroup::lost_tail_message(&why))
+            }
         }
     }
 
@@ -388,12 +400,12 @@ impl Consensus {
     }
 
     /// Packs messages into envelopes of limited size, preserving their order for each recipient.
-    fn pack(&self, mut mail: Vec<(NodeId, RaftMessage)>, sends: &mut Vec<Envelope>) {
-        mail.sort_by_key(|(to, _)| *to);
+    fn pack(&self, mut outgoing: Vec<(NodeId, RaftMessage)>, sends: &mut Vec<Envelope>) {
+        outgoing.sort_by_key(|(to, _)| *to);
         let mut batch: Vec<RaftMessage> = Vec::new();
         let mut bytes = 0;
         let mut recipient = None;
-        for (to, message) in mail {
+        for (to, message) in outgoing {
             let size: usize = message.entries.iter().map(|entry| entry.data.len() + 32).sum();
             if recipient.is_some_and(|id| id != to)
                 || (bytes + size > ENVELOPE_BYTES_MAX && !batch.is_empty())
@@ -413,10 +425,10 @@ impl Consensus {
         if batch.is_empty() {
             return;
         }
-        sends.push(self.envelope(to, Body::Raft(core::mem::take(batch))));
+        sends.push(self.envelope(to, EnvelopeBody::Raft(core::mem::take(batch))));
     }
 
-    pub(super) fn envelope(&self, to: NodeId, body: Body) -> Envelope {
+    pub(super) fn envelope(&self, to: NodeId, body: EnvelopeBody) -> Envelope {
         Envelope {
             group: self.config.group,
             cluster: self.cluster_id(),

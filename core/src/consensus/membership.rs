@@ -40,37 +40,37 @@ pub struct Place {
 
 /// How a node id and incarnation relate to a [`Membership`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum MemberStatus {
     Member,
     /// The id belongs to a member with another incarnation: its disk was lost, or two nodes share
     /// the id.
-    OtherDisk,
+    IncarnationMismatch,
     Removed,
     /// The id is higher than any assigned one, so this membership is outdated.
-    Unheard,
+    NotYetKnown,
 }
 
 /// A single change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Amendment {
+pub enum MembershipChange {
     /// Adds the node with this incarnation as a learner, under the next id.
-    Admit(Incarnation),
+    AddLearner(Incarnation),
     /// Makes a learner a voter.
     Promote(NodeId),
     Remove(NodeId),
     /// Sets the target number of voters.
-    Seats(u32),
+    SetSeats(u32),
     /// Marks all earlier changes as confirmed once this entry commits.
     Confirm,
 }
 
 /// The content of a configuration change entry in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct ConfChangeEntry {
     /// The membership version that the change was proposed for. It has no effect on any other
     /// version.
-    pub on: u64,
-    pub change: Amendment,
+    pub base_version: u64,
+    pub change: MembershipChange,
 }
 
 /// The size of a majority of `voters`.
@@ -79,60 +79,60 @@ pub const fn quorum(voters: usize) -> usize {
 }
 
 /// The membership before bootstrap.
-pub(super) static NOBODY: Membership =
+pub(super) static EMPTY: Membership =
     Membership { changes: 0, confirmed: 0, highest: NodeId(0), seats: 0, nodes: Vec::new() };
 
 impl Membership {
     /// The initial membership. `seats` is rounded up to an odd number of at least 3, because an
     /// even number of voters tolerates no more failures than one fewer.
-    pub fn founded(founders: &[(NodeId, Incarnation)]) -> Self {
-        let place = |&(id, incarnation)| Place { id, incarnation, votes: true };
+    pub fn from_founders(founders: &[(NodeId, Incarnation)]) -> Self {
+        let member = |&(id, incarnation)| Place { id, incarnation, votes: true };
         Self {
             changes: 0,
             confirmed: 0,
             highest: founders.iter().map(|(id, _)| *id).max().unwrap_or_default(),
             seats: (founders.len() as u32 | 1).max(3),
-            nodes: founders.iter().map(place).collect(),
+            nodes: founders.iter().map(member).collect(),
         }
     }
 
     /// Applies a committed configuration change entry. An invalid one is ignored.
-    pub fn take(&mut self, data: &[u8]) {
-        if let Some(next) = Step::decode(data).and_then(|step| self.after(step)) {
+    pub fn apply(&mut self, data: &[u8]) {
+        if let Some(next) = ConfChangeEntry::decode(data).and_then(|step| self.after(step)) {
             *self = next;
         }
     }
 
-    pub fn place(&self, id: NodeId) -> Option<&Place> {
-        self.nodes.iter().find(|place| place.id == id)
+    pub fn get(&self, id: NodeId) -> Option<&Place> {
+        self.nodes.iter().find(|member| member.id == id)
     }
 
-    pub fn has(&self, id: NodeId) -> bool {
-        self.place(id).is_some()
+    pub fn contains(&self, id: NodeId) -> bool {
+        self.get(id).is_some()
     }
 
     /// All member ids in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.nodes.iter().map(|place| place.id)
+        self.nodes.iter().map(|member| member.id)
     }
 
     /// The voters' ids in ascending order.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.nodes.iter().filter(|place| place.votes).map(|place| place.id)
+        self.nodes.iter().filter(|member| member.votes).map(|member| member.id)
     }
 
     /// The learners' ids in ascending order.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.nodes.iter().filter(|place| !place.votes).map(|place| place.id)
+        self.nodes.iter().filter(|member| !member.votes).map(|member| member.id)
     }
 
     /// Classifies a peer by its id and incarnation (P13.1).
-    pub fn standing(&self, (id, incarnation): (NodeId, Incarnation)) -> Standing {
-        match self.place(id) {
-            Some(place) if place.incarnation == incarnation => Standing::Member,
-            Some(_) => Standing::OtherDisk,
-            None if id <= self.highest => Standing::Removed,
-            None => Standing::Unheard,
+    pub fn status_of(&self, (id, incarnation): (NodeId, Incarnation)) -> MemberStatus {
+        match self.get(id) {
+            Some(member) if member.incarnation == incarnation => MemberStatus::Member,
+            Some(_) => MemberStatus::IncarnationMismatch,
+            None if id <= self.highest => MemberStatus::Removed,
+            None => MemberStatus::NotYetKnown,
         }
     }
 
@@ -143,14 +143,14 @@ impl Membership {
 
     /// The membership after a change, or `None` if the change has no effect. This is a pure
     /// function, so all nodes get the same result.
-    pub fn after(&self, step: Step) -> Option<Self> {
-        if step.on != self.changes {
+    pub fn after(&self, step: ConfChangeEntry) -> Option<Self> {
+        if step.base_version != self.changes {
             return None;
         }
         let mut next = self.clone();
         match step.change {
-            Amendment::Admit(incarnation) => {
-                let known = self.nodes.iter().any(|place| place.incarnation == incarnation);
+            MembershipChange::AddLearner(incarnation) => {
+                let known = self.nodes.iter().any(|member| member.incarnation == incarnation);
                 if known || self.nodes.len() >= NODES_MAX {
                     return None;
                 }
@@ -159,23 +159,24 @@ impl Membership {
                 next.highest = NodeId(last.0.checked_add(1)?);
                 next.nodes.push(Place { id: next.highest, incarnation, votes: false });
             }
-            Amendment::Promote(id) => {
-                let place = next.nodes.iter_mut().find(|place| place.id == id && !place.votes)?;
-                place.votes = true;
+            MembershipChange::Promote(id) => {
+                let member =
+                    next.nodes.iter_mut().find(|member| member.id == id && !member.votes)?;
+                member.votes = true;
             }
-            Amendment::Remove(id) => {
-                next.nodes.retain(|place| place.id != id);
+            MembershipChange::Remove(id) => {
+                next.nodes.retain(|member| member.id != id);
                 if next.nodes.len() == self.nodes.len() || next.voters().next().is_none() {
                     return None;
                 }
             }
-            Amendment::Seats(count) => {
+            MembershipChange::SetSeats(count) => {
                 if count == self.seats || !(1..=SEATS_MAX).contains(&count) {
                     return None;
                 }
                 next.seats = count;
             }
-            Amendment::Confirm => {
+            MembershipChange::Confirm => {
                 next.confirmed = self.changes;
                 return (!self.is_confirmed()).then_some(next);
             }
@@ -186,7 +187,7 @@ impl Membership {
 
     /// Checks the ordering, the limits and that there is a voter. raft-rs panics on other
     /// memberships.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.nodes.is_sorted_by(|a, b| a.id < b.id)
             && self.nodes.first().is_some_and(|first| first.id != NodeId(0))
             && self.nodes.last().is_some_and(|last| last.id <= self.highest)
@@ -196,7 +197,7 @@ impl Membership {
     }
 
     /// The number of bytes that [`Self::put`] appends.
-    pub(crate) const fn len(&self) -> usize {
+    pub(crate) const fn encoded_len(&self) -> usize {
         32 + 17 * self.nodes.len()
     }
 
@@ -207,10 +208,10 @@ impl Membership {
         out.put_u64(self.highest.0);
         out.put_u32(self.seats);
         out.put_u32(self.nodes.len() as u32);
-        for place in &self.nodes {
-            out.put_u64(place.id.0);
-            out.put_u64(place.incarnation.0);
-            out.put_flag(place.votes);
+        for member in &self.nodes {
+            out.put_u64(member.id.0);
+            out.put_u64(member.incarnation.0);
+            out.put_flag(member.votes);
         }
     }
 
@@ -240,42 +241,42 @@ mod tag {
     pub(super) const CONFIRM: u8 = 5;
 }
 
-impl Step {
+impl ConfChangeEntry {
     /// The protobuf key and length of `ConfChange.context`. raft-rs parses a proposed change as a
     /// `ConfChange`, so the 17 encoded bytes are wrapped in this opaque field. Our decoder only
     /// strips the prefix.
-    const HEAD: [u8; 2] = [0x22, 17];
+    const PREFIX: [u8; 2] = [0x22, 17];
 
     pub(super) fn encode(self) -> Bytes {
-        let (kind, about) = match self.change {
-            Amendment::Admit(incarnation) => (tag::ADD_LEARNER, incarnation.0),
-            Amendment::Promote(id) => (tag::PROMOTE, id.0),
-            Amendment::Remove(id) => (tag::REMOVE, id.0),
-            Amendment::Seats(count) => (tag::SET_SEATS, count.into()),
-            Amendment::Confirm => (tag::CONFIRM, 0),
+        let (kind, argument) = match self.change {
+            MembershipChange::AddLearner(incarnation) => (tag::ADD_LEARNER, incarnation.0),
+            MembershipChange::Promote(id) => (tag::PROMOTE, id.0),
+            MembershipChange::Remove(id) => (tag::REMOVE, id.0),
+            MembershipChange::SetSeats(count) => (tag::SET_SEATS, count.into()),
+            MembershipChange::Confirm => (tag::CONFIRM, 0),
         };
         let mut out = Vec::with_capacity(19);
-        out.raw(&Self::HEAD);
+        out.raw(&Self::PREFIX);
         out.put_u8(kind);
-        out.put_u64(self.on);
-        out.put_u64(about);
+        out.put_u64(self.base_version);
+        out.put_u64(argument);
         out.into()
     }
 
     /// Returns `None` if `data` is not a valid configuration change entry.
     pub fn decode(data: &[u8]) -> Option<Self> {
-        let mut from = Cursor::new(data.strip_prefix(&Self::HEAD)?);
-        let (kind, on, about) = (from.u8().ok()?, from.u64().ok()?, from.u64().ok()?);
+        let mut from = Cursor::new(data.strip_prefix(&Self::PREFIX)?);
+        let (kind, base_version, argument) = (from.u8().ok()?, from.u64().ok()?, from.u64().ok()?);
         from.end().ok()?;
         let change = match kind {
-            tag::ADD_LEARNER => Amendment::Admit(Incarnation(about)),
-            tag::PROMOTE => Amendment::Promote(NodeId(about)),
-            tag::REMOVE => Amendment::Remove(NodeId(about)),
-            tag::SET_SEATS => Amendment::Seats(u32::try_from(about).ok()?),
-            tag::CONFIRM => Amendment::Confirm,
+            tag::ADD_LEARNER => MembershipChange::AddLearner(Incarnation(argument)),
+            tag::PROMOTE => MembershipChange::Promote(NodeId(argument)),
+            tag::REMOVE => MembershipChange::Remove(NodeId(argument)),
+            tag::SET_SEATS => MembershipChange::SetSeats(u32::try_from(argument).ok()?),
+            tag::CONFIRM => MembershipChange::Confirm,
             _ => return None,
         };
-        Some(Self { on, change })
+        Some(Self { base_version, change })
     }
 }
 
@@ -286,64 +287,79 @@ mod tests {
     use super::*;
 
     fn three() -> Membership {
-        Membership::founded(&[1, 2, 3].map(|id| (NodeId(id), Incarnation(100 + id))))
+        Membership::from_founders(&[1, 2, 3].map(|id| (NodeId(id), Incarnation(100 + id))))
     }
 
-    fn after(table: &Membership, change: Amendment) -> Option<Membership> {
-        table.after(Step { on: table.changes, change })
+    fn after(members: &Membership, change: MembershipChange) -> Option<Membership> {
+        members.after(ConfChangeEntry { base_version: members.changes, change })
     }
 
     #[test]
     fn node_id_is_never_reused() {
-        let table = after(&three(), Amendment::Admit(Incarnation(7))).expect("it is new");
-        assert_eq!(table.learners().collect::<Vec<_>>(), [NodeId(4)]);
-        assert_eq!(after(&table, Amendment::Admit(Incarnation(7))), None, "it has its place");
-        let table = after(&table, Amendment::Remove(NodeId(4))).expect("it is there");
-        let table = after(&table, Amendment::Admit(Incarnation(7))).expect("it is gone");
-        assert_eq!(table.learners().collect::<Vec<_>>(), [NodeId(5)]);
-        assert_eq!(table.standing((NodeId(4), Incarnation(7))), Standing::Removed);
-        assert_eq!(table.standing((NodeId(5), Incarnation(7))), Standing::Member);
-        assert_eq!(table.standing((NodeId(5), Incarnation(8))), Standing::OtherDisk);
-        assert_eq!(table.standing((NodeId(6), Incarnation(8))), Standing::Unheard);
+        let members =
+            after(&three(), MembershipChange::AddLearner(Incarnation(7))).expect("it is new");
+        assert_eq!(members.learners().collect::<Vec<_>>(), [NodeId(4)]);
+        assert_eq!(
+            after(&members, MembershipChange::AddLearner(Incarnation(7))),
+            None,
+            "it has its place"
+        );
+        let members = after(&members, MembershipChange::Remove(NodeId(4))).expect("it is there");
+        let members =
+            after(&members, MembershipChange::AddLearner(Incarnation(7))).expect("it is gone");
+        assert_eq!(members.learners().collect::<Vec<_>>(), [NodeId(5)]);
+        assert_eq!(members.status_of((NodeId(4), Incarnation(7))), MemberStatus::Removed);
+        assert_eq!(members.status_of((NodeId(5), Incarnation(7))), MemberStatus::Member);
+        assert_eq!(
+            members.status_of((NodeId(5), Incarnation(8))),
+            MemberStatus::IncarnationMismatch
+        );
+        assert_eq!(members.status_of((NodeId(6), Incarnation(8))), MemberStatus::NotYetKnown);
     }
 
     #[test]
     fn change_applies_only_to_its_base_version() {
-        let table = three();
-        let late = Step { on: table.changes, change: Amendment::Remove(NodeId(2)) };
-        let table = after(&table, Amendment::Remove(NodeId(3))).expect("it is there");
-        assert_eq!(table.after(late), None);
-        let table = after(&table, Amendment::Confirm).expect("it is not confirmed");
-        assert!(table.is_confirmed() && after(&table, Amendment::Confirm).is_none());
-        let table = after(&table, Amendment::Remove(NodeId(2))).expect("one is left");
-        assert_eq!(after(&table, Amendment::Remove(NodeId(1))), None, "nobody would vote");
+        let members = three();
+        let late = ConfChangeEntry {
+            base_version: members.changes,
+            change: MembershipChange::Remove(NodeId(2)),
+        };
+        let members = after(&members, MembershipChange::Remove(NodeId(3))).expect("it is there");
+        assert_eq!(members.after(late), None);
+        let members = after(&members, MembershipChange::Confirm).expect("it is not confirmed");
+        assert!(members.is_confirmed() && after(&members, MembershipChange::Confirm).is_none());
+        let members = after(&members, MembershipChange::Remove(NodeId(2))).expect("one is left");
+        assert_eq!(after(&members, MembershipChange::Remove(NodeId(1))), None, "nobody would vote");
     }
 
     #[test]
     fn changes_and_memberships_round_trip() {
-        let table = after(&three(), Amendment::Admit(Incarnation(u64::MAX))).expect("it is new");
+        let members = after(&three(), MembershipChange::AddLearner(Incarnation(u64::MAX)))
+            .expect("it is new");
         let mut bytes = vec![];
-        table.put(&mut bytes);
-        assert_eq!(bytes.len(), table.len());
-        assert_eq!(Membership::read(&mut Cursor::new(&bytes)), Ok(table));
+        members.put(&mut bytes);
+        assert_eq!(bytes.len(), members.encoded_len());
+        assert_eq!(Membership::read(&mut Cursor::new(&bytes)), Ok(members));
         for change in [
-            Amendment::Admit(Incarnation(u64::MAX)),
-            Amendment::Promote(NodeId(4)),
-            Amendment::Remove(NodeId(1)),
-            Amendment::Seats(5),
-            Amendment::Confirm,
+            MembershipChange::AddLearner(Incarnation(u64::MAX)),
+            MembershipChange::Promote(NodeId(4)),
+            MembershipChange::Remove(NodeId(1)),
+            MembershipChange::SetSeats(5),
+            MembershipChange::Confirm,
         ] {
-            let step = Step { on: 9, change };
+            let step = ConfChangeEntry { base_version: 9, change };
             let bytes = step.encode();
-            assert_eq!(Step::decode(&bytes), Some(step));
-            assert_eq!(Step::decode(&bytes[..18]), None);
+            assert_eq!(ConfChangeEntry::decode(&bytes), Some(step));
+            assert_eq!(ConfChangeEntry::decode(&bytes[..18]), None);
         }
     }
 
     #[test]
     fn raft_rs_parses_the_entry_as_a_conf_change() {
         use protobuf::Message as _;
-        let step = Step { on: 300, change: Amendment::Remove(NodeId(3)) }.encode();
+        let step =
+            ConfChangeEntry { base_version: 300, change: MembershipChange::Remove(NodeId(3)) }
+                .encode();
         let mut message = raft::eraftpb::ConfChange::default();
         message.merge_from_bytes(&step).expect("it is one");
         assert_eq!(message.context.len(), 17);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::membership::Membership;
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
-use crate::member::Member;
+use crate::member::NodeInfo;
 use crate::time::Timestamp;
 
 /// One message on a peer stream. An envelope with the wrong cluster id, sender or recipient is
@@ -21,7 +21,7 @@ pub struct Envelope {
     pub cluster: Option<ClusterId>,
     pub from: (NodeId, Incarnation),
     pub to: NodeId,
-    pub body: Body,
+    pub body: EnvelopeBody,
     /// The sender's health, attached several times a second.
     pub vitals: Option<Box<Vitals>>,
 }
@@ -32,11 +32,11 @@ pub struct Vitals {
     /// The sender's wall clock at the time of sending (P6.2).
     pub wall: Timestamp,
     /// Increases with each message, even across restarts. The recipient echoes it in its next one.
-    pub mark: u64,
+    pub seq: u64,
     /// The newest `seq` that the sender received from the recipient, and how long ago.
     pub echo: Option<(u64, Duration)>,
     /// Recent digests of the sender's state, newest first (P5.3).
-    pub marks: Vec<Mark>,
+    pub checkpoints: Vec<DigestCheckpoint>,
     /// The sender's slowest recent fsync (P3.9).
     pub sync: Duration,
     /// The sender's gRPC address, so that any recipient can reply (P13.6).
@@ -45,7 +45,7 @@ pub struct Vitals {
 
 /// The digest of a node's state at an index where all nodes record one (P5.3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct DigestCheckpoint {
     pub index: u64,
     /// The feature level of the state, which the digest's encoding depends on.
     pub level: u32,
@@ -54,33 +54,33 @@ pub struct Mark {
 
 /// The content of an [`Envelope`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum EnvelopeBody {
     /// Bootstrap: announces the sender's incarnation and its configured voters.
     Introduce {
         /// The ids that the sender's `--peer` options name, ascending.
         voters: Vec<NodeId>,
-        ask: bool,
+        wants_reply: bool,
     },
     /// Rejects an introduction. A bootstrapping recipient halts and prints the reason.
     Reject {
         reason: Box<str>,
     },
     /// Replies to an introduction after bootstrap is complete.
-    Founded {
+    Founders {
         /// The founders, sorted by id.
         founders: Vec<(NodeId, Incarnation)>,
     },
     /// P13.4: the recipient was removed, and its vote is no longer needed.
-    Farewell {
+    Removed {
         /// The sender's membership version.
         changes: u64,
     },
     /// P3.6, P15.2: the sender's addresses and feature levels, for the leader to replicate. It may
     /// be lost.
-    Announce(Member),
+    Announce(NodeInfo),
     /// The Raft messages of one event-loop iteration, in order.
     Raft(Vec<RaftMessage>),
-    Snapshot(SnapshotPiece),
+    Snapshot(SnapshotChunk),
 }
 
 /// A mirror of raft-rs 0.7's `eraftpb::Message`, without the snapshot's data.
@@ -142,34 +142,35 @@ pub struct SnapshotMeta {
 
 impl SnapshotMeta {
     /// The metadata of a new cluster, before its first entry.
-    pub fn founded(founders: &[(NodeId, Incarnation)]) -> Self {
-        Self { index: 0, term: 0, members: Membership::founded(founders) }
+    pub fn from_founders(founders: &[(NodeId, Incarnation)]) -> Self {
+        Self { index: 0, term: 0, members: Membership::from_founders(founders) }
     }
 
     /// The first unused node id. A cluster restored from this snapshot starts with it.
-    pub const fn heir(&self) -> NodeId {
+    pub const fn next_node_id(&self) -> NodeId {
         NodeId(self.members.highest.0 + 1)
     }
 
     /// The same log position for a restored cluster with new founders. Upholds S45: only `seats` is
     /// kept from the old membership.
-    pub fn founded_anew(&self, founders: &[(NodeId, Incarnation)]) -> Self {
-        let members = Membership { seats: self.members.seats, ..Membership::founded(founders) };
+    pub fn with_founders(&self, founders: &[(NodeId, Incarnation)]) -> Self {
+        let members =
+            Membership { seats: self.members.seats, ..Membership::from_founders(founders) };
         Self { members, ..*self }
     }
 
     /// Advances the metadata past `entry`.
-    pub fn take(&mut self, entry: &LogEntry) {
+    pub fn advance(&mut self, entry: &LogEntry) {
         (self.index, self.term) = (entry.index, entry.term);
         if entry.conf_change {
-            self.members.take(&entry.data);
+            self.members.apply(&entry.data);
         }
     }
 }
 
 /// A chunk of a snapshot file. Chunks are sent to a follower in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotPiece {
+pub struct SnapshotChunk {
     /// The index of the snapshot's last included entry.
     pub index: u64,
     pub term: u64,
@@ -182,7 +183,7 @@ pub struct SnapshotPiece {
 
 /// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Role {
+pub enum RaftRole {
     Leader,
     /// Also covers the pre-vote phase.
     Candidate,

@@ -11,8 +11,6 @@ mod bootstrap;
 mod convert;
 mod drain;
 mod group;
-mod guard;
-mod heard;
 mod inbound;
 mod leadership;
 mod liveness;
@@ -23,20 +21,22 @@ mod outbound;
 mod progress;
 mod reads;
 pub mod record;
+mod senders;
 mod storage;
 mod timeout;
 mod unsynced;
+mod validate;
 
 #[cfg(test)]
 mod tests;
 
-pub use bootstrap::{cluster_id, other_disk};
+pub use bootstrap::{cluster_id, incarnation_mismatch_message};
 pub use config::ConsensusConfig;
 pub use machine::Consensus;
-pub use membership::{Amendment, Membership, Place, Standing, Step, quorum};
+pub use membership::{ConfChangeEntry, MemberStatus, Membership, MembershipChange, Place, quorum};
 pub use message::{
-    Body, Envelope, HardState, LogEntry, Mark, RaftMessage, Role, SnapshotMeta, SnapshotPiece,
-    Vitals,
+    DigestCheckpoint, Envelope, EnvelopeBody, HardState, LogEntry, RaftMessage, RaftRole,
+    SnapshotChunk, SnapshotMeta, Vitals,
 };
-pub use record::{LogFact, Persist, Recovered};
-pub use turn::{PeerProgress, ProposeError, ReadId, RoleChange, SendSnapshot, Turn};
+pub use record::{LogMetadata, Persist, Recovered};
+pub use turn::{PeerProgress, ProposeError, ReadId, RoleState, SendSnapshot, Turn};

@@ -13,9 +13,9 @@ use crate::id::NodeId;
 /// Ticks between repeats of `MsgSnapshot` after delivery.
 const REPEAT_TICKS: u64 = 10;
 /// Ticks after which a silent follower is probed again. Decoding ten million tasks takes seconds.
-const PATIENCE_TICKS: u64 = 600;
+const REPLY_TIMEOUT_TICKS: u64 = 600;
 
-struct Outbound {
+struct OutboundTransfer {
     message: RaftMessage,
     /// The tick at which the chunks were delivered, and the tick at which the message was last
     /// sent.
@@ -24,7 +24,7 @@ struct Outbound {
 
 #[derive(Default)]
 pub(super) struct OutboundSnapshots {
-    to: BTreeMap<NodeId, Outbound>,
+    to: BTreeMap<NodeId, OutboundTransfer>,
 }
 
 impl OutboundSnapshots {
@@ -32,7 +32,7 @@ impl OutboundSnapshots {
     pub(super) fn begin(&mut self, to: NodeId, message: RaftMessage) -> Option<SendSnapshot> {
         let meta = message.snapshot.as_ref()?;
         let send = SendSnapshot { to, index: meta.index, term: meta.term };
-        self.to.insert(to, Outbound { message, delivered: None });
+        self.to.insert(to, OutboundTransfer { message, delivered: None });
         Some(send)
     }
 
@@ -49,7 +49,7 @@ impl OutboundSnapshots {
     }
 
     /// Whether the chunks were delivered and the follower's reply is pending.
-    pub(super) fn awaits_answer(&self, to: NodeId) -> bool {
+    pub(super) fn awaits_reply(&self, to: NodeId) -> bool {
         self.to.get(&to).is_some_and(|outbound| outbound.delivered.is_some())
     }
 
@@ -78,7 +78,7 @@ impl OutboundSnapshots {
     }
 
     /// Resends each `MsgSnapshot` that is due.
-    pub(super) fn repeats(&mut self, tick: u64, mut send: impl FnMut(NodeId, RaftMessage)) {
+    pub(super) fn resend_due(&mut self, tick: u64, mut send: impl FnMut(NodeId, RaftMessage)) {
         for (to, outbound) in &mut self.to {
             if let Some((_, last)) = &mut outbound.delivered
                 && tick >= *last + REPEAT_TICKS
@@ -92,7 +92,7 @@ impl OutboundSnapshots {
     /// Removes and returns one follower whose reply has timed out.
     pub(super) fn expired(&mut self, tick: u64) -> Option<NodeId> {
         let to = self.to.iter().find_map(|(to, outbound)| match outbound.delivered {
-            Some((since, _)) if tick >= since + PATIENCE_TICKS => Some(*to),
+            Some((since, _)) if tick >= since + REPLY_TIMEOUT_TICKS => Some(*to),
             _ => None,
         })?;
         self.to.remove(&to);

@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 
 use raft::StateRole;
 
-use super::group::Group;
+use super::group::RaftGroup;
 use super::machine::Consensus;
-use super::membership::{Membership, NOBODY};
+use super::membership::{EMPTY, Membership};
 use super::message::SnapshotMeta;
 use super::turn::PeerProgress;
 
@@ -47,7 +47,7 @@ impl Consensus {
 
     /// The newest snapshot, if there is one.
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
-        self.group().map(|group| group.raw.store().newest()).filter(|meta| meta.index > 0)
+        self.group().map(|group| group.raw.store().snapshot_meta()).filter(|meta| meta.index > 0)
     }
 
     /// Whether a snapshot is being sent to a follower. The log is not compacted meanwhile (P10.3).
@@ -57,16 +57,16 @@ impl Consensus {
 
     /// The replication progress of each peer, sorted by id. Empty unless this node is the leader.
     pub fn progress(&self) -> Vec<PeerProgress> {
-        self.group().map_or_else(Vec::new, Group::progress)
+        self.group().map_or_else(Vec::new, RaftGroup::progress)
     }
 
     /// The membership as of the last delivered entry. Empty during bootstrap.
     pub fn members(&self) -> &Membership {
-        self.group().map_or(&NOBODY, |group| &group.members)
+        self.group().map_or(&EMPTY, |group| &group.members)
     }
 
     /// P13.5: whether a member needs a snapshot but joined after the newest one was taken.
-    pub fn lacks_snapshot(&self) -> bool {
-        self.group().is_some_and(Group::lacks_snapshot)
+    pub fn needs_new_snapshot(&self) -> bool {
+        self.group().is_some_and(RaftGroup::needs_new_snapshot)
     }
 }

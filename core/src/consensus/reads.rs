@@ -15,64 +15,64 @@ use crate::id::NodeId;
 const RETRY_TICKS: u64 = 4;
 
 /// The reads that wait for a ReadIndex response.
-pub(super) struct Rounds {
+pub(super) struct PendingReads {
     node: NodeId,
     /// Part of each context, so that a response from before a restart never matches.
-    life: u64,
+    boot_count: u64,
     next_read: u64,
     /// The number of the latest request.
-    tried: u64,
-    tried_at: u64,
+    last_request: u64,
+    last_request_tick: u64,
     /// Each read, with the first request that can confirm it. Both are ascending.
     waiting: VecDeque<(ReadId, u64)>,
     due: bool,
 }
 
-impl Rounds {
-    pub(super) const fn new(node: NodeId, life: u64) -> Self {
+impl PendingReads {
+    pub(super) const fn new(node: NodeId, boot_count: u64) -> Self {
         Self {
             node,
-            life,
+            boot_count,
             next_read: 1,
-            tried: 0,
-            tried_at: 0,
+            last_request: 0,
+            last_request_tick: 0,
             waiting: VecDeque::new(),
             due: false,
         }
     }
 
-    pub(super) fn ask(&mut self) -> ReadId {
+    pub(super) fn begin(&mut self) -> ReadId {
         let id = ReadId(self.next_read);
         self.next_read += 1;
-        self.waiting.push_back((id, self.tried + 1));
+        self.waiting.push_back((id, self.last_request + 1));
         self.due = true;
         id
     }
 
     /// Retries without waiting, because a new leader or its first commit may let the request
     /// succeed.
-    pub(super) fn hasten(&mut self) {
+    pub(super) fn retry_now(&mut self) {
         self.due = !self.waiting.is_empty();
     }
 
     /// Returns the context for a new ReadIndex request, if one is due.
-    pub(super) fn next_try(&mut self, tick: u64) -> Option<Bytes> {
-        if self.waiting.is_empty() || !(self.due || tick >= self.tried_at + RETRY_TICKS) {
+    pub(super) fn next_request(&mut self, tick: u64) -> Option<Bytes> {
+        if self.waiting.is_empty() || !(self.due || tick >= self.last_request_tick + RETRY_TICKS) {
             return None;
         }
         self.due = false;
-        self.tried += 1;
-        self.tried_at = tick;
+        self.last_request += 1;
+        self.last_request_tick = tick;
         let mut context = BytesMut::with_capacity(24);
         context.put_u64_le(self.node.0);
-        context.put_u64_le(self.life);
-        context.put_u64_le(self.tried);
+        context.put_u64_le(self.boot_count);
+        context.put_u64_le(self.last_request);
         Some(context.freeze())
     }
 
     /// Handles a ReadIndex response, and appends the reads that it confirms to `out`.
-    pub(super) fn answered(&mut self, context: &[u8], index: u64, out: &mut Vec<(ReadId, u64)>) {
-        let Some(number) = self.own(context) else { return };
+    pub(super) fn on_response(&mut self, context: &[u8], index: u64, out: &mut Vec<(ReadId, u64)>) {
+        let Some(number) = self.parse_context(context) else { return };
         while let Some(&(id, first)) = self.waiting.front() {
             if first > number {
                 break;
@@ -82,15 +82,15 @@ impl Rounds {
         }
     }
 
-    fn own(&self, context: &[u8]) -> Option<u64> {
+    fn parse_context(&self, context: &[u8]) -> Option<u64> {
         let words: &[[u8; 8]] = match context.as_chunks() {
             (words, []) => words,
             _ => return None,
         };
         match *words {
-            [node, life, number]
+            [node, boot_count, number]
                 if u64::from_le_bytes(node) == self.node.0
-                    && u64::from_le_bytes(life) == self.life =>
+                    && u64::from_le_bytes(boot_count) == self.boot_count =>
             {
                 Some(u64::from_le_bytes(number))
             }

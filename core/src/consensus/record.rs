@@ -17,12 +17,12 @@ pub struct Persist {
     pub hard_state: HardState,
     /// Entries to append. If the first index already exists, the log is truncated from there.
     pub entries: Vec<LogEntry>,
-    pub fact: Option<LogFact>,
+    pub metadata: Option<LogMetadata>,
 }
 
 /// A change to the log's metadata, which recovery needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogFact {
+pub enum LogMetadata {
     /// Bootstrap completed with this cluster id and these founders (P4.1).
     Formed {
         cluster: ClusterId,
@@ -44,7 +44,7 @@ pub struct Recovered {
     /// Drawn when the directory was created, and never changed (P4.1).
     pub incarnation: Incarnation,
     /// How many times the log has been opened, including this time. It never repeats (P4.2).
-    pub life: u64,
+    pub boot_count: u64,
     /// The cluster id and the founders, once bootstrap is complete.
     pub formed: Option<(ClusterId, Vec<(NodeId, Incarnation)>)>,
     pub hard_state: HardState,

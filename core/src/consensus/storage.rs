@@ -63,13 +63,13 @@ impl MemoryLog {
         }
     }
 
-    pub(super) const fn newest(&self) -> &SnapshotMeta {
+    pub(super) const fn snapshot_meta(&self) -> &SnapshotMeta {
         &self.snapshot
     }
 
     /// Whether the newest snapshot lists `id` as a member, so that it can be sent to that node.
-    pub(super) fn names(&self, id: NodeId) -> bool {
-        self.snapshot.members.has(id)
+    pub(super) fn snapshot_includes(&self, id: NodeId) -> bool {
+        self.snapshot.members.contains(id)
     }
 
     /// Replaces the whole log with a snapshot from another node.
@@ -162,8 +162,8 @@ impl raft::Storage for MemoryLog {
     /// P13.5: a node that joined after the snapshot was taken is not listed in it and would refuse
     /// it.
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
-        let names = self.snapshot.members.has(NodeId(to));
-        if self.snapshot.index == 0 || self.snapshot.index < request_index || !names {
+        let is_listed = self.snapshot.members.contains(NodeId(to));
+        if self.snapshot.index == 0 || self.snapshot.index < request_index || !is_listed {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         Ok(convert::snapshot_in(&self.snapshot))

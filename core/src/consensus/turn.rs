@@ -3,11 +3,11 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::message::{Envelope, LogEntry, SnapshotMeta, SnapshotPiece};
+use super::message::{Envelope, LogEntry, SnapshotChunk, SnapshotMeta};
 use crate::consensus::Persist;
-use crate::consensus::Role;
+use crate::consensus::RaftRole;
 use crate::id::{ClusterId, NodeId};
-use crate::member::Member;
+use crate::member::NodeInfo;
 
 /// The work that the node must perform for everything that consensus received since the last drain.
 ///
@@ -27,7 +27,7 @@ pub struct Turn {
     /// Received snapshot chunks, in order. Offset 0 starts a snapshot and replaces any unfinished
     /// one, and `last` ends it. Decode them into a shadow state, save the file, then call
     /// `snapshot_received` or `snapshot_failed` (P10.2).
-    pub pieces: Vec<SnapshotPiece>,
+    pub chunks: Vec<SnapshotChunk>,
     /// Raft installed this received snapshot. Swap in the shadow state before anything else.
     pub installed: Option<SnapshotMeta>,
     /// Raft does not need the received snapshot at this index. Drop the shadow state.
@@ -35,9 +35,9 @@ pub struct Turn {
     /// Set when bootstrap has just completed.
     pub formed: Option<ClusterId>,
     /// The addresses and feature levels that members announced (P3.6).
-    pub announced: Vec<(NodeId, Member)>,
+    pub announced: Vec<(NodeId, NodeInfo)>,
     /// Set if the role, term or leader has changed.
-    pub role: Option<RoleChange>,
+    pub role: Option<RoleState>,
     /// The node must print this message and stop. Consensus ignores all further input.
     pub halt: Option<String>,
     /// Non-fatal problems to log.
@@ -46,8 +46,8 @@ pub struct Turn {
 
 /// A node's role, term and known leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoleChange {
-    pub role: Role,
+pub struct RoleState {
+    pub role: RaftRole,
     pub term: u64,
     pub leader: Option<NodeId>,
 }
@@ -68,7 +68,7 @@ pub struct SendSnapshot {
 /// The reason why a proposal was rejected. Nothing was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    NotLeading,
+    NotLeader,
     /// A leadership transfer is in progress, or too many bytes are uncommitted. Retry in a later
     /// turn.
     Busy,

@@ -4,22 +4,22 @@ use alloc::collections::VecDeque;
 
 /// The `Persist`s that the host has not confirmed yet, oldest first.
 #[derive(Default)]
-pub(super) struct Unsynced(VecDeque<Pending>);
+pub(super) struct Unsynced(VecDeque<UnsyncedRecord>);
 
-struct Pending {
+struct UnsyncedRecord {
     n: u64,
-    written: Written,
+    written: WriteReason,
 }
 
 /// The reason why a record was written.
-pub(super) enum Written {
+pub(super) enum WriteReason {
     /// The raft-rs `Ready` with this number had to be synced.
     Ready {
         number: u64,
         /// The record has a new term or vote, so a leader's messages wait for it (P3.3).
         votes: bool,
         /// Elections wait for a record that adds to the log (P3.4).
-        adds: Option<Added>,
+        adds: Option<Appended>,
     },
     /// The log was compacted. raft-rs does not know of this record, and nothing waits for it.
     Compaction,
@@ -27,22 +27,22 @@ pub(super) enum Written {
 
 /// The kind of data that a record adds to the log.
 #[derive(PartialEq, Eq)]
-pub(super) enum Added {
+pub(super) enum Appended {
     Entries,
     /// A snapshot that replaces the log, possibly followed by entries.
     Snapshot,
 }
 
 impl Unsynced {
-    pub(super) fn push(&mut self, n: u64, written: Written) {
-        self.0.push_back(Pending { n, written });
+    pub(super) fn push(&mut self, n: u64, written: WriteReason) {
+        self.0.push_back(UnsyncedRecord { n, written });
     }
 
     /// Removes the records up to `n`, which are durable. Returns whether one installed a snapshot.
     pub(super) fn confirm(&mut self, n: u64) -> bool {
         let mut installed = false;
         while let Some(done) = self.0.pop_front_if(|record| record.n <= n) {
-            installed |= done.adds() == Some(&Added::Snapshot);
+            installed |= done.adds() == Some(&Appended::Snapshot);
         }
         installed
     }
@@ -57,40 +57,41 @@ impl Unsynced {
     }
 
     /// Whether any unsynced record installs a snapshot.
-    pub(super) fn installs(&self) -> bool {
-        self.0.iter().any(|record| record.adds() == Some(&Added::Snapshot))
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.0.iter().any(|record| record.adds() == Some(&Appended::Snapshot))
     }
 
     /// The number of the oldest `Ready` that is not durable.
     pub(super) fn oldest_ready(&self) -> Option<u64> {
-        self.0.iter().find_map(Pending::ready)
+        self.0.iter().find_map(UnsyncedRecord::ready)
     }
 
     /// The number of the newest `Persist` that came from a `Ready`.
-    pub(super) fn newest_of_raft(&self) -> Option<u64> {
+    pub(super) fn newest_ready_persist(&self) -> Option<u64> {
         self.0.iter().rev().find(|record| record.ready().is_some()).map(|record| record.n)
     }
 
     /// The number of the newest `Persist` with a new term or vote.
     pub(super) fn newest_vote(&self) -> Option<u64> {
-        let votes =
-            |record: &&Pending| matches!(record.written, Written::Ready { votes: true, .. });
+        let votes = |record: &&UnsyncedRecord| {
+            matches!(record.written, WriteReason::Ready { votes: true, .. })
+        };
         self.0.iter().rev().find(votes).map(|record| record.n)
     }
 }
 
-impl Pending {
+impl UnsyncedRecord {
     const fn ready(&self) -> Option<u64> {
         match self.written {
-            Written::Ready { number, .. } => Some(number),
-            Written::Compaction => None,
+            WriteReason::Ready { number, .. } => Some(number),
+            WriteReason::Compaction => None,
         }
     }
 
-    const fn adds(&self) -> Option<&Added> {
+    const fn adds(&self) -> Option<&Appended> {
         match &self.written {
-            Written::Ready { adds, .. } => adds.as_ref(),
-            Written::Compaction => None,
+            WriteReason::Ready { adds, .. } => adds.as_ref(),
+            WriteReason::Compaction => None,
         }
     }
 }
@@ -99,28 +100,28 @@ impl Pending {
 mod tests {
     use super::*;
 
-    fn ready(number: u64, votes: bool, adds: Option<Added>) -> Written {
-        Written::Ready { number, votes, adds }
+    fn ready(number: u64, votes: bool, adds: Option<Appended>) -> WriteReason {
+        WriteReason::Ready { number, votes, adds }
     }
 
     #[test]
     fn nothing_waits_for_a_compaction() {
         let mut unsynced = Unsynced::default();
         unsynced.push(1, ready(7, true, None));
-        unsynced.push(2, Written::Compaction);
-        assert_eq!((unsynced.newest_of_raft(), unsynced.newest_vote()), (Some(1), Some(1)));
+        unsynced.push(2, WriteReason::Compaction);
+        assert_eq!((unsynced.newest_ready_persist(), unsynced.newest_vote()), (Some(1), Some(1)));
         assert!(!unsynced.confirm(1));
-        assert_eq!((unsynced.newest_of_raft(), unsynced.oldest_ready()), (None, None));
+        assert_eq!((unsynced.newest_ready_persist(), unsynced.oldest_ready()), (None, None));
         assert!(!unsynced.is_empty() && !unsynced.adds_to_log());
     }
 
     #[test]
     fn snapshot_install_is_reported_once_durable() {
         let mut unsynced = Unsynced::default();
-        unsynced.push(1, ready(7, false, Some(Added::Entries)));
-        unsynced.push(2, ready(8, false, Some(Added::Snapshot)));
-        assert!(!unsynced.confirm(1) && unsynced.installs());
+        unsynced.push(1, ready(7, false, Some(Appended::Entries)));
+        unsynced.push(2, ready(8, false, Some(Appended::Snapshot)));
+        assert!(!unsynced.confirm(1) && unsynced.has_snapshot());
         assert_eq!(unsynced.oldest_ready(), Some(8));
-        assert!(unsynced.confirm(2) && !unsynced.installs());
+        assert!(unsynced.confirm(2) && !unsynced.has_snapshot());
     }
 }

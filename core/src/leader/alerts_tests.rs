@@ -8,21 +8,21 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::callers::replies::check_level;
-use super::rig::{Rig, WORKER};
-use super::tests::{at, by, create, leading};
-use crate::ask::{Rejection, Reply, Trouble, TroubleKind};
+use super::fixture::{LeaderFixture, WORKER};
+use super::requests::replies::check_level;
+use super::tests::{at, create, leading, schedule_with};
+use crate::api::{Rejection, Reply, Trouble, TroubleKind};
 use crate::id::{RecordRef, Slot, Token};
-use crate::member::{FIRST, SECOND};
+use crate::member::{LEVEL_1, LEVEL_2};
 use crate::spec::AttemptOutcome::{self, Failed, Interrupted, Succeeded};
-use crate::spec::{Conditions, Event, Misfire, Overlap, Recurrence, Rule};
-use crate::state::snapshot::Loader;
+use crate::spec::{Conditions, Misfire, NotifyEvent, Overlap, Recurrence, RecurrenceRule};
+use crate::state::snapshot::SnapshotLoader;
 use crate::state::{Applied, Close, Command, Create, Open, Rerun, Start};
 
 const ERROR: &str = "<!channel> a & b\nsecond line";
 const NONE: [u64; 0] = [];
 
-impl Rig {
+impl LeaderFixture {
     fn open(&mut self, target: RecordRef, attempt: u16) -> Token {
         match self.apply(&Command::Open(Open { target, attempt, instance: WORKER })) {
             Applied::Opened { token, .. } => token,
@@ -74,7 +74,7 @@ impl Rig {
     }
 
     /// Gives new tasks the URL `http://EVENT` for each of these events.
-    fn subscribe(&mut self, events: &[Event]) {
+    fn subscribe(&mut self, events: &[NotifyEvent]) {
         let notify =
             events.iter().map(|it| (*it, format!("http://{}", it.name()).into())).collect();
         self.profile.conditions = Conditions { notify, ..Conditions::default() }.boxed();
@@ -82,8 +82,9 @@ impl Rig {
 
     /// Creates the schedule `job`, which fires every 5 minutes and skips missed fire times.
     fn schedule(&mut self, overlap: Overlap) -> RecordRef {
-        let rule = Rule::Every { period_ms: 300_000, start: None };
-        let recurrence = Box::new(Recurrence { misfire: Misfire::Skip, overlap, ..by(rule) });
+        let rule = RecurrenceRule::Every { period_ms: 300_000, start: None };
+        let recurrence =
+            Box::new(Recurrence { misfire: Misfire::Skip, overlap, ..schedule_with(rule) });
         let start = Start::Recurring { recurrence, next: Some(at(300).wall) };
         self.apply(&Command::Create(Create { start, ..create("job", None) }));
         self.state.find("job").expect("it was just created")
@@ -91,7 +92,7 @@ impl Rig {
 
     /// Takes a turn at this time, after a restart from a snapshot.
     fn turn_at(&mut self, seconds: u64) {
-        let mut loader = Loader::new();
+        let mut loader = SnapshotLoader::new();
         self.state.begin_snapshot();
         let bytes = self.state.step_snapshot(usize::MAX).expect("the digest matches").data;
         loader.push(&bytes).expect("the snapshot is valid");
@@ -121,7 +122,7 @@ impl Rig {
 
 #[test]
 fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     rig.one_offs(300, Failed);
     let troubles = rig.troubles(TroubleKind::Failing);
     let [trouble] = &troubles[..] else { panic!("{troubles:?}") };
@@ -141,7 +142,7 @@ fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
 
 #[test]
 fn failures_expire_after_an_hour() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     rig.one_offs(3, Failed);
     rig.now = at(2_999);
     assert_eq!(rig.failing(), [3]);
@@ -151,7 +152,7 @@ fn failures_expire_after_an_hour() {
 
 #[test]
 fn rare_failures_are_no_trouble_but_a_streak_is() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     for _ in 0..5 {
         rig.one_offs(400, Succeeded);
         rig.one_offs(1, Failed);
@@ -163,13 +164,13 @@ fn rare_failures_are_no_trouble_but_a_streak_is() {
 
 #[test]
 fn successes_of_another_namespace_or_type_do_not_hide_failures() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     rig.one_offs(3, Failed);
     rig.profile.kind = "mail".into();
     rig.one_offs(100, Succeeded);
     rig.profile.kind = "exec".into();
-    rig.profile.queue = crate::namespace::whole("team", "default").into();
-    let id = crate::namespace::whole("team", "a");
+    rig.profile.queue = crate::namespace::qualify("team", "default").into();
+    let id = crate::namespace::qualify("team", "a");
     for number in 0..100 {
         let answer = rig.apply(&Command::Create(create(&format!("{id}{number}"), Some(WORKER))));
         let Applied::Created { opened: Some(token), .. } = answer else { panic!("{answer:?}") };
@@ -180,7 +181,7 @@ fn successes_of_another_namespace_or_type_do_not_hide_failures() {
 
 #[test]
 fn tasks_that_are_being_retried_are_a_trouble_until_they_succeed() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     rig.profile.retry.max_retries = 5;
     rig.one_offs(5, Interrupted);
     assert_eq!(rig.failing(), NONE, "a requeued attempt has not failed");
@@ -196,7 +197,7 @@ fn tasks_that_are_being_retried_are_a_trouble_until_they_succeed() {
 
 #[test]
 fn runs_of_a_schedule_are_not_counted_as_one_off_tasks() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     let target = rig.schedule(Overlap::Skip);
     for _ in 0..3 {
         rig.apply(&Command::Trigger { target, rerun: Rerun::default() });
@@ -208,7 +209,7 @@ fn runs_of_a_schedule_are_not_counted_as_one_off_tasks() {
 
 #[test]
 fn missed_fire_time_is_a_trouble_until_the_next_run() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     rig.schedule(Overlap::Skip);
     rig.turn_at(332);
     rig.turn_at(333);
@@ -225,10 +226,10 @@ fn missed_fire_time_is_a_trouble_until_the_next_run() {
 #[test]
 fn missed_is_notified_once_per_streak() {
     for (events, url) in [
-        (&[Event::Late, Event::Missed][..], "http://missed"),
-        (&[Event::Failure, Event::Late], "http://late"),
+        (&[NotifyEvent::Late, NotifyEvent::Missed][..], "http://missed"),
+        (&[NotifyEvent::Failure, NotifyEvent::Late], "http://late"),
     ] {
-        let mut rig = Rig::at_level(SECOND);
+        let mut rig = LeaderFixture::at_level(LEVEL_2);
         rig.subscribe(events);
         rig.schedule(Overlap::Allow);
         let counts = [332, 632, 900, 1_232].map(|seconds| {
@@ -246,15 +247,15 @@ fn missed_is_notified_once_per_streak() {
 #[test]
 fn hanging_run_is_notified_once_per_streak() {
     for (event, overlap, expected) in [
-        (Event::Overlap, Overlap::Skip, [1, 1, 1]),
-        (Event::Overlap, Overlap::BufferOne, [0, 1, 1]),
-        (Event::Overlap, Overlap::BufferLatest, [0, 1, 1]),
-        (Event::Overlap, Overlap::Allow, [0, 0, 0]),
+        (NotifyEvent::Overlap, Overlap::Skip, [1, 1, 1]),
+        (NotifyEvent::Overlap, Overlap::BufferOne, [0, 1, 1]),
+        (NotifyEvent::Overlap, Overlap::BufferLatest, [0, 1, 1]),
+        (NotifyEvent::Overlap, Overlap::Allow, [0, 0, 0]),
         // The `late` URL hears of it after `late_after`, 10 minutes by default.
-        (Event::Late, Overlap::Skip, [0, 1, 1]),
-        (Event::Failure, Overlap::Skip, [0, 0, 0]),
+        (NotifyEvent::Late, Overlap::Skip, [0, 1, 1]),
+        (NotifyEvent::Failure, Overlap::Skip, [0, 0, 0]),
     ] {
-        let mut rig = Rig::at_level(SECOND);
+        let mut rig = LeaderFixture::at_level(LEVEL_2);
         rig.subscribe(&[event]);
         let task = rig.schedule(overlap);
         rig.turn_at(300);
@@ -274,8 +275,8 @@ fn hanging_run_is_notified_once_per_streak() {
 
 #[test]
 fn second_hanging_run_is_notified_again() {
-    let mut rig = Rig::at_level(SECOND);
-    rig.subscribe(&[Event::Overlap]);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    rig.subscribe(&[NotifyEvent::Overlap]);
     let task = rig.schedule(Overlap::Skip);
     for (begin, expected) in [(300, 1), (900, 2)] {
         rig.turn_at(begin);
@@ -288,8 +289,8 @@ fn second_hanging_run_is_notified_again() {
 
 #[test]
 fn level_1_sends_no_notification_for_skipped_fire_times() {
-    let mut rig = Rig::at_level(FIRST);
-    rig.subscribe(&[Event::Late]);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    rig.subscribe(&[NotifyEvent::Late]);
     let task = rig.schedule(Overlap::Skip);
     rig.turn_at(332);
     rig.turn_at(600);
@@ -301,16 +302,20 @@ fn level_1_sends_no_notification_for_skipped_fire_times() {
 
 #[test]
 fn new_events_are_refused_at_level_1() {
-    let check = |level, events: &[Event]| {
-        let mut rig = Rig::at_level(level);
+    let check = |level, events: &[NotifyEvent]| {
+        let mut rig = LeaderFixture::at_level(level);
         rig.subscribe(events);
         check_level(&rig.profile, &rig.state)
     };
-    assert_eq!(check(FIRST, &[Event::Failure, Event::Recovered, Event::Late]), Ok(()));
-    assert_eq!(check(SECOND, &Event::ALL), Ok(()));
-    for event in [Event::Missed, Event::Overlap] {
-        let refusal = check(FIRST, &[Event::Late, event]);
-        let Err(Rejection::NeedsLevel { feature, needed: SECOND, level: FIRST }) = refusal else {
+    assert_eq!(
+        check(LEVEL_1, &[NotifyEvent::Failure, NotifyEvent::Recovered, NotifyEvent::Late]),
+        Ok(())
+    );
+    assert_eq!(check(LEVEL_2, &NotifyEvent::ALL), Ok(()));
+    for event in [NotifyEvent::Missed, NotifyEvent::Overlap] {
+        let refusal = check(LEVEL_1, &[NotifyEvent::Late, event]);
+        let Err(Rejection::NeedsLevel { feature, needed: LEVEL_2, level: LEVEL_1 }) = refusal
+        else {
             panic!("{refusal:?}")
         };
         assert!(feature.contains(event.name()), "{feature}");
@@ -320,12 +325,12 @@ fn new_events_are_refused_at_level_1() {
 #[test]
 fn notification_text_is_escaped_from_level_2_and_the_reason_is_not() {
     let levels = [
-        (FIRST, "", "<!channel> a & b"),
-        (SECOND, r#""log":"","link":null,"#, "&lt;!channel&gt; a &amp; b"),
+        (LEVEL_1, "", "<!channel> a & b"),
+        (LEVEL_2, r#""log":"","link":null,"#, "&lt;!channel&gt; a &amp; b"),
     ];
     for (level, added, text) in levels {
-        let mut rig = Rig::at_level(level);
-        rig.subscribe(&[Event::Failure]);
+        let mut rig = LeaderFixture::at_level(level);
+        rig.subscribe(&[NotifyEvent::Failure]);
         rig.one_offs(1, Failed);
         let expected = format!(
             r#""reason":"<!channel> a & b\nsecond line",{added}"text":"t1: run 1 failed: {text}\nsecond line"}}}}"#

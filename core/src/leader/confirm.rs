@@ -8,7 +8,7 @@ use crate::id::{SessionId, Token};
 /// A message that the leader handles only after a ReadIndex round that began after it arrived
 /// (P7.3, P9.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Confirm {
+pub enum Unconfirmed {
     Hello(SessionId),
     /// A worker's request to renew the leases of `tokens`.
     Heartbeat {

@@ -3,27 +3,27 @@
 
 use core::time::Duration;
 
-use crate::effect::{Effect, Note};
+use crate::effect::{Effect, LogEvent};
 use crate::id::RecordRef;
 use crate::machine::Outbox;
 use crate::state::State;
 use crate::time::Instant;
 
 /// The most failures logged per [`WINDOW`]: about as many as a person can read.
-const TOLD_MAX: u32 = 10;
-const SPAN: Duration = Duration::from_secs(1);
+const LOGGED_MAX: u32 = 10;
+const WINDOW: Duration = Duration::from_secs(1);
 
 /// The rate limiter for log events about failed runs.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
-    since: Instant,
-    told: u32,
+pub(super) struct FailureLog {
+    window_start: Instant,
+    logged: u32,
     /// Failures since the last one that was logged.
-    untold: u64,
+    suppressed: u64,
 }
 
-impl Failures {
-    pub(super) fn tell(
+impl FailureLog {
+    pub(super) fn log(
         &mut self,
         now: Instant,
         run: RecordRef,
@@ -32,16 +32,16 @@ impl Failures {
     ) {
         // A recurring task that finishes is not a run. Its last run was already logged.
         let Some((task, view)) = state.run_of(run) else { return };
-        if self.since + SPAN <= now {
-            (self.since, self.told) = (now, 0);
+        if self.window_start + WINDOW <= now {
+            (self.window_start, self.logged) = (now, 0);
         }
-        if self.told >= TOLD_MAX {
-            self.untold += 1;
+        if self.logged >= LOGGED_MAX {
+            self.suppressed += 1;
             return;
         }
-        self.told += 1;
-        let untold = core::mem::take(&mut self.untold);
+        self.logged += 1;
+        let suppressed = core::mem::take(&mut self.suppressed);
         let (run, attempts, why) = (view.run, view.attempts, view.reason);
-        out.push(Effect::Note(Note::Failed { task, run, attempts, why, untold }));
+        out.push(Effect::Note(LogEvent::RunFailed { task, run, attempts, why, suppressed }));
     }
 }

@@ -12,9 +12,9 @@ use core::time::Duration;
 use super::draft::Drafts;
 use super::history::HistorySync;
 use super::origin::Origin;
-use crate::ask::{ClusterView, NodeView, is_history_late};
+use crate::api::{ClusterView, NodeView, is_history_late};
 use crate::id::NodeId;
-use crate::state::{Command, Fault, FaultKind, State};
+use crate::state::{ClusterFault, Command, FaultKind, State};
 use crate::time::{Instant, Timestamp};
 
 /// A node whose clock is further off does not lead (P6.2).
@@ -23,19 +23,19 @@ const CLOCK_OFF_MS: u64 = 1_000;
 const ERROR_BYTES_MAX: usize = 500;
 /// A longer time between two observations restarts the timers.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-const HISTORY: Fault = Fault { kind: FaultKind::History, node: NodeId(0) };
+const HISTORY: ClusterFault = ClusterFault { kind: FaultKind::History, node: NodeId(0) };
 
 /// Times how long each observed fault or recovery has lasted under this leader.
 #[derive(Debug, Default)]
-pub(crate) struct Faults {
+pub(crate) struct FaultMonitor {
     /// Since when each observation has differed from the replicated state without interruption.
-    differing: BTreeMap<Fault, Instant>,
+    differing: BTreeMap<ClusterFault, Instant>,
     observed_at: Instant,
     /// The changes to propose in the next plan, each with its text.
-    due: Vec<(Fault, bool, String)>,
+    due: Vec<(ClusterFault, bool, String)>,
 }
 
-impl Faults {
+impl FaultMonitor {
     /// Compares the cluster's health with the reported faults. Called twice a second.
     pub(crate) fn observe(
         &mut self,
@@ -56,9 +56,10 @@ impl Faults {
                 (FaultKind::Clock, node.clock_offset_ms.map(|ms| ms.unsigned_abs() > CLOCK_OFF_MS)),
                 (FaultKind::SlowDisk, has_slow_disk(node.id)),
             ];
-            observed.extend(kinds.map(|(kind, active)| (Fault { kind, node: node.id }, active)));
+            observed
+                .extend(kinds.map(|(kind, active)| (ClusterFault { kind, node: node.id }, active)));
         }
-        let member = |fault: &Fault| view.nodes.iter().find(|node| node.id == fault.node);
+        let member = |fault: &ClusterFault| view.nodes.iter().find(|node| node.id == fault.node);
         let removed = row.faults.iter().filter(|it| **it != HISTORY && member(it).is_none());
         observed.extend(removed.map(|fault| (*fault, Some(false))));
 
@@ -112,7 +113,7 @@ fn history_text(active: bool, error: Option<&str>) -> String {
     }
 }
 
-fn text(fault: Fault, active: bool, node: Option<&NodeView>, error: Option<&str>) -> String {
+fn text(fault: ClusterFault, active: bool, node: Option<&NodeView>, error: Option<&str>) -> String {
     let (began, ended) = match fault.kind {
         FaultKind::Unreachable => ("is unreachable", "is reachable again"),
         FaultKind::Diverged => {

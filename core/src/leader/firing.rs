@@ -21,31 +21,32 @@ use alloc::vec::Vec;
 
 use crate::id::{RecordRef, Serial};
 use crate::limits;
-use crate::member::SECOND;
-use crate::spec::schedule::{self, Clock, Clockwork};
-use crate::spec::{DstFold, DstGap, Recurrence, Rule, cron, zone};
+use crate::member::LEVEL_2;
+use crate::spec::schedule::{self, FireTimes, ParsedRule};
+use crate::spec::{DstFold, DstGap, Recurrence, RecurrenceRule, cron, zone};
 use crate::state::{
-    Command, DueHand, DueSchedule, Fire, Onward, Passed, Reschedule, State, StoredFire,
+    Command, DueBackfill, DueSchedule, Fire, Reschedule, ResumePoint, SkippedFires, State,
+    StoredFire,
 };
 use crate::time::Timestamp;
 
 /// The cache size, at about 1 KiB per rule. A full cache is cleared.
-const CALENDARS_MAX: usize = 10_000;
+const CACHED_RULES_MAX: usize = 10_000;
 
 /// Schedules whose stored fire time one turn verifies: up to 4 searches each, 3 ms in all.
 const VERIFIED_MAX: usize = 256;
 
 /// The cache key of a cron rule: its expression, time zone and daylight saving policies.
-type Wording = (Box<str>, Box<str>, DstGap, DstFold);
+type CronKey = (Box<str>, Box<str>, DstGap, DstFold);
 
 /// Computes fire times for the leader, within a parsing budget for each turn.
 #[derive(Debug, Default)]
-pub struct Firing {
-    calendars: BTreeMap<Wording, Clockwork>,
+pub struct ScheduleEvaluator {
+    cache: BTreeMap<CronKey, ParsedRule>,
     /// Due schedules whose time zone this binary does not know.
-    unknown: BTreeSet<Serial>,
+    blocked: BTreeSet<Serial>,
     /// The number of cron expressions parsed since [`ScheduleEvaluator::reset_budget`].
-    fresh: u32,
+    parsed: u32,
     verification: Verification,
 }
 
@@ -59,29 +60,29 @@ enum Verification {
     Done,
 }
 
-impl Firing {
-    pub const fn rest(&mut self) {
-        self.fresh = 0;
+impl ScheduleEvaluator {
+    pub const fn reset_budget(&mut self) {
+        self.parsed = 0;
     }
 
     /// Whether the parsing budget is used up. The remaining schedules wait for the next turn.
-    pub const fn is_spent(&self) -> bool {
-        self.fresh >= limits::EXPRESSIONS_OF_TURN_MAX
+    pub const fn is_over_budget(&self) -> bool {
+        self.parsed >= limits::EXPRESSIONS_PER_TURN_MAX
     }
 
     /// The first fire time of a task accepted at `at`.
     pub fn first(&mut self, recurrence: &Recurrence, at: Timestamp) -> Option<Timestamp> {
-        let first = |work: &Clockwork| Clock::new(work, &recurrence.details).first(at);
-        self.with(&recurrence.rule, first).flatten()
+        let first = |work: &ParsedRule| FireTimes::new(work, &recurrence.details).first(at);
+        self.with_parsed(&recurrence.rule, first).flatten()
     }
 
     /// Whether a schedule cannot fire because its time zone is unknown.
-    pub fn leaves(&self, task: Serial) -> bool {
-        self.unknown.contains(&task)
+    pub fn is_blocked(&self, task: Serial) -> bool {
+        self.blocked.contains(&task)
     }
 
-    pub fn left(&self) -> usize {
-        self.unknown.len()
+    pub fn blocked_count(&self) -> usize {
+        self.blocked.len()
     }
 
     /// Verifies the next batch of schedules, and returns the moves that they need. At level 1 a fire
@@ -89,14 +90,14 @@ impl Firing {
     pub fn verify(&mut self, state: &State, at: Timestamp) -> Vec<Reschedule> {
         let mut moves = Vec::new();
         let from = match self.verification {
-            Verification::NotStarted if state.level() >= SECOND => 0,
+            Verification::NotStarted if state.level() >= LEVEL_2 => 0,
             Verification::At(slot) => slot,
             Verification::NotStarted | Verification::Done => return moves,
         };
-        self.rest();
+        self.reset_budget();
         let rest = state.walk_recurring((from, false), VERIFIED_MAX, |task| {
             moves.extend(self.reschedule(task, state, at));
-            !self.is_spent()
+            !self.is_over_budget()
         });
         self.verification = rest.map_or(Verification::Done, Verification::At);
         moves
@@ -112,7 +113,7 @@ impl Firing {
         at: Timestamp,
     ) -> Option<Command<'static>> {
         let moved = self.reschedule(task, state, at)?;
-        if state.level() >= SECOND {
+        if state.level() >= LEVEL_2 {
             return Some(Command::Reschedule(moved));
         }
         (moved.to > moved.from).then_some(Command::Fire(Fire {
@@ -123,7 +124,7 @@ impl Firing {
             skip: Some(schedule::SKIPPED_MOVED),
             also_missed: 0,
             open: None,
-            again: false,
+            is_backfill: false,
         }))
     }
 
@@ -135,25 +136,27 @@ impl Firing {
 
     fn corrected(&mut self, stored: &StoredFire<'_>, at: Timestamp) -> Option<Timestamp> {
         let rule = &stored.recurrence.rule;
-        if !matches!(rule, Rule::Cron { zone, .. } if &**zone != zone::UTC) {
+        if !matches!(rule, RecurrenceRule::Cron { zone, .. } if &**zone != zone::UTC) {
             return None;
         }
-        self.with(rule, |work| tzdata::corrected(work, stored, at)).flatten()
+        self.with_parsed(rule, |work| tzdata::corrected(work, stored, at)).flatten()
     }
 
     /// The command for a schedule that is due by `at`. If its time zone is unknown, returns `None`
     /// and marks the schedule as blocked.
     pub fn fire(&mut self, due: &DueSchedule, at: Timestamp) -> Option<Fire<'static>> {
         let DueSchedule { recurrence, fire_time, skips_through, .. } = due;
-        let decision = self.with(&recurrence.rule, |work| match *skips_through {
-            Some(through) => {
-                schedule::skip_through(Clock::new(work, &recurrence.details), *fire_time, through)
-            }
+        let decision = self.with_parsed(&recurrence.rule, |work| match *skips_through {
+            Some(through) => schedule::skip_through(
+                FireTimes::new(work, &recurrence.details),
+                *fire_time,
+                through,
+            ),
             None => schedule::decide(recurrence, work, *fire_time, at),
         });
         let why = skips_through.map_or(schedule::SKIPPED_MISFIRE, |_| schedule::SKIPPED_PAUSED);
         let Some(decision) = decision else {
-            self.unknown.insert(due.task.serial);
+            self.blocked.insert(due.task.serial);
             return None;
         };
         Some(Fire {
@@ -164,37 +167,39 @@ impl Firing {
             skip: decision.skip.then_some(why),
             also_missed: decision.also_missed,
             open: None,
-            again: false,
+            is_backfill: false,
         })
     }
 
     /// The command for a backfill's next fire time. An unknown time zone is handled as in `fire`.
-    pub fn fire_again(&mut self, due: &DueHand<'_>) -> Option<Fire<'static>> {
-        let DueHand { task, revision, recurrence, hand } = *due;
+    pub fn fire_backfill(&mut self, due: &DueBackfill<'_>) -> Option<Fire<'static>> {
+        let DueBackfill { task, revision, recurrence, cursor } = *due;
         // If other tables computed this time, the run stands for the corrected occurrence.
-        let stored = StoredFire { recurrence, next: hand.next, last: None, updated_at: hand.next };
-        let taken = self.corrected(&stored, hand.next).unwrap_or(hand.next);
-        let after =
-            |work: &Clockwork| Clock::new(work, &recurrence.details).next_after(hand.next, taken);
-        let Some(next) = self.with(&recurrence.rule, after) else {
-            self.unknown.insert(task.serial);
+        let stored =
+            StoredFire { recurrence, next: cursor.next, last: None, updated_at: cursor.next };
+        let taken = self.corrected(&stored, cursor.next).unwrap_or(cursor.next);
+        let after = |work: &ParsedRule| {
+            FireTimes::new(work, &recurrence.details).next_after(cursor.next, taken)
+        };
+        let Some(next) = self.with_parsed(&recurrence.rule, after) else {
+            self.blocked.insert(task.serial);
             return None;
         };
         Some(Fire {
             target: task,
             revision,
-            fire_time: hand.next,
-            next: next.filter(|next| *next < hand.end),
+            fire_time: cursor.next,
+            next: next.filter(|next| *next < cursor.end),
             skip: None,
             also_missed: 0,
             open: None,
-            again: true,
+            is_backfill: true,
         })
     }
 
     /// The schedule's first fire time at or after `from`, but not before its configured start.
     /// `known` is any of its fire times, and gives the phase of an interval.
-    pub fn from(
+    pub fn first_from(
         &mut self,
         recurrence: &Recurrence,
         known: Timestamp,
@@ -202,60 +207,65 @@ impl Firing {
     ) -> Option<Timestamp> {
         let (start, known) = match recurrence.rule {
             // An explicit start sets the phase, even if an earlier rule fired at other times.
-            Rule::Every { start: Some(start), .. } => (Some(start), start),
-            Rule::Every { start: None, .. } => (None, known),
-            Rule::Cron { .. } => (recurrence.details.starts_at, known),
+            RecurrenceRule::Every { start: Some(start), .. } => (Some(start), start),
+            RecurrenceRule::Every { start: None, .. } => (None, known),
+            RecurrenceRule::Cron { .. } => (recurrence.details.starts_at, known),
         };
         let before = start.map_or(from, |start| start.max(from)).plus_micros(-1);
         let next =
-            |work: &Clockwork| Clock::new(work, &recurrence.details).next_after(known, before);
-        self.with(&recurrence.rule, next).flatten()
+            |work: &ParsedRule| FireTimes::new(work, &recurrence.details).next_after(known, before);
+        self.with_parsed(&recurrence.rule, next).flatten()
     }
 
     /// Skips the fire times from `due` up to `at`, and returns where the schedule continues. `None`
     /// if its time zone is unknown.
-    pub fn onward(
+    pub fn skip_missed(
         &mut self,
         (revision, recurrence): (u32, &Recurrence),
         due: Timestamp,
         at: Timestamp,
-    ) -> Option<Onward> {
-        let passed = |work: &Clockwork| Clock::new(work, &recurrence.details).pass_over(due, at);
-        let (next, also_missed) = self.with(&recurrence.rule, passed)?;
-        Some(Onward { revision, next, passed: Passed { due, also_missed } })
+    ) -> Option<ResumePoint> {
+        let passed =
+            |work: &ParsedRule| FireTimes::new(work, &recurrence.details).skip_past(due, at);
+        let (next, also_missed) = self.with_parsed(&recurrence.rule, passed)?;
+        Some(ResumePoint { revision, next, skipped: SkippedFires { due, also_missed } })
     }
 
     /// Whether this binary can compute the fire times of `rule`.
-    pub fn knows(&mut self, rule: &Rule) -> bool {
-        self.with(rule, |_| ()).is_some()
+    pub fn knows(&mut self, rule: &RecurrenceRule) -> bool {
+        self.with_parsed(rule, |_| ()).is_some()
     }
 
-    pub fn look_again(&mut self, task: Serial) {
-        self.unknown.remove(&task);
+    pub fn unblock(&mut self, task: Serial) {
+        self.blocked.remove(&task);
     }
 
-    fn with<T>(&mut self, rule: &Rule, ask: impl FnOnce(&Clockwork) -> T) -> Option<T> {
-        let Rule::Cron { expr, zone, gap, fold } = rule else {
-            return Clockwork::new(rule).ok().map(|clockwork| ask(&clockwork));
+    fn with_parsed<T>(
+        &mut self,
+        rule: &RecurrenceRule,
+        f: impl FnOnce(&ParsedRule) -> T,
+    ) -> Option<T> {
+        let RecurrenceRule::Cron { expr, zone, gap, fold } = rule else {
+            return ParsedRule::new(rule).ok().map(|clockwork| f(&clockwork));
         };
         let key = (expr.clone(), zone.clone(), *gap, *fold);
-        if let Some(clockwork) = self.calendars.get(&key) {
-            return Some(ask(clockwork));
+        if let Some(clockwork) = self.cache.get(&key) {
+            return Some(f(clockwork));
         }
-        self.fresh += cron::count(expr);
-        let clockwork = Clockwork::new(rule).ok()?;
-        if self.calendars.len() >= CALENDARS_MAX {
-            self.calendars.clear();
+        self.parsed += cron::count(expr);
+        let clockwork = ParsedRule::new(rule).ok()?;
+        if self.cache.len() >= CACHED_RULES_MAX {
+            self.cache.clear();
         }
-        Some(ask(self.calendars.entry(key).or_insert(clockwork)))
+        Some(f(self.cache.entry(key).or_insert(clockwork)))
     }
 }
 
 /// Explains why a schedule with an unknown time zone does not fire, and the remedy.
-pub fn unknown(rule: &Rule) -> String {
+pub fn unknown(rule: &RecurrenceRule) -> String {
     let zone = match rule {
-        Rule::Cron { zone, .. } => &**zone,
-        Rule::Every { .. } => "",
+        RecurrenceRule::Cron { zone, .. } => &**zone,
+        RecurrenceRule::Every { .. } => "",
     };
     alloc::format!(
         "the leader's version of DTask does not know time zone {zone}; upgrade the leader, and \
@@ -266,14 +276,14 @@ pub fn unknown(rule: &Rule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::tests::by;
+    use crate::leader::tests::schedule_with;
 
     #[test]
     fn explicit_start_sets_the_phase_of_an_interval() {
         let second = Timestamp::from_seconds;
         let from = |start| {
-            let recurrence = by(Rule::Every { period_ms: 20_000, start });
-            Firing::default().from(&recurrence, second(107), second(30))
+            let recurrence = schedule_with(RecurrenceRule::Every { period_ms: 20_000, start });
+            ScheduleEvaluator::default().first_from(&recurrence, second(107), second(30))
         };
         assert_eq!(from(Some(second(0))), Some(second(40)));
         assert_eq!(from(None), Some(second(47)));

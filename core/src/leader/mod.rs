@@ -7,22 +7,22 @@
 
 #[cfg(test)]
 mod alerts_tests;
-pub mod callers;
+pub mod clock;
 mod confirm;
 pub mod dispatch;
 pub mod draft;
 mod failures;
 mod faults;
 pub mod firing;
+#[cfg(test)]
+mod fixture;
 pub mod history;
 mod origin;
 mod pipeline;
 mod plan;
-#[cfg(test)]
-mod rig;
+pub mod requests;
 mod roster;
 mod settle;
-pub mod stamp;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod workers;
@@ -31,83 +31,83 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use callers::admission::Admission;
+use clock::EntryClock;
 use dispatch::dispatcher::Dispatcher;
 use draft::Drafts;
-use failures::Failures;
-use faults::Faults;
-use firing::Firing;
+use failures::FailureLog;
+use faults::FaultMonitor;
+use firing::ScheduleEvaluator;
 use history::HistorySync;
 use pipeline::Pipeline;
+use requests::admission::Admission;
 use roster::Roster;
-use stamp::Stamp;
 use workers::Workers;
 
-use crate::ask::Rejection;
-use crate::effect::{Effect, Note};
+use crate::api::Rejection;
+use crate::effect::{Effect, LogEvent};
 use crate::id::{ClusterId, NodeId, Ticket};
-use crate::machine::{Deadline, Outbox, When};
-use crate::member::{FIRST, Member};
+use crate::machine::{Deadline, Outbox, WakeTime};
+use crate::member::{LEVEL_1, NodeInfo};
 use crate::state::State;
 use crate::time::{Instant, Now, Timestamp};
 
-pub use confirm::Confirm;
+pub use confirm::Unconfirmed;
 pub use history::fit::HistoryCursor;
 
 /// The part of a node's configuration that its leader needs.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct LeaderConfig {
     pub cluster: ClusterId,
     pub node: NodeId,
-    pub member: Member,
+    pub member: NodeInfo,
     pub heartbeat: Duration,
     /// The most bytes that may be proposed but not applied (P8.4).
     pub inflight_bytes_max: usize,
     /// The byte budget for the attempts that are sent to workers in one turn.
-    pub handout_bytes_max: usize,
+    pub delivery_bytes_max: usize,
     /// The limit of the history backlog (P9.5).
     pub outbox_bytes_max: u64,
     /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
-    pub ended_kept: u64,
+    pub finished_kept: u64,
 }
 
 /// The volatile state of one node's leadership in one term.
 #[derive(Debug)]
 pub struct Leader {
-    terms: Terms,
+    config: LeaderConfig,
     term: u64,
     /// The first entry of `term` is applied. Nothing is planned before that (P2.4).
     awake: bool,
-    stamp: Stamp,
+    clock: EntryClock,
     admission: Admission,
-    firing: Firing,
+    firing: ScheduleEvaluator,
     dispatcher: Dispatcher,
     drafts: Drafts,
     pipeline: Pipeline,
-    failures: Failures,
+    failures: FailureLog,
     pub(crate) workers: Workers,
     pub(crate) history: HistorySync,
     pub(crate) roster: Roster,
-    pub(crate) faults: Faults,
+    pub(crate) faults: FaultMonitor,
 }
 
 impl Leader {
-    pub fn new(terms: Terms, term: u64, now: Now) -> Self {
+    pub fn new(config: LeaderConfig, term: u64, now: Now) -> Self {
         Self {
-            workers: Workers::new(terms.heartbeat, terms.handout_bytes_max, now.mono),
-            terms,
+            workers: Workers::new(config.heartbeat, config.delivery_bytes_max, now.mono),
+            config,
             term,
             awake: false,
-            stamp: Stamp::new(now.wall, now),
+            clock: EntryClock::new(now.wall, now),
             admission: Admission::default(),
-            firing: Firing::default(),
+            firing: ScheduleEvaluator::default(),
             dispatcher: Dispatcher::default(),
-            drafts: Drafts::new(FIRST),
+            drafts: Drafts::new(LEVEL_1),
             pipeline: Pipeline::default(),
-            failures: Failures::default(),
+            failures: FailureLog::default(),
             history: HistorySync::default(),
             roster: Roster::default(),
-            faults: Faults::default(),
+            faults: FaultMonitor::default(),
         }
     }
 
@@ -115,28 +115,28 @@ impl Leader {
     /// entry that was ever committed.
     pub fn wake(&mut self, now: Now, state: &State, out: &mut Outbox<Effect>) {
         self.awake = true;
-        self.stamp = Stamp::new(state.at(), now);
+        self.clock = EntryClock::new(state.at(), now);
         self.workers.adopt_open_attempts(now, state);
-        self.roster.announced(self.terms.node, self.terms.member.clone());
-        self.history.open(self.terms.cluster, now.mono, out);
-        out.push(Effect::Note(Note::Leading { term: self.term }));
+        self.roster.on_announcement(self.config.node, self.config.member.clone());
+        self.history.open(self.config.cluster, now.mono, out);
+        out.push(Effect::Note(LogEvent::Leading { term: self.term }));
     }
 
     /// Handles a message whose ReadIndex round has completed. This node was therefore the leader when
     /// the message arrived, and has applied everything committed before it (P7.3).
-    pub fn confirmed(
+    pub fn on_confirmed(
         &mut self,
         now: Now,
-        confirm: Confirm,
+        confirm: Unconfirmed,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
         match confirm {
-            Confirm::Hello(id) => self.workers.confirm_hello(now.mono, id, state),
-            Confirm::Heartbeat { session, seq, tokens } => {
+            Unconfirmed::Hello(id) => self.workers.confirm_hello(now.mono, id, state),
+            Unconfirmed::Heartbeat { session, seq, tokens } => {
                 self.workers.renew(now.mono, session, seq, &tokens, state);
             }
-            Confirm::Cursor(cursor) => self.history.on_confirmed(now.mono, cursor, state, out),
+            Unconfirmed::Cursor(cursor) => self.history.on_confirmed(now.mono, cursor, state, out),
         }
     }
 
@@ -153,8 +153,8 @@ impl Leader {
     /// A suspended leader starts no runs, fires no schedules, and expires no leases or run
     /// timeouts, because its state may be the wrong one. It still accepts requests and reports, and
     /// workers keep their own timers. Overdue work is planned as soon as a majority agrees.
-    pub const fn stand_still(&mut self, still: bool) {
-        self.pipeline.set_suspended(still);
+    pub const fn set_suspended(&mut self, suspended: bool) {
+        self.pipeline.set_suspended(suspended);
     }
 
     /// Ends a turn by emitting the next history batch and the queued frames for workers.
@@ -162,7 +162,7 @@ impl Leader {
         self.history.end_turn(now.mono, state, out);
         self.workers.end_turn(now.mono, state, out);
         if !self.pipeline.has_in_flight() {
-            self.admission.rest();
+            self.admission.reset_budget();
         }
     }
 
@@ -171,7 +171,7 @@ impl Leader {
         self.pipeline.next_proposal()
     }
 
-    pub fn proposed(&mut self, term: u64, index: u64) {
+    pub fn on_proposed(&mut self, term: u64, index: u64) {
         self.pipeline.on_proposed(term, index);
     }
 
@@ -180,26 +180,26 @@ impl Leader {
         if !self.awake {
             return None;
         }
-        let mono = |at: Option<Instant>, why| at.map(|at| Deadline { at: When::Mono(at), why });
-        let wishes = [
+        let mono = |at: Option<Instant>, why| at.map(|at| Deadline { at: WakeTime::Mono(at), why });
+        let deadlines = [
             mono(self.history.next_deadline(), "a history batch"),
-            mono(self.workers.registry().next(), "an instance to retire"),
+            mono(self.workers.registry().next_deadline(), "an instance to retire"),
             mono(self.workers.has_unsent().then_some(now.mono), "attempts to be sent"),
             self.planning_deadline(now, state),
         ];
-        wishes.into_iter().flatten().reduce(|a, b| a.nearer(Some(b), now))
+        deadlines.into_iter().flatten().reduce(|a, b| a.earliest(Some(b), now))
     }
 
     /// When the next timer or fire time is due, if nothing is running or in flight. A test host
     /// advances its clock to that time.
-    pub fn rests_until(&self, state: &State) -> Option<Timestamp> {
-        let rests = self.awake
+    pub fn idle_until(&self, state: &State) -> Option<Timestamp> {
+        let idle = self.awake
             && !self.pipeline.has_in_flight()
             && !self.pipeline.has_queued()
             && self.pipeline.backoff_until().is_none()
             && self.workers.leases().iter().next().is_none();
-        let moments = self.next_due(state).into_iter().chain(self.dispatcher.next_start());
-        rests.then(|| moments.min().unwrap_or(Timestamp::MAX))
+        let times = self.next_due(state).into_iter().chain(self.dispatcher.next_start());
+        idle.then(|| times.min().unwrap_or(Timestamp::MAX))
     }
 
     /// Ends the leadership and replies to everyone who waits. `not_done` is the rejection for
@@ -219,7 +219,7 @@ impl Leader {
                 answer(ticket, if proposed { Rejection::OutcomeUnknown } else { not_done.clone() });
             }
         }
-        for (ticket, why) in self.admission.drop_all(not_done) {
+        for (ticket, why) in self.admission.reject_all(not_done) {
             answer(ticket, why);
         }
         self.workers.step_down(not_done, not_leader, out);
@@ -238,34 +238,34 @@ impl Leader {
             return None;
         }
         if let Some(until) = self.pipeline.backoff_until() {
-            return Some(Deadline { at: When::Mono(until), why: "planning after a refusal" });
+            return Some(Deadline { at: WakeTime::Mono(until), why: "planning after a refusal" });
         }
         let lease = self
             .workers
             .leases()
-            .next()
-            .map(|at| Deadline { at: When::Mono(at), why: "a lease or a run timeout" });
+            .next_deadline()
+            .map(|at| Deadline { at: WakeTime::Mono(at), why: "a lease or a run timeout" });
         // An entry in flight wakes the due timers when it is applied.
         let due = self
             .next_due(state)
-            .filter(|due| *due > self.stamp.read(now) || !self.pipeline.has_in_flight());
+            .filter(|due| *due > self.clock.read(now) || !self.pipeline.has_in_flight());
         let due = due.map(|due| Deadline {
-            at: self.stamp.reaches(due, now),
+            at: self.clock.reaches(due, now),
             why: "a timer or a fire time",
         });
         let start = self.dispatcher.next_start().map(|at| Deadline {
-            at: self.stamp.reaches(at, now),
+            at: self.clock.reaches(at, now),
             why: "a queue whose rate lets the next run start",
         });
-        let wishes = [lease, due, start].into_iter().flatten();
-        wishes.reduce(|a, b| a.nearer(Some(b), now))
+        let deadlines = [lease, due, start].into_iter().flatten();
+        deadlines.reduce(|a, b| a.earliest(Some(b), now))
     }
 
     /// The earliest timer, fire time or backfill step that this leader can act on.
     fn next_due(&self, state: &State) -> Option<Timestamp> {
-        let fire = state.fires().find(|(_, task)| !self.firing.leaves(task.serial));
-        let hand = self.hands(state).next();
-        let due = fire.map(|(due, _)| due).into_iter().chain(hand.map(|_| state.at()));
+        let fire = state.fires().find(|(_, task)| !self.firing.is_blocked(task.serial));
+        let backfill = self.due_backfills(state).next();
+        let due = fire.map(|(due, _)| due).into_iter().chain(backfill.map(|_| state.at()));
         due.chain(state.next_wake()).min()
     }
 }

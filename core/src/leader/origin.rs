@@ -16,27 +16,27 @@ pub enum Origin {
     /// One task of a submit.
     Submit {
         id: Box<str>,
-        call: u64,
-        place: u32,
+        submit: u64,
+        position: u32,
         /// The task's status unless it starts immediately.
         status: TaskStatus,
         /// The task's first fire time or due time.
         due: Option<Timestamp>,
         open: Option<InstanceId>,
-        loose: bool,
+        unreserved: bool,
     },
     /// A cancel, trigger, retry, pause, resume or backfill of a task.
-    Change {
+    TaskMutation {
         ticket: Ticket,
         id: Box<str>,
         /// The task as read from the history database, if it was not in memory.
         was: Option<Box<TaskView>>,
         open: Option<InstanceId>,
-        loose: bool,
+        unreserved: bool,
     },
     /// An update of a task's spec. It counts as planning, because a concurrent plan could start a
     /// run on a worker that no longer suits the task.
-    Edit {
+    Update {
         ticket: Ticket,
         id: Box<str>,
         serial: Serial,
@@ -50,11 +50,11 @@ pub enum Origin {
         ticket: Ticket,
     },
     /// A change of a queue's pause or limits.
-    Valve {
+    QueueSettings {
         ticket: Ticket,
         queue: Box<str>,
     },
-    Pass {
+    TokenGrant {
         ticket: Ticket,
         name: Box<str>,
     },
@@ -80,10 +80,10 @@ pub enum Origin {
     /// A fire time, or the correction of one. Planning.
     Fire {
         open: Option<InstanceId>,
-        loose: bool,
+        unreserved: bool,
     },
     /// The expiry of a lease. Planning.
-    Lost {
+    LeaseExpired {
         token: Token,
     },
     /// The expiry of a run timeout on the leader's clock. Planning.
@@ -95,14 +95,14 @@ pub enum Origin {
         instance: InstanceId,
     },
     /// The pause of this cluster after a restored cluster has replaced it.
-    Heir,
-    Stored,
+    Superseded,
+    HistoryStored,
     /// The dropping of changes that history has not stored (P9.5).
-    Dropped,
+    HistoryDropped,
     Addresses,
-    Raise,
+    RaiseLevel,
     /// The principal of the commands that follow in the entry.
-    By,
+    Principal,
 }
 
 impl Origin {
@@ -111,118 +111,118 @@ impl Origin {
         match self {
             Self::Open { .. }
             | Self::Fire { .. }
-            | Self::Lost { .. }
+            | Self::LeaseExpired { .. }
             | Self::TimeOut
             | Self::Begin
-            | Self::Edit { .. } => true,
+            | Self::Update { .. } => true,
             Self::Submit { .. }
-            | Self::Change { .. }
+            | Self::TaskMutation { .. }
             | Self::Delete { .. }
             | Self::Claim { .. }
-            | Self::Valve { .. }
-            | Self::Pass { .. }
+            | Self::QueueSettings { .. }
+            | Self::TokenGrant { .. }
             | Self::Settings { .. }
             | Self::Fault
             | Self::Report { .. }
             | Self::Register { .. }
             | Self::Retire { .. }
-            | Self::Heir
+            | Self::Superseded
             | Self::Save
-            | Self::Stored
-            | Self::Dropped
+            | Self::HistoryStored
+            | Self::HistoryDropped
             | Self::Addresses
-            | Self::Raise
-            | Self::By => false,
+            | Self::RaiseLevel
+            | Self::Principal => false,
         }
     }
 
-    pub fn promised(&self) -> Option<(InstanceId, u32)> {
+    pub fn reserved_slots(&self) -> Option<(InstanceId, u32)> {
         match self {
-            Self::Submit { open, .. } | Self::Fire { open, .. } | Self::Change { open, .. } => {
-                open.map(|instance| (instance, 1))
-            }
+            Self::Submit { open, .. }
+            | Self::Fire { open, .. }
+            | Self::TaskMutation { open, .. } => open.map(|instance| (instance, 1)),
             Self::Open { instance, slots } => Some((*instance, *slots)),
-            Self::Edit { .. }
+            Self::Update { .. }
             | Self::Delete { .. }
             | Self::Claim { .. }
-            | Self::Valve { .. }
-            | Self::Pass { .. }
+            | Self::QueueSettings { .. }
+            | Self::TokenGrant { .. }
             | Self::Settings { .. }
             | Self::Fault
             | Self::Report { .. }
-            | Self::Lost { .. }
+            | Self::LeaseExpired { .. }
             | Self::TimeOut
             | Self::Begin
             | Self::Register { .. }
             | Self::Retire { .. }
-            | Self::Heir
+            | Self::Superseded
             | Self::Save
-            | Self::Stored
-            | Self::Dropped
+            | Self::HistoryStored
+            | Self::HistoryDropped
             | Self::Addresses
-            | Self::Raise
-            | Self::By => None,
+            | Self::RaiseLevel
+            | Self::Principal => None,
         }
     }
 
     /// Whether the command may make a run ready without a reserved slot. While such a command is in
     /// flight, later runs get no reservation, or they would overtake that run (P2.2).
-    pub const fn is_loose(&self) -> bool {
+    pub const fn is_unreserved(&self) -> bool {
         match self {
-            Self::Submit { loose, .. } | Self::Fire { loose, .. } | Self::Change { loose, .. } => {
-                *loose
-            }
+            Self::Submit { unreserved, .. }
+            | Self::Fire { unreserved, .. }
+            | Self::TaskMutation { unreserved, .. } => *unreserved,
             // Runs that were held back may become ready.
-            Self::Valve { .. } | Self::Edit { .. } => true,
+            Self::QueueSettings { .. } | Self::Update { .. } => true,
             Self::Delete { .. }
             | Self::Claim { .. }
-            | Self::Pass { .. }
+            | Self::TokenGrant { .. }
             | Self::Settings { .. }
             | Self::Fault
             | Self::Report { .. }
             | Self::Open { .. }
-            | Self::Lost { .. }
+            | Self::LeaseExpired { .. }
             | Self::TimeOut
             | Self::Begin
             | Self::Register { .. }
             | Self::Retire { .. }
-            | Self::Heir
+            | Self::Superseded
             | Self::Save
-            | Self::Stored
-            | Self::Dropped
+            | Self::HistoryStored
+            | Self::HistoryDropped
             | Self::Addresses
-            | Self::Raise
-            | Self::By => false,
+            | Self::RaiseLevel
+            | Self::Principal => false,
         }
     }
 
     /// The client that waits for this one command. A submit's client waits for several.
     pub(super) const fn ticket(&self) -> Option<Ticket> {
         match self {
-            Self::Change { ticket, .. }
-            | Self::Edit { ticket, .. }
+            Self::TaskMutation { ticket, .. }
+            | Self::Update { ticket, .. }
             | Self::Delete { ticket, .. }
             | Self::Claim { ticket }
-            | Self::Valve { ticket, .. }
+            | Self::QueueSettings { ticket, .. }
             | Self::Settings { ticket }
-            | Self::Pass { ticket, .. } => Some(*ticket),
+            | Self::TokenGrant { ticket, .. } => Some(*ticket),
             Self::Submit { .. }
             | Self::Report { .. }
             | Self::Open { .. }
             | Self::Fire { .. }
-            | Self::Lost { .. }
+            | Self::LeaseExpired { .. }
             | Self::TimeOut
             | Self::Begin
             | Self::Save
             | Self::Register { .. }
             | Self::Retire { .. }
-            | Self::Heir
-            | Self::Stored
-            | Self::Dropped
+            | Self::Superseded
+            | Self::HistoryStored
+            | Self::HistoryDropped
             | Self::Fault
             | Self::Addresses
-            | Self::Raise
-            | Self::By => None,
+            | Self::RaiseLevel
+            | Self::Principal => None,
         }
     }
 }

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::draft::Draft;
+use super::draft::EntryDraft;
 use super::origin::Origin;
 use crate::time::{Instant, Timestamp};
 
@@ -18,7 +18,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     /// Entries that Raft has not accepted yet, oldest first.
-    queued: VecDeque<Draft>,
+    queued: VecDeque<EntryDraft>,
     /// Entries that are proposed but not applied, in log order.
     in_flight: VecDeque<InFlight>,
     bytes: usize,
@@ -41,12 +41,12 @@ pub(super) struct InFlight {
 }
 
 impl Pipeline {
-    pub(super) fn enqueue(&mut self, drafts: Vec<Draft>) {
+    pub(super) fn enqueue(&mut self, drafts: Vec<EntryDraft>) {
         for draft in drafts {
             self.bytes += draft.data.len();
             for origin in &draft.origins {
                 self.planning += u32::from(origin.is_planning());
-                self.unreserved += u32::from(origin.is_loose());
+                self.unreserved += u32::from(origin.is_unreserved());
             }
             self.queued.push_back(draft);
         }
@@ -57,7 +57,7 @@ impl Pipeline {
     }
 
     pub(super) fn on_proposed(&mut self, term: u64, index: u64) {
-        let Some(Draft { data, origins, at }) = self.queued.pop_front() else { return };
+        let Some(EntryDraft { data, origins, at }) = self.queued.pop_front() else { return };
         self.in_flight.push_back(InFlight { term, index, at, origins, bytes: data.len() });
     }
 
@@ -67,7 +67,7 @@ impl Pipeline {
         self.bytes -= entry.bytes;
         for origin in &entry.origins {
             self.planning -= u32::from(origin.is_planning());
-            self.unreserved -= u32::from(origin.is_loose());
+            self.unreserved -= u32::from(origin.is_unreserved());
         }
         Some(entry)
     }

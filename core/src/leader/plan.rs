@@ -7,20 +7,20 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::callers::admission::Asked;
-use super::callers::later::Staged;
-use super::callers::{intake, replies};
 use super::origin::Origin;
+use super::requests::admission::PendingMutation;
+use super::requests::deferred::PendingTask;
+use super::requests::{intake, replies};
 use super::{Leader, firing};
-use crate::effect::{Effect, Note};
+use crate::effect::{Effect, LogEvent};
 use crate::id::InstanceId;
 use crate::machine::Outbox;
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
 use crate::spec::schedule::searches;
 use crate::spec::{NewTask, Profile, Schedule};
 use crate::state::view::TaskStatus;
-use crate::state::{Command, Create, DueHand, DueSchedule, Start, State};
+use crate::state::{Command, Create, DueBackfill, DueSchedule, Start, State};
 use crate::time::{Now, Timestamp};
 
 /// The most fire times in one planning entry.
@@ -38,16 +38,20 @@ impl Leader {
         &mut self,
         now: Now,
         state: &State,
-        unknown: &mut Vec<Asked>,
+        unknown: &mut Vec<PendingMutation>,
         out: &mut Outbox<Effect>,
     ) {
         // Entries that Raft has not accepted yet go first.
         if !self.awake || self.pipeline.has_queued() {
             return;
         }
-        let at = self.stamp.read(now);
-        let newest = self.terms.member.levels.to;
-        self.drafts.at_level(if Bug::FeatureLevelIgnored.is_on() { newest } else { state.level() });
+        let at = self.clock.read(now);
+        let newest = self.config.member.levels.max;
+        self.drafts.set_level(if Bug::FeatureLevelIgnored.is_on() {
+            newest
+        } else {
+            state.level()
+        });
         self.roster.plan_level(at, state, &mut self.drafts);
         self.workers.plan(now.mono, at, state, &mut self.drafts);
         self.roster.plan_addresses(at, state, &mut self.drafts);
@@ -55,21 +59,27 @@ impl Leader {
         // applied, and a stream of updates would otherwise block planning.
         let may_edit = !self.pipeline.has_planning();
         self.dispatcher.begin_plan(now.mono, at, state, self.workers.sessions_mut());
-        self.plan_own(now, at, state, out);
-        self.plan_changes((at, may_edit), state, unknown, out);
+        self.plan_planning_entry(now, at, state, out);
+        self.plan_mutations((at, may_edit), state, unknown, out);
         self.plan_creates(at, state, out);
-        self.drafts.speak_for(None);
-        self.history.plan(at, state, &self.terms, &mut self.drafts, out);
+        self.drafts.set_principal(None);
+        self.history.plan(at, state, &self.config, &mut self.drafts, out);
         self.faults.plan(at, &mut self.drafts);
         self.wake_due(at, state);
         self.pipeline.enqueue(self.drafts.finish());
         if self.pipeline.has_queued() {
-            self.stamp.take(now);
+            self.clock.take(now);
         }
     }
 
     /// Drafts the planning entry: expired leases, run timeouts, starts and fire times (P2.3).
-    fn plan_own(&mut self, now: Now, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
+    fn plan_planning_entry(
+        &mut self,
+        now: Now,
+        at: Timestamp,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
         if self.pipeline.is_suspended() {
             self.dispatcher.withhold_all();
             return;
@@ -83,53 +93,55 @@ impl Leader {
         self.workers.plan_due(now.mono, at, state, &mut self.drafts, out);
         self.dispatcher.plan(now.mono, at, state, &mut self.workers, &mut self.drafts);
         self.plan_fires(at, state, out);
-        self.plan_hands(at, state);
+        self.plan_backfills(at, state);
         for moved in self.firing.verify(state, at) {
-            let origin = Origin::Fire { open: None, loose: false };
+            let origin = Origin::Fire { open: None, unreserved: false };
             self.drafts.push(at, &Command::Reschedule(moved), origin);
         }
     }
 
     fn plan_fires(&mut self, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
         let firing = &self.firing;
-        let due = state.due_schedules(at, FIRES_MAX, |task| !firing.leaves(task.serial));
+        let due = state.due_schedules(at, FIRES_MAX, |task| !firing.is_blocked(task.serial));
         if due.is_empty() || (Bug::FloodDelaysFires.is_on() && self.pipeline.has_in_flight()) {
             return;
         }
-        let mut asked = 0;
+        let mut searched = 0;
         // `apply` refuses a fire time after the entry's timestamp.
-        self.drafts.cut_before(at);
-        self.firing.rest();
+        self.drafts.close_if_before(at);
+        self.firing.reset_budget();
         for schedule in due {
-            if self.firing.is_spent() {
+            if self.firing.is_over_budget() {
                 break;
             }
             if let Some(command) = self.firing.correct(schedule.task, state, at) {
-                self.drafts.push(at, &command, Origin::Fire { open: None, loose: false });
+                self.drafts.push(at, &command, Origin::Fire { open: None, unreserved: false });
                 continue;
             }
             let Some(mut fire) = self.firing.fire(&schedule, at) else {
-                out.push(Effect::Note(unknown_calendar(&schedule, state)));
+                out.push(Effect::Note(unknown_time_zone_warning(&schedule, state)));
                 continue;
             };
             if schedule.recurrence.overlap.replaces() {
-                self.drafts.reaches(state.unfinished_runs(schedule.task));
+                self.drafts.reserve_records(state.unfinished_runs(schedule.task));
             }
             // A run that `apply` will skip or buffer because of overlap gets no slot.
             if fire.skip.is_none()
                 && schedule.starts
                 && let Some(profile) = state.profile_of(schedule.task)
             {
-                fire.open = self.slot_for_new(profile, state);
+                fire.open = self.reserve_for_new_run(profile, state);
             }
             let open = fire.open;
-            let free = state.class_of(schedule.task).is_none_or(|(queue, _)| is_free(queue, state));
-            let loose = open.is_none() && free;
+            let free = state
+                .class_of(schedule.task)
+                .is_none_or(|(queue, _)| is_unrestricted(queue, state));
+            let unreserved = open.is_none() && free;
             // Fire times missed during a pause are counted however recent they are.
             let late = schedule.skips_through.map_or(at.since(fire.fire_time), |_| Duration::MAX);
-            asked += searches(&schedule.recurrence, late, fire.also_missed);
-            self.drafts.push(at, &Command::Fire(fire), Origin::Fire { open, loose });
-            if asked > SEARCHES_MAX {
+            searched += searches(&schedule.recurrence, late, fire.also_missed);
+            self.drafts.push(at, &Command::Fire(fire), Origin::Fire { open, unreserved });
+            if searched > SEARCHES_MAX {
                 // The remaining schedules are still due in the next turn.
                 break;
             }
@@ -137,37 +149,45 @@ impl Leader {
     }
 
     /// The backfills that can advance. P9.5: they wait while the history backlog is full.
-    pub(super) fn hands<'s>(&self, state: &'s State) -> impl Iterator<Item = DueHand<'s>> {
-        let full = intake::is_full_of_history(state, self.terms.outbox_bytes_max);
-        let leaves = |hand: &DueHand<'_>| self.firing.leaves(hand.task.serial);
-        state.due_hands().filter(move |hand| !full && !leaves(hand))
+    pub(super) fn due_backfills<'s>(
+        &self,
+        state: &'s State,
+    ) -> impl Iterator<Item = DueBackfill<'s>> {
+        let full = intake::is_history_backlog_full(state, self.config.outbox_bytes_max);
+        let is_blocked = |backfill: &DueBackfill<'_>| self.firing.is_blocked(backfill.task.serial);
+        state.due_backfills().filter(move |backfill| !full && !is_blocked(backfill))
     }
 
-    fn plan_hands(&mut self, at: Timestamp, state: &State) {
-        let hands: Vec<DueHand<'_>> = self.hands(state).take(FIRES_MAX).collect();
-        let mut asked = 0;
-        self.firing.rest();
-        for hand in hands {
-            if asked > SEARCHES_MAX || self.firing.is_spent() {
+    fn plan_backfills(&mut self, at: Timestamp, state: &State) {
+        let backfills: Vec<DueBackfill<'_>> = self.due_backfills(state).take(FIRES_MAX).collect();
+        let mut searched = 0;
+        self.firing.reset_budget();
+        for backfill in backfills {
+            if searched > SEARCHES_MAX || self.firing.is_over_budget() {
                 break;
             }
-            asked += searches(hand.recurrence, Duration::ZERO, 0);
-            let Some(mut fire) = self.firing.fire_again(&hand) else { continue };
-            let profile = state.profile_of(hand.task);
-            fire.open = profile.and_then(|profile| self.slot_for_new(profile, state));
+            searched += searches(backfill.recurrence, Duration::ZERO, 0);
+            let Some(mut fire) = self.firing.fire_backfill(&backfill) else { continue };
+            let profile = state.profile_of(backfill.task);
+            fire.open = profile.and_then(|profile| self.reserve_for_new_run(profile, state));
             let open = fire.open;
-            let loose = open.is_none() && profile.is_none_or(|it| is_free(&it.queue, state));
-            self.drafts.push(at, &Command::Fire(fire), Origin::Fire { open, loose });
+            let unreserved =
+                open.is_none() && profile.is_none_or(|it| is_unrestricted(&it.queue, state));
+            self.drafts.push(at, &Command::Fire(fire), Origin::Fire { open, unreserved });
         }
     }
 
     /// Reserves a slot for a run that the next command creates, provided that no ready run, and no
     /// run that becomes ready before it, could use the slot (P2.2).
-    pub(super) fn slot_for_new(&mut self, profile: &Profile, state: &State) -> Option<InstanceId> {
+    pub(super) fn reserve_for_new_run(
+        &mut self,
+        profile: &Profile,
+        state: &State,
+    ) -> Option<InstanceId> {
         // In a limited queue, a new run would overtake a queued one.
         if self.pipeline.has_unreserved()
             || self.drafts.has_unreserved()
-            || !is_free(&profile.queue, state)
+            || !is_unrestricted(&profile.queue, state)
             || !profile.is_plain()
         {
             return None;
@@ -177,46 +197,62 @@ impl Leader {
 
     fn plan_creates(&mut self, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
         while let Some(staged) = self.admission.pop() {
-            let Staged { call, place, task, retry, by } = staged;
+            let PendingTask { submit, position, task, retry: is_resend, by } = staged;
             if let Err(why) = replies::check_level(&task.profile, state) {
-                if let Some((ticket, reply)) = self.admission.answer(call, place, Err(why)) {
-                    out.push(Effect::Answer { ticket, reply });
+                if let Some((ticket, reply)) =
+                    self.admission.record_result(submit, position, Err(why))
+                {
+                    out.push(Effect::Reply { ticket, reply });
                 }
                 continue;
             }
-            self.drafts.speak_for(by);
-            let (start, status, due) = self.start(&task, at);
+            self.drafts.set_principal(by);
+            let (start, status, due) = self.initial_status(&task, at);
             let open = (status == TaskStatus::Ready)
-                .then(|| self.slot_for_new(&task.profile, state))
+                .then(|| self.reserve_for_new_run(&task.profile, state))
                 .flatten();
-            let NewTask { id, name, payload, priority, profile, recalled, trace, schedule: _ } =
-                task;
+            let NewTask {
+                id,
+                name,
+                payload,
+                priority,
+                profile,
+                archived_upstreams,
+                trace,
+                schedule: _,
+            } = task;
             let create = Create {
                 id: &id,
                 name: &name,
                 payload: &payload,
                 profile: 0,
                 priority,
-                retry,
+                is_resend,
                 start,
                 open,
-                recalled,
+                archived_upstreams,
                 // Dropped instead of refused: tracing must not fail submits during an upgrade.
-                trace: if state.level() >= SECOND { trace.as_stored() } else { "" },
+                trace: if state.level() >= LEVEL_2 { trace.as_stored() } else { "" },
             };
             // A run that its own queue holds back delays no others. The id moves into the origin
             // after it is encoded.
-            let loose =
-                status == TaskStatus::Ready && open.is_none() && is_free(&profile.queue, state);
+            let unreserved = status == TaskStatus::Ready
+                && open.is_none()
+                && is_unrestricted(&profile.queue, state);
             let id_later = Box::default();
-            let origin = Origin::Submit { id: id_later, call, place, status, due, open, loose };
+            let origin =
+                Origin::Submit { id: id_later, submit, position, status, due, open, unreserved };
 
             self.drafts.create(at, &profile, create, origin);
-            self.drafts.name_last(id);
+            self.drafts.set_last_id(id);
         }
     }
 
-    fn start(&mut self, task: &NewTask, at: Timestamp) -> (Start, TaskStatus, Option<Timestamp>) {
+    fn initial_status(
+        &mut self,
+        task: &NewTask,
+        at: Timestamp,
+    ) -> (Start, TaskStatus, Option<Timestamp>) {
         match &task.schedule {
             Schedule::Now => (Start::Ready, TaskStatus::Ready, None),
             // A past due time stays in the spec, so that a repeated submit is recognized as the
@@ -242,23 +278,23 @@ impl Leader {
             && !self.pipeline.has_in_flight()
             && self.pipeline.backoff_until().is_none()
         {
-            self.drafts.touch(at);
+            self.drafts.ensure_entry(at);
         }
     }
 }
 
 /// Whether the queue is neither paused nor limited, so that only free slots decide when runs start.
-fn is_free(queue: &str, state: &State) -> bool {
-    state.room_in(queue) == u32::MAX
+fn is_unrestricted(queue: &str, state: &State) -> bool {
+    state.capacity_of(queue) == u32::MAX
 }
 
 /// The warning for a schedule with an unknown time zone. It is logged once per term.
-fn unknown_calendar(due: &DueSchedule, state: &State) -> Note {
+fn unknown_time_zone_warning(due: &DueSchedule, state: &State) -> LogEvent {
     let id = state.task_view(due.task).map(|view| view.id).unwrap_or_default();
     let text = alloc::format!(
         "task {id} was due at {} but cannot fire: {}",
         due.fire_time,
         firing::unknown(&due.recurrence.rule)
     );
-    Note::Warning { text }
+    LogEvent::Warning { text }
 }

@@ -7,7 +7,7 @@ use super::draft::Drafts;
 use super::origin::Origin;
 use crate::id::NodeId;
 use crate::limits;
-use crate::member::{self, Member};
+use crate::member::{self, NodeInfo};
 use crate::state::{Command, RaiseLevel, State};
 use crate::time::Timestamp;
 
@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     members: Vec<NodeId>,
-    announcements: BTreeMap<NodeId, Member>,
+    announcements: BTreeMap<NodeId, NodeInfo>,
     /// A `RaiseLevel` command is in flight.
     raising: bool,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Roster {
 impl Roster {
     /// Records a node's addresses and feature levels. The node repeats them until they are
     /// replicated (P3.6).
-    pub(crate) fn announced(&mut self, node: NodeId, member: Member) {
+    pub(crate) fn on_announcement(&mut self, node: NodeId, member: NodeInfo) {
         let fits = member.grpc.len().max(member.http.len()) <= limits::ADDRESS_BYTES_MAX;
         if fits && !member.grpc.is_empty() {
             self.announcements.insert(node, member);
@@ -31,9 +31,9 @@ impl Roster {
     }
 
     /// Updates the member list, and clears the addresses of removed nodes (P13.4).
-    pub(crate) fn know_members(&mut self, members: Vec<NodeId>, state: &State) {
+    pub(crate) fn set_members(&mut self, members: Vec<NodeId>, state: &State) {
         let gone = state.members().filter(|id| !members.contains(id));
-        self.announcements.extend(gone.map(|id| (id, Member::default())));
+        self.announcements.extend(gone.map(|id| (id, NodeInfo::default())));
         self.members = members;
     }
 
@@ -46,7 +46,7 @@ impl Roster {
             self.raising = true;
             let (release, members) = (member::release(to), self.members.clone());
             let command = Command::RaiseLevel(RaiseLevel { to, release, members });
-            drafts.push(at, &command, Origin::Raise);
+            drafts.push(at, &command, Origin::RaiseLevel);
         }
     }
 
@@ -60,7 +60,7 @@ impl Roster {
             if known.map_or(member.grpc.is_empty(), |known| *known == member) {
                 continue;
             }
-            let Member { grpc, http, levels } = &member;
+            let NodeInfo { grpc, http, levels } = &member;
             let command = Command::SetAddresses { node, grpc, http, levels: *levels };
             drafts.push(at, &command, Origin::Addresses);
         }

@@ -4,11 +4,11 @@
 use alloc::boxed::Box;
 
 use super::Leader;
-use super::callers::replies::{accepted, not_set, refused};
 use super::origin::Origin;
 use super::pipeline::InFlight;
-use crate::ask::{Rejection, Reply};
-use crate::effect::{Effect, Note};
+use super::requests::replies::{accepted, refused, rejection_if_refused};
+use crate::api::{Rejection, Reply};
+use crate::effect::{Effect, LogEvent};
 use crate::id::{Serial, Ticket};
 use crate::limits;
 use crate::machine::Outbox;
@@ -18,7 +18,7 @@ use crate::time::{Now, Timestamp};
 
 impl Leader {
     /// Handles an applied entry and its `changes`. Entries in flight up to `index` are settled.
-    pub fn applied(
+    pub fn on_applied(
         &mut self,
         now: Now,
         (term, index): (u64, u64),
@@ -31,11 +31,11 @@ impl Leader {
             for finished in &changes.finished {
                 self.workers.on_run_finished(finished.target, out);
                 if finished.status == TaskStatus::Failed {
-                    self.failures.tell(now.mono, finished.target, state, out);
+                    self.failures.log(now.mono, finished.target, state, out);
                 }
             }
         }
-        self.admission.rest();
+        self.admission.reset_budget();
         while let Some(entry) = self.pipeline.pop_applied(index) {
             self.settle_entry(now, entry, (term, index), state, changes, out);
         }
@@ -53,14 +53,14 @@ impl Leader {
         let ours = entry.index == index && entry.term == term;
         let mut answers = changes.answers.iter();
         for origin in entry.origins {
-            if let Some((instance, slots)) = origin.promised() {
-                self.workers.sessions_mut().unpromise(instance, slots);
+            if let Some((instance, slots)) = origin.reserved_slots() {
+                self.workers.sessions_mut().release(instance, slots);
             }
             // An entry is lost if its index was applied with another term (P3.6). An entry that
             // `apply` refused as a whole has no results, and is treated as lost too.
             match answers.next().filter(|_| ours) {
                 Some(answer) => self.settle(now, origin, *answer, entry.at, state, out),
-                None => self.lost(origin, &Rejection::NoLeader, out),
+                None => self.settle_lost(origin, &Rejection::NoLeader, out),
             }
         }
     }
@@ -74,15 +74,17 @@ impl Leader {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        self.hold_after(now, &origin, answer);
+        self.back_off_if_refused(now, &origin, answer);
         match origin {
-            Origin::Submit { id, call, place, status, due, open: _, loose: _ } => {
+            Origin::Submit { id, submit, position, status, due, open: _, unreserved: _ } => {
                 let answer = accepted(&id, answer, at, (status, due), state);
-                if let Some((ticket, reply)) = self.admission.answer(call, place, answer) {
-                    out.push(Effect::Answer { ticket, reply });
+                if let Some((ticket, reply)) =
+                    self.admission.record_result(submit, position, answer)
+                {
+                    out.push(Effect::Reply { ticket, reply });
                 }
             }
-            Origin::Edit { ticket, id, serial } => {
+            Origin::Update { ticket, id, serial } => {
                 match state.find(&id).filter(|task| task.serial != serial) {
                     // The task was deleted and created again after the update, so this one was not
                     // updated.
@@ -90,43 +92,48 @@ impl Leader {
                         let is = state.revision_of(other);
                         out.push(Effect::reject(ticket, Rejection::Revision { is }));
                     }
-                    None => self.settle_change(ticket, &id, None, answer, state, out),
+                    None => self.settle_mutation(ticket, &id, None, answer, state, out),
                 }
             }
-            Origin::Change { ticket, id, was, .. } => {
-                self.settle_change(ticket, &id, was, answer, state, out);
+            Origin::TaskMutation { ticket, id, was, .. } => {
+                self.settle_mutation(ticket, &id, was, answer, state, out);
             }
             Origin::Delete { ticket, was } => {
-                self.firing.look_again(Serial(was.serial));
-                let reply = Self::deleted(was, answer, state);
-                out.push(Effect::Answer { ticket, reply });
+                self.firing.unblock(Serial(was.serial));
+                let reply = Self::delete_reply(was, answer, state);
+                out.push(Effect::Reply { ticket, reply });
             }
             Origin::Claim { ticket } => {
                 let reply = if let Applied::Refused(refusal) = answer {
                     refused("", refusal, None, state)
                 } else {
-                    Reply::Claimed { before: matches!(answer, Applied::Repeated { .. }) }
+                    Reply::Claimed { repeated: matches!(answer, Applied::Repeated { .. }) }
                 };
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::Reply { ticket, reply });
             }
-            Origin::Valve { ticket, queue } => {
-                let most = match crate::namespace::of(&queue) {
-                    "" => (limits::QUEUES_SET_MAX, "queues with settings"),
+            Origin::QueueSettings { ticket, queue } => {
+                let limit = match crate::namespace::of(&queue) {
+                    "" => (limits::QUEUES_LIMITED_MAX, "queues with settings"),
                     _ => (
-                        limits::QUEUES_OF_NAMESPACE_MAX,
+                        limits::QUEUES_PER_NAMESPACE_MAX,
                         "queues with settings per namespace (or 10 times that over all \
                          namespaces)",
                     ),
                 };
-                let reply = not_set(answer, &queue, most, state)
+                let reply = rejection_if_refused(answer, &queue, limit, state)
                     .unwrap_or_else(|| Reply::Queues(alloc::vec![state.queue(&queue)]));
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::Reply { ticket, reply });
             }
-            Origin::Pass { ticket, name } => {
+            Origin::TokenGrant { ticket, name } => {
                 let (index, changes) = (state.applied_index(), state.changes());
-                let reply = not_set(answer, &name, (limits::PASSES_MAX, "access tokens"), state)
-                    .unwrap_or(Reply::Applied { index, changes });
-                out.push(Effect::Answer { ticket, reply });
+                let reply = rejection_if_refused(
+                    answer,
+                    &name,
+                    (limits::GRANTS_MAX, "access tokens"),
+                    state,
+                )
+                .unwrap_or(Reply::Applied { index, changes });
+                out.push(Effect::Reply { ticket, reply });
             }
             Origin::Settings { ticket } => {
                 let reply = if let Applied::Refused(refusal) = answer {
@@ -134,19 +141,19 @@ impl Leader {
                 } else {
                     Reply::settings(state)
                 };
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::Reply { ticket, reply });
             }
             // P7.2: the result is committed or stale. Either way the worker can forget it.
             Origin::Report { session, token } => {
                 if matches!(answer, Applied::Refused(_)) {
-                    out.push(Effect::Note(Note::Fenced { token }));
+                    out.push(Effect::Note(LogEvent::Fenced { token }));
                 }
                 self.workers.sessions_mut().send_ack(session, token);
             }
             Origin::Register { instance } => {
-                self.workers.registered(now, instance, answer, state, out);
+                self.workers.on_registered(now, instance, answer, state, out);
             }
-            Origin::Stored => {
+            Origin::HistoryStored => {
                 if matches!(answer, Applied::Refused(_)) {
                     self.history.on_refused(now.mono, state, out);
                 }
@@ -159,25 +166,25 @@ impl Leader {
             // The worker may have reconnected while this was in flight, when it was still
             // registered.
             Origin::Retire { instance } => {
-                if self.workers.sessions().of(instance).is_some() {
+                if self.workers.sessions().id_of(instance).is_some() {
                     self.workers.register(instance);
                 }
             }
-            Origin::Raise => self.roster.on_raise_settled(),
+            Origin::RaiseLevel => self.roster.on_raise_settled(),
             Origin::Fire { .. }
-            | Origin::Lost { .. }
+            | Origin::LeaseExpired { .. }
             | Origin::TimeOut
             | Origin::Begin
-            | Origin::Heir
+            | Origin::Superseded
             | Origin::Save
-            | Origin::Dropped
+            | Origin::HistoryDropped
             | Origin::Fault
             | Origin::Addresses
-            | Origin::By => {}
+            | Origin::Principal => {}
         }
     }
 
-    fn settle_change(
+    fn settle_mutation(
         &mut self,
         ticket: Ticket,
         id: &str,
@@ -190,24 +197,24 @@ impl Leader {
         if !matches!(answer, Applied::Refused(_))
             && let Some(task) = state.find(id)
         {
-            self.firing.look_again(task.serial);
+            self.firing.unblock(task.serial);
         }
-        let reply = self.changed(id, was, answer, state);
-        out.push(Effect::Answer { ticket, reply });
+        let reply = self.mutation_reply(id, was, answer, state);
+        out.push(Effect::Reply { ticket, reply });
     }
 
     /// Backs off after a planning command was refused for a lasting reason, so that an idle cluster
     /// does not spin (B4). A command that was merely out of date is planned again immediately.
-    fn hold_after(&mut self, now: Now, origin: &Origin, answer: Applied) {
+    fn back_off_if_refused(&mut self, now: Now, origin: &Origin, answer: Applied) {
         let Applied::Refused(why) = answer else { return };
-        let passing = match why {
+        let transient = match why {
             Refusal::NotFound
             | Refusal::Stale
             | Refusal::StaleToken
             | Refusal::Terminal
             | Refusal::Paused
-            | Refusal::Revision
-            | Refusal::Begun => true,
+            | Refusal::RevisionMismatch
+            | Refusal::AlreadyStarted => true,
             Refusal::IdConflict
             | Refusal::Running
             | Refusal::UnknownInstance
@@ -215,59 +222,60 @@ impl Leader {
             | Refusal::RequestReused
             | Refusal::Full
             | Refusal::NamespaceFull
-            | Refusal::PayloadsKept
+            | Refusal::RetainedPayloadsFull
             | Refusal::OwnPayload
-            | Refusal::OtherKind
+            | Refusal::TypeOrQueueChanged
             | Refusal::Backfilling
             | Refusal::Forgotten
             | Refusal::Deleted
             | Refusal::Forbidden
             | Refusal::UpstreamUnknown
-            | Refusal::Awaited
-            | Refusal::OtherUpstreams
-            | Refusal::Step
+            | Refusal::TooManyDependents
+            | Refusal::UpstreamsChanged
+            | Refusal::IsStep
             | Refusal::Malformed => false,
         };
         // The client, not the leader, retries a refused update.
-        if origin.is_planning() && !passing && !matches!(origin, Origin::Edit { .. }) {
+        if origin.is_planning() && !transient && !matches!(origin, Origin::Update { .. }) {
             self.pipeline.back_off(now.mono);
         }
     }
 
-    fn lost(&mut self, origin: Origin, why: &Rejection, out: &mut Outbox<Effect>) {
+    fn settle_lost(&mut self, origin: Origin, why: &Rejection, out: &mut Outbox<Effect>) {
         match origin {
-            Origin::Submit { call, place, .. } => {
-                if let Some((ticket, reply)) = self.admission.answer(call, place, Err(why.clone()))
+            Origin::Submit { submit, position, .. } => {
+                if let Some((ticket, reply)) =
+                    self.admission.record_result(submit, position, Err(why.clone()))
                 {
-                    out.push(Effect::Answer { ticket, reply });
+                    out.push(Effect::Reply { ticket, reply });
                 }
             }
-            Origin::Change { ticket, .. }
-            | Origin::Edit { ticket, .. }
+            Origin::TaskMutation { ticket, .. }
+            | Origin::Update { ticket, .. }
             | Origin::Delete { ticket, .. }
             | Origin::Claim { ticket }
-            | Origin::Valve { ticket, .. }
+            | Origin::QueueSettings { ticket, .. }
             | Origin::Settings { ticket }
-            | Origin::Pass { ticket, .. } => {
+            | Origin::TokenGrant { ticket, .. } => {
                 out.push(Effect::reject(ticket, why.clone()));
             }
 
             Origin::Report { session, token } => self.workers.on_report_lost(session, token, out),
-            Origin::Lost { token } => self.workers.on_close_lost(token),
+            Origin::LeaseExpired { token } => self.workers.on_close_lost(token),
             Origin::Register { instance } => self.workers.register(instance),
-            Origin::Raise => self.roster.on_raise_settled(),
+            Origin::RaiseLevel => self.roster.on_raise_settled(),
             Origin::Open { .. }
             | Origin::Fire { .. }
             | Origin::TimeOut
             | Origin::Begin
-            | Origin::Heir
+            | Origin::Superseded
             | Origin::Save
             | Origin::Retire { .. }
-            | Origin::Stored
-            | Origin::Dropped
+            | Origin::HistoryStored
+            | Origin::HistoryDropped
             | Origin::Fault
             | Origin::Addresses
-            | Origin::By => {}
+            | Origin::Principal => {}
         }
     }
 }

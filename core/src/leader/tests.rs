@@ -4,17 +4,17 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::callers::replies::refused;
-use super::{Leader, Terms};
-use crate::ask::{Rejection, Reply};
-use crate::effect::{Effect, Note};
+use super::requests::replies::refused;
+use super::{Leader, LeaderConfig};
+use crate::api::{Rejection, Reply};
+use crate::effect::{Effect, LogEvent};
 use crate::id::{ClusterId, IndexKey, InstanceId, NodeId, Token};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::Member;
+use crate::member::NodeInfo;
 use crate::spec::{
-    About, AttemptOutcome, Backoff, Details, DstFold, DstGap, Misfire, Overlap, Profile,
-    Recurrence, Retry, Rule,
+    AttemptOutcome, Backoff, DstFold, DstGap, Misfire, Overlap, Profile, Recurrence,
+    RecurrenceRule, RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 use crate::state::command::entry::{EntryBuilder, EntryRef};
 use crate::state::view::WaitCode;
@@ -34,7 +34,7 @@ pub(super) fn profile() -> Profile {
     Profile {
         kind: "exec".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 0,
             backoff: Backoff::Fixed,
             backoff_base_ms: 0,
@@ -44,7 +44,7 @@ pub(super) fn profile() -> Profile {
         run_timeout_ms: 3_600_000,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     }
 }
@@ -56,10 +56,10 @@ pub(super) fn create(id: &str, open: Option<InstanceId>) -> Create<'_> {
         payload: b"",
         profile: 0,
         priority: 5,
-        retry: false,
+        is_resend: false,
         start: Start::Ready,
         open,
-        recalled: Vec::new(),
+        archived_upstreams: Vec::new(),
         trace: "",
     }
 }
@@ -87,15 +87,15 @@ pub(crate) fn one_attempt() -> State {
 }
 
 pub(super) fn leading(state: &State) -> Leader {
-    let terms = Terms {
+    let terms = LeaderConfig {
         cluster: ClusterId(1),
         node: NodeId(1),
-        member: Member::default(),
+        member: NodeInfo::default(),
         heartbeat: TTL / 5,
         inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
-        handout_bytes_max: crate::limits::HANDOUT_BYTES_MAX,
+        delivery_bytes_max: crate::limits::ASSIGNMENT_BYTES_PER_TURN_MAX,
         outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
-        ended_kept: 10,
+        finished_kept: 10,
     };
     let mut leader = Leader::new(terms, 2, at(0));
     leader.wake(at(0), state, &mut Outbox::new());
@@ -103,13 +103,13 @@ pub(super) fn leading(state: &State) -> Leader {
 }
 
 /// Plans a turn and returns the outcomes of the attempts that it closes.
-fn ended(leader: &mut Leader, now: Now, state: &State) -> Vec<(Token, AttemptOutcome)> {
+fn planned_closes(leader: &mut Leader, now: Now, state: &State) -> Vec<(Token, AttemptOutcome)> {
     leader.plan(now, state, &mut Vec::new(), &mut Outbox::new());
     let mut ended = Vec::new();
     let mut index = 1;
     while let Some(data) = leader.next_proposal() {
         index += 1;
-        leader.proposed(2, index);
+        leader.on_proposed(2, index);
         let entry = EntryRef::parse(&data).expect("it was just written");
         for command in entry.commands() {
             if let Command::Close(close) = command.expect("it was just written") {
@@ -124,21 +124,27 @@ fn ended(leader: &mut Leader, now: Now, state: &State) -> Vec<(Token, AttemptOut
 fn split_leader_ends_no_lease_until_a_majority_agrees() {
     let state = one_attempt();
     let mut leader = leading(&state);
-    leader.stand_still(true);
-    assert_eq!(ended(&mut leader, at(60), &state), []);
-    leader.stand_still(false);
-    assert_eq!(ended(&mut leader, at(61), &state), [(Token(1), AttemptOutcome::Lost)]);
+    leader.set_suspended(true);
+    assert_eq!(planned_closes(&mut leader, at(60), &state), []);
+    leader.set_suspended(false);
+    assert_eq!(planned_closes(&mut leader, at(61), &state), [(Token(1), AttemptOutcome::Lost)]);
 }
 
 /// A schedule with `rule` and the misfire policy `FireOnce`.
-pub(super) fn by(rule: Rule) -> Recurrence {
+pub(super) fn schedule_with(rule: RecurrenceRule) -> Recurrence {
     let (misfire, overlap) = (Misfire::FireOnce, Overlap::Skip);
-    Recurrence { rule, misfire, catch_up_ms: 86_400_000, overlap, details: Details::default() }
+    Recurrence {
+        rule,
+        misfire,
+        catch_up_ms: 86_400_000,
+        overlap,
+        details: ScheduleDetails::default(),
+    }
 }
 
 /// Two schedules that are due at second 20. The first has an unknown time zone.
 pub(super) fn two_schedules() -> State {
-    let cron = |zone: &str| Rule::Cron {
+    let cron = |zone: &str| RecurrenceRule::Cron {
         expr: "0 0 1 1 *".into(),
         zone: zone.into(),
         gap: DstGap::Auto,
@@ -147,7 +153,7 @@ pub(super) fn two_schedules() -> State {
     let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
     entry.intern(&profile());
     for (id, zone, next) in [("far", "Mars/Phobos", 1_018), ("near", "UTC", 1_019)] {
-        let recurrence = Box::new(by(cron(zone)));
+        let recurrence = Box::new(schedule_with(cron(zone)));
         let next = Some(Timestamp::from_seconds(next));
         let start = Start::Recurring { recurrence, next };
         entry.push(&Command::Create(Create { start, ..create(id, None) }));
@@ -177,21 +183,21 @@ fn schedule_with_unknown_time_zone_waits_and_is_reported() {
     let told: Vec<_> = out
         .drain()
         .filter_map(|effect| match effect {
-            Effect::Note(Note::Warning { text }) => Some(text),
+            Effect::Note(LogEvent::Warning { text }) => Some(text),
             _ => None,
         })
         .collect();
     assert!(told.len() == 1 && told[0].contains("far") && told[0].contains("Mars/Phobos"));
     let wait = leader.task_view(far, &state).and_then(|view| view.wait).expect("a reason");
     assert_eq!(wait.code, WaitCode::UnknownCalendar);
-    assert_eq!(leader.schedules_left(), 1);
+    assert_eq!(leader.blocked_schedules(), 1);
 
     // The schedule stays due, but does not make the leader spin (B4).
-    leader.proposed(2, 2);
+    leader.on_proposed(2, 2);
     let mut state = state;
     let mut changes = Changes::default();
     state.apply(2, &data, &mut changes).expect("the level is supported");
-    leader.applied(at(20), (2, 2), &state, &changes, &mut out);
+    leader.on_applied(at(20), (2, 2), &state, &changes, &mut out);
     leader.plan(at(21), &state, &mut Vec::new(), &mut out);
     assert_eq!(leader.next_proposal(), None);
     let due = state.fires().next().expect("it keeps its fire time");
@@ -202,7 +208,7 @@ fn schedule_with_unknown_time_zone_waits_and_is_reported() {
 fn suspended_leader_proposes_nothing_for_due_schedules() {
     let state = two_schedules();
     let mut leader = leading(&state);
-    leader.stand_still(true);
+    leader.set_suspended(true);
     leader.plan(at(20), &state, &mut Vec::new(), &mut Outbox::new());
     assert_eq!(leader.next_proposal(), None);
 }
@@ -212,14 +218,14 @@ fn plan_after_an_outage_is_short_and_prefers_on_time_schedules() {
     let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
     entry.intern(&profile());
     let schedule = |next| {
-        let rule = Rule::Cron {
+        let rule = RecurrenceRule::Cron {
             expr: "* * * * *; 30 7 * * 1-5".into(),
             zone: "Europe/Paris".into(),
             gap: DstGap::Auto,
             fold: DstFold::Auto,
         };
         let (misfire, overlap) = (Misfire::FireAll, Overlap::BufferAll);
-        let (catch_up_ms, details) = (86_400_000, Details::default());
+        let (catch_up_ms, details) = (86_400_000, ScheduleDetails::default());
         let recurrence = Recurrence { rule, misfire, catch_up_ms, overlap, details };
         Start::Recurring { recurrence: Box::new(recurrence), next: Some(at(next).wall) }
     };

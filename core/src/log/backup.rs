@@ -15,7 +15,7 @@ const VERSION: u32 = 1;
 
 /// Identifies the cluster and log position that a backup was taken from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupHead {
+pub struct BackupHeader {
     pub cluster: ClusterId,
     /// The state's timestamp, that is, the time of its last applied entry.
     pub at: Timestamp,
@@ -26,17 +26,17 @@ pub struct BackupHead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     #[error("the file is not a DTask backup")]
-    NotOne,
+    NotABackup,
     #[error(
         "the backup has format version {0}, but this release reads version {VERSION}; use the \
          release that wrote it"
     )]
     Version(u32),
     #[error("the backup's header is corrupt; use another backup")]
-    Damaged,
+    Corrupt,
 }
 
-impl BackupHead {
+impl BackupHeader {
     /// An upper bound on the encoded size. Reading this much of a file is enough to decode its
     /// header.
     pub const BYTES_MAX: usize = 4096;
@@ -58,14 +58,14 @@ impl BackupHead {
 
     /// Decodes the start of a file. Returns the header and the offset at which the snapshot begins.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), BackupError> {
-        let rest = bytes.strip_prefix(MAGIC).ok_or(BackupError::NotOne)?;
+        let rest = bytes.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
         let mut from = Cursor::new(rest);
-        let version = from.u32().map_err(|_| BackupError::Damaged)?;
+        let version = from.u32().map_err(|_| BackupError::Corrupt)?;
         if version != VERSION {
             return Err(BackupError::Version(version));
         }
-        let crc = from.u32().map_err(|_| BackupError::Damaged)?;
-        let body = from.bytes().map_err(|_| BackupError::Damaged)?;
+        let crc = from.u32().map_err(|_| BackupError::Corrupt)?;
+        let body = from.bytes().map_err(|_| BackupError::Corrupt)?;
         let begin = bytes.len() - from.remaining();
         let read = |mut from: Cursor<'_>| {
             let (cluster, at) = (ClusterId(from.u64()?), from.time()?);
@@ -78,10 +78,10 @@ impl BackupHead {
                 meta: SnapshotMeta { index, term, members },
             })
         };
-        let head = read(Cursor::new(body)).ok().filter(|head| head.meta.members.is_sound());
-        match head {
-            Some(head) if crc32c::crc32c(body) == crc => Ok((head, begin)),
-            Some(_) | None => Err(BackupError::Damaged),
+        let header = read(Cursor::new(body)).ok().filter(|header| header.meta.members.is_valid());
+        match header {
+            Some(header) if crc32c::crc32c(body) == crc => Ok((header, begin)),
+            Some(_) | None => Err(BackupError::Corrupt),
         }
     }
 }
@@ -93,23 +93,23 @@ mod tests {
 
     #[test]
     fn header_round_trips_and_corruption_is_detected() {
-        let members = Membership::founded(&[(NodeId(1), Incarnation(7))]);
-        let head = BackupHead {
+        let members = Membership::from_founders(&[(NodeId(1), Incarnation(7))]);
+        let header = BackupHeader {
             cluster: ClusterId(u64::MAX),
             at: Timestamp::from_micros(-5),
             meta: SnapshotMeta { index: 9, term: 2, members },
         };
-        let mut bytes = head.encode().to_vec();
+        let mut bytes = header.encode().to_vec();
         let begin = bytes.len();
-        assert!(begin < BackupHead::BYTES_MAX);
+        assert!(begin < BackupHeader::BYTES_MAX);
         bytes.extend_from_slice(b"the snapshot");
-        assert_eq!(BackupHead::decode(&bytes), Ok((head, begin)));
+        assert_eq!(BackupHeader::decode(&bytes), Ok((header, begin)));
         for place in 0..begin {
             let mut damaged = bytes.clone();
             damaged[place] ^= 4;
-            assert!(BackupHead::decode(&damaged).is_err(), "byte {place}");
+            assert!(BackupHeader::decode(&damaged).is_err(), "byte {place}");
         }
-        assert_eq!(BackupHead::decode(b"SQLite format 3"), Err(BackupError::NotOne));
-        assert!(BackupHead::decode(&bytes[..begin - 1]).is_err());
+        assert_eq!(BackupHeader::decode(b"SQLite format 3"), Err(BackupError::NotABackup));
+        assert!(BackupHeader::decode(&bytes[..begin - 1]).is_err());
     }
 }

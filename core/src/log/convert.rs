@@ -9,22 +9,22 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::Persist;
-use super::disk::{DiskOp, File};
-use super::layout::{self, Format, HEADER_BYTES, Header, Link};
-use super::recover::{Found, Owner, RecoverError, recover_as};
-use super::writer::put_in_place;
+use super::disk::{DataFile, DiskOp};
+use super::layout::{self, HEADER_BYTES, LogVersion, RecordLink, SegmentHeader};
+use super::recover::{ExpectedOwner, RecoverError, RecoveredLog, recover_as};
+use super::writer::install_segment;
 
 /// A log of format 1, converted in memory. Its files are unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LegacyLog {
     /// The converted contents. Do not pass this to `Writer::open`: perform [`conversion`] and
     /// recover the directory again.
-    pub found: Found,
+    pub recovery: RecoveredLog,
 }
 
 impl LegacyLog {
     /// The format version that a33e213 wrote.
-    pub const VERSION: u32 = Format::Legacy.version();
+    pub const VERSION: u32 = LogVersion::Legacy.version();
 
     /// The magic bytes and the version with which each segment of that format starts.
     pub const SIGNATURE: [u8; 12] = *b"DTASKLOG\x01\0\0\0";
@@ -35,23 +35,23 @@ impl LegacyLog {
     /// # Errors
     /// See [`RecoverError`].
     pub fn recover(
-        owner: &Owner,
+        owner: &ExpectedOwner,
         segments: &BTreeMap<u64, impl AsRef<[u8]>>,
-        others: &[File],
+        others: &[DataFile],
         convert_entry: impl Fn(&[u8]) -> Bytes,
     ) -> Result<Option<Self>, RecoverError> {
-        let Some(mut found) = recover_as(Format::Legacy, owner, segments, others)? else {
+        let Some(mut recovery) = recover_as(LogVersion::Legacy, owner, segments, others)? else {
             return Ok(None);
         };
-        for entry in &mut found.recovered.entries {
+        for entry in &mut recovery.recovered.entries {
             entry.data = convert_entry(&entry.data);
         }
-        Ok(Some(Self { found }))
+        Ok(Some(Self { recovery }))
     }
 
     /// Writes the whole log as one segment of the current format.
     fn write(&self, ops: &mut Vec<DiskOp>) {
-        let tail = &self.found.tail;
+        let tail = &self.recovery.tail;
         // Recovery ignores all segments below a gap in the numbers, so the rename that adds this
         // segment also retires the old ones. A log that never grew keeps the number 1, by which a
         // starting node sees that it may still have to join a cluster.
@@ -60,22 +60,27 @@ impl LegacyLog {
             newest => newest + 2,
         };
         let (mut records, mut seed) = (Vec::new(), tail.seed);
-        let entries = self.found.recovered.entries.chunks(1);
+        let entries = self.recovery.recovered.entries.chunks(1);
         // The empty last record lets recovery tell damage to the last entry from a torn write.
         for entries in entries.chain([&[][..]]) {
             let (hard_state, entries) = (tail.hard_state, entries.to_vec());
-            let persist = Persist { n: 0, hard_state, entries, fact: None };
+            let persist = Persist { n: 0, hard_state, entries, metadata: None };
             let offset = tail.offset + records.len() as u64;
             // The segment is synced before it gets its name, so all earlier records are durable.
-            let link =
-                Link { seed, group: tail.identity.group, life: tail.life, offset, durable: offset };
+            let link = RecordLink {
+                seed,
+                group: tail.identity.group,
+                boot_count: tail.boot_count,
+                offset,
+                durable: offset,
+            };
             seed = layout::put_record(&mut records, link, Some(&persist), hard_state);
         }
-        let header = Header {
+        let header = SegmentHeader {
             seed: tail.seed,
             number,
             identity: tail.identity,
-            life: tail.life,
+            boot_count: tail.boot_count,
             base: tail.offset,
             len: HEADER_BYTES + records.len() as u64 + FREE_BYTES,
             hard_state: tail.hard_state,
@@ -83,10 +88,10 @@ impl LegacyLog {
             last_index: tail.snapshot.index,
             formed: tail.formed.clone(),
         };
-        let file = File::SegmentTemp(number);
+        let file = DataFile::SegmentTemp(number);
         ops.push(DiskOp::Create { file, len: header.len });
         ops.push(DiskOp::Write { file, offset: HEADER_BYTES, bytes: records.into() });
-        put_in_place(&header, ops);
+        install_segment(&header, ops);
     }
 }
 
@@ -100,7 +105,7 @@ pub fn conversion(log: Option<&LegacyLog>, snapshot: Option<(u64, &[Bytes])>) ->
     let mut ops = alloc::vec![DiskOp::SyncDir];
     // Both files are written before the first rename: if the disk is full, a33e213 still starts.
     if let Some((index, pieces)) = snapshot {
-        let file = File::SnapshotTemp(index);
+        let file = DataFile::SnapshotTemp(index);
         ops.push(DiskOp::Create { file, len: pieces.iter().map(|piece| piece.len() as u64).sum() });
         let mut offset = 0;
         for piece in pieces {
@@ -113,7 +118,10 @@ pub fn conversion(log: Option<&LegacyLog>, snapshot: Option<(u64, &[Bytes])>) ->
         log.write(&mut ops);
     }
     if let Some((index, _)) = snapshot {
-        ops.push(DiskOp::Rename { from: File::SnapshotTemp(index), to: File::Snapshot(index) });
+        ops.push(DiskOp::Rename {
+            from: DataFile::SnapshotTemp(index),
+            to: DataFile::Snapshot(index),
+        });
         ops.push(DiskOp::SyncDir);
     }
     ops

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// A file in the data directory: a segment by its number, or a snapshot by its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum File {
+pub enum DataFile {
     Segment(u64),
     /// A segment that is being prepared.
     SegmentTemp(u64),
@@ -16,7 +16,7 @@ pub enum File {
     SnapshotTemp(u64),
 }
 
-impl File {
+impl DataFile {
     pub fn name(self) -> String {
         match self {
             Self::Segment(number) => format!("segment-{number:016x}.log"),
@@ -49,25 +49,25 @@ pub enum DiskOp {
     /// Creates or replaces the file with `len` zero bytes, which must be written and not sparse. It
     /// may run early in the background, as long as later operations on the file wait for it.
     Create {
-        file: File,
+        file: DataFile,
         len: u64,
     },
     /// Overwrites bytes within the file's length.
     Write {
-        file: File,
+        file: DataFile,
         offset: u64,
         bytes: Bytes,
     },
     /// Calls `fdatasync` on the file.
     Sync {
-        file: File,
+        file: DataFile,
     },
     Rename {
-        from: File,
-        to: File,
+        from: DataFile,
+        to: DataFile,
     },
     Remove {
-        file: File,
+        file: DataFile,
     },
     /// Calls `fsync` on the directory, which makes earlier creates, renames and removals durable.
     SyncDir,
@@ -80,15 +80,15 @@ mod tests {
     #[test]
     fn file_names_round_trip_and_other_names_are_rejected() {
         for file in [
-            File::Segment(1),
-            File::SegmentTemp(u64::MAX),
-            File::Snapshot(0x1f),
-            File::SnapshotTemp(0),
+            DataFile::Segment(1),
+            DataFile::SegmentTemp(u64::MAX),
+            DataFile::Snapshot(0x1f),
+            DataFile::SnapshotTemp(0),
         ] {
-            assert_eq!(File::parse(&file.name()), Some(file));
+            assert_eq!(DataFile::parse(&file.name()), Some(file));
         }
         for name in ["lock", "segment-1.log", "segment-+000000000000001.log", "a-0.log", "x"] {
-            assert_eq!(File::parse(name), None, "{name}");
+            assert_eq!(DataFile::parse(name), None, "{name}");
         }
     }
 }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes};
 
-use super::{LogFact, Persist};
+use super::{LogMetadata, Persist};
 use crate::consensus::{HardState, LogEntry, Membership, SnapshotMeta};
 use crate::cursor;
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
@@ -21,14 +21,14 @@ const MAGIC: &[u8; 8] = b"DTASKLOG";
 
 /// A log format that this release reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum LogVersion {
     /// Written by release a33e213. It has raft's lists of node ids in place of the table of members.
     Legacy,
     /// The only format that this release writes.
     Current,
 }
 
-impl Format {
+impl LogVersion {
     /// The format's number in a segment header.
     pub(super) const fn version(self) -> u32 {
         match self {
@@ -55,78 +55,78 @@ mod entry_tag {
 
 /// The node that a log belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
+pub struct LogIdentity {
     pub group: GroupId,
     pub node: NodeId,
     pub incarnation: Incarnation,
 }
 
 /// The cluster id and the founders with their incarnations.
-pub(super) type Formed = (ClusterId, Vec<(NodeId, Incarnation)>);
+pub(super) type Founding = (ClusterId, Vec<(NodeId, Incarnation)>);
 
 /// A segment's header. It holds the log's state at the start of the segment, so that older segments
 /// can be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct SegmentHeader {
     pub(super) seed: u32,
     pub(super) number: u64,
-    pub(super) identity: Identity,
-    pub(super) life: u64,
+    pub(super) identity: LogIdentity,
+    pub(super) boot_count: u64,
     pub(super) base: u64,
     pub(super) len: u64,
     pub(super) hard_state: HardState,
     pub(super) snapshot: SnapshotMeta,
     pub(super) last_index: u64,
-    pub(super) formed: Option<Formed>,
+    pub(super) formed: Option<Founding>,
 }
 
 /// The fields that chain a record to its predecessor. `seed` is the previous record's CRC, `offset`
 /// is this record's log offset, and the log was synced up to `durable` when it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Link {
+pub(super) struct RecordLink {
     pub(super) seed: u32,
     pub(super) group: GroupId,
-    pub(super) life: u64,
+    pub(super) boot_count: u64,
     pub(super) offset: u64,
     pub(super) durable: u64,
 }
 
 /// A record's content. `Opening` is the first record after each start of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum RecordBody {
     Opening,
-    Persist { fact: Option<LogFact>, entries: Vec<LogEntry> },
+    Persist { metadata: Option<LogMetadata>, entries: Vec<LogEntry> },
 }
 
 /// A decoded log record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct LogRecord {
     pub(super) len: usize,
     pub(super) crc: u32,
-    pub(super) link: Link,
+    pub(super) link: RecordLink,
     pub(super) hard_state: HardState,
-    pub(super) said: Said,
+    pub(super) body: RecordBody,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HeaderFault {
-    Damaged,
+pub(super) enum HeaderError {
+    Corrupt,
     Version(u32),
 }
 
-impl Header {
+impl SegmentHeader {
     /// Encodes the header, padded to `HEADER_BYTES`.
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES as usize);
         out.put_slice(MAGIC);
-        out.put_u32_le(Format::Current.version());
+        out.put_u32_le(LogVersion::Current.version());
         out.put_u64_le(0); // padding and CRC, set below
         out.put_u32_le(self.seed);
         out.put_u64_le(self.number);
         out.put_u64_le(self.identity.group.0);
         out.put_u64_le(self.identity.node.0);
         out.put_u64_le(self.identity.incarnation.0);
-        out.put_u64_le(self.life);
+        out.put_u64_le(self.boot_count);
         out.put_u64_le(self.base);
         out.put_u64_le(self.len);
         put_hard_state(&mut out, self.hard_state);
@@ -143,14 +143,14 @@ impl Header {
         out.into()
     }
 
-    pub(super) fn decode(bytes: &[u8], format: Format) -> Result<Self, HeaderFault> {
-        Self::parse(bytes, format).ok_or(HeaderFault::Damaged)?
+    pub(super) fn decode(bytes: &[u8], format: LogVersion) -> Result<Self, HeaderError> {
+        Self::parse(bytes, format).ok_or(HeaderError::Corrupt)?
     }
 
-    fn parse(bytes: &[u8], format: Format) -> Option<Result<Self, HeaderFault>> {
+    fn parse(bytes: &[u8], format: LogVersion) -> Option<Result<Self, HeaderError>> {
         let bytes = bytes.get(..HEADER_BYTES as usize)?;
-        let version = Cursor(&bytes[8..]).u32()?;
-        let crc = Cursor(&bytes[16..]).u32()?;
+        let version = FieldReader(&bytes[8..]).u32()?;
+        let crc = FieldReader(&bytes[16..]).u32()?;
         if bytes.get(..8)? != MAGIC {
             return None;
         }
@@ -160,18 +160,18 @@ impl Header {
             return None;
         }
         if version != format.version() {
-            return Some(Err(HeaderFault::Version(version)));
+            return Some(Err(HeaderError::Version(version)));
         }
-        let mut at = Cursor(&bytes[20..]);
+        let mut at = FieldReader(&bytes[20..]);
         let mut header = Self {
             seed: at.u32()?,
             number: at.u64()?,
-            identity: Identity {
+            identity: LogIdentity {
                 group: GroupId(at.u64()?),
                 node: NodeId(at.u64()?),
                 incarnation: Incarnation(at.u64()?),
             },
-            life: at.u64()?,
+            boot_count: at.u64()?,
             base: at.u64()?,
             len: at.u64()?,
             hard_state: at.hard_state()?,
@@ -189,7 +189,7 @@ impl Header {
 /// Appends a record to `out`; returns its CRC.
 pub(super) fn put_record(
     out: &mut Vec<u8>,
-    link: Link,
+    link: RecordLink,
     persist: Option<&Persist>,
     fallback: HardState,
 ) -> u32 {
@@ -200,18 +200,18 @@ pub(super) fn put_record(
     out.put_u32_le(link.seed);
     out.put_u32_le(entries.len() as u32);
     out.put_u64_le(link.group.0);
-    out.put_u64_le(link.life);
+    out.put_u64_le(link.boot_count);
     out.put_u64_le(link.offset);
     out.put_u64_le(link.durable);
     put_hard_state(out, hard_state);
     out.put_u64_le(0); // kind and length of the metadata, set below
     let kind = match persist {
         None => record_tag::OPENING,
-        Some(persist) => put_fact(out, persist.fact.as_ref()),
+        Some(persist) => put_metadata(out, persist.metadata.as_ref()),
     };
-    let fact_len = (out.len() - start - RECORD_HEAD) as u32;
+    let metadata_len = (out.len() - start - RECORD_HEAD) as u32;
     out[start + 72] = kind;
-    out[start + 76..start + 80].copy_from_slice(&fact_len.to_le_bytes());
+    out[start + 76..start + 80].copy_from_slice(&metadata_len.to_le_bytes());
     for entry in entries {
         out.put_u64_le(entry.index);
         out.put_u64_le(entry.term);
@@ -230,24 +230,26 @@ pub(super) fn put_record(
 
 /// The encoded size of `persist` as a record.
 pub(super) fn record_len(persist: &Persist) -> u64 {
-    let fact = match &persist.fact {
+    let metadata = match &persist.metadata {
         None => 0,
-        Some(LogFact::Formed { voters, .. }) => 16 + 16 * voters.len(),
-        Some(LogFact::Compacted(meta) | LogFact::Reset(meta)) => 16 + meta.members.len(),
+        Some(LogMetadata::Formed { voters, .. }) => 16 + 16 * voters.len(),
+        Some(LogMetadata::Compacted(meta) | LogMetadata::Reset(meta)) => {
+            16 + meta.members.encoded_len()
+        }
     };
     let entries: usize = persist.entries.iter().map(|entry| ENTRY_HEAD + entry.data.len()).sum();
-    (RECORD_HEAD + fact + entries).next_multiple_of(ALIGN) as u64
+    (RECORD_HEAD + metadata + entries).next_multiple_of(ALIGN) as u64
 }
 
 /// Checks the length and CRC of the record at the start of `bytes`, and returns its link, CRC and
 /// length. Returns `None` for any invalid input.
-pub(super) fn whole(bytes: &[u8]) -> Option<(Link, u32, usize)> {
-    let len = Cursor(bytes).u32()? as usize;
+pub(super) fn verify_record(bytes: &[u8]) -> Option<(RecordLink, u32, usize)> {
+    let len = FieldReader(bytes).u32()? as usize;
     if len < RECORD_HEAD || !len.is_multiple_of(ALIGN) {
         return None;
     }
     let record = bytes.get(..len)?;
-    let mut at = Cursor(&record[4..]);
+    let mut at = FieldReader(&record[4..]);
     let crc = at.u32()?;
     let link = at.link()?;
     (record_crc(record, link.seed) == crc).then_some((link, crc, len))
@@ -255,26 +257,30 @@ pub(super) fn whole(bytes: &[u8]) -> Option<(Link, u32, usize)> {
 
 /// Decodes a record, or returns `None` if it is invalid. `formed` is what the log has recorded so
 /// far about the cluster's founders.
-pub(super) fn read_record(bytes: &[u8], format: Format, formed: Option<&Formed>) -> Option<Record> {
-    let (link, crc, len) = whole(bytes)?;
+pub(super) fn read_record(
+    bytes: &[u8],
+    format: LogVersion,
+    formed: Option<&Founding>,
+) -> Option<LogRecord> {
+    let (link, crc, len) = verify_record(bytes)?;
     let record = &bytes[..len];
-    let count = Cursor(&record[12..]).u32()? as usize;
-    let mut at = Cursor(&record[48..]);
+    let count = FieldReader(&record[12..]).u32()? as usize;
+    let mut at = FieldReader(&record[48..]);
     let hard_state = at.hard_state()?;
     let kind = at.u32()? as u8;
-    let fact_len = at.u32()? as usize;
-    let mut fact = Cursor(at.take(fact_len)?);
-    let fact = match kind {
+    let metadata_len = at.u32()? as usize;
+    let mut metadata = FieldReader(at.take(metadata_len)?);
+    let metadata = match kind {
         record_tag::OPENING => {
-            return Some(Record { len, crc, link, hard_state, said: Said::Opening });
+            return Some(LogRecord { len, crc, link, hard_state, body: RecordBody::Opening });
         }
         record_tag::PLAIN => None,
         record_tag::FORMED => {
-            let (cluster, voters) = fact.formed()?;
-            Some(LogFact::Formed { cluster, voters })
+            let (cluster, voters) = metadata.formed()?;
+            Some(LogMetadata::Formed { cluster, voters })
         }
-        record_tag::COMPACTED => Some(LogFact::Compacted(fact.meta(format, formed)?)),
-        record_tag::RESET => Some(LogFact::Reset(fact.meta(format, formed)?)),
+        record_tag::COMPACTED => Some(LogMetadata::Compacted(metadata.meta(format, formed)?)),
+        record_tag::RESET => Some(LogMetadata::Reset(metadata.meta(format, formed)?)),
         _ => return None,
     };
     let mut entries = Vec::with_capacity(count.min(len / ENTRY_HEAD));
@@ -284,7 +290,7 @@ pub(super) fn read_record(bytes: &[u8], format: Format, formed: Option<&Formed>)
         let data = Bytes::copy_from_slice(at.take(size)?);
         entries.push(LogEntry { index, term, conf_change: kind == entry_tag::CONF_CHANGE, data });
     }
-    Some(Record { len, crc, link, hard_state, said: Said::Persist { fact, entries } })
+    Some(LogRecord { len, crc, link, hard_state, body: RecordBody::Persist { metadata, entries } })
 }
 
 fn record_crc(record: &[u8], seed: u32) -> u32 {
@@ -297,25 +303,25 @@ fn put_hard_state(out: &mut Vec<u8>, state: HardState) {
     out.put_u64_le(state.commit);
 }
 
-fn put_fact(out: &mut Vec<u8>, fact: Option<&LogFact>) -> u8 {
-    match fact {
+fn put_metadata(out: &mut Vec<u8>, metadata: Option<&LogMetadata>) -> u8 {
+    match metadata {
         None => record_tag::PLAIN,
-        Some(LogFact::Formed { cluster, voters }) => {
+        Some(LogMetadata::Formed { cluster, voters }) => {
             put_formed(out, &(*cluster, voters.clone()));
             record_tag::FORMED
         }
-        Some(LogFact::Compacted(meta)) => {
+        Some(LogMetadata::Compacted(meta)) => {
             put_meta(out, meta);
             record_tag::COMPACTED
         }
-        Some(LogFact::Reset(meta)) => {
+        Some(LogMetadata::Reset(meta)) => {
             put_meta(out, meta);
             record_tag::RESET
         }
     }
 }
 
-fn put_formed(out: &mut Vec<u8>, (cluster, voters): &Formed) {
+fn put_formed(out: &mut Vec<u8>, (cluster, voters): &Founding) {
     out.put_u64_le(cluster.0);
     out.put_u32_le(voters.len() as u32);
     out.put_u32_le(0);
@@ -332,9 +338,9 @@ fn put_meta(out: &mut Vec<u8>, meta: &SnapshotMeta) {
 }
 
 /// A reader whose methods return `None` at the end of the input.
-struct Cursor<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl<'a> Cursor<'a> {
+impl<'a> FieldReader<'a> {
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (head, tail) = self.0.split_at_checked(len)?;
         self.0 = tail;
@@ -353,13 +359,13 @@ impl<'a> Cursor<'a> {
         Some(u64::from_le_bytes(*head))
     }
 
-    fn link(&mut self) -> Option<Link> {
+    fn link(&mut self) -> Option<RecordLink> {
         let seed = self.u32()?;
         let _entries = self.u32()?;
-        Some(Link {
+        Some(RecordLink {
             seed,
             group: GroupId(self.u64()?),
-            life: self.u64()?,
+            boot_count: self.u64()?,
             offset: self.u64()?,
             durable: self.u64()?,
         })
@@ -369,7 +375,7 @@ impl<'a> Cursor<'a> {
         Some(HardState { term: self.u64()?, vote: self.u64()?, commit: self.u64()? })
     }
 
-    fn formed(&mut self) -> Option<Formed> {
+    fn formed(&mut self) -> Option<Founding> {
         let cluster = ClusterId(self.u64()?);
         let count = self.u32()?;
         self.u32()?;
@@ -380,13 +386,13 @@ impl<'a> Cursor<'a> {
         Some((cluster, voters))
     }
 
-    fn meta(&mut self, format: Format, formed: Option<&Formed>) -> Option<SnapshotMeta> {
+    fn meta(&mut self, format: LogVersion, formed: Option<&Founding>) -> Option<SnapshotMeta> {
         let (index, term) = (self.u64()?, self.u64()?);
         Some(SnapshotMeta { index, term, members: self.members(format, formed)? })
     }
 
-    fn members(&mut self, format: Format, formed: Option<&Formed>) -> Option<Membership> {
-        if format == Format::Legacy {
+    fn members(&mut self, format: LogVersion, formed: Option<&Founding>) -> Option<Membership> {
+        if format == LogVersion::Legacy {
             return self.legacy_members(formed);
         }
         let mut from = cursor::Cursor::new(self.0);
@@ -397,7 +403,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads the membership of format 1: the lengths of four lists, a flag of 8 bytes, and the ids.
     /// a33e213 could not change members, so the voters are the founders and the other lists are empty.
-    fn legacy_members(&mut self, formed: Option<&Formed>) -> Option<Membership> {
+    fn legacy_members(&mut self, formed: Option<&Founding>) -> Option<Membership> {
         let count = self.u32()?;
         let only_voters = self.take(3 * 4 + 8)?.iter().all(|byte| *byte == 0);
         if count == 0 {
@@ -407,6 +413,6 @@ impl<'a> Cursor<'a> {
         let (_, founders) = formed?;
         let same =
             founders.len() == voters.len() && founders.iter().all(|(id, _)| voters.contains(&id.0));
-        (only_voters && same).then(|| Membership::founded(founders))
+        (only_voters && same).then(|| Membership::from_founders(founders))
     }
 }

@@ -1,6 +1,6 @@
 //! The on-disk Raft log (docs/internals/storage.md), as pure functions without I/O.
 //!
-//! [`Writer`] turns [`Persist`]s into [`DiskOp`]s, and [`recover()`] turns files into
+//! [`LogWriter`] turns [`Persist`]s into [`DiskOp`]s, and [`recover()`] turns files into
 //! [`Recovered`]. The runtime's log thread and the simulated disk perform the same operations.
 
 mod backup;
@@ -14,11 +14,11 @@ mod recover;
 mod tests;
 mod writer;
 
-pub use backup::{BackupError, BackupHead};
+pub use backup::{BackupError, BackupHeader};
 pub use convert::{LegacyLog, conversion};
-pub use disk::{DiskOp, File};
-pub use layout::Identity;
-pub use recover::{Found, Owner, RecoverError, recover};
-pub use writer::Writer;
+pub use disk::{DataFile, DiskOp};
+pub use layout::LogIdentity;
+pub use recover::{ExpectedOwner, RecoverError, RecoveredLog, recover};
+pub use writer::LogWriter;
 
-pub use crate::consensus::{LogFact, Persist, Recovered};
+pub use crate::consensus::{LogMetadata, Persist, Recovered};

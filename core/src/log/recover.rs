@@ -7,10 +7,10 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::disk::File;
-use super::layout::{Format, HEADER_BYTES, Header, HeaderFault, Record, Said};
-use super::tail::{Segment, Tail};
-use super::{LogFact, Persist, Recovered, layout};
+use super::disk::DataFile;
+use super::layout::{HEADER_BYTES, HeaderError, LogRecord, LogVersion, RecordBody, SegmentHeader};
+use super::tail::{LogTail, Segment};
+use super::{LogMetadata, Persist, Recovered, layout};
 use crate::consensus::{HardState, LogEntry, SnapshotMeta};
 use crate::id::{GroupId, NodeId};
 use crate::limits::{NUMBER_MAX, TERM_MAX};
@@ -18,7 +18,7 @@ use crate::member::REPLACE;
 
 /// The identity that the starting node expects to find in its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct ExpectedOwner {
     pub group: GroupId,
     /// The configured node id, or zero for any. The id in the directory takes precedence, because a
     /// node that joined keeps the id that it was assigned.
@@ -29,12 +29,12 @@ pub struct Owner {
 
 /// A successfully recovered log, which `Writer::open` can continue.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Found {
+pub struct RecoveredLog {
     /// `snapshot` is left empty, and the host reads the snapshot file into it.
     pub recovered: Recovered,
     /// Obsolete files, which `Writer::open` removes.
-    pub strays: Vec<File>,
-    pub(super) tail: Tail,
+    pub obsolete_files: Vec<DataFile>,
+    pub(super) tail: LogTail,
 }
 
 /// The reason why a data directory cannot be used. Each message tells the operator what to do.
@@ -54,7 +54,7 @@ pub enum RecoverError {
     Version { file: String, version: u32 },
     /// Acknowledged data cannot be read back.
     #[error("{file} is corrupt at byte {at} ({what}), so this node cannot start; {REPLACE}")]
-    Damaged { file: String, at: u64, what: &'static str },
+    Corrupt { file: String, at: u64, what: &'static str },
     #[error("{file} is missing from the Raft log; {REPLACE}")]
     Missing { file: String },
 }
@@ -62,24 +62,24 @@ pub enum RecoverError {
 /// Recovers the log from the content of its `segments` and the names of all `others` in the
 /// directory. Returns `None` if there is no log, which means that the node is new.
 pub fn recover(
-    owner: &Owner,
+    owner: &ExpectedOwner,
     segments: &BTreeMap<u64, impl AsRef<[u8]>>,
-    others: &[File],
-) -> Result<Option<Found>, RecoverError> {
-    recover_as(Format::Current, owner, segments, others)
+    others: &[DataFile],
+) -> Result<Option<RecoveredLog>, RecoverError> {
+    recover_as(LogVersion::Current, owner, segments, others)
 }
 
 /// Like [`recover`], for a log whose segments all have the given format.
 pub(super) fn recover_as(
-    format: Format,
-    owner: &Owner,
+    format: LogVersion,
+    owner: &ExpectedOwner,
     segments: &BTreeMap<u64, impl AsRef<[u8]>>,
-    others: &[File],
-) -> Result<Option<Found>, RecoverError> {
+    others: &[DataFile],
+) -> Result<Option<RecoveredLog>, RecoverError> {
     let Some((&newest, _)) = segments.last_key_value() else {
         // A snapshot without a log: the log was lost.
-        return match others.iter().find(|file| matches!(file, File::Snapshot(_))) {
-            Some(_) => Err(RecoverError::Missing { file: File::Segment(1).name() }),
+        return match others.iter().find(|file| matches!(file, DataFile::Snapshot(_))) {
+            Some(_) => Err(RecoverError::Missing { file: DataFile::Segment(1).name() }),
             None => Ok(None),
         };
     };
@@ -91,33 +91,33 @@ pub(super) fn recover_as(
     for (number, bytes) in segments.range(oldest..) {
         headers.push(read_header(*number, bytes.as_ref(), format, owner)?);
     }
-    let mut walk = Walk::new(format, &headers[0]);
+    let mut replay = LogReplay::new(format, &headers[0]);
     for (i, (number, bytes)) in segments.range(oldest..).enumerate() {
-        walk.segment(*number, bytes.as_ref(), &headers[i], headers.get(i + 1))?;
+        replay.segment(*number, bytes.as_ref(), &headers[i], headers.get(i + 1))?;
     }
-    let mut strays: Vec<File> =
-        segments.range(..oldest).map(|(number, _)| File::Segment(*number)).collect();
-    let kept = File::Snapshot(walk.tail.snapshot.index);
-    if walk.tail.snapshot.index != 0 && !others.contains(&kept) {
+    let mut obsolete_files: Vec<DataFile> =
+        segments.range(..oldest).map(|(number, _)| DataFile::Segment(*number)).collect();
+    let kept = DataFile::Snapshot(replay.tail.snapshot.index);
+    if replay.tail.snapshot.index != 0 && !others.contains(&kept) {
         return Err(RecoverError::Missing { file: kept.name() });
     }
-    strays.extend(others.iter().filter(|file| **file != kept));
-    walk.finish(strays).map(Some)
+    obsolete_files.extend(others.iter().filter(|file| **file != kept));
+    replay.finish(obsolete_files).map(Some)
 }
 
 fn read_header(
     number: u64,
     bytes: &[u8],
-    format: Format,
-    owner: &Owner,
-) -> Result<Header, RecoverError> {
-    let file = || File::Segment(number).name();
-    let header = match Header::decode(bytes, format) {
+    format: LogVersion,
+    owner: &ExpectedOwner,
+) -> Result<SegmentHeader, RecoverError> {
+    let file = || DataFile::Segment(number).name();
+    let header = match SegmentHeader::decode(bytes, format) {
         Ok(header) => header,
-        Err(HeaderFault::Version(version)) => {
+        Err(HeaderError::Version(version)) => {
             return Err(RecoverError::Version { file: file(), version });
         }
-        Err(HeaderFault::Damaged) => return Err(damaged(number, 0, "the header is incomplete")),
+        Err(HeaderError::Corrupt) => return Err(corrupt(number, 0, "the header is incomplete")),
     };
     let found = header.identity;
     if found.node != owner.node && owner.others.contains(&found.node) {
@@ -127,43 +127,43 @@ fn read_header(
         return Err(RecoverError::OtherGroup { found: found.group, expected: owner.group });
     }
     if header.number != number {
-        return Err(damaged(number, 24, "the segment number does not match the file name"));
+        return Err(corrupt(number, 24, "the segment number does not match the file name"));
     }
     if header.len != bytes.len() as u64 {
-        return Err(damaged(number, 72, "the length does not match the header"));
+        return Err(corrupt(number, 72, "the length does not match the header"));
     }
-    let numbers = [number, header.life, header.base, header.last_index];
+    let numbers = [number, header.boot_count, header.base, header.last_index];
     if number == 0
         || numbers.iter().any(|number| *number > NUMBER_MAX)
         || !in_range(&header.hard_state)
-        || !is_reached(&header.snapshot)
+        || !is_valid_meta(&header.snapshot)
     {
-        return Err(damaged(number, 24, OUT_OF_RANGE));
+        return Err(corrupt(number, 24, OUT_OF_RANGE));
     }
     if header.last_index < header.snapshot.index {
         // Entries appended to this log would not follow the snapshot.
-        return Err(damaged(number, 120, "the log ends before its snapshot"));
+        return Err(corrupt(number, 120, "the log ends before its snapshot"));
     }
     Ok(header)
 }
 
 /// Replays the chain of records, one segment after another.
-struct Walk {
-    format: Format,
-    tail: Tail,
+struct LogReplay {
+    format: LogVersion,
+    tail: LogTail,
     /// The entries read so far, which start after `below`.
     entries: VecDeque<LogEntry>,
     /// The index before `entries`. Earlier entries were in segments that have been removed.
     below: u64,
 }
 
-impl Walk {
-    fn new(format: Format, first: &Header) -> Self {
+impl LogReplay {
+    fn new(format: LogVersion, first: &SegmentHeader) -> Self {
         Self {
             format,
-            tail: Tail {
+            tail: LogTail {
                 identity: first.identity,
-                life: first.life,
+                boot_count: first.boot_count,
                 seed: first.seed,
                 offset: first.base,
                 segments: VecDeque::new(),
@@ -184,29 +184,29 @@ impl Walk {
         &mut self,
         number: u64,
         bytes: &[u8],
-        header: &Header,
-        next: Option<&Header>,
+        header: &SegmentHeader,
+        next: Option<&SegmentHeader>,
     ) -> Result<(), RecoverError> {
         if (header.base, header.seed) != (self.tail.offset, self.tail.seed)
             || header.identity != self.tail.identity
         {
-            return Err(damaged(number, 20, "the segment does not continue the previous one"));
+            return Err(corrupt(number, 20, "the segment does not continue the previous one"));
         }
         self.tail.segments.push_back(Segment { number, highest: 0 });
         (self.tail.base, self.tail.len) = (header.base, header.len);
         let mut at = HEADER_BYTES as usize;
         while let Some(record) = self.next_record(bytes, at) {
-            let record = record.ok_or_else(|| damaged(number, at as u64, "unreadable record"))?;
+            let record = record.ok_or_else(|| corrupt(number, at as u64, "unreadable record"))?;
             at += record.len;
-            self.take(number, at, record)?;
+            self.apply_record(number, at, record)?;
         }
         match next {
             // Upholds S25: every segment but the newest was fully synced.
             Some(next) if (next.base, next.seed) != (self.tail.offset, self.tail.seed) => {
-                Err(damaged(number, at as u64, "a synced record is incomplete"))
+                Err(corrupt(number, at as u64, "a synced record is incomplete"))
             }
             None if self.was_durable(bytes, at) => {
-                Err(damaged(number, at as u64, "a synced record is incomplete"))
+                Err(corrupt(number, at as u64, "a synced record is incomplete"))
             }
             Some(_) | None => Ok(()),
         }
@@ -214,70 +214,75 @@ impl Walk {
 
     /// The record at `at`, if it continues the chain. `Some(None)` if it does but cannot be
     /// decoded.
-    fn next_record(&self, bytes: &[u8], at: usize) -> Option<Option<Record>> {
-        let (link, ..) = layout::whole(bytes.get(at..)?)?;
+    fn next_record(&self, bytes: &[u8], at: usize) -> Option<Option<LogRecord>> {
+        let (link, ..) = layout::verify_record(bytes.get(at..)?)?;
         let continues = link.seed == self.tail.seed
             && link.offset == self.tail.offset
             && link.group == self.tail.identity.group
             // P4.2: records that an earlier boot left beyond a truncation must never reappear.
-            && (link.life == self.tail.life || link.life == self.tail.life + 1);
+            && (link.boot_count == self.tail.boot_count || link.boot_count == self.tail.boot_count + 1);
         if !continues {
             return None;
         }
         let record = layout::read_record(&bytes[at..], self.format, self.tail.formed.as_ref());
         let Some(record) = record else { return Some(None) };
-        let opens = record.said == Said::Opening;
-        (opens == (record.link.life == self.tail.life + 1)).then_some(Some(record))
+        let opens = record.body == RecordBody::Opening;
+        (opens == (record.link.boot_count == self.tail.boot_count + 1)).then_some(Some(record))
     }
 
     /// Whether a valid record after `at` proves that the data at `at` had been synced.
     fn was_durable(&self, bytes: &[u8], at: usize) -> bool {
         let end = self.tail.offset;
-        (at..bytes.len()).step_by(layout::ALIGN).any(|place| {
+        (at..bytes.len()).step_by(layout::ALIGN).any(|position| {
             // Compare the record's offset field first, which rules out almost every position
             // cheaply.
-            let own = end + (place - at) as u64;
-            bytes.get(place + 32..place + 40) == Some(&own.to_le_bytes()[..])
-                && layout::whole(&bytes[place..]).is_some_and(|(link, ..)| {
+            let own = end + (position - at) as u64;
+            bytes.get(position + 32..position + 40) == Some(&own.to_le_bytes()[..])
+                && layout::verify_record(&bytes[position..]).is_some_and(|(link, ..)| {
                     link.group == self.tail.identity.group && link.durable > end
                 })
         })
     }
 
-    fn take(&mut self, number: u64, end: usize, record: Record) -> Result<(), RecoverError> {
+    fn apply_record(
+        &mut self,
+        number: u64,
+        end: usize,
+        record: LogRecord,
+    ) -> Result<(), RecoverError> {
         self.tail.seed = record.crc;
         self.tail.offset += record.len as u64;
-        self.tail.life = record.link.life;
-        let Said::Persist { fact, entries } = record.said else { return Ok(()) };
-        let persist = Persist { n: 0, hard_state: record.hard_state, entries, fact };
+        self.tail.boot_count = record.link.boot_count;
+        let RecordBody::Persist { metadata, entries } = record.body else { return Ok(()) };
+        let persist = Persist { n: 0, hard_state: record.hard_state, entries, metadata };
         let begin = end as u64 - record.len as u64;
-        let sound = match &persist.fact {
-            None | Some(LogFact::Formed { .. }) => true,
-            Some(LogFact::Compacted(meta) | LogFact::Reset(meta)) => is_reached(meta),
+        let valid = match &persist.metadata {
+            None | Some(LogMetadata::Formed { .. }) => true,
+            Some(LogMetadata::Compacted(meta) | LogMetadata::Reset(meta)) => is_valid_meta(meta),
         };
         let entries = &persist.entries;
-        if !sound
+        if !valid
             || !in_range(&persist.hard_state)
             || entries.iter().any(|entry| entry.index > NUMBER_MAX || entry.term > TERM_MAX)
         {
-            return Err(damaged(number, begin, OUT_OF_RANGE));
+            return Err(corrupt(number, begin, OUT_OF_RANGE));
         }
-        self.tail.take(&persist);
-        match &persist.fact {
-            None | Some(LogFact::Formed { .. }) => {}
-            Some(LogFact::Compacted(meta)) => {
+        self.tail.apply(&persist);
+        match &persist.metadata {
+            None | Some(LogMetadata::Formed { .. }) => {}
+            Some(LogMetadata::Compacted(meta)) => {
                 self.below = self.below.max(meta.index);
                 while self.entries.front().is_some_and(|entry| entry.index <= meta.index) {
                     self.entries.pop_front();
                 }
             }
-            Some(LogFact::Reset(meta)) => {
+            Some(LogMetadata::Reset(meta)) => {
                 self.entries.clear();
                 self.below = meta.index;
             }
         }
         for entry in persist.entries {
-            self.append(entry).map_err(|what| damaged(number, begin, what))?;
+            self.append(entry).map_err(|what| corrupt(number, begin, what))?;
         }
         Ok(())
     }
@@ -300,13 +305,13 @@ impl Walk {
         Ok(())
     }
 
-    fn finish(self, strays: Vec<File>) -> Result<Found, RecoverError> {
+    fn finish(self, obsolete_files: Vec<DataFile>) -> Result<RecoveredLog, RecoverError> {
         let Self { mut tail, mut entries, below, .. } = self;
         let snapshot = tail.snapshot.clone();
         let newest = tail.segments.back().map_or(1, |segment| segment.number);
         if below > snapshot.index {
             let oldest = tail.segments.front().map_or(1, |segment| segment.number);
-            return Err(RecoverError::Missing { file: File::Segment(oldest - 1).name() });
+            return Err(RecoverError::Missing { file: DataFile::Segment(oldest - 1).name() });
         }
         while entries.front().is_some_and(|entry| entry.index <= snapshot.index) {
             entries.pop_front();
@@ -322,21 +327,21 @@ impl Walk {
         }
         let last_index = snapshot.index + entries.len() as u64;
         if hard_state.commit > last_index {
-            return Err(damaged(newest, 0, "the log ends before the commit index"));
+            return Err(corrupt(newest, 0, "the log ends before the commit index"));
         }
         tail.hard_state = hard_state;
         tail.last_index = last_index;
         let recovered = Recovered {
             node: tail.identity.node,
             incarnation: tail.identity.incarnation,
-            life: tail.life + 1,
+            boot_count: tail.boot_count + 1,
             formed: tail.formed.clone(),
             hard_state,
             meta: (snapshot != SnapshotMeta::default()).then_some(snapshot),
             snapshot: Vec::new(),
             entries: entries.into(),
         };
-        Ok(Found { recovered, strays, tail })
+        Ok(RecoveredLog { recovered, obsolete_files, tail })
     }
 }
 
@@ -347,13 +352,13 @@ fn in_range(state: &HardState) -> bool {
 }
 
 /// Whether `meta` is either the empty default or a plausible snapshot.
-fn is_reached(meta: &SnapshotMeta) -> bool {
+fn is_valid_meta(meta: &SnapshotMeta) -> bool {
     if meta.index == 0 {
         return *meta == SnapshotMeta::default();
     }
-    meta.index <= NUMBER_MAX && (1..=TERM_MAX).contains(&meta.term) && meta.members.is_sound()
+    meta.index <= NUMBER_MAX && (1..=TERM_MAX).contains(&meta.term) && meta.members.is_valid()
 }
 
-fn damaged(number: u64, at: u64, what: &'static str) -> RecoverError {
-    RecoverError::Damaged { file: File::Segment(number).name(), at, what }
+fn corrupt(number: u64, at: u64, what: &'static str) -> RecoverError {
+    RecoverError::Corrupt { file: DataFile::Segment(number).name(), at, what }
 }

@@ -3,8 +3,8 @@
 use alloc::collections::VecDeque;
 
 use crate::consensus::{HardState, SnapshotMeta};
-use crate::log::layout::{Formed, Identity};
-use crate::log::{LogFact, Persist};
+use crate::log::layout::{Founding, LogIdentity};
+use crate::log::{LogMetadata, Persist};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Segment {
@@ -15,10 +15,10 @@ pub(super) struct Segment {
 
 /// Everything that is needed to append the next record or start the next segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Tail {
-    pub(super) identity: Identity,
+pub(super) struct LogTail {
+    pub(super) identity: LogIdentity,
     /// The boot count that new records carry.
-    pub(super) life: u64,
+    pub(super) boot_count: u64,
     /// The CRC of the last record.
     pub(super) seed: u32,
     /// The log offset of the next record.
@@ -31,23 +31,23 @@ pub(super) struct Tail {
     pub(super) hard_state: HardState,
     pub(super) snapshot: SnapshotMeta,
     pub(super) last_index: u64,
-    pub(super) formed: Option<Formed>,
+    pub(super) formed: Option<Founding>,
 }
 
-impl Tail {
+impl LogTail {
     /// Updates the state for one more record.
-    pub(super) fn take(&mut self, persist: &Persist) {
+    pub(super) fn apply(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
-        match &persist.fact {
+        match &persist.metadata {
             None => {}
-            Some(LogFact::Formed { cluster, voters }) => {
+            Some(LogMetadata::Formed { cluster, voters }) => {
                 self.formed = Some((*cluster, voters.clone()));
             }
-            Some(LogFact::Compacted(meta)) => {
+            Some(LogMetadata::Compacted(meta)) => {
                 self.snapshot = meta.clone();
                 self.last_index = self.last_index.max(meta.index);
             }
-            Some(LogFact::Reset(meta)) => {
+            Some(LogMetadata::Reset(meta)) => {
                 self.snapshot = meta.clone();
                 self.last_index = meta.index;
                 for segment in &mut self.segments {

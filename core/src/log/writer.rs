@@ -6,18 +6,18 @@
 use alloc::vec::Vec;
 
 use super::Persist;
-use super::disk::{DiskOp, File};
-use super::layout::{self, HEADER_BYTES, Header, Identity, Link, RECORD_HEAD};
-use super::recover::Found;
+use super::disk::{DataFile, DiskOp};
+use super::layout::{self, HEADER_BYTES, LogIdentity, RECORD_HEAD, RecordLink, SegmentHeader};
+use super::recover::RecoveredLog;
 use crate::consensus::{HardState, SnapshotMeta};
 use crate::id::{ClusterId, Incarnation, NodeId};
-use crate::log::tail::{Segment, Tail};
+use crate::log::tail::{LogTail, Segment};
 use crate::seeded_bugs::Bug;
 
 /// Plans the disk operations that append to an open log.
 #[derive(Clone, Debug)]
-pub struct Writer {
-    tail: Tail,
+pub struct LogWriter {
+    tail: LogTail,
     segment_bytes: u64,
     /// Everything before this log offset is known to be synced.
     durable: u64,
@@ -27,26 +27,30 @@ pub struct Writer {
     spare: Option<u64>,
 }
 
-impl Writer {
+impl LogWriter {
     /// Creates the log of a new node: one segment that holds its identity. The node must send
     /// nothing until these operations are complete (P4.1).
-    pub fn create(identity: Identity, segment_bytes: u64) -> Vec<DiskOp> {
-        Self::begin(Header { identity, ..Header::default() }, segment_bytes)
+    pub fn create(identity: LogIdentity, segment_bytes: u64) -> Vec<DiskOp> {
+        Self::begin(SegmentHeader { identity, ..SegmentHeader::default() }, segment_bytes)
     }
 
     /// Replaces the still empty log of a joining node with one that records its assigned id and the
     /// cluster's founders (P13.5).
     pub fn join(
-        before: &Found,
+        before: &RecoveredLog,
         node: NodeId,
         (cluster, founders): (ClusterId, Vec<(NodeId, Incarnation)>),
         segment_bytes: u64,
     ) -> Vec<DiskOp> {
-        let identity = Identity { node, ..before.tail.identity };
+        let identity = LogIdentity { node, ..before.tail.identity };
         let later = before.tail.segments.iter().rev().filter(|segment| segment.number > 1);
         let mut ops: Vec<DiskOp> =
-            later.map(|it| DiskOp::Remove { file: File::Segment(it.number) }).collect();
-        let header = Header { identity, formed: Some((cluster, founders)), ..Header::default() };
+            later.map(|it| DiskOp::Remove { file: DataFile::Segment(it.number) }).collect();
+        let header = SegmentHeader {
+            identity,
+            formed: Some((cluster, founders)),
+            ..SegmentHeader::default()
+        };
         ops.extend(Self::begin(header, segment_bytes));
         ops
     }
@@ -54,31 +58,36 @@ impl Writer {
     /// Creates the log of a restored cluster's first node. The snapshot file for `meta` must
     /// already exist (P14.1).
     pub fn restore(
-        identity: Identity,
+        identity: LogIdentity,
         formed: (ClusterId, Vec<(NodeId, Incarnation)>),
         meta: SnapshotMeta,
         segment_bytes: u64,
     ) -> Vec<DiskOp> {
         let hard_state = HardState { term: meta.term, vote: 0, commit: meta.index };
         let last_index = meta.index;
-        let begin =
-            Header { identity, hard_state, snapshot: meta, last_index, ..Header::default() };
-        Self::begin(Header { formed: Some(formed), ..begin }, segment_bytes)
+        let begin = SegmentHeader {
+            identity,
+            hard_state,
+            snapshot: meta,
+            last_index,
+            ..SegmentHeader::default()
+        };
+        Self::begin(SegmentHeader { formed: Some(formed), ..begin }, segment_bytes)
     }
 
-    fn begin(header: Header, segment_bytes: u64) -> Vec<DiskOp> {
+    fn begin(header: SegmentHeader, segment_bytes: u64) -> Vec<DiskOp> {
         let len = segment_bytes.max(HEADER_BYTES + RECORD_HEAD as u64);
-        let header = Header { number: 1, len, ..header };
+        let header = SegmentHeader { number: 1, len, ..header };
         let mut ops = Vec::new();
-        ops.push(DiskOp::Create { file: File::SegmentTemp(1), len });
-        put_in_place(&header, &mut ops);
+        ops.push(DiskOp::Create { file: DataFile::SegmentTemp(1), len });
+        install_segment(&header, &mut ops);
         ops
     }
 
     /// Opens a recovered log. It discards a torn write, starts a new boot with a synced opening
     /// record (P4.2) and removes obsolete files. Perform the returned operations and call
     /// [`Self::synced`] before using the log.
-    pub fn open(found: &Found, segment_bytes: u64) -> (Self, Vec<DiskOp>) {
+    pub fn open(found: &RecoveredLog, segment_bytes: u64) -> (Self, Vec<DiskOp>) {
         let mut writer = Self {
             tail: found.tail.clone(),
             segment_bytes,
@@ -87,7 +96,7 @@ impl Writer {
             spare: None,
         };
         let mut ops = Vec::new();
-        for file in &found.strays {
+        for file in &found.obsolete_files {
             ops.push(DiskOp::Remove { file: *file });
         }
         // A name that is about to be reused must not refer to an old file after a crash. Also, a
@@ -98,27 +107,27 @@ impl Writer {
         // Upholds S4: a killed process may have left records that were never synced. They count as
         // durable from here on, and the opening record's sync may be on another segment.
         ops.push(DiskOp::Sync { file: writer.current() });
-        let mut run = Run::default();
-        writer.put(None, RECORD_HEAD as u64, &mut run, &mut ops);
-        writer.end_run(&mut run, &mut ops);
+        let mut buffer = WriteBuffer::default();
+        writer.put(None, RECORD_HEAD as u64, &mut buffer, &mut ops);
+        writer.flush_buffer(&mut buffer, &mut ops);
         writer.remove_obsolete(&[], &mut ops);
         (writer, ops)
     }
 
     /// Appends a batch of records. They are durable once `ops` are performed in order (P4.5).
-    pub fn append(&mut self, group: &[Persist], ops: &mut Vec<DiskOp>) {
-        let mut run = Run::default();
-        let len: u64 = group.iter().map(layout::record_len).sum();
-        run.bytes.reserve(len as usize);
+    pub fn append(&mut self, batch: &[Persist], ops: &mut Vec<DiskOp>) {
+        let mut buffer = WriteBuffer::default();
+        let len: u64 = batch.iter().map(layout::record_len).sum();
+        buffer.bytes.reserve(len as usize);
         let mut replaced = Vec::new();
-        for persist in group {
+        for persist in batch {
             let before = self.tail.snapshot.index;
-            self.put(Some(persist), layout::record_len(persist), &mut run, ops);
+            self.put(Some(persist), layout::record_len(persist), &mut buffer, ops);
             if self.tail.snapshot.index != before {
                 replaced.push(before);
             }
         }
-        self.end_run(&mut run, ops);
+        self.flush_buffer(&mut buffer, ops);
         if !replaced.is_empty() {
             self.remove_obsolete(&replaced, ops);
         }
@@ -133,7 +142,7 @@ impl Writer {
             return;
         }
         let hard_state = self.tail.hard_state;
-        let marker = Persist { n: 0, hard_state, entries: Vec::new(), fact: None };
+        let marker = Persist { n: 0, hard_state, entries: Vec::new(), metadata: None };
         self.append(core::slice::from_ref(&marker), ops);
         self.marked = self.tail.offset;
     }
@@ -148,8 +157,8 @@ impl Writer {
         self.durable = self.tail.offset;
     }
 
-    pub const fn life(&self) -> u64 {
-        self.tail.life
+    pub const fn boot_count(&self) -> u64 {
+        self.tail.boot_count
     }
 
     /// The total size of all records since the log was created.
@@ -157,28 +166,34 @@ impl Writer {
         self.tail.offset
     }
 
-    fn put(&mut self, persist: Option<&Persist>, len: u64, run: &mut Run, ops: &mut Vec<DiskOp>) {
+    fn put(
+        &mut self,
+        persist: Option<&Persist>,
+        len: u64,
+        buffer: &mut WriteBuffer,
+        ops: &mut Vec<DiskOp>,
+    ) {
         if self.position() + len > self.tail.len {
-            self.end_run(run, ops);
+            self.flush_buffer(buffer, ops);
             self.roll(len, ops);
         }
-        if run.bytes.is_empty() {
-            run.at = self.position();
+        if buffer.bytes.is_empty() {
+            buffer.at = self.position();
         }
         let tail = &mut self.tail;
         // Increment only after rolling, because a header holds the previous record's boot count.
-        tail.life += u64::from(persist.is_none());
-        let link = Link {
+        tail.boot_count += u64::from(persist.is_none());
+        let link = RecordLink {
             seed: tail.seed,
             group: tail.identity.group,
-            life: tail.life,
+            boot_count: tail.boot_count,
             offset: tail.offset,
             durable: self.durable,
         };
-        tail.seed = layout::put_record(&mut run.bytes, link, persist, tail.hard_state);
+        tail.seed = layout::put_record(&mut buffer.bytes, link, persist, tail.hard_state);
         tail.offset += len;
         if let Some(persist) = persist {
-            tail.take(persist);
+            tail.apply(persist);
         }
     }
 
@@ -187,18 +202,18 @@ impl Writer {
         HEADER_BYTES + self.tail.offset - self.tail.base
     }
 
-    fn current(&self) -> File {
-        File::Segment(self.tail.segments.back().map_or(1, |segment| segment.number))
+    fn current(&self) -> DataFile {
+        DataFile::Segment(self.tail.segments.back().map_or(1, |segment| segment.number))
     }
 
     /// Writes the buffered records and syncs the segment.
-    fn end_run(&self, run: &mut Run, ops: &mut Vec<DiskOp>) {
-        if run.bytes.is_empty() {
+    fn flush_buffer(&self, buffer: &mut WriteBuffer, ops: &mut Vec<DiskOp>) {
+        if buffer.bytes.is_empty() {
             return;
         }
         let file = self.current();
-        let bytes = core::mem::take(&mut run.bytes).into();
-        ops.push(DiskOp::Write { file, offset: run.at, bytes });
+        let bytes = core::mem::take(&mut buffer.bytes).into();
+        ops.push(DiskOp::Write { file, offset: buffer.at, bytes });
         ops.push(DiskOp::Sync { file });
     }
 
@@ -208,15 +223,15 @@ impl Writer {
         let number = tail.segments.back().map_or(1, |segment| segment.number) + 1;
         let len = self.segment_bytes.max(HEADER_BYTES + needed);
         if self.spare.take() != Some(len) {
-            ops.push(DiskOp::Create { file: File::SegmentTemp(number), len });
+            ops.push(DiskOp::Create { file: DataFile::SegmentTemp(number), len });
         }
         tail.base = tail.offset;
         tail.len = len;
-        let header = Header {
+        let header = SegmentHeader {
             seed: tail.seed,
             number,
             identity: tail.identity,
-            life: tail.life,
+            boot_count: tail.boot_count,
             base: tail.base,
             len,
             hard_state: tail.hard_state,
@@ -224,7 +239,7 @@ impl Writer {
             last_index: tail.last_index,
             formed: tail.formed.clone(),
         };
-        put_in_place(&header, ops);
+        install_segment(&header, ops);
         tail.segments.push_back(Segment { number, highest: 0 });
     }
 
@@ -234,7 +249,10 @@ impl Writer {
         if self.spare.is_none() && self.position() * 2 > self.tail.len {
             let number = self.tail.segments.back().map_or(1, |segment| segment.number) + 1;
             self.spare = Some(self.segment_bytes);
-            ops.push(DiskOp::Create { file: File::SegmentTemp(number), len: self.segment_bytes });
+            ops.push(DiskOp::Create {
+                file: DataFile::SegmentTemp(number),
+                len: self.segment_bytes,
+            });
         }
     }
 
@@ -246,12 +264,12 @@ impl Writer {
             && let Some(oldest) = self.tail.segments.front()
             && oldest.highest <= self.tail.snapshot.index
         {
-            ops.push(DiskOp::Remove { file: File::Segment(oldest.number) });
+            ops.push(DiskOp::Remove { file: DataFile::Segment(oldest.number) });
             self.tail.segments.pop_front();
             removed = true;
         }
         for index in replaced.iter().filter(|index| **index != 0) {
-            ops.push(DiskOp::Remove { file: File::Snapshot(*index) });
+            ops.push(DiskOp::Remove { file: DataFile::Snapshot(*index) });
             removed = true;
         }
         if removed {
@@ -262,7 +280,7 @@ impl Writer {
 
 /// Records that are buffered for a single write.
 #[derive(Default)]
-struct Run {
+struct WriteBuffer {
     bytes: Vec<u8>,
     /// The offset in the segment's file.
     at: u64,
@@ -270,8 +288,8 @@ struct Run {
 
 /// Writes and syncs the header before the rename, so that a segment with its final name always has
 /// a complete header.
-pub(super) fn put_in_place(header: &Header, ops: &mut Vec<DiskOp>) {
-    let (from, to) = (File::SegmentTemp(header.number), File::Segment(header.number));
+pub(super) fn install_segment(header: &SegmentHeader, ops: &mut Vec<DiskOp>) {
+    let (from, to) = (DataFile::SegmentTemp(header.number), DataFile::Segment(header.number));
     ops.push(DiskOp::Write { file: from, offset: 0, bytes: header.encode() });
     ops.push(DiskOp::Sync { file: from });
     ops.push(DiskOp::Rename { from, to });

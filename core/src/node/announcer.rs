@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::config::NodeConfig;
 use crate::consensus::{Consensus, Membership};
-use crate::effect::{Effect, Links};
+use crate::effect::{Effect, PeerAddresses};
 use crate::id::NodeId;
 use crate::machine::Outbox;
 use crate::state::State;
@@ -15,22 +15,22 @@ use crate::time::{Instant, Now};
 
 /// The minimum time between announcements. A commit takes far less, and a lost message costs a
 /// client at most one extra lookup.
-const ANNOUNCE_EVERY: Duration = Duration::from_secs(3);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Remembers what was last published, to avoid needless repeats.
 #[derive(Debug, Default)]
 pub(super) struct Announcer {
     /// The earliest time for the next announcement to the leader (P3.6).
     announce_at: Instant,
-    links: Links,
-    doors_told: bool,
+    peers: PeerAddresses,
+    grants_published: bool,
 }
 
 impl Announcer {
     /// Publishes the recovered token grants in the first turn, and does nothing later.
     pub(super) fn start(&mut self, state: &State, out: &mut Outbox<Effect>) {
-        if !self.doors_told {
-            self.tell_door(state, out);
+        if !self.grants_published {
+            self.publish_grants(state, out);
         }
     }
 
@@ -49,38 +49,38 @@ impl Announcer {
         consensus: &mut Consensus,
     ) {
         let own = config.member(state.level());
-        let agreed = state.member(config.id) == Some(&own);
-        if agreed || own.grpc.is_empty() || now.mono < self.announce_at {
+        let replicated = state.member(config.id) == Some(&own);
+        if replicated || own.grpc.is_empty() || now.mono < self.announce_at {
             return;
         }
         let Some(leader) = leader else { return };
-        self.announce_at = now.mono + ANNOUNCE_EVERY;
+        self.announce_at = now.mono + ANNOUNCE_INTERVAL;
         consensus.announce(leader, own);
     }
 
     /// Sends the replicated token grants to the host (P12.1).
-    pub(super) fn tell_door(&mut self, state: &State, out: &mut Outbox<Effect>) {
-        let passes = state.passes();
+    pub(super) fn publish_grants(&mut self, state: &State, out: &mut Outbox<Effect>) {
+        let passes = state.grants();
         // A host starts without grants, so an empty first set need not be sent.
-        if self.doors_told || !passes.is_empty() {
-            out.push(Effect::Passes(Box::new(passes.clone())));
+        if self.grants_published || !passes.is_empty() {
+            out.push(Effect::SetTokenGrants(Box::new(passes.clone())));
         }
-        self.doors_told = true;
+        self.grants_published = true;
     }
 
     /// Sends the host the peer addresses if they have changed (P13.6). They cover the members and
     /// any other node of this cluster that was heard recently. An address that a node reported
     /// itself comes first.
-    pub(super) fn tell_links<'a>(
+    pub(super) fn publish_peers<'a>(
         &mut self,
         config: &NodeConfig,
-        table: &Membership,
+        membership: &Membership,
         heard: impl Iterator<Item = (NodeId, &'a str)>,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let mut links = Links::new();
-        let mut may_be = |id: NodeId, address: &str| {
+        let mut links = PeerAddresses::new();
+        let mut add_address = |id: NodeId, address: &str| {
             if id != config.id && !address.is_empty() {
                 let known: &mut Vec<Box<str>> = links.entry(id).or_default();
                 if !known.iter().any(|other| **other == *address) {
@@ -89,20 +89,20 @@ impl Announcer {
             }
         };
         for (id, address) in heard {
-            may_be(id, address);
+            add_address(id, address);
         }
-        for id in table.ids() {
-            may_be(id, state.addresses(id).map_or("", |(grpc, _)| grpc));
+        for id in membership.ids() {
+            add_address(id, state.addresses(id).map_or("", |(grpc, _)| grpc));
         }
         // A node that is not in its own membership does not know the current members yet.
-        let is_old = !table.has(config.id);
+        let is_old = !membership.contains(config.id);
         for (id, address) in &config.peers {
-            if is_old || table.has(*id) {
-                may_be(*id, address);
+            if is_old || membership.contains(*id) {
+                add_address(*id, address);
             }
         }
-        if links != self.links {
-            self.links.clone_from(&links);
+        if links != self.peers {
+            self.peers.clone_from(&links);
             out.push(Effect::Links(links));
         }
     }

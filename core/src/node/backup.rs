@@ -6,15 +6,15 @@ use alloc::string::{String, ToString as _};
 use super::{index_key, snapshots};
 use crate::consensus::{LogEntry, SnapshotMeta};
 use crate::id::IndexKey;
-use crate::log::{BackupHead, Recovered};
-use crate::member::Levels;
+use crate::log::{BackupHeader, Recovered};
+use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
-use crate::state::{Changes, State, Tail};
+use crate::state::{Changes, State, UncommittedTail};
 
 /// A replicated state to restore, with the cluster and log position that it comes from.
 #[derive(Debug)]
 pub struct Backup {
-    pub head: BackupHead,
+    pub head: BackupHeader,
     pub state: State,
 }
 
@@ -26,20 +26,26 @@ impl Backup {
     /// # Errors
     ///
     /// A message for the operator if the node never joined a cluster, or its data cannot be read.
-    pub fn agreed(
-        found: &Recovered,
-        levels: Levels,
+    pub fn from_committed(
+        recovered: &Recovered,
+        levels: FeatureLevels,
         first: &dyn Fn(IndexKey) -> State,
     ) -> Result<Self, String> {
         let (cluster, founders) =
-            found.formed.as_ref().ok_or("the node has never joined a cluster")?;
-        let (state, meta) = match &found.meta {
-            Some(meta) => (snapshots::decode(levels, meta.index, &found.snapshot)?, meta.clone()),
-            None => (first(index_key(founders)).knowing(levels), SnapshotMeta::founded(founders)),
+            recovered.formed.as_ref().ok_or("the node has never joined a cluster")?;
+        let (state, meta) = match &recovered.meta {
+            Some(meta) => {
+                (snapshots::decode(levels, meta.index, &recovered.snapshot)?, meta.clone())
+            }
+            None => (
+                first(index_key(founders)).with_levels(levels),
+                SnapshotMeta::from_founders(founders),
+            ),
         };
         let mut backup =
-            Self { head: BackupHead { cluster: *cluster, at: state.at(), meta }, state };
-        let mut known = found.entries.iter().filter(|it| it.index <= found.hard_state.commit);
+            Self { head: BackupHeader { cluster: *cluster, at: state.at(), meta }, state };
+        let mut known =
+            recovered.entries.iter().filter(|it| it.index <= recovered.hard_state.commit);
         known.try_for_each(|entry| backup.apply(entry))?;
         Ok(backup)
     }
@@ -50,12 +56,13 @@ impl Backup {
     /// # Errors
     ///
     /// A message for the operator if an entry cannot be applied.
-    pub fn take_tail(&mut self, found: &Recovered) -> Result<Tail, String> {
-        let (mut tail, known) = (Tail::behind(&self.state), self.head.meta.index);
+    pub fn apply_tail(&mut self, recovered: &Recovered) -> Result<UncommittedTail, String> {
+        let (mut tail, known) =
+            (UncommittedTail::starting_after(&self.state), self.head.meta.index);
         let known = if Bug::RecoveryDropsLogTail.is_on() { u64::MAX } else { known };
-        for entry in found.entries.iter().filter(|entry| entry.index > known) {
+        for entry in recovered.entries.iter().filter(|entry| entry.index > known) {
             self.apply(entry)?;
-            tail.grow(&self.state);
+            tail.push(&self.state);
         }
         Ok(tail)
     }
@@ -63,7 +70,7 @@ impl Backup {
     fn apply(&mut self, entry: &LogEntry) -> Result<(), String> {
         let data: &[u8] = if entry.conf_change { &[] } else { &entry.data };
         let applied = self.state.apply(entry.index, data, &mut Changes::default());
-        self.head.meta.take(entry);
+        self.head.meta.advance(entry);
         self.head.at = self.state.at();
         applied.map_err(|error| error.to_string())
     }

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::id::{GroupId, Incarnation, NodeId};
 use crate::limits;
-use crate::member::{Levels, Member};
+use crate::member::{FeatureLevels, NodeInfo};
 
 /// A node's local configuration. Cluster-wide settings that can change are replicated instead.
 #[derive(Clone, Debug)]
@@ -24,8 +24,8 @@ pub struct NodeConfig {
     /// This node's addresses, which the leader replicates (P3.6).
     pub addresses: Addresses,
     /// The feature levels that this binary supports (P15.2). Only tests and simulators set anything
-    /// but [`Levels::OWN`].
-    pub levels: Levels,
+    /// but [`FeatureLevels::SUPPORTED`].
+    pub levels: FeatureLevels,
     /// Holds the cluster at this feature level, so that nodes can still be rolled back: the node announces
     /// no higher one. It has no effect once the cluster is above it.
     pub max_level: u32,
@@ -42,14 +42,14 @@ pub struct NodeConfig {
     /// The most bytes that may be proposed but not applied. New work may use 75% of them (P8.4).
     pub inflight_bytes_max: usize,
     /// The byte budget for the attempts that a leader sends to workers in one turn.
-    pub handout_bytes_max: usize,
+    pub delivery_bytes_max: usize,
     /// The limit of the history backlog (P9.5).
     pub outbox_bytes_max: u64,
     /// How many ids of finished tasks stay reserved (P8.2). It applies when the cluster is formed
     /// and is replicated afterwards, so it must be the same on all nodes.
-    pub ended_ids_max: u64,
+    pub finished_ids_max: u64,
     /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
-    pub ended_kept: u64,
+    pub finished_kept: u64,
 }
 
 /// The `host:port` addresses on which clients and peers reach a node.
@@ -62,10 +62,14 @@ pub struct Addresses {
 
 impl NodeConfig {
     /// What this node announces to a cluster that is at `level`.
-    pub fn member(&self, level: u32) -> Member {
+    pub fn member(&self, level: u32) -> NodeInfo {
         let Addresses { grpc, http } = self.addresses.clone();
-        let Levels { from, to } = self.levels;
-        Member { grpc, http, levels: Levels { from, to: to.min(self.max_level.max(level)) } }
+        let FeatureLevels { min, max } = self.levels;
+        NodeInfo {
+            grpc,
+            http,
+            levels: FeatureLevels { min, max: max.min(self.max_level.max(level)) },
+        }
     }
 
     pub fn new(id: NodeId, voters: Vec<NodeId>, incarnation: Incarnation, seed: u64) -> Self {
@@ -76,7 +80,7 @@ impl NodeConfig {
             incarnation,
             seed,
             addresses: Addresses::default(),
-            levels: Levels::OWN,
+            levels: FeatureLevels::SUPPORTED,
             max_level: u32::MAX,
             peers: Vec::new(),
             lease_heartbeat: limits::LEASE_HEARTBEAT,
@@ -84,10 +88,10 @@ impl NodeConfig {
             snapshot_ahead_bytes_max: limits::SNAPSHOT_AHEAD_BYTES_MAX,
             digest_every: limits::DIGEST_EVERY,
             inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
-            handout_bytes_max: limits::HANDOUT_BYTES_MAX,
+            delivery_bytes_max: limits::ASSIGNMENT_BYTES_PER_TURN_MAX,
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
-            ended_ids_max: limits::DEDUP_IDS_MAX as u64,
-            ended_kept: limits::ENDED_KEPT,
+            finished_ids_max: limits::DEDUP_IDS_MAX as u64,
+            finished_kept: limits::FINISHED_KEPT,
         }
     }
 }

@@ -7,38 +7,38 @@
 use core::time::Duration;
 
 use super::clocks;
-use super::disk::Syncs;
-use super::marks::Marks;
-use super::vitals::{PeerVitals, Rest};
-use crate::consensus::{Body, Consensus, Envelope, PeerProgress, Role};
-use crate::effect::{Effect, Note, Unfit};
+use super::digests::DigestChecker;
+use super::disk::SyncLatency;
+use super::vitals::{LocalVitals, PeerVitals};
+use crate::consensus::{Consensus, Envelope, EnvelopeBody, PeerProgress, RaftRole};
+use crate::effect::{Effect, LogEvent, UnfitReason};
 use crate::id::NodeId;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::time::{Instant, Now, Timestamp};
 
 /// The minimum time between automatic leadership transfers. Nothing is proposed during one.
-const HAND_ON_EVERY: Duration = Duration::from_secs(3);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What this node knows about the clock, disk and state of itself and of each peer.
 #[derive(Debug)]
 pub(super) struct Fitness {
     vitals: PeerVitals,
-    syncs: Syncs,
-    marks: Marks,
+    syncs: SyncLatency,
+    digests: DigestChecker,
     /// Microseconds to add to this node's wall clock. Zero unless the clock is proven wrong (P6.2).
     clock_error: i64,
-    hand_on_at: Instant,
+    next_transfer_at: Instant,
 }
 
 impl Fitness {
-    pub(super) fn new(vitals: PeerVitals, marks: Marks) -> Self {
+    pub(super) fn new(vitals: PeerVitals, digests: DigestChecker) -> Self {
         Self {
             vitals,
-            syncs: Syncs::default(),
-            marks,
+            syncs: SyncLatency::default(),
+            digests,
             clock_error: 0,
-            hand_on_at: Instant::default(),
+            next_transfer_at: Instant::default(),
         }
     }
 
@@ -46,20 +46,20 @@ impl Fitness {
         &self.vitals
     }
 
-    pub(super) const fn syncs(&self) -> &Syncs {
+    pub(super) const fn syncs(&self) -> &SyncLatency {
         &self.syncs
     }
 
-    pub(super) const fn syncs_mut(&mut self) -> &mut Syncs {
+    pub(super) const fn syncs_mut(&mut self) -> &mut SyncLatency {
         &mut self.syncs
     }
 
-    pub(super) const fn marks(&self) -> &Marks {
-        &self.marks
+    pub(super) const fn digests(&self) -> &DigestChecker {
+        &self.digests
     }
 
-    pub(super) const fn marks_mut(&mut self) -> &mut Marks {
-        &mut self.marks
+    pub(super) const fn digests_mut(&mut self) -> &mut DigestChecker {
+        &mut self.digests
     }
 
     /// Returns whether the peers are due to be sent vitals in this turn.
@@ -73,17 +73,17 @@ impl Fitness {
         self.clock_error = clocks::correction(&mut ahead, voters);
         let slow = self.syncs.slowest(now.mono) > sync_max(consensus);
         let unsettled = !self.vitals.is_settled(now);
-        consensus.set_reluctant(self.clock_error != 0 || slow || unsettled);
-        let why = if self.marks.has_diverged() {
-            Unfit::State
+        consensus.set_defer_elections(self.clock_error != 0 || slow || unsettled);
+        let why = if self.digests.has_diverged() {
+            UnfitReason::State
         } else if self.clock_error != 0 {
-            Unfit::Clock
-        } else if self.syncs.waits(now.mono) > sync_max(consensus) {
-            Unfit::Disk
+            UnfitReason::Clock
+        } else if self.syncs.oldest_pending(now.mono) > sync_max(consensus) {
+            UnfitReason::Disk
         } else {
             return;
         };
-        if consensus.role() == Role::Leader {
+        if consensus.role() == RaftRole::Leader {
             self.try_transfer(now, why, consensus, out);
         }
     }
@@ -93,56 +93,56 @@ impl Fitness {
     pub(super) fn try_transfer(
         &mut self,
         now: Now,
-        why: Unfit,
+        why: UnfitReason,
         consensus: &mut Consensus,
         out: &mut Outbox<Effect>,
     ) -> bool {
-        if now.mono < self.hand_on_at {
+        if now.mono < self.next_transfer_at {
             return true;
         }
         let Some(to) = self.successor(now, why, consensus) else { return false };
         if consensus.transfer_leader(Some(to)) {
-            self.hand_on_at = now.mono + HAND_ON_EVERY;
-            out.push(Effect::Note(Note::HandsOn { to, why }));
+            self.next_transfer_at = now.mono + TRANSFER_INTERVAL;
+            out.push(Effect::Note(LogEvent::TransferringLeadership { to, why }));
         }
         true
     }
 
     pub(super) fn take_vitals(&mut self, now: Now, envelope: &mut Envelope, consensus: &Consensus) {
         if let Some(vitals) = envelope.vitals.take() {
-            let hears = consensus.hears(envelope);
+            let hears = consensus.is_from_member(envelope);
             // P13.4: a removed node may not know that it is removed, so its address is needed to
             // tell it.
             if hears || consensus.was_removed(envelope.from, envelope.cluster) {
-                self.vitals.hear(now, envelope.from.0, &vitals);
+                self.vitals.record(now, envelope.from.0, &vitals);
             }
             if hears {
-                self.marks.hear(envelope.from.0, &vitals.marks);
+                self.digests.record_peer(envelope.from.0, &vitals.checkpoints);
             }
         }
     }
 
-    pub(super) const fn unstamped(&self, at: Timestamp) -> Timestamp {
+    pub(super) const fn uncorrected(&self, at: Timestamp) -> Timestamp {
         at.plus_micros(-self.clock_error)
     }
 
     /// The time for the leader's entries: this node's clock, corrected towards the voters' median
     /// (P6.2).
-    pub(super) fn stamped(&self, now: Now) -> Now {
+    pub(super) fn corrected(&self, now: Now) -> Now {
         let error = if Bug::WrongClockStampsEntries.is_on() { 0 } else { self.clock_error };
         Now { mono: now.mono, wall: now.wall.plus_micros(error) }
     }
 
-    pub(super) fn tell_vitals(&mut self, now: Now, grpc: &str, envelope: &mut Envelope) {
-        if matches!(envelope.body, Body::Raft(_)) && self.vitals.is_due(envelope.to) {
-            let (marks, sync) = (self.marks.newest(), self.syncs.slowest(now.mono));
-            let rest = Rest { marks, sync, grpc: grpc.into() };
-            envelope.vitals = self.vitals.speak(now, envelope.to, rest).map(Into::into);
+    pub(super) fn attach_vitals(&mut self, now: Now, grpc: &str, envelope: &mut Envelope) {
+        if matches!(envelope.body, EnvelopeBody::Raft(_)) && self.vitals.is_due(envelope.to) {
+            let (checkpoints, sync) = (self.digests.outgoing(), self.syncs.slowest(now.mono));
+            let rest = LocalVitals { checkpoints, sync, grpc: grpc.into() };
+            envelope.vitals = self.vitals.outgoing(now, envelope.to, rest).map(Into::into);
         }
     }
 
     /// Sends vitals to the due peers that got no Raft message in this turn.
-    pub(super) fn tell_rest(
+    pub(super) fn send_remaining_vitals(
         &mut self,
         now: Now,
         grpc: &str,
@@ -151,41 +151,58 @@ impl Fitness {
     ) {
         while let Some(to) = self.vitals.next_due_peer() {
             let mut envelope = consensus.empty_envelope(to);
-            self.tell_vitals(now, grpc, &mut envelope);
+            self.attach_vitals(now, grpc, &mut envelope);
             out.push(Effect::Send(envelope.into()));
         }
     }
 
     /// The most up-to-date live voter that is known not to have the problem `why`.
-    pub(super) fn successor(&self, now: Now, why: Unfit, consensus: &Consensus) -> Option<NodeId> {
+    pub(super) fn successor(
+        &self,
+        now: Now,
+        why: UnfitReason,
+        consensus: &Consensus,
+    ) -> Option<NodeId> {
         let peers = consensus.progress();
-        let fit = peers.iter().filter(|peer| self.fits(now, peer, why, consensus));
+        let fit = peers.iter().filter(|peer| self.is_eligible(now, peer, why, consensus));
         let best = fit.max_by_key(|peer| (peer.match_index, core::cmp::Reverse(peer.id)));
         best.map(|peer| peer.id)
     }
 
-    pub(super) fn is_fit(&self, now: Now, id: NodeId, why: Unfit, consensus: &Consensus) -> bool {
+    pub(super) fn is_fit(
+        &self,
+        now: Now,
+        id: NodeId,
+        why: UnfitReason,
+        consensus: &Consensus,
+    ) -> bool {
         let peers = consensus.progress();
-        peers.iter().any(|peer| peer.id == id && self.fits(now, peer, why, consensus))
+        peers.iter().any(|peer| peer.id == id && self.is_eligible(now, peer, why, consensus))
     }
 
-    fn fits(&self, now: Now, peer: &PeerProgress, why: Unfit, consensus: &Consensus) -> bool {
-        let off = self.vitals.ahead(now, peer.id).map(|ahead| ahead - self.clock_error);
+    fn is_eligible(
+        &self,
+        now: Now,
+        peer: &PeerProgress,
+        why: UnfitReason,
+        consensus: &Consensus,
+    ) -> bool {
+        let off = self.vitals.clock_offset(now, peer.id).map(|ahead| ahead - self.clock_error);
         let clock = off.is_some_and(|off| off.abs() <= clocks::TOLERANCE);
         // A peer that has acknowledged entries before this node has synced them has a faster disk.
         let disk = self.vitals.sync(now, peer.id).is_some_and(|sync| sync <= sync_max(consensus))
             && peer.match_index > consensus.durable_index();
         let fit = match why {
-            Unfit::State => true,
-            Unfit::Clock | Unfit::Leaves => clock && !self.marks.differs(peer.id),
-            Unfit::Disk => clock && disk && !self.marks.differs(peer.id),
+            UnfitReason::State => true,
+            UnfitReason::Clock | UnfitReason::Removed => clock && !self.digests.differs(peer.id),
+            UnfitReason::Disk => clock && disk && !self.digests.differs(peer.id),
         };
         is_voter(consensus, peer.id) && peer.alive && fit
     }
 }
 
 pub(super) fn is_voter(consensus: &Consensus, id: NodeId) -> bool {
-    consensus.members().place(id).is_some_and(|place| place.votes)
+    consensus.members().get(id).is_some_and(|place| place.votes)
 }
 
 /// The longest fsync that is acceptable on a leader (P3.9).

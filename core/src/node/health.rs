@@ -2,20 +2,21 @@
 //! state has diverged out of service (P5.3).
 
 use super::Node;
+use super::digests::DigestVerdict;
 use super::fitness::sync_max;
-use super::marks::Finding;
-use crate::effect::{Effect, Note};
+use crate::effect::{Effect, LogEvent};
 use crate::machine::Outbox;
 use crate::time::Now;
 
 impl Node {
-    pub(super) fn weigh(&mut self, now: Now, out: &mut Outbox<Effect>) {
+    pub(super) fn check_health(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.fitness.begin_turn(now, self.config.id, &self.consensus) {
-            let (members, heard) = (self.consensus.members(), self.fitness.vitals().heard(now));
-            self.announcer.tell_links(&self.config, members, heard, &self.state, out);
+            let (members, heard) =
+                (self.consensus.members(), self.fitness.vitals().recent_addresses(now));
+            self.announcer.publish_peers(&self.config, members, heard, &self.state, out);
             self.watch_faults(now);
         }
-        self.weigh_state(now, out);
+        self.check_digests(now, out);
         self.fitness.assess(now, &mut self.consensus, out);
     }
 
@@ -38,18 +39,21 @@ impl Node {
     }
 
     /// Acts on the comparison of state digests (P5.3).
-    fn weigh_state(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        match self.fitness.marks_mut().evaluate(now.mono, self.config.id, self.consensus.members())
-        {
-            None | Some(Finding::Sound) => {}
-            Some(Finding::Diverged(index)) => self.diverge(index, out),
-            Some(Finding::Split(index)) => {
+    fn check_digests(&mut self, now: Now, out: &mut Outbox<Effect>) {
+        match self.fitness.digests_mut().evaluate(
+            now.mono,
+            self.config.id,
+            self.consensus.members(),
+        ) {
+            None | Some(DigestVerdict::Consistent) => {}
+            Some(DigestVerdict::Diverged(index)) => self.diverge(index, out),
+            Some(DigestVerdict::Split(index)) => {
                 let text = alloc::format!(
                     "the voters' states differ at log index {index} and no majority agrees, \
                      so no task is dispatched; stop the nodes, keep copies of their data \
                      directories, and restore the newest backup"
                 );
-                out.push(Effect::Note(Note::Warning { text }));
+                out.push(Effect::Note(LogEvent::Warning { text }));
             }
         }
     }
@@ -57,15 +61,16 @@ impl Node {
     /// Takes this node out of service because its state is proven wrong. It still votes and
     /// replicates.
     pub(super) fn diverge(&mut self, index: u64, out: &mut Outbox<Effect>) {
-        self.fitness.marks_mut().set_diverged();
-        self.consensus.bar();
-        out.push(Effect::Note(Note::Diverged { index }));
+        self.fitness.digests_mut().set_diverged();
+        self.consensus.disable_campaigning();
+        out.push(Effect::Note(LogEvent::Diverged { index }));
         if self.leader.is_some() {
             self.step_down(out);
             let term = self.role.term;
-            out.push(Effect::Note(Note::Following { term, leader: None }));
+            out.push(Effect::Note(LogEvent::Following { term, leader: None }));
         }
-        for ticket in self.waits.leave().into_iter().chain(self.snapshots.leave()) {
+        for ticket in self.waits.take_all().into_iter().chain(self.snapshots.take_backup_requests())
+        {
             out.push(Effect::reject(ticket, self.not_leader()));
         }
     }

@@ -3,11 +3,11 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use crate::ask::Request;
+use crate::api::Request;
 use crate::consensus::Envelope;
 use crate::frame::WorkerFrame;
+use crate::grant::Principal;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
-use crate::pass::Asker;
 
 /// An event that the host feeds to a node. Inputs are plain data, so a run can be recorded and
 /// replayed (P1.1).
@@ -41,18 +41,18 @@ pub enum Input {
     SnapshotSaved {
         index: u64,
     },
-    Ask {
+    Request {
         ticket: Ticket,
         request: Request,
         /// The sender, if the cluster requires authentication (P12.4).
-        by: Option<Arc<Asker>>,
+        by: Option<Arc<Principal>>,
     },
     /// The client no longer wants a reply, for example because its wait timed out.
     Abandon {
         ticket: Ticket,
     },
     /// An attached reader has consumed all output before `offset` (P7.9).
-    Taken {
+    OutputConsumed {
         ticket: Ticket,
         offset: u64,
     },
@@ -67,7 +67,7 @@ pub enum Input {
         session: SessionId,
         behind: bool,
     },
-    WorkerGone {
+    WorkerDisconnected {
         session: SessionId,
     },
     /// The history database is open, and its cursor row has these values (P9.2).

@@ -3,11 +3,11 @@
 use core::time::Duration;
 
 use crate::seeded_bugs::Bug;
-use crate::state::{Dropped, State};
+use crate::state::{DroppedRows, State};
 use crate::time::Instant;
 
 /// A member that lacks entries committed this long ago could not replace a voter that fails.
-const KEEPS_UP: Duration = Duration::from_secs(5);
+const MEMBER_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// The age of the history backlog, and the log position that members should have reached.
 ///
@@ -17,16 +17,16 @@ const KEEPS_UP: Duration = Duration::from_secs(5);
 pub(super) struct Lag {
     watched: Option<(u64, Instant)>,
     /// The state's count of dropped changes at the previous observation.
-    dropped: Dropped,
+    dropped: DroppedRows,
     /// Changes were dropped unstored, and the database has been failing ever since.
     losing: bool,
     /// On the leader: the applied index at the last two samples, and the time of the newer sample.
-    agreed: Option<(u64, u64, Instant)>,
+    applied_samples: Option<(u64, u64, Instant)>,
 }
 
 impl Lag {
     /// Observes the backlog at the end of a turn. Only a leader knows whether the database `fails`.
-    pub(super) fn look(&mut self, now: Instant, state: &State, fails: bool) {
+    pub(super) fn observe_history(&mut self, now: Instant, state: &State, fails: bool) {
         let dropped = core::mem::replace(&mut self.dropped, state.dropped()) != state.dropped();
         self.losing = fails && (self.losing || dropped) && !Bug::DroppedHistoryLooksStored.is_on();
         // Upholds L11: a dropped change does not show that the database is making progress.
@@ -35,22 +35,22 @@ impl Lag {
         }
     }
 
-    pub(super) fn look_at_log(&mut self, now: Instant, state: &State, leads: bool) {
+    pub(super) fn observe_log(&mut self, now: Instant, state: &State, leads: bool) {
         let applied = state.applied_index();
-        self.agreed = match self.agreed {
+        self.applied_samples = match self.applied_samples {
             _ if !leads => None,
             None => Some((0, applied, now)),
-            Some((_, last, at)) if now.since(at) >= KEEPS_UP => Some((last, applied, now)),
+            Some((_, last, at)) if now.since(at) >= MEMBER_LAG_MAX => Some((last, applied, now)),
             young @ Some(_) => young,
         };
     }
 
     pub(super) fn is_behind(&self, match_index: u64) -> bool {
-        self.agreed.is_some_and(|(then, ..)| match_index < then)
+        self.applied_samples.is_some_and(|(then, ..)| match_index < then)
     }
 
     /// A lower bound on the age of the oldest unstored change.
-    pub(super) fn age(&self, now: Instant) -> Duration {
+    pub(super) fn history_age(&self, now: Instant) -> Duration {
         self.watched.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }
 }

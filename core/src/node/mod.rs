@@ -4,17 +4,17 @@
 //! proposes, drains Raft, applies committed entries and replies (P1.2).
 
 mod announcer;
-mod answers;
 mod backup;
 mod clocks;
 pub mod config;
+mod digests;
 mod disk;
 mod fitness;
 mod health;
 mod input;
 mod lag;
-mod marks;
 mod members;
+mod query;
 mod reads;
 mod requests;
 mod samples;
@@ -33,18 +33,18 @@ use alloc::string::String;
 use announcer::Announcer;
 use fitness::Fitness;
 use lag::Lag;
-use members::Wishes;
-use reads::{Question, Reads};
+use members::MembershipRequests;
+use reads::{PendingRead, Reads};
 use snapshots::Snapshots;
 use waits::Waits;
 
-use crate::ask::{RecentFailures, Rejection};
-use crate::consensus::{Consensus, RoleChange, Turn};
-use crate::effect::{Effect, Unfit};
+use crate::api::{RecentFailures, Rejection};
+use crate::consensus::{Consensus, RoleState, Turn};
+use crate::effect::{Effect, UnfitReason};
 use crate::frame::{LeaderFrame, WorkerFrame};
 use crate::id::{NodeId, SessionId, Ticket};
-use crate::leader::{Confirm, HistoryCursor, Leader};
-use crate::machine::{Deadline, Machine, Outbox, When};
+use crate::leader::{HistoryCursor, Leader, Unconfirmed};
+use crate::machine::{Deadline, Machine, Outbox, WakeTime};
 use crate::state::{Changes, State};
 use crate::time::Now;
 
@@ -62,13 +62,13 @@ pub struct Node {
     /// Exists only while this node is the leader.
     leader: Option<Box<Leader>>,
     /// The latest Raft role that the node has acted on.
-    role: RoleChange,
+    role: RoleState,
     fitness: Fitness,
     announcer: Announcer,
     snapshots: Snapshots,
     reads: Reads,
     waits: Waits,
-    wishes: Wishes,
+    membership_requests: MembershipRequests,
     failures: RecentFailures,
     sampler: samples::Sampler,
     lag: Lag,
@@ -108,7 +108,7 @@ impl Machine for Node {
             Input::Wake => self.consensus.wake(now),
             Input::Flush => self.flush(now, out),
             Input::Persisted { n } => {
-                self.fitness.syncs_mut().done(now.mono, n);
+                self.fitness.syncs_mut().on_persisted(now.mono, n);
                 self.consensus.persisted(now, n);
             }
             Input::Peer(mut envelope) => {
@@ -117,22 +117,26 @@ impl Machine for Node {
             }
             Input::PeerUnreachable { to } => self.consensus.unreachable(to),
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
-            Input::SnapshotWritten { bytes } => self.snapshots.written(bytes),
+            Input::SnapshotWritten { bytes } => self.snapshots.on_written(bytes),
             Input::SnapshotSaved { index } => self.snapshot_saved(index, out),
-            Input::Ask { ticket, request, by } => self.ask(now, ticket, (request, by), out),
+            Input::Request { ticket, request, by } => {
+                self.on_request(now, ticket, (request, by), out)
+            }
             Input::Abandon { ticket } => self.abandon(ticket),
-            Input::Taken { ticket, offset } => {
+            Input::OutputConsumed { ticket, offset } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.workers.taken(ticket, offset);
+                    leader.workers.on_output_consumed(ticket, offset);
                 }
             }
-            Input::Worker { session, frame } => self.hear(now, session, frame, out),
+            Input::Worker { session, frame } => self.on_worker_frame(now, session, frame, out),
             Input::WorkerBehind { session, behind } => {
-                self.leader.iter_mut().for_each(|leader| leader.workers.pace(session, behind));
+                self.leader
+                    .iter_mut()
+                    .for_each(|leader| leader.workers.set_congested(session, behind));
             }
-            Input::WorkerGone { session } => {
+            Input::WorkerDisconnected { session } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.workers.hang_up(now, session);
+                    leader.workers.on_disconnect(now, session);
                 }
             }
             Input::HistoryReady { epoch, through } => {
@@ -168,14 +172,14 @@ impl Machine for Node {
         if self.is_halted() {
             return None;
         }
-        let mono = |at, why| Deadline { at: When::Mono(at), why };
-        let wishes = [
+        let mono = |at, why| Deadline { at: WakeTime::Mono(at), why };
+        let deadlines = [
             Some(mono(self.consensus.next_deadline().unwrap_or(self.now.mono), "a raft tick")),
             self.leader_deadline(),
-            self.reads.next().map(|at| mono(at, "a reader's patience")),
-            self.snapshots.is_walking().then(|| mono(self.now.mono, "a snapshot's walk")),
+            self.reads.next_deadline().map(|at| mono(at, "a reader's patience")),
+            self.snapshots.has_work().then(|| mono(self.now.mono, "a snapshot's walk")),
         ];
-        wishes.into_iter().flatten().reduce(|a, b| a.nearer(Some(b), self.now))
+        deadlines.into_iter().flatten().reduce(|a, b| a.earliest(Some(b), self.now))
     }
 
     fn wake() -> Input {
@@ -191,9 +195,9 @@ impl Node {
     /// Converts the leader's deadline from the corrected clock to the host's own clock.
     fn leader_deadline(&self) -> Option<Deadline> {
         let leader = self.leader.as_ref()?;
-        let mut deadline = leader.next_deadline(self.fitness.stamped(self.now), &self.state)?;
-        if let When::Wall(at) = &mut deadline.at {
-            *at = self.fitness.unstamped(*at);
+        let mut deadline = leader.next_deadline(self.fitness.corrected(self.now), &self.state)?;
+        if let WakeTime::Wall(at) = &mut deadline.at {
+            *at = self.fitness.uncorrected(*at);
         }
         Some(deadline)
     }
@@ -215,17 +219,23 @@ impl Node {
     fn abandon(&mut self, ticket: Ticket) {
         self.reads.abandon(ticket);
         self.waits.abandon(ticket);
-        self.wishes.abandon(ticket);
+        self.membership_requests.abandon(ticket);
         self.snapshots.abandon(ticket);
         if let Some(leader) = &mut self.leader {
             leader.workers.abandon(ticket);
         }
     }
 
-    fn hear(&mut self, now: Now, session: SessionId, frame: WorkerFrame, out: &mut Outbox<Effect>) {
+    fn on_worker_frame(
+        &mut self,
+        now: Now,
+        session: SessionId,
+        frame: WorkerFrame,
+        out: &mut Outbox<Effect>,
+    ) {
         match &mut self.leader {
             Some(leader) if self.lifecycle != Lifecycle::Stopping => {
-                let confirm = leader.workers.hear(now, session, frame, &self.state, out);
+                let confirm = leader.workers.on_frame(now, session, frame, &self.state, out);
                 self.confirm(now, confirm);
             }
             // P3.6: a follower only redirects the worker to the leader.
@@ -236,9 +246,9 @@ impl Node {
         }
     }
 
-    fn confirm(&mut self, now: Now, confirm: Option<Confirm>) {
+    fn confirm(&mut self, now: Now, confirm: Option<Unconfirmed>) {
         if let Some(confirm) = confirm {
-            self.reads.ask(now.mono, Question::Confirm(confirm));
+            self.reads.push(now.mono, PendingRead::Confirm(confirm));
         }
     }
 
@@ -250,7 +260,7 @@ impl Node {
     }
 
     fn transfer_to_successor(&mut self) {
-        let successor = self.fitness.successor(self.now, Unfit::Clock, &self.consensus);
+        let successor = self.fitness.successor(self.now, UnfitReason::Clock, &self.consensus);
         self.consensus.transfer_leader(successor);
     }
 
@@ -263,7 +273,7 @@ impl Node {
     }
 
     const fn has_diverged(&self) -> bool {
-        self.fitness.marks().has_diverged()
+        self.fitness.digests().has_diverged()
     }
 
     fn halt(&mut self, reason: String, out: &mut Outbox<Effect>) {
@@ -272,7 +282,7 @@ impl Node {
     }
 
     fn not_leader(&self) -> Rejection {
-        match self.leader_elsewhere() {
+        match self.other_leader() {
             Some(leader) => {
                 let leader = self.address(leader).map(|address| (leader, address));
                 Rejection::NotLeader { leader }
@@ -282,13 +292,13 @@ impl Node {
     }
 
     fn not_leader_frame(&self) -> LeaderFrame {
-        let leader = self.leader_elsewhere();
+        let leader = self.other_leader();
         LeaderFrame::NotLeader {
             leader: leader.and_then(|leader| Some((leader, self.address(leader)?))),
         }
     }
 
-    fn leader_elsewhere(&self) -> Option<NodeId> {
+    fn other_leader(&self) -> Option<NodeId> {
         self.role.leader.filter(|leader| *leader != self.config.id)
     }
 

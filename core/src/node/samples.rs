@@ -7,7 +7,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::effect::{Effect, Note};
+use crate::effect::{Effect, LogEvent};
 use crate::machine::Outbox;
 use crate::state::{AttemptSample, Changes, State};
 
@@ -51,7 +51,7 @@ impl Sampler {
         if !self.samples.is_empty() {
             let mut samples = Vec::with_capacity(self.samples.len());
             samples.append(&mut self.samples);
-            out.push(Effect::Note(Note::Attempts(samples)));
+            out.push(Effect::Note(LogEvent::Attempts(samples)));
         }
     }
 }

@@ -10,16 +10,16 @@ use bytes::Bytes;
 
 use super::Node;
 use super::config::NodeConfig;
-use crate::ask::Rejection;
-use crate::consensus::{LogEntry, SnapshotMeta, SnapshotPiece};
-use crate::effect::{Effect, Note};
+use crate::api::Rejection;
+use crate::consensus::{LogEntry, SnapshotChunk, SnapshotMeta};
+use crate::effect::{Effect, LogEvent};
 use crate::id::Ticket;
-use crate::log::{BackupHead, Recovered};
+use crate::log::{BackupHeader, Recovered};
 use crate::machine::Outbox;
-use crate::member::Levels;
+use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
 use crate::state::State;
-use crate::state::snapshot::{Loader, SnapshotError};
+use crate::state::snapshot::{SnapshotError, SnapshotLoader};
 
 /// The most bytes that one step encodes: about 1,000 records, or 1 ms.
 const STEP_BYTES: usize = 128 << 10;
@@ -39,62 +39,62 @@ pub(super) struct Snapshots {
     applied: (u64, u64),
     /// The size of the newest snapshot, in bytes.
     size: u64,
-    ahead: Ahead,
-    own: Option<Own>,
+    window: WriteWindow,
+    own: Option<OwnSnapshot>,
     /// A finished snapshot for which the log is not compacted yet, because a transfer to a follower
     /// still needs the older entries (P10.3).
     saved: Option<SnapshotMeta>,
-    received: Option<Received>,
+    received: Option<ReceivedSnapshot>,
     /// A replaced state, which is freed over several turns.
     replaced: Option<Box<State>>,
     /// Clients that wait for a backup, each with the index that it must include.
-    wanted: Vec<(Ticket, u64)>,
+    backup_requests: Vec<(Ticket, u64)>,
 }
 
 /// Limits how far encoding runs ahead of the disk, so that a slow disk cannot fill memory.
 #[derive(Debug)]
-struct Ahead {
+struct WriteWindow {
     bytes_max: u64,
     /// The total bytes of all `SnapshotWrite` effects.
-    handed: u64,
-    taken: u64,
+    sent: u64,
+    written: u64,
 }
 
-impl Ahead {
-    fn room(&self) -> usize {
-        let handed = if Bug::SnapshotOutrunsDisk.is_on() { 0 } else { self.handed };
-        self.bytes_max.saturating_sub(handed.saturating_sub(self.taken)) as usize
+impl WriteWindow {
+    fn available(&self) -> usize {
+        let handed = if Bug::SnapshotOutrunsDisk.is_on() { 0 } else { self.sent };
+        self.bytes_max.saturating_sub(handed.saturating_sub(self.written)) as usize
     }
 
-    fn hand(&mut self, index: u64, data: Bytes, out: &mut Outbox<Effect>) {
-        self.handed += data.len() as u64;
+    fn write(&mut self, index: u64, data: Bytes, out: &mut Outbox<Effect>) {
+        self.sent += data.len() as u64;
         out.push(Effect::SnapshotWrite { index, data });
     }
 }
 
 /// A snapshot of this node's state that is being written.
 #[derive(Debug)]
-struct Own {
+struct OwnSnapshot {
     meta: SnapshotMeta,
     bytes: u64,
-    rest: Bytes,
+    unsent: Bytes,
     encoded: bool,
     /// All bytes were sent to the disk, and the host is syncing and renaming the file.
-    walked: bool,
+    finishing: bool,
 }
 
 /// A snapshot that is arriving from a peer. `consensus` decides which chunks are accepted.
 #[derive(Debug)]
-struct Received {
+struct ReceivedSnapshot {
     index: u64,
     bytes: u64,
-    shadow: Shadow,
+    shadow: ShadowState,
 }
 
 /// The state that is being decoded from a received snapshot.
 #[derive(Debug)]
-enum Shadow {
-    Loading(Box<Loader>),
+enum ShadowState {
+    Loading(Box<SnapshotLoader>),
     /// The complete state, which waits for Raft to accept the snapshot.
     Loaded(Box<State>),
 }
@@ -108,36 +108,37 @@ impl Snapshots {
             log_bytes_min: config.snapshot_log_bytes_min,
             applied,
             size,
-            ahead: Ahead { bytes_max, handed: 0, taken: 0 },
+            window: WriteWindow { bytes_max, sent: 0, written: 0 },
             own: None,
             saved: None,
             received: None,
             replaced: None,
-            wanted: Vec::new(),
+            backup_requests: Vec::new(),
         }
     }
 
     /// Whether there is work that needs another turn even if no input arrives.
-    pub(super) fn is_walking(&self) -> bool {
-        let walks = self.own.as_ref().is_some_and(|own| !own.walked) && self.ahead.room() > 0;
+    pub(super) fn has_work(&self) -> bool {
+        let walks =
+            self.own.as_ref().is_some_and(|own| !own.finishing) && self.window.available() > 0;
         walks || self.replaced.is_some()
     }
 
-    pub(super) fn written(&mut self, bytes: u64) {
-        self.ahead.taken = self.ahead.taken.max(bytes);
+    pub(super) fn on_written(&mut self, bytes: u64) {
+        self.window.written = self.window.written.max(bytes);
     }
 
-    pub(super) fn want(&mut self, ticket: Ticket) {
-        self.wanted.push((ticket, self.applied.0));
+    pub(super) fn request_backup(&mut self, ticket: Ticket) {
+        self.backup_requests.push((ticket, self.applied.0));
     }
 
     /// Drops all backup requests, because a diverged state must not be copied.
-    pub(super) fn leave(&mut self) -> Vec<Ticket> {
-        core::mem::take(&mut self.wanted).into_iter().map(|(ticket, _)| ticket).collect()
+    pub(super) fn take_backup_requests(&mut self) -> Vec<Ticket> {
+        core::mem::take(&mut self.backup_requests).into_iter().map(|(ticket, _)| ticket).collect()
     }
 
     pub(super) fn abandon(&mut self, ticket: Ticket) {
-        self.wanted.retain(|(wants, _)| *wants != ticket);
+        self.backup_requests.retain(|(wants, _)| *wants != ticket);
     }
 
     pub(super) fn applied(&mut self, entry: &LogEntry) {
@@ -146,8 +147,8 @@ impl Snapshots {
 }
 
 /// Decodes the content of a snapshot file into the state at `index`.
-pub(super) fn decode(levels: Levels, index: u64, pieces: &[Bytes]) -> Result<State, String> {
-    let mut loader = Loader::knowing(levels);
+pub(super) fn decode(levels: FeatureLevels, index: u64, pieces: &[Bytes]) -> Result<State, String> {
+    let mut loader = SnapshotLoader::with_levels(levels);
     for piece in pieces {
         loader.push(piece).map_err(|error| unreadable(&error))?;
     }
@@ -156,7 +157,7 @@ pub(super) fn decode(levels: Levels, index: u64, pieces: &[Bytes]) -> Result<Sta
 
 /// Checks that the state is at `index`. A mismatch means a damaged file or a faulty peer, and later
 /// entries would be applied to the wrong state.
-fn finish(loader: Loader, index: u64) -> Result<State, SnapshotError> {
+fn finish(loader: SnapshotLoader, index: u64) -> Result<State, SnapshotError> {
     let state = loader.finish()?;
     if state.applied_index() != index {
         return Err(SnapshotError::Inconsistent("its log index is not the expected one"));
@@ -170,7 +171,7 @@ fn unreadable(error: &impl core::fmt::Display) -> String {
 
 impl Node {
     /// Continues the current snapshot, or starts one if the log has grown enough (P10.3).
-    pub(super) fn walk(&mut self, out: &mut Outbox<Effect>) {
+    pub(super) fn advance_snapshot(&mut self, out: &mut Outbox<Effect>) {
         if let Some(replaced) = &mut self.snapshots.replaced
             && !replaced.dismantle(PAGES_FREED)
         {
@@ -186,78 +187,79 @@ impl Node {
             self.consensus.compact(meta);
         }
         if self.snapshots.own.is_none() && self.snapshots.saved.is_none() {
-            self.begin_walk();
+            self.begin_snapshot();
         }
-        self.step_walk(out);
-        if !self.snapshots.wanted.is_empty() {
-            self.give_backups(out);
+        self.encode_step(out);
+        if !self.snapshots.backup_requests.is_empty() {
+            self.send_backups(out);
         }
     }
 
     /// P14.2: sends the newest snapshot to each waiting client for which it is new enough.
-    fn give_backups(&mut self, out: &mut Outbox<Effect>) {
+    fn send_backups(&mut self, out: &mut Outbox<Effect>) {
         let newest = self.snapshots.saved.clone().or_else(|| self.consensus.snapshot().cloned());
         let (Some(meta), Some(cluster)) = (newest, self.consensus.cluster_id()) else { return };
         let index = meta.index;
-        let head = BackupHead { cluster, at: self.state.at(), meta }.encode();
-        for (ticket, _) in self.snapshots.wanted.extract_if(.., |(_, at)| *at <= index) {
-            out.push(Effect::Copy { ticket, index, head: head.clone() });
+        let head = BackupHeader { cluster, at: self.state.at(), meta }.encode();
+        for (ticket, _) in self.snapshots.backup_requests.extract_if(.., |(_, at)| *at <= index) {
+            out.push(Effect::SendBackup { ticket, index, head: head.clone() });
         }
     }
 
     /// Upholds B1: encodes only while the write window has space.
-    fn step_walk(&mut self, out: &mut Outbox<Effect>) {
-        let room = self.snapshots.ahead.room();
-        let own = self.snapshots.own.as_mut().filter(|own| !own.walked && room > 0);
+    fn encode_step(&mut self, out: &mut Outbox<Effect>) {
+        let room = self.snapshots.window.available();
+        let own = self.snapshots.own.as_mut().filter(|own| !own.finishing && room > 0);
         let Some(own) = own else { return };
         let index = own.meta.index;
-        if own.rest.is_empty() {
+        if own.unsent.is_empty() {
             match self.state.step_snapshot(STEP_BYTES) {
                 Ok(step) => {
                     own.bytes += step.data.len() as u64;
-                    (own.rest, own.encoded) = (step.data, step.done);
+                    (own.unsent, own.encoded) = (step.data, step.done);
                 }
                 // The encoded rows do not add up to the digest, so the file is discarded.
                 Err(error) => {
                     self.snapshots.own = None;
                     out.push(Effect::SnapshotAbort { index });
-                    out.push(Effect::Note(Note::Warning { text: alloc::format!("{error}") }));
+                    out.push(Effect::Note(LogEvent::Warning { text: alloc::format!("{error}") }));
                     return self.diverge(index, out);
                 }
             }
         }
         // Before-images can make the encoded data larger than one step.
-        let data = own.rest.split_to(own.rest.len().min(room));
-        own.walked = own.encoded && own.rest.is_empty();
-        let walked = own.walked;
-        self.snapshots.ahead.hand(index, data, out);
+        let data = own.unsent.split_to(own.unsent.len().min(room));
+        own.finishing = own.encoded && own.unsent.is_empty();
+        let walked = own.finishing;
+        self.snapshots.window.write(index, data, out);
         if walked {
             out.push(Effect::SnapshotFinish { index });
         }
     }
 
-    fn begin_walk(&mut self) {
+    fn begin_snapshot(&mut self) {
         let snapshots = &mut self.snapshots;
         let long = self.consensus.log_bytes() > snapshots.log_bytes_min.max(snapshots.size / 4);
         // P13.5: a node that has joined is not a member in any earlier snapshot.
-        let worth = long || self.consensus.lacks_snapshot() || !snapshots.wanted.is_empty();
+        let needed =
+            long || self.consensus.needs_new_snapshot() || !snapshots.backup_requests.is_empty();
         let (index, term) = snapshots.applied;
-        if !worth || snapshots.received.is_some() || index <= self.consensus.snapshot_index() {
+        if !needed || snapshots.received.is_some() || index <= self.consensus.snapshot_index() {
             return;
         }
         self.state.begin_snapshot();
         let members = self.consensus.members().clone();
         let meta = SnapshotMeta { index, term, members };
-        let (rest, encoded, walked) = (Bytes::new(), false, false);
-        snapshots.own = Some(Own { meta, bytes: 0, rest, encoded, walked });
+        let (unsent, encoded, finishing) = (Bytes::new(), false, false);
+        snapshots.own = Some(OwnSnapshot { meta, bytes: 0, unsent, encoded, finishing });
     }
 
     /// Handles a snapshot file that is now durable, either this node's own or a received one.
     pub(super) fn snapshot_saved(&mut self, index: u64, out: &mut Outbox<Effect>) {
         let snapshots = &mut self.snapshots;
-        if let Some(own) = snapshots.own.take_if(|own| own.walked && own.meta.index == index) {
+        if let Some(own) = snapshots.own.take_if(|own| own.finishing && own.meta.index == index) {
             snapshots.size = own.bytes;
-            out.push(Effect::Note(Note::SnapshotTaken { index }));
+            out.push(Effect::Note(LogEvent::SnapshotTaken { index }));
             self.snapshots.saved = Some(own.meta);
         } else {
             // P10.2: Raft learns of a received snapshot only when it is decoded and durable.
@@ -265,24 +267,25 @@ impl Node {
         }
     }
 
-    pub(super) fn receive_piece(&mut self, piece: SnapshotPiece, out: &mut Outbox<Effect>) {
-        let SnapshotPiece { index, term: _, offset, data, last } = piece;
+    pub(super) fn receive_chunk(&mut self, piece: SnapshotChunk, out: &mut Outbox<Effect>) {
+        let SnapshotChunk { index, term: _, offset, data, last } = piece;
         if offset == 0 {
             self.abort_snapshots(out);
-            let shadow = Shadow::Loading(Box::new(Loader::knowing(self.config.levels)));
-            self.snapshots.received = Some(Received { index, bytes: 0, shadow });
+            let shadow =
+                ShadowState::Loading(Box::new(SnapshotLoader::with_levels(self.config.levels)));
+            self.snapshots.received = Some(ReceivedSnapshot { index, bytes: 0, shadow });
         }
         // This is `None` if an earlier chunk of this turn could not be decoded.
         let Some(received) = &mut self.snapshots.received else { return };
-        let Shadow::Loading(loader) = &mut received.shadow else { return };
+        let ShadowState::Loading(loader) = &mut received.shadow else { return };
         debug_assert_eq!((received.index, received.bytes), (index, offset), "pieces are in order");
         received.bytes += data.len() as u64;
         let mut decoded = loader.push(&data);
-        self.snapshots.ahead.hand(index, data, out);
+        self.snapshots.window.write(index, data, out);
         if last && decoded.is_ok() {
             let loader = core::mem::take(&mut **loader);
             decoded = finish(loader, index).map(|state| {
-                received.shadow = Shadow::Loaded(Box::new(state));
+                received.shadow = ShadowState::Loaded(Box::new(state));
                 out.push(Effect::SnapshotFinish { index });
             });
         }
@@ -294,7 +297,7 @@ impl Node {
             self.snapshots.received = None;
             out.push(Effect::SnapshotAbort { index });
             self.consensus.snapshot_failed(index);
-            out.push(Effect::Note(Note::Warning { text: unreadable(&error) }));
+            out.push(Effect::Note(LogEvent::Warning { text: unreadable(&error) }));
         }
     }
 
@@ -309,7 +312,8 @@ impl Node {
     pub(super) fn install(&mut self, meta: &SnapshotMeta, out: &mut Outbox<Effect>) {
         let index = meta.index;
         let received = self.snapshots.received.take_if(|received| received.index == index);
-        let Some(Received { bytes, shadow: Shadow::Loaded(state), .. }) = received else {
+        let Some(ReceivedSnapshot { bytes, shadow: ShadowState::Loaded(state), .. }) = received
+        else {
             return self.halt(
                 alloc::format!("internal error: snapshot {index} was accepted but not decoded"),
                 out,
@@ -318,21 +322,21 @@ impl Node {
         let replaced = core::mem::replace(&mut self.state, *state);
         self.snapshots.replaced = Some(Box::new(replaced));
         self.snapshots.saved = None;
-        self.fitness.marks_mut().forget_own();
+        self.fitness.digests_mut().forget_own();
         self.snapshots.applied = (meta.index, meta.term);
         self.snapshots.size = bytes;
-        out.push(Effect::Note(Note::SnapshotInstalled { index }));
-        self.announcer.tell_door(&self.state, out);
-        for (ticket, reply) in self.waits.look_at_all(&self.state) {
+        out.push(Effect::Note(LogEvent::SnapshotInstalled { index }));
+        self.announcer.publish_grants(&self.state, out);
+        for (ticket, reply) in self.waits.take_all_finished(&self.state) {
             if !Bug::SnapshotDropsWaiters.is_on() {
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::Reply { ticket, reply });
             }
         }
     }
 
     /// The rejection for new work while a snapshot is using too much memory or log space.
-    pub(super) fn pressure(&self) -> Option<Rejection> {
-        let encoded = self.snapshots.own.as_ref().map_or(0, |own| own.rest.len());
+    pub(super) fn snapshot_backpressure(&self) -> Option<Rejection> {
+        let encoded = self.snapshots.own.as_ref().map_or(0, |own| own.unsent.len());
         let what = if self.state.snapshot_backlog() + encoded > BACKLOG_BYTES_MAX {
             "the leader is taking a snapshot and has 64 MiB of changes buffered; try again later"
         } else if self.consensus.transferring()

@@ -6,14 +6,14 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::announcer::Announcer;
 use super::config::NodeConfig;
+use super::digests::DigestChecker;
 use super::fitness::Fitness;
-use super::marks::Marks;
 use super::reads::Reads;
 use super::snapshots::Snapshots;
 use super::vitals::PeerVitals;
 use super::waits::Waits;
 use super::{Lifecycle, Node};
-use crate::consensus::{Consensus, ConsensusConfig, RoleChange, Turn};
+use crate::consensus::{Consensus, ConsensusConfig, RoleState, Turn};
 use crate::id::{Incarnation, IndexKey, NodeId};
 use crate::log::Recovered;
 use crate::state::{Changes, State};
@@ -39,7 +39,7 @@ impl Node {
         };
         let snapshots = Snapshots::new(&config, &recovered);
         let digest_every = config.digest_every.max(1);
-        let role = RoleChange { role: crate::consensus::Role::Follower, term: 0, leader: None };
+        let role = RoleState { role: crate::consensus::RaftRole::Follower, term: 0, leader: None };
         Self {
             config,
             consensus,
@@ -48,13 +48,16 @@ impl Node {
             role,
             reads: Reads::default(),
             waits: Waits::default(),
-            failures: crate::ask::RecentFailures::default(),
+            failures: crate::api::RecentFailures::default(),
             sampler: super::samples::Sampler::default(),
             snapshots,
             lag: super::Lag::default(),
-            fitness: Fitness::new(PeerVitals::new(recovered.life), Marks::new(digest_every)),
+            fitness: Fitness::new(
+                PeerVitals::new(recovered.boot_count),
+                DigestChecker::new(digest_every),
+            ),
             announcer: Announcer::default(),
-            wishes: super::Wishes::default(),
+            membership_requests: super::MembershipRequests::default(),
             lifecycle,
             now: Now::default(),
             changes: Changes::default(),
@@ -69,14 +72,14 @@ fn initial_state(config: &NodeConfig, recovered: &Recovered) -> Result<State, St
     }
     let voters = recovered.formed.as_ref().map(|(_, voters)| &**voters);
     let state = new_state(config, voters.unwrap_or_default());
-    state.fits().map_err(|error| alloc::format!("{error}"))?;
+    state.check_level_supported().map_err(|error| alloc::format!("{error}"))?;
     Ok(state)
 }
 
 /// The initial state of a cluster that these voters have formed.
 pub(super) fn new_state(config: &NodeConfig, voters: &[(NodeId, Incarnation)]) -> State {
-    let state = State::new(index_key(voters)).knowing(config.levels);
-    state.keeping_ended_ids(config.ended_ids_max)
+    let state = State::new(index_key(voters)).with_levels(config.levels);
+    state.with_dedup_capacity(config.finished_ids_max)
 }
 
 /// The secret key for a new cluster's index, digest and jitter. It is derived from the founders'

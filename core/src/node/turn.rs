@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::reads::Question;
+use super::reads::PendingRead;
 use super::{Node, start};
-use crate::ask::Rejection;
-use crate::consensus::{LogEntry, Mark, Role, RoleChange, Turn};
-use crate::effect::{Effect, Note};
-use crate::leader::{Leader, Terms};
+use crate::api::Rejection;
+use crate::consensus::{DigestCheckpoint, LogEntry, RaftRole, RoleState, Turn};
+use crate::effect::{Effect, LogEvent};
+use crate::leader::{Leader, LeaderConfig};
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::time::Now;
@@ -21,8 +21,8 @@ impl Node {
     pub(super) fn flush(&mut self, now: Now, out: &mut Outbox<Effect>) {
         self.consensus.wake(now);
         self.announcer.start(&self.state, out);
-        self.weigh(now, out);
-        let leader = self.leader_elsewhere();
+        self.check_health(now, out);
+        let leader = self.other_leader();
         self.announcer.announce(now, &self.config, &self.state, leader, &mut self.consensus);
         let applied = self.state.applied_index();
         // The loop ends because a proposal must be durable before it commits (P3.1), which takes a
@@ -34,23 +34,28 @@ impl Node {
                 break;
             }
         }
-        self.end_transfer(now, out);
-        for ticket in self.reads.impatient(now.mono) {
+        self.poll_transfer(now, out);
+        for ticket in self.reads.take_expired(now.mono) {
             out.push(Effect::reject(ticket, Rejection::NoLeader));
         }
         if let Some(leader) = &mut self.leader {
             leader.end_turn(now, &self.state, out);
         }
         let fails = self.leader.as_ref().is_some_and(|leader| leader.history.trouble().is_some());
-        self.lag.look(now.mono, &self.state, fails);
-        self.lag.look_at_log(now.mono, &self.state, self.is_leading());
+        self.lag.observe_history(now.mono, &self.state, fails);
+        self.lag.observe_log(now.mono, &self.state, self.is_leading());
         self.sampler.end_turn(out);
         if self.state.applied_index() > applied {
-            out.push(Effect::Note(Note::Applied { index: self.state.applied_index() }));
+            out.push(Effect::Note(LogEvent::Applied { index: self.state.applied_index() }));
         }
         if !self.is_halted() {
-            self.fitness.tell_rest(now, &self.config.addresses.grpc, &self.consensus, out);
-            self.walk(out);
+            self.fitness.send_remaining_vitals(
+                now,
+                &self.config.addresses.grpc,
+                &self.consensus,
+                out,
+            );
+            self.advance_snapshot(out);
         }
     }
 
@@ -59,7 +64,7 @@ impl Node {
             return false;
         }
         let Some(id) = self.consensus.read() else { return false };
-        self.reads.begin(id);
+        self.reads.begin_round(id);
         true
     }
 
@@ -72,12 +77,15 @@ impl Node {
     }
 
     fn plan(&mut self, now: Now, out: &mut Outbox<Effect>) -> bool {
-        let (stamped, still) = (self.fitness.stamped(now), self.fitness.marks().is_split());
+        let (stamped, split) = (self.fitness.corrected(now), self.fitness.digests().is_split());
         let Some(leader) = &mut self.leader else { return false };
         // P5.3: every node takes a digest checkpoint at an empty entry.
-        let asks = self.fitness.marks_mut().ask(now.mono, self.state.applied_index());
-        let asked = asks && self.consensus.propose(Bytes::new()).is_ok();
-        leader.stand_still(still);
+        let force_checkpoint = self
+            .fitness
+            .digests_mut()
+            .should_force_checkpoint(now.mono, self.state.applied_index());
+        let asked = force_checkpoint && self.consensus.propose(Bytes::new()).is_ok();
+        leader.set_suspended(split);
         let mut unknown = Vec::new();
         leader.plan(stamped, &self.state, &mut unknown, out);
         let mut proposed = asked | self.plan_members(now, out);
@@ -85,7 +93,7 @@ impl Node {
         while let Some(data) = leader.next_proposal() {
             match self.consensus.propose(data) {
                 Ok((term, index)) => {
-                    leader.proposed(term, index);
+                    leader.on_proposed(term, index);
                     proposed = true;
                 }
                 // Leadership is being transferred, or too much is uncommitted. The entry stays
@@ -94,7 +102,7 @@ impl Node {
             }
         }
         for asked in unknown {
-            self.reads.ask(now.mono, Question::Unknown(asked));
+            self.reads.push(now.mono, PendingRead::UnknownTask(asked));
             proposed = true;
         }
         proposed
@@ -103,39 +111,39 @@ impl Node {
     fn drain(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let mut turn = core::mem::take(&mut self.turn);
         self.consensus.drain(now, &mut turn);
-        self.take_turn(now, &mut turn, out);
+        self.handle_raft_output(now, &mut turn, out);
         self.turn = turn;
     }
 
-    fn take_turn(&mut self, now: Now, turn: &mut Turn, out: &mut Outbox<Effect>) {
+    fn handle_raft_output(&mut self, now: Now, turn: &mut Turn, out: &mut Outbox<Effect>) {
         if let Some(reason) = turn.halt.take() {
             return self.halt(reason, out);
         }
         for (node, member) in turn.announced.drain(..) {
             if let Some(leader) = &mut self.leader {
-                leader.roster.announced(node, member);
+                leader.roster.on_announcement(node, member);
             }
         }
         for persist in turn.persists.drain(..) {
-            self.fitness.syncs_mut().asked(now.mono, persist.n);
+            self.fitness.syncs_mut().on_persist(now.mono, persist.n);
             out.push(Effect::Persist(persist));
         }
         for text in turn.warnings.drain(..) {
-            out.push(Effect::Note(Note::Warning { text }));
+            out.push(Effect::Note(LogEvent::Warning { text }));
         }
         if let Some(cluster) = turn.formed.take() {
-            if let Some(voters) = self.consensus.formed_by() {
+            if let Some(voters) = self.consensus.founders() {
                 self.state = start::new_state(&self.config, voters);
             }
-            out.push(Effect::Note(Note::Formed { cluster }));
+            out.push(Effect::Note(LogEvent::Formed { cluster }));
         }
         // Install before handling chunks: the first chunk of a newer snapshot may have arrived in
         // the same turn, and it discards the snapshot received before it.
         if let Some(meta) = turn.installed.take() {
             self.install(&meta, out);
         }
-        for piece in turn.pieces.drain(..) {
-            self.receive_piece(piece, out);
+        for piece in turn.chunks.drain(..) {
+            self.receive_chunk(piece, out);
         }
         if let Some(index) = turn.refused_snapshot.take() {
             self.refuse_snapshot(index, out);
@@ -147,7 +155,7 @@ impl Node {
             self.apply(now, &entry, out);
         }
         for mut send in turn.sends.drain(..) {
-            self.fitness.tell_vitals(now, &self.config.addresses.grpc, &mut send);
+            self.fitness.attach_vitals(now, &self.config.addresses.grpc, &mut send);
             out.push(Effect::Send(Box::new(send)));
         }
         for send in turn.send_snapshots.drain(..) {
@@ -162,12 +170,12 @@ impl Node {
         // The role changes after the entries are applied, because they were proposed under the old
         // role (P3.6).
         if let Some(change) = turn.role.take() {
-            self.turn_role(now, change, out);
+            self.on_role_change(now, change, out);
         }
         for (id, index) in turn.reads.drain(..) {
-            self.reads.ended(id, index);
+            self.reads.complete_round(id, index);
         }
-        for question in self.reads.ready(self.state.applied_index()) {
+        for question in self.reads.take_ready(self.state.applied_index()) {
             self.resolve(now, question, out);
         }
     }
@@ -180,20 +188,24 @@ impl Node {
             return self.halt(alloc::format!("{error}"), out);
         }
         // Update the grants before replying, so that a revoked token is already refused (P12.1).
-        if self.changes.passes
-            && !(Bug::LastRevokeNotEnforced.is_on() && self.state.passes().is_empty())
+        if self.changes.grants_changed
+            && !(Bug::LastRevokeNotEnforced.is_on() && self.state.grants().is_empty())
         {
-            self.announcer.tell_door(&self.state, out);
+            self.announcer.publish_grants(&self.state, out);
         }
         self.snapshots.applied(entry);
         self.failures.record(&self.state, &self.changes);
         self.sampler.applied(entry.term, &self.state, &self.changes);
-        if self.fitness.marks().is_marked(entry.index, data) {
+        if self.fitness.digests().is_checkpoint(entry.index, data) {
             let (level, digest) = (self.state.level(), self.state.digest());
-            self.fitness.marks_mut().note(Mark { index: entry.index, level, digest });
+            self.fitness.digests_mut().record_own(DigestCheckpoint {
+                index: entry.index,
+                level,
+                digest,
+            });
         }
         if let Some(leader) = &mut self.leader {
-            leader.applied(now, (entry.term, entry.index), &self.state, &self.changes, out);
+            leader.on_applied(now, (entry.term, entry.index), &self.state, &self.changes, out);
             if !leader.is_awake() && entry.term == leader.term() {
                 leader.wake(now, &self.state, out);
             }
@@ -205,14 +217,14 @@ impl Node {
         // once.
         let tasks = self.changes.finished.iter().map(|finished| finished.task);
         for task in tasks.filter(|task| self.waits.is_awaited(*task)).collect::<BTreeSet<_>>() {
-            for (ticket, reply) in self.waits.look(task, &self.state) {
-                out.push(Effect::Answer { ticket, reply });
+            for (ticket, reply) in self.waits.take_finished(task, &self.state) {
+                out.push(Effect::Reply { ticket, reply });
             }
         }
     }
 
-    fn turn_role(&mut self, now: Now, change: RoleChange, out: &mut Outbox<Effect>) {
-        let leads = change.role == Role::Leader;
+    fn on_role_change(&mut self, now: Now, change: RoleState, out: &mut Outbox<Effect>) {
+        let leads = change.role == RaftRole::Leader;
         let known = (self.role.term, self.role.leader);
         if known.1 != change.leader {
             self.announcer.on_leader_change(now.mono);
@@ -222,25 +234,25 @@ impl Node {
             self.step_down(out);
         }
         if leads && self.leader.is_none() && !self.has_diverged() {
-            self.lead(now, change.term);
+            self.become_leader(now, change.term);
         }
         if !leads && known != (change.term, change.leader) {
             let (term, leader) = (change.term, change.leader);
-            out.push(Effect::Note(Note::Following { term, leader }));
+            out.push(Effect::Note(LogEvent::Following { term, leader }));
         }
     }
 
-    pub(super) fn lead(&mut self, now: Now, term: u64) {
+    pub(super) fn become_leader(&mut self, now: Now, term: u64) {
         let Some(cluster) = self.consensus.cluster_id() else { return };
-        let terms = Terms {
+        let terms = LeaderConfig {
             cluster,
             node: self.config.id,
             member: self.config.member(self.state.level()),
             heartbeat: self.config.lease_heartbeat,
             inflight_bytes_max: self.config.inflight_bytes_max,
-            handout_bytes_max: self.config.handout_bytes_max,
+            delivery_bytes_max: self.config.delivery_bytes_max,
             outbox_bytes_max: self.config.outbox_bytes_max,
-            ended_kept: self.config.ended_kept,
+            finished_kept: self.config.finished_kept,
         };
         self.sampler.lead(term);
         self.leader = Some(Box::new(Leader::new(terms, term, now)));
@@ -251,33 +263,33 @@ impl Node {
 
     pub(super) fn step_down(&mut self, out: &mut Outbox<Effect>) {
         let Some(leader) = self.leader.take() else { return };
-        let not_done = self.not_leader();
+        let not_leader = self.not_leader();
         // If another leader is known, the request is repeated there, which is safe.
-        let unknown =
-            not_done == Rejection::NoLeader && self.wishes.is_under_way(self.state.applied_index());
-        let why = if unknown { Rejection::OutcomeUnknown } else { not_done.clone() };
-        for ticket in self.wishes.step_down() {
+        let unknown = not_leader == Rejection::NoLeader
+            && self.membership_requests.has_step_in_flight(self.state.applied_index());
+        let why = if unknown { Rejection::OutcomeUnknown } else { not_leader.clone() };
+        for ticket in self.membership_requests.step_down() {
             out.push(Effect::reject(ticket, why.clone()));
         }
         for ticket in self.reads.step_down() {
-            out.push(Effect::reject(ticket, not_done.clone()));
+            out.push(Effect::reject(ticket, not_leader.clone()));
         }
-        leader.step_down(&not_done, &self.not_leader_frame(), out);
+        leader.step_down(&not_leader, &self.not_leader_frame(), out);
     }
 
-    fn resolve(&mut self, now: Now, question: Question, out: &mut Outbox<Effect>) {
+    fn resolve(&mut self, now: Now, question: PendingRead, out: &mut Outbox<Effect>) {
         match question {
-            Question::Ask(ticket, _) if self.has_diverged() => {
+            PendingRead::Request(ticket, _) if self.has_diverged() => {
                 out.push(Effect::reject(ticket, self.not_leader()));
             }
-            Question::Ask(ticket, request) => self.answer(ticket, request, out),
-            Question::Confirm(confirm) => {
+            PendingRead::Request(ticket, request) => self.serve_read(ticket, request, out),
+            PendingRead::Confirm(confirm) => {
                 if let Some(leader) = &mut self.leader {
-                    leader.confirmed(now, confirm, &self.state, out);
+                    leader.on_confirmed(now, confirm, &self.state, out);
                 }
             }
-            Question::Unknown(asked) => match &mut self.leader {
-                Some(leader) => leader.change(asked, &self.state, out),
+            PendingRead::UnknownTask(asked) => match &mut self.leader {
+                Some(leader) => leader.mutate(asked, &self.state, out),
                 None => {
                     out.push(Effect::reject(asked.ticket, self.not_leader()));
                 }

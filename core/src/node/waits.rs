@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::ask::{Rejection, Reply};
+use crate::api::{Rejection, Reply};
 use crate::id::{RecordRef, RunNumber, Ticket};
 use crate::limits;
 use crate::state::State;
@@ -14,15 +14,15 @@ use crate::state::view::TaskView;
 /// The waiting clients of one node, indexed by task and by ticket.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    by_task: BTreeMap<RecordRef, Waiting>,
+    by_task: BTreeMap<RecordRef, TaskWaiters>,
     tasks: BTreeMap<Ticket, RecordRef>,
 }
 
 /// The clients that wait for one task, each for a given run or for the latest.
 #[derive(Debug)]
-struct Waiting {
+struct TaskWaiters {
     id: Box<str>,
-    callers: Vec<(Ticket, Option<RunNumber>)>,
+    waiters: Vec<(Ticket, Option<RunNumber>)>,
 }
 
 impl Waits {
@@ -51,8 +51,8 @@ impl Waits {
                 retry_after_ms: 1_000,
             }));
         }
-        let first = || Waiting { id: id.into(), callers: Vec::new() };
-        self.by_task.entry(task).or_insert_with(first).callers.push((ticket, run));
+        let first = || TaskWaiters { id: id.into(), waiters: Vec::new() };
+        self.by_task.entry(task).or_insert_with(first).waiters.push((ticket, run));
         self.tasks.insert(ticket, task);
         None
     }
@@ -66,11 +66,11 @@ impl Waits {
     }
 
     /// Removes the task's waiters whose wait is over, and returns their replies.
-    pub(super) fn look(&mut self, task: RecordRef, state: &State) -> Vec<(Ticket, Reply)> {
+    pub(super) fn take_finished(&mut self, task: RecordRef, state: &State) -> Vec<(Ticket, Reply)> {
         let Some(waiting) = self.by_task.get_mut(&task) else { return Vec::new() };
         let view = state.task_view(task);
         let mut over = Vec::new();
-        waiting.callers.retain(|(ticket, run)| {
+        waiting.waiters.retain(|(ticket, run)| {
             let reply = match &view {
                 Some(view) if is_over(view, task, *run, state) => {
                     Reply::Task(Box::new(view.clone()))
@@ -81,7 +81,7 @@ impl Waits {
             over.push((*ticket, reply));
             false
         });
-        if waiting.callers.is_empty() {
+        if waiting.waiters.is_empty() {
             self.by_task.remove(&task);
         }
         for (ticket, _) in &over {
@@ -91,18 +91,18 @@ impl Waits {
     }
 
     /// Checks every waiter again after a snapshot has replaced the state.
-    pub(super) fn look_at_all(&mut self, state: &State) -> Vec<(Ticket, Reply)> {
+    pub(super) fn take_all_finished(&mut self, state: &State) -> Vec<(Ticket, Reply)> {
         // Upholds S19: a task that finished, left memory and was rerun is in a different slot.
         for (was, waiting) in core::mem::take(&mut self.by_task) {
             let task = state.find(&waiting.id).filter(|it| it.serial == was.serial).unwrap_or(was);
-            self.tasks.extend(waiting.callers.iter().map(|(ticket, _)| (*ticket, task)));
+            self.tasks.extend(waiting.waiters.iter().map(|(ticket, _)| (*ticket, task)));
             self.by_task.insert(task, waiting);
         }
         let tasks: Vec<RecordRef> = self.by_task.keys().copied().collect();
-        tasks.into_iter().flat_map(|task| self.look(task, state)).collect()
+        tasks.into_iter().flat_map(|task| self.take_finished(task, state)).collect()
     }
 
-    pub(super) fn leave(&mut self) -> Vec<Ticket> {
+    pub(super) fn take_all(&mut self) -> Vec<Ticket> {
         self.by_task.clear();
         core::mem::take(&mut self.tasks).into_keys().collect()
     }
@@ -110,8 +110,8 @@ impl Waits {
     pub(super) fn abandon(&mut self, ticket: Ticket) {
         let Some(task) = self.tasks.remove(&ticket) else { return };
         if let Some(waiting) = self.by_task.get_mut(&task) {
-            waiting.callers.retain(|(other, _)| *other != ticket);
-            if waiting.callers.is_empty() {
+            waiting.waiters.retain(|(other, _)| *other != ticket);
+            if waiting.waiters.is_empty() {
                 self.by_task.remove(&task);
             }
         }
@@ -156,10 +156,11 @@ mod tests {
             assert_eq!(waits.wait(Ticket(ticket), "a", None, &state), None);
         }
         waits.abandon(Ticket(1));
-        assert_eq!(waits.look_at_all(&state), [], "the task is still running");
+        assert_eq!(waits.take_all_finished(&state), [], "the task is still running");
         // A snapshot replaces the state and does not contain the task.
         let other = State::new(crate::id::IndexKey([7; 16]));
-        let told: Vec<Ticket> = waits.look_at_all(&other).into_iter().map(|it| it.0).collect();
+        let told: Vec<Ticket> =
+            waits.take_all_finished(&other).into_iter().map(|it| it.0).collect();
         assert_eq!(told, [Ticket(2)]);
         assert!(waits.is_empty());
     }

@@ -8,8 +8,8 @@ use super::tags::{self, HAS_DETAILS, marker};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::spec::{
-    About, AttemptOutcome, Backoff, Conditions, Day, Debounce, Details, DstFold, DstGap, Misfire,
-    Overlap, Profile, Recurrence, Retry, Rule,
+    AttemptOutcome, Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Misfire, Overlap,
+    Profile, Recurrence, RecurrenceRule, RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 
 pub fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
@@ -26,7 +26,7 @@ pub fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
     for &code in exits {
         out.put_i32(code);
     }
-    let Profile { key, debounce, conditions, about: About { owner, tags }, .. } = profile;
+    let Profile { key, debounce, conditions, about: TaskMetadata { owner, tags }, .. } = profile;
     // The tail is omitted if it is empty, as in profiles written before these fields existed.
     if has_tail(profile) {
         out.put_text(owner);
@@ -64,16 +64,17 @@ pub fn read_profile(bytes: &[u8]) -> Result<Profile, DecodeError> {
     for _ in 0..exits {
         no_retry_exit.push(from.i32()?);
     }
-    let retry = Retry { max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit };
+    let retry =
+        RetryPolicy { max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit };
     let (about, key, debounce, conditions) = Default::default();
     let mut profile =
         Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions };
-    from.last(|from| read_tail(from, &mut profile))?;
+    from.trailing(|from| read_tail(from, &mut profile))?;
     Ok(profile)
 }
 
 fn has_tail(profile: &Profile) -> bool {
-    let Profile { key, debounce, conditions, about: About { owner, tags }, .. } = profile;
+    let Profile { key, debounce, conditions, about: TaskMetadata { owner, tags }, .. } = profile;
     !owner.is_empty()
         || !tags.is_empty()
         || !key.is_empty()
@@ -103,7 +104,7 @@ fn read_debounce(from: &mut Cursor<'_>) -> Result<Debounce, DecodeError> {
 
 /// Reads the optional fields that end a profile.
 fn read_tail(from: &mut Cursor<'_>, profile: &mut Profile) -> Result<(), DecodeError> {
-    let Profile { key, debounce, conditions, about: About { owner, tags }, .. } = profile;
+    let Profile { key, debounce, conditions, about: TaskMetadata { owner, tags }, .. } = profile;
     *owner = from.text()?.into();
     while from.remaining() > 0 {
         let name = from.text()?;
@@ -129,12 +130,12 @@ fn read_tail(from: &mut Cursor<'_>, profile: &mut Profile) -> Result<(), DecodeE
 
 pub fn put_recurrence(out: &mut Vec<u8>, recurrence: &Recurrence) {
     match &recurrence.rule {
-        Rule::Every { period_ms, start } => {
+        RecurrenceRule::Every { period_ms, start } => {
             out.put_u8(tags::rule::EVERY);
             out.put_u64(*period_ms);
             out.put_option(*start, Vec::put_time);
         }
-        Rule::Cron { expr, zone, gap, fold } => {
+        RecurrenceRule::Cron { expr, zone, gap, fold } => {
             out.put_u8(tags::rule::CRON);
             out.put_text(expr);
             out.put_text(zone);
@@ -144,7 +145,7 @@ pub fn put_recurrence(out: &mut Vec<u8>, recurrence: &Recurrence) {
     }
     out.put_u8(recurrence.misfire.tag());
     out.put_u64(recurrence.catch_up_ms);
-    let detailed = recurrence.details != Details::default();
+    let detailed = recurrence.details != ScheduleDetails::default();
     let overlap = recurrence.overlap.tag();
     out.put_u8(overlap | if detailed { HAS_DETAILS } else { 0 });
     if detailed {
@@ -152,7 +153,7 @@ pub fn put_recurrence(out: &mut Vec<u8>, recurrence: &Recurrence) {
     }
 }
 
-fn put_details(out: &mut Vec<u8>, details: &Details) {
+fn put_details(out: &mut Vec<u8>, details: &ScheduleDetails) {
     out.put_option(details.starts_at, Vec::put_time);
     out.put_option(details.ends_at, Vec::put_time);
     let days = &details.except[..details.except.len().min(limits::EXCEPT_MAX)];
@@ -168,7 +169,7 @@ fn put_details(out: &mut Vec<u8>, details: &Details) {
     out.put_flag(details.from_finish);
 }
 
-fn read_details(from: &mut Cursor<'_>) -> Result<Details, DecodeError> {
+fn read_details(from: &mut Cursor<'_>) -> Result<ScheduleDetails, DecodeError> {
     let (starts_at, ends_at) = (from.option(Cursor::time)?, from.option(Cursor::time)?);
     let days = usize::from(from.u16()?);
     if days > limits::EXCEPT_MAX {
@@ -176,9 +177,9 @@ fn read_details(from: &mut Cursor<'_>) -> Result<Details, DecodeError> {
     }
     let mut except = Vec::with_capacity(days);
     for _ in 0..days {
-        except.push(Day { year: from.u16()?, month: from.u8()?, day: from.u8()? });
+        except.push(ExcludedDate { year: from.u16()?, month: from.u8()?, day: from.u8()? });
     }
-    let details = Details {
+    let details = ScheduleDetails {
         starts_at,
         ends_at,
         except,
@@ -188,13 +189,17 @@ fn read_details(from: &mut Cursor<'_>) -> Result<Details, DecodeError> {
         from_finish: from.flag()?,
     };
     // Default details are never encoded, which keeps the encoding canonical.
-    if details == Details::default() { Err(DecodeError::Range("details")) } else { Ok(details) }
+    if details == ScheduleDetails::default() {
+        Err(DecodeError::Range("details"))
+    } else {
+        Ok(details)
+    }
 }
 
 pub fn read_recurrence(from: &mut Cursor<'_>) -> Result<Recurrence, DecodeError> {
     let rule = match from.u8()? {
         tags::rule::EVERY => {
-            Rule::Every { period_ms: from.u64()?, start: from.option(Cursor::time)? }
+            RecurrenceRule::Every { period_ms: from.u64()?, start: from.option(Cursor::time)? }
         }
         tags::rule::CRON => read_cron(from)?,
         other => return Err(DecodeError::Tag("a rule", other)),
@@ -204,16 +209,16 @@ pub fn read_recurrence(from: &mut Cursor<'_>) -> Result<Recurrence, DecodeError>
     let overlap = from.u8()?;
     let detailed = overlap & HAS_DETAILS != 0;
     let overlap = Overlap::from_tag(overlap & !HAS_DETAILS)?;
-    let details = if detailed { read_details(from)? } else { Details::default() };
+    let details = if detailed { read_details(from)? } else { ScheduleDetails::default() };
     Ok(Recurrence { rule, misfire, catch_up_ms, overlap, details })
 }
 
-fn read_cron(from: &mut Cursor<'_>) -> Result<Rule, DecodeError> {
+fn read_cron(from: &mut Cursor<'_>) -> Result<RecurrenceRule, DecodeError> {
     let expr: Box<str> = from.text()?.into();
     let zone = from.text()?.into();
     let gap = DstGap::from_tag(from.u8()?)?;
     let fold = DstFold::from_tag(from.u8()?)?;
-    Ok(Rule::Cron { expr, zone, gap, fold })
+    Ok(RecurrenceRule::Cron { expr, zone, gap, fold })
 }
 
 /// Decodes an outcome, whose tag is its discriminant.

@@ -9,17 +9,17 @@ use core::time::Duration;
 
 use super::defaults;
 use super::error::FieldError;
-use super::error::shown;
-use super::home::check_whole_id;
+use super::error::excerpt;
 use super::names::{check_name, is_key};
+use super::qualify::check_qualified_id;
 use super::secret;
-use super::text::duration;
+use super::text::check_duration;
 use super::upstream::OnFailure;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 
-/// The task type of the notifications that are sent for an [`Event`].
+/// The task type of the notifications that are sent for an [`NotifyEvent`].
 pub const NOTIFY_KIND: &str = "http";
 /// The queue of notification tasks.
 pub const NOTIFY_QUEUE: &str = "notify";
@@ -42,13 +42,13 @@ pub struct Conditions {
     pub deadline_ms: Option<u64>,
     /// Do not retry an attempt whose outcome is unknown.
     pub at_most_once: bool,
-    pub needs: Needs,
+    pub needs: WorkerRequirements,
     /// The sorted ids of the tasks that this one depends on.
     pub after: Vec<Box<str>>,
     /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
     /// Notification URLs, sorted by event.
-    pub notify: Vec<(Event, Box<str>)>,
+    pub notify: Vec<(NotifyEvent, Box<str>)>,
     /// The delay after which a run that has not started counts as late.
     pub late_after_ms: Option<u64>,
     /// How long history keeps finished runs, or [`KEEP_FOREVER`]. `None` uses the cluster's
@@ -61,20 +61,20 @@ pub struct Conditions {
 /// A run's requirements on workers, apart from its type and queue. Runs with different requirements
 /// are in different ready queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Needs {
+pub struct WorkerRequirements {
     /// Labels that a worker must have, as `key=value`.
     pub require: Vec<Box<str>>,
     /// Labels that rank the workers that have free slots.
     pub prefer: Vec<Box<str>>,
     /// The slots that a run needs in addition to the first.
-    pub more_slots: u32,
+    pub extra_slots: u32,
     /// Run one step on every matching worker.
     pub broadcast: bool,
 }
 
 /// An event that can trigger a notification. The position of a variant is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Event {
+pub enum NotifyEvent {
     /// A run failed, and the previous run did not.
     Failure,
     /// A run succeeded after a failure.
@@ -87,7 +87,7 @@ pub enum Event {
     Overlap,
 }
 
-impl Event {
+impl NotifyEvent {
     /// All variants, in the order of their stored tags.
     pub const ALL: [Self; 5] =
         [Self::Failure, Self::Recovered, Self::Late, Self::Missed, Self::Overlap];
@@ -107,8 +107,8 @@ impl Event {
     pub const fn required_level(self) -> Option<(&'static str, u32)> {
         match self {
             Self::Failure | Self::Recovered | Self::Late => None,
-            Self::Missed => Some(("the notify event `missed`", SECOND)),
-            Self::Overlap => Some(("the notify event `overlap`", SECOND)),
+            Self::Missed => Some(("the notify event `missed`", LEVEL_2)),
+            Self::Overlap => Some(("the notify event `overlap`", LEVEL_2)),
         }
     }
 }
@@ -118,7 +118,12 @@ pub static NONE: Conditions = Conditions {
     queue_timeout_ms: None,
     deadline_ms: None,
     at_most_once: false,
-    needs: Needs { require: Vec::new(), prefer: Vec::new(), more_slots: 0, broadcast: false },
+    needs: WorkerRequirements {
+        require: Vec::new(),
+        prefer: Vec::new(),
+        extra_slots: 0,
+        broadcast: false,
+    },
     after: Vec::new(),
     on_failure: OnFailure::Skip,
     notify: Vec::new(),
@@ -127,10 +132,10 @@ pub static NONE: Conditions = Conditions {
     no_default_notify: false,
 };
 
-impl Needs {
+impl WorkerRequirements {
     /// The number of worker slots that a run occupies.
     pub const fn slots(&self) -> u32 {
-        self.more_slots.saturating_add(1)
+        self.extra_slots.saturating_add(1)
     }
 }
 
@@ -141,7 +146,7 @@ impl Conditions {
     }
 
     /// The notification URL for `event`.
-    pub fn url(&self, event: Event) -> Option<&str> {
+    pub fn url(&self, event: NotifyEvent) -> Option<&str> {
         self.notify.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
 
@@ -158,7 +163,7 @@ impl Conditions {
             (self.no_default_notify, "opting out of default notifications"),
             (self.retain_ms == Some(KEEP_FOREVER), "`retain: forever`"),
         ];
-        let other = features.into_iter().find_map(|(used, name)| used.then_some((name, SECOND)));
+        let other = features.into_iter().find_map(|(used, name)| used.then_some((name, LEVEL_2)));
         self.notify.iter().find_map(|(event, _)| event.required_level()).or(other)
     }
 
@@ -176,7 +181,7 @@ impl Conditions {
         out.put_flag(self.at_most_once);
         out.put_list(&self.needs.require, |out, label| out.put_text(label));
         out.put_list(&self.needs.prefer, |out, label| out.put_text(label));
-        out.put_u32(self.needs.more_slots);
+        out.put_u32(self.needs.extra_slots);
         out.put_flag(self.needs.broadcast);
         out.put_list(&self.after, |out, id| out.put_text(id));
         out.put_u8(self.on_failure as u8);
@@ -197,19 +202,19 @@ impl Conditions {
             late_after_ms: from.option(Cursor::u64)?,
             retain_ms: from.option(Cursor::u64)?,
             at_most_once: from.flag()?,
-            needs: Needs {
+            needs: WorkerRequirements {
                 // A broadcast step has one more label, which selects its worker.
                 require: from.list(limits::TASK_LABELS_MAX + 1, text)?,
                 prefer: from.list(limits::TASK_LABELS_MAX, text)?,
-                more_slots: from.u32()?,
+                extra_slots: from.u32()?,
                 broadcast: from.flag()?,
             },
             after: from.list(limits::UPSTREAMS_MAX, text)?,
             on_failure: from.one_of("a rule for failures", &OnFailure::ALL)?,
-            notify: from.list(Event::ALL.len(), |from| {
-                Ok((from.one_of("an event", &Event::ALL)?, text(from)?))
+            notify: from.list(NotifyEvent::ALL.len(), |from| {
+                Ok((from.one_of("an event", &NotifyEvent::ALL)?, text(from)?))
             })?,
-            no_default_notify: match from.last(Cursor::flag)? {
+            no_default_notify: match from.trailing(Cursor::flag)? {
                 Some(false) => return Err(DecodeError::Range("an opt-out")),
                 flag => flag.is_some(),
             },
@@ -247,12 +252,12 @@ pub struct ConditionsDraft<'a> {
 
 impl ConditionsDraft<'_> {
     /// Validates every field. The result is meaningful only if no error was appended.
-    pub fn check(&self, faults: &mut Vec<FieldError>) -> Option<Box<Conditions>> {
+    pub fn check(&self, errors: &mut Vec<FieldError>) -> Option<Box<Conditions>> {
         if *self == Self::default() {
             return None;
         }
-        let mut span = |field, given: Option<i64>, least| {
-            duration(field, Some(given?), 0, least).map_err(|fault| faults.push(fault)).ok()
+        let mut span = |field, given: Option<i64>, min| {
+            check_duration(field, Some(given?), 0, min).map_err(|error| errors.push(error)).ok()
         };
         let checked = Conditions {
             queue_timeout_ms: span("queue_timeout", self.queue_timeout_ms, 1_000),
@@ -260,17 +265,17 @@ impl ConditionsDraft<'_> {
             late_after_ms: span("late_after", self.late_after_ms, 1_000),
             retain_ms: self
                 .retain_ms
-                .and_then(|ms| check_retain(ms).map_err(|it| faults.push(it)).ok()),
+                .and_then(|ms| check_retain(ms).map_err(|it| errors.push(it)).ok()),
             no_default_notify: self.notify.contains(&NO_DEFAULT_NOTIFY),
             at_most_once: self.at_most_once,
-            needs: self.needs(faults),
-            after: self.after(faults),
+            needs: self.needs(errors),
+            after: self.after(errors),
             on_failure: self.on_failure.unwrap_or_default(),
-            notify: self.notify(faults),
+            notify: self.notify(errors),
         };
-        if self.late_after_ms.is_some() && checked.url(Event::Late).is_none() {
+        if self.late_after_ms.is_some() && checked.url(NotifyEvent::Late).is_none() {
             let hint = "add a `notify` URL for the event `late`, or remove late_after";
-            faults.push(FieldError::invalid(
+            errors.push(FieldError::invalid(
                 "late_after",
                 "has no effect without a notification for late runs",
                 hint,
@@ -279,28 +284,28 @@ impl ConditionsDraft<'_> {
         checked.boxed()
     }
 
-    fn needs(&self, faults: &mut Vec<FieldError>) -> Needs {
-        let (slots, most) = (self.slots.unwrap_or(1), limits::WORKER_SLOTS_MAX);
-        if !(1..=most).contains(&slots) {
-            let hint = format!("use a value from 1 to {most}");
-            faults.push(FieldError::invalid("slots", format!("{slots} is out of range"), hint));
+    fn needs(&self, errors: &mut Vec<FieldError>) -> WorkerRequirements {
+        let (slots, max) = (self.slots.unwrap_or(1), limits::WORKER_SLOTS_MAX);
+        if !(1..=max).contains(&slots) {
+            let hint = format!("use a value from 1 to {max}");
+            errors.push(FieldError::invalid("slots", format!("{slots} is out of range"), hint));
         }
-        Needs {
-            require: labels("require", &self.require, faults),
-            prefer: labels("prefer", &self.prefer, faults),
-            more_slots: slots.saturating_sub(1),
+        WorkerRequirements {
+            require: labels("require", &self.require, errors),
+            prefer: labels("prefer", &self.prefer, errors),
+            extra_slots: slots.saturating_sub(1),
             broadcast: self.broadcast,
         }
     }
 
-    fn after(&self, faults: &mut Vec<FieldError>) -> Vec<Box<str>> {
+    fn after(&self, errors: &mut Vec<FieldError>) -> Vec<Box<str>> {
         if self.after.len() > limits::UPSTREAMS_MAX {
             let detail = format!(
                 "lists {} tasks, but the limit is {}",
                 self.after.len(),
                 limits::UPSTREAMS_MAX
             );
-            faults.push(FieldError::invalid(
+            errors.push(FieldError::invalid(
                 "after_task",
                 detail,
                 "use a workflow with steps instead",
@@ -309,29 +314,31 @@ impl ConditionsDraft<'_> {
         }
         if self.after.is_empty() && self.on_failure.is_some() {
             let (detail, hint) = ("requires after_task", "set after_task, or remove this field");
-            faults.push(FieldError::invalid("on_upstream_failure", detail, hint));
+            errors.push(FieldError::invalid("on_upstream_failure", detail, hint));
         }
-        faults.extend(self.after.iter().filter_map(|id| check_whole_id("after_task", id).err()));
+        errors
+            .extend(self.after.iter().filter_map(|id| check_qualified_id("after_task", id).err()));
         let mut after: Vec<Box<str>> = self.after.iter().map(|id| id.as_str().into()).collect();
         after.sort_unstable();
         after.dedup();
         after
     }
 
-    fn notify(&self, faults: &mut Vec<FieldError>) -> Vec<(Event, Box<str>)> {
+    fn notify(&self, errors: &mut Vec<FieldError>) -> Vec<(NotifyEvent, Box<str>)> {
         let mut notify = Vec::new();
         for &(name, url) in self.notify.iter().filter(|entry| **entry != NO_DEFAULT_NOTIFY) {
-            let Some(event) = Event::ALL.into_iter().find(|event| event.name() == name) else {
+            let Some(event) = NotifyEvent::ALL.into_iter().find(|event| event.name() == name)
+            else {
                 let hint = "use failure, recovered, late, missed or overlap; `default: none` opts \
                             out of the cluster's default notifications";
-                faults.push(FieldError::invalid(
+                errors.push(FieldError::invalid(
                     "notify",
-                    format!("unknown event {:?}", shown(name)),
+                    format!("unknown event {:?}", excerpt(name)),
                     hint,
                 ));
                 break;
             };
-            faults.extend(check_notify_url(name, url).err());
+            errors.extend(check_notify_url(name, url).err());
             notify.push((event, url.into()));
         }
         notify.sort_unstable();
@@ -344,7 +351,7 @@ pub(super) fn check_retain(ms: i64) -> Result<u64, FieldError> {
     if ms == RETAIN_FOREVER {
         return Ok(KEEP_FOREVER);
     }
-    duration("retain", Some(ms), 0, limits::DEDUP_WINDOW.as_secs() * 1_000)
+    check_duration("retain", Some(ms), 0, limits::DEDUP_WINDOW.as_secs() * 1_000)
 }
 
 /// Validates the URL for an event. The error omits the URL, which may be secret.
@@ -352,11 +359,10 @@ pub(super) fn check_notify_url(event: &str, url: &str) -> Result<(), FieldError>
     let (is_valid, hint) = if let Some(name) = url.strip_prefix(secret::URL_PREFIX) {
         (secret::is_valid_name(name), secret::NAME_RULE.into())
     } else {
-        let most = limits::URL_BYTES_MAX;
+        let max = limits::URL_BYTES_MAX;
         let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-        let plain = url.len() <= most && url.bytes().all(|it| it.is_ascii_graphic());
-        let hint =
-            format!("use an http:// or https:// URL of at most {most} bytes, or secret:NAME");
+        let plain = url.len() <= max && url.bytes().all(|it| it.is_ascii_graphic());
+        let hint = format!("use an http:// or https:// URL of at most {max} bytes, or secret:NAME");
         (plain && host.is_some_and(|host| !host.is_empty()), hint)
     };
     if is_valid {
@@ -365,23 +371,23 @@ pub(super) fn check_notify_url(event: &str, url: &str) -> Result<(), FieldError>
     Err(FieldError::invalid("notify", format!("the URL for {event} is invalid"), hint))
 }
 
-fn labels(field: &str, given: &[(&str, &str)], faults: &mut Vec<FieldError>) -> Vec<Box<str>> {
+fn labels(field: &str, given: &[(&str, &str)], errors: &mut Vec<FieldError>) -> Vec<Box<str>> {
     if given.len() > limits::TASK_LABELS_MAX {
         let detail =
             format!("has {} labels, but the limit is {}", given.len(), limits::TASK_LABELS_MAX);
-        faults.push(FieldError::invalid(field, detail, "use fewer labels"));
+        errors.push(FieldError::invalid(field, detail, "use fewer labels"));
         return Vec::new();
     }
     for (name, value) in given {
         if !is_key(name) {
             let hint = "a name must not be empty, contain `=`, or be `<<`";
-            faults.push(FieldError::invalid(
+            errors.push(FieldError::invalid(
                 field,
-                format!("{:?} is not a valid label name", shown(name)),
+                format!("{:?} is not a valid label name", excerpt(name)),
                 hint,
             ));
         }
-        faults.extend(check_name(field, name).and(check_name(field, value)).err());
+        errors.extend(check_name(field, name).and(check_name(field, value)).err());
     }
     given.iter().map(|(name, value)| format!("{name}={value}").into()).collect()
 }

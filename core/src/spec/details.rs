@@ -9,14 +9,14 @@ use crate::time::Timestamp;
 
 /// The optional settings of a schedule. The default has none of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Details {
+pub struct ScheduleDetails {
     /// A cron schedule does not fire before this time. An interval keeps its start in the rule
     /// instead.
     pub starts_at: Option<Timestamp>,
     /// The schedule does not fire after this time.
     pub ends_at: Option<Timestamp>,
     /// Dates on which a cron schedule does not fire. Sorted and unique.
-    pub except: Vec<Day>,
+    pub except: Vec<ExcludedDate>,
     /// The schedule ends after this many scheduled runs. Fire times skipped on arrival do not
     /// count.
     pub max_runs: Option<u32>,
@@ -28,9 +28,9 @@ pub struct Details {
     pub from_finish: bool,
 }
 
-impl Details {
+impl ScheduleDetails {
     /// Whether both give the same fire times for the same rule.
-    pub fn same_clock(&self, other: &Self) -> bool {
+    pub fn same_fire_times(&self, other: &Self) -> bool {
         let clock = |it: &Self| (it.starts_at, it.ends_at, it.from_finish);
         clock(self) == clock(other) && self.except == other.except
     }
@@ -38,17 +38,17 @@ impl Details {
 
 /// A date that a schedule excludes, in one year or in every year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Day {
+pub struct ExcludedDate {
     /// Zero means every year.
     pub year: u16,
     pub month: u8,
     pub day: u8,
 }
 
-impl Day {
+impl ExcludedDate {
     /// Parses `2026-12-25`, or `12-25` for every year.
     pub fn parse(field: &str, text: &str) -> Result<Self, FieldError> {
-        let wrong = || {
+        let invalid = || {
             let shown: alloc::string::String = text.chars().take(40).collect();
             let hint = "use 2026-12-25, or 12-25 for every year";
             FieldError::invalid(field, format!("{shown:?} is not a valid date"), hint)
@@ -61,19 +61,19 @@ impl Day {
         let (year, month, day) = match parts.as_slice() {
             [year, month, day] => (number(year, 4).filter(|year| *year > 0), *month, *day),
             [month, day] => (Some(0), *month, *day),
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         let (year, month, day) = match (year, number(month, 2), number(day, 2)) {
             (Some(year), Some(month), Some(day)) => (year, month as i8, day as i8),
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         // Use a leap year, so that `02-29` is valid.
         let of = if year == 0 { 2024 } else { year as i16 };
-        jiff::civil::Date::new(of, month, day).map_err(|_| wrong())?;
+        jiff::civil::Date::new(of, month, day).map_err(|_| invalid())?;
         Ok(Self { year, month: month as u8, day: day as u8 })
     }
 
-    pub(super) fn is(self, date: jiff::civil::Date) -> bool {
+    pub(super) fn matches(self, date: jiff::civil::Date) -> bool {
         let year = i16::try_from(self.year).unwrap_or(i16::MAX);
         (self.year == 0 || year == date.year())
             && i16::from(self.month) == i16::from(date.month())
@@ -81,7 +81,7 @@ impl Day {
     }
 }
 
-impl fmt::Display for Day {
+impl fmt::Display for ExcludedDate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.year > 0 {
             write!(f, "{:04}-", self.year)?;
@@ -98,11 +98,11 @@ mod tests {
     #[test]
     fn excluded_date_round_trips() {
         for text in ["2026-12-25", "12-25", "02-29", "2028-02-29", "0001-01-01"] {
-            assert_eq!(Day::parse("except", text).expect(text).to_string(), text);
+            assert_eq!(ExcludedDate::parse("except", text).expect(text).to_string(), text);
         }
         for text in ["", "25-12", "2026-02-29", "2026-1-1", "1", "-12-25", "0000-01-01", "1-2-3-4"]
         {
-            let error = Day::parse("except", text).expect_err(text);
+            let error = ExcludedDate::parse("except", text).expect_err(text);
             assert_eq!(error.hint, "use 2026-12-25, or 12-25 for every year");
         }
     }

@@ -9,22 +9,22 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::conditions::{Conditions, ConditionsDraft};
-use super::cron::Calendars;
-use super::debounce::{Debounce, Overlap};
-use super::details::{Day, Details};
-use super::error::{FieldError, InvalidReason, shown};
-use super::home::{check_whole_id, qualify_names};
-pub use super::names::{check_id, check_moment, check_name};
+use super::cron::CronUnion;
+use super::details::{ExcludedDate, ScheduleDetails};
+use super::error::{FieldError, InvalidReason, excerpt};
+pub use super::keywords;
+pub use super::keywords::parse_keyword;
+pub use super::names::{check_id, check_name, check_time};
 use super::names::{is_key, required_name};
+use super::overlap::{Debounce, Overlap};
+use super::qualify::{check_qualified_id, qualify_names};
 use super::steps;
 use super::task::{
-    About, Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, Retry, Rule, Schedule,
-    defaults,
+    Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, RecurrenceRule, RetryPolicy,
+    Schedule, TaskMetadata, defaults,
 };
-use super::text::{duration, format_duration_ms};
-use super::trace::Trace;
-pub use super::words;
-pub use super::words::parse_word;
+use super::text::{check_duration, format_duration_ms};
+use super::trace::TraceContext;
 use super::zone;
 use crate::time::Timestamp;
 use crate::{limits, namespace};
@@ -32,7 +32,7 @@ use crate::{limits, namespace};
 /// An unvalidated task, as a client sent it. `None` selects the default, and numbers have their
 /// wire types.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Draft<'a> {
+pub struct TaskDraft<'a> {
     /// Required. The API layer generates a UUIDv7 if the client gave none (P8.3).
     pub id: &'a str,
     /// The display name. Empty means the id.
@@ -96,37 +96,42 @@ pub struct Draft<'a> {
     pub tracestate: &'a str,
 }
 
-impl Draft<'_> {
+impl TaskDraft<'_> {
     /// Validates every field. The errors are in field order, and the list is never empty.
     pub fn check(self) -> Result<NewTask, Vec<FieldError>> {
-        let mut faults = Faults(Vec::new());
-        faults.keep(check_whole_id("id", self.id));
-        faults.keep(check_name("name", self.name));
-        let kind = faults.keep(required_name("type", self.kind));
+        let mut errors = FieldErrors(Vec::new());
+        errors.collect(check_qualified_id("id", self.id));
+        errors.collect(check_name("name", self.name));
+        let kind = errors.collect(required_name("type", self.kind));
         let queue = if self.queue.is_empty() { defaults::QUEUE } else { self.queue };
-        faults.keep(check_name("queue", queue));
-        faults.keep(check_payload(&self.payload));
-        let priority = faults.keep(within(
+        errors.collect(check_name("queue", queue));
+        errors.collect(check_payload(&self.payload));
+        let priority = errors.collect(within(
             "priority",
             u64::from(self.priority.unwrap_or(u32::from(defaults::PRIORITY))),
             u64::from(limits::PRIORITY_MAX),
         ));
-        let retry = self.retry(&mut faults);
-        let run_timeout_ms =
-            faults.keep(duration("timeout", self.run_timeout_ms, defaults::RUN_TIMEOUT_MS, 1));
-        let schedule = self.schedule(&mut faults);
-        faults.keep(check_name("key", self.key));
+        let retry = self.retry(&mut errors);
+        let run_timeout_ms = errors.collect(check_duration(
+            "timeout",
+            self.run_timeout_ms,
+            defaults::RUN_TIMEOUT_MS,
+            1,
+        ));
+        let schedule = self.schedule(&mut errors);
+        errors.collect(check_name("key", self.key));
         let is_one_off = self.every_ms.is_none() && self.cron.is_none();
         let overlap = self.overlap.filter(|_| is_one_off);
-        let debounce = Debounce::check(overlap, self.postpone_max_ms, self.key, &mut faults.0);
-        let about = self.about(&mut faults);
-        let conditions = self.conditions(&mut faults);
+        let debounce = Debounce::check(overlap, self.postpone_max_ms, self.key, &mut errors.0);
+        let about = self.about(&mut errors);
+        let conditions = self.conditions(&mut errors);
         // A schedule's runs would all join the trace of the deploy that created it.
-        let trace =
-            faults.keep(Trace::parse(self.traceparent, self.tracestate)).filter(|_| is_one_off);
+        let trace = errors
+            .collect(TraceContext::parse(self.traceparent, self.tracestate))
+            .filter(|_| is_one_off);
         match (kind, priority, retry, run_timeout_ms, schedule) {
             (Some(kind), Some(priority), Some(retry), Some(run_timeout_ms), Some(schedule))
-                if faults.0.is_empty() =>
+                if errors.0.is_empty() =>
             {
                 let mut task = NewTask {
                     id: self.id.into(),
@@ -144,7 +149,7 @@ impl Draft<'_> {
                         about,
                         conditions,
                     },
-                    recalled: Vec::new(),
+                    archived_upstreams: Vec::new(),
                     trace: trace.unwrap_or_default(),
                 };
                 let Profile { queue, conditions, .. } = &mut task.profile;
@@ -152,15 +157,15 @@ impl Draft<'_> {
                 qualify_names(self.id, queue, after).map_err(|wrong| alloc::vec![wrong])?;
                 Ok(task)
             }
-            _ => Err(faults.0),
+            _ => Err(errors.0),
         }
     }
 
     /// Validates the conditions, and their combination with the other fields.
-    fn conditions(&self, faults: &mut Faults) -> Option<Box<Conditions>> {
-        let conditions = self.conditions.check(&mut faults.0)?;
+    fn conditions(&self, errors: &mut FieldErrors) -> Option<Box<Conditions>> {
+        let conditions = self.conditions.check(&mut errors.0)?;
         let mut wrong =
-            |field, detail: &str, hint| faults.0.push(FieldError::invalid(field, detail, hint));
+            |field, detail: &str, hint| errors.0.push(FieldError::invalid(field, detail, hint));
         if !conditions.after.is_empty() && (self.every_ms.is_some() || self.cron.is_some()) {
             wrong(
                 "after_task",
@@ -168,53 +173,56 @@ impl Draft<'_> {
                 "use a scheduled workflow with both tasks as steps",
             );
         }
-        if conditions.after.iter().any(|id| namespace::whole(namespace::of(self.id), id) == self.id)
+        if conditions
+            .after
+            .iter()
+            .any(|id| namespace::qualify(namespace::of(self.id), id) == self.id)
         {
             wrong("after_task", "a task cannot depend on itself", "use the id of another task");
         }
-        let (bytes, most) = (self.payload.len(), limits::BROADCAST_PAYLOAD_BYTES_MAX);
+        let (bytes, max) = (self.payload.len(), limits::BROADCAST_PAYLOAD_BYTES_MAX);
         if conditions.needs.broadcast && self.kind == steps::KIND {
             wrong("broadcast", "cannot be combined with steps", "remove either broadcast or steps");
-        } else if conditions.needs.broadcast && bytes > most {
+        } else if conditions.needs.broadcast && bytes > max {
             let hint = "store the data elsewhere and pass a reference to it";
             wrong(
                 "payload",
-                &format!("is {bytes} bytes, but the limit for a broadcast is {most}"),
+                &format!("is {bytes} bytes, but the limit for a broadcast is {max}"),
                 hint,
             );
         }
         Some(conditions)
     }
 
-    fn about(&self, faults: &mut Faults) -> About {
-        faults.keep(check_name("owner", self.owner));
+    fn about(&self, errors: &mut FieldErrors) -> TaskMetadata {
+        errors.collect(check_name("owner", self.owner));
         let (tags, max) = (self.tags.len(), limits::TAGS_MAX);
         if tags > max {
             let detail = format!("has {tags} tags, but the limit is {max}");
-            faults.0.push(FieldError::invalid("tags", detail, "use fewer tags"));
-            return About::default();
+            errors.0.push(FieldError::invalid("tags", detail, "use fewer tags"));
+            return TaskMetadata::default();
         }
         for (name, value) in &self.tags {
             if !is_key(name) {
-                let detail = format!("{:?} is not a valid tag name", shown(name));
+                let detail = format!("{:?} is not a valid tag name", excerpt(name));
                 let hint = "a name must not be empty, contain `=`, or be `<<`";
-                faults.0.push(FieldError::invalid("tags", detail, hint));
+                errors.0.push(FieldError::invalid("tags", detail, hint));
             }
-            faults.keep(check_name("tags", name));
-            faults.keep(check_name("tags", value));
+            errors.collect(check_name("tags", name));
+            errors.collect(check_name("tags", value));
         }
         let tags = self.tags.iter().map(|(name, value)| ((*name).into(), (*value).into()));
-        About { owner: self.owner.into(), tags: tags.collect() }
+        TaskMetadata { owner: self.owner.into(), tags: tags.collect() }
     }
 
-    fn retry(&self, faults: &mut Faults) -> Option<Retry> {
+    fn retry(&self, errors: &mut FieldErrors) -> Option<RetryPolicy> {
         let retries = if self.conditions.at_most_once { 0 } else { defaults::MAX_RETRIES };
-        let max_retries = faults.keep(within(
+        let max_retries = errors.collect(within(
             "max_retries",
             u64::from(self.max_retries.unwrap_or(u32::from(retries))),
             u64::from(limits::RETRIES_MAX),
         ));
-        let base = faults.keep(duration(
+        let base = errors.collect(check_duration(
             "backoff_base",
             self.backoff_base_ms,
             defaults::BACKOFF_BASE_MS,
@@ -222,11 +230,11 @@ impl Draft<'_> {
         ));
         // A base above the default maximum raises that default.
         let fallback = defaults::BACKOFF_MAX_MS.max(base.unwrap_or(0));
-        let max = faults.keep(duration("backoff_max", self.backoff_max_ms, fallback, 0));
+        let max = errors.collect(check_duration("backoff_max", self.backoff_max_ms, fallback, 0));
         if let (Some(base), Some(max)) = (base, max)
             && base > max
         {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 "backoff_base",
                 format!(
                     "{} is longer than backoff_max ({})",
@@ -240,7 +248,7 @@ impl Draft<'_> {
         no_retry_exit.sort_unstable();
         no_retry_exit.dedup();
         if no_retry_exit.len() > limits::NO_RETRY_EXIT_MAX {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 "no_retry_exit",
                 format!(
                     "lists {} exit codes, but the limit is {}",
@@ -251,13 +259,13 @@ impl Draft<'_> {
             ));
         }
         if let Some(code) = no_retry_exit.iter().find(|code| !limits::EXIT_CODES.contains(*code)) {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 "no_retry_exit",
                 format!("{code} is not a valid exit code"),
                 "use 0 to 255, or a negative signal number such as -9",
             ));
         }
-        Some(Retry {
+        Some(RetryPolicy {
             max_retries: max_retries? as u16,
             backoff: self.backoff.unwrap_or(Backoff::Exponential),
             backoff_base_ms: base?,
@@ -266,13 +274,13 @@ impl Draft<'_> {
         })
     }
 
-    fn schedule(&self, faults: &mut Faults) -> Option<Schedule> {
-        faults.keep(check_moment("at", self.at));
-        faults.keep(check_moment("starts_at", self.starts_at));
-        faults.keep(check_moment("ends_at", self.ends_at));
+    fn schedule(&self, errors: &mut FieldErrors) -> Option<Schedule> {
+        errors.collect(check_time("at", self.at));
+        errors.collect(check_time("starts_at", self.starts_at));
+        errors.collect(check_time("ends_at", self.ends_at));
         let rules = [self.at.is_some(), self.every_ms.is_some(), self.cron.is_some()];
         if rules.iter().filter(|given| **given).count() > 1 {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 if self.cron.is_some() { "cron_expr" } else { "every" },
                 "only one of at, every and cron_expr can be set",
                 "remove the others",
@@ -280,17 +288,21 @@ impl Draft<'_> {
             return None;
         }
         if self.cron.is_none() {
-            self.check_calendar_words(faults);
+            self.reject_cron_fields(errors);
         }
         let rule = match (self.every_ms, self.cron) {
             (Some(_), _) => {
-                let period_ms =
-                    faults.keep(duration("every", self.every_ms, 0, limits::EVERY_MS_MIN))?;
-                Rule::Every { period_ms, start: self.starts_at }
+                let period_ms = errors.collect(check_duration(
+                    "every",
+                    self.every_ms,
+                    0,
+                    limits::EVERY_MS_MIN,
+                ))?;
+                RecurrenceRule::Every { period_ms, start: self.starts_at }
             }
-            (None, Some(expr)) => faults.keep(self.cron_rule(expr))?,
+            (None, Some(expr)) => errors.collect(self.cron_rule(expr))?,
             (None, None) => {
-                self.check_recurring_words(faults);
+                self.reject_schedule_fields(errors);
                 return Some(self.at.map_or(Schedule::Now, Schedule::At));
             }
         };
@@ -300,18 +312,18 @@ impl Draft<'_> {
             Misfire::FireAll => Overlap::BufferAll,
         };
         if misfire == Misfire::FireAll && self.overlap == Some(Overlap::Skip) {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 "overlap",
                 "skip cannot be combined with misfire fire_all, because it would skip nearly all \
                  catch-up runs",
                 "remove this field to get buffer_all, or choose another policy",
             ));
         }
-        let details = self.details(faults)?;
+        let details = self.details(errors)?;
         Some(Schedule::Recurring(Box::new(Recurrence {
             rule,
             misfire,
-            catch_up_ms: faults.keep(duration(
+            catch_up_ms: errors.collect(check_duration(
                 "catch_up",
                 self.catch_up_ms,
                 defaults::CATCH_UP_MS,
@@ -323,16 +335,16 @@ impl Draft<'_> {
     }
 
     /// Validates the optional settings of a schedule.
-    fn details(&self, faults: &mut Faults) -> Option<Details> {
+    fn details(&self, errors: &mut FieldErrors) -> Option<ScheduleDetails> {
         if self.cron.is_none() && !self.except.is_empty() {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 "except",
                 "requires cron_expr",
                 "set cron_expr, such as \"0 * * * *\" for every hour",
             ));
         }
         if self.every_ms.is_none() && self.from_finish.is_some() {
-            faults.0.push(FieldError::invalid(
+            errors.0.push(FieldError::invalid(
                 "every_from",
                 "requires `every`",
                 "set `every`, or remove this field",
@@ -342,19 +354,19 @@ impl Draft<'_> {
             && end < start
         {
             let (detail, hint) = ("is earlier than starts_at", "use a later time");
-            faults.0.push(FieldError::invalid("ends_at", detail, hint));
+            errors.0.push(FieldError::invalid("ends_at", detail, hint));
         }
         for (field, count) in
             [("max_runs", self.max_runs), ("pause_after_failures", self.pause_after_failures)]
         {
             if count == Some(0) {
                 let hint = "use 1 or more, or remove this field";
-                faults.0.push(FieldError::invalid(field, "must not be 0", hint));
+                errors.0.push(FieldError::invalid(field, "must not be 0", hint));
             }
         }
         let mut except = Vec::with_capacity(self.except.len().min(limits::EXCEPT_MAX));
         for date in self.except.iter().take(limits::EXCEPT_MAX + 1) {
-            except.push(faults.keep(Day::parse("except", date))?);
+            except.push(errors.collect(ExcludedDate::parse("except", date))?);
         }
         except.sort_unstable();
         except.dedup();
@@ -365,37 +377,37 @@ impl Draft<'_> {
                 limits::EXCEPT_MAX
             );
             let hint = "remove dates that are in the past";
-            faults.0.push(FieldError::invalid("except", detail, hint));
+            errors.0.push(FieldError::invalid("except", detail, hint));
         }
-        Some(Details {
+        Some(ScheduleDetails {
             starts_at: self.starts_at.filter(|_| self.cron.is_some()),
             ends_at: self.ends_at,
             except,
             max_runs: self.max_runs,
             pause_after_failures: self.pause_after_failures,
-            jitter_ms: faults.keep(duration("jitter", self.jitter_ms, 0, 0))?,
+            jitter_ms: errors.collect(check_duration("jitter", self.jitter_ms, 0, 0))?,
             from_finish: self.from_finish.unwrap_or(false),
         })
     }
 
-    fn cron_rule(&self, expr: &str) -> Result<Rule, FieldError> {
+    fn cron_rule(&self, expr: &str) -> Result<RecurrenceRule, FieldError> {
         let gap = self.dst_gap.unwrap_or(DstGap::Auto);
         let fold = self.dst_fold.unwrap_or(DstFold::Auto);
-        let calendars = Calendars::parse(expr, self.timezone.unwrap_or(zone::UTC), gap, fold)?;
+        let calendars = CronUnion::parse(expr, self.timezone.unwrap_or(zone::UTC), gap, fold)?;
         let zone = zone::canonical_name(calendars.zone()).into();
-        Ok(Rule::Cron { expr: calendars.source(), zone, gap, fold })
+        Ok(RecurrenceRule::Cron { expr: calendars.source(), zone, gap, fold })
     }
 
     /// Rejects the fields that need a cron expression, for a task without one.
-    fn check_calendar_words(&self, faults: &mut Faults) {
+    fn reject_cron_fields(&self, errors: &mut FieldErrors) {
         if let Some(name) = self.timezone {
-            faults.keep(zone::find("timezone", name).map(drop));
+            errors.collect(zone::find("timezone", name).map(drop));
         }
         for (field, given) in
             [("dst_gap", self.dst_gap.is_some()), ("dst_fold", self.dst_fold.is_some())]
         {
             if given {
-                faults.0.push(FieldError::invalid(
+                errors.0.push(FieldError::invalid(
                     field,
                     "requires cron_expr",
                     "set cron_expr, or remove this field",
@@ -405,7 +417,7 @@ impl Draft<'_> {
     }
 
     /// Rejects the fields that need a schedule, for a one-off task.
-    fn check_recurring_words(&self, faults: &mut Faults) {
+    fn reject_schedule_fields(&self, errors: &mut FieldErrors) {
         for (field, given) in [
             ("misfire", self.misfire.is_some()),
             ("catch_up", self.catch_up_ms.is_some()),
@@ -418,7 +430,7 @@ impl Draft<'_> {
             ("every_from", self.from_finish.is_some()),
         ] {
             if given {
-                faults.0.push(FieldError::invalid(
+                errors.0.push(FieldError::invalid(
                     field,
                     "requires every or cron_expr",
                     "set every or cron_expr, or remove this field",
@@ -436,7 +448,7 @@ fn check_payload(payload: &[u8]) -> Result<(), FieldError> {
             format!("is {bytes} bytes, but the limit is {max}"),
             "store the data elsewhere and pass a reference to it",
         )
-        .because(InvalidReason::PayloadTooLarge));
+        .with_reason(InvalidReason::PayloadTooLarge));
     }
     Ok(())
 }
@@ -449,10 +461,10 @@ fn within(field: &str, value: u64, max: u64) -> Result<u64, FieldError> {
     Ok(value)
 }
 
-struct Faults(Vec<FieldError>);
+struct FieldErrors(Vec<FieldError>);
 
-impl Faults {
-    fn keep<T>(&mut self, result: Result<T, FieldError>) -> Option<T> {
-        result.map_err(|fault| self.0.push(fault)).ok()
+impl FieldErrors {
+    fn collect<T>(&mut self, result: Result<T, FieldError>) -> Option<T> {
+        result.map_err(|error| self.0.push(error)).ok()
     }
 }

@@ -57,7 +57,7 @@ impl FieldError {
     }
 
     #[must_use]
-    pub fn because(mut self, reason: InvalidReason) -> Self {
+    pub fn with_reason(mut self, reason: InvalidReason) -> Self {
         self.reason = reason;
         self
     }
@@ -76,6 +76,6 @@ impl fmt::Display for FieldError {
 impl core::error::Error for FieldError {}
 
 /// Truncates an invalid value for an error message, since it can be megabytes long.
-pub(super) fn shown(word: &str) -> &str {
+pub(super) fn excerpt(word: &str) -> &str {
     &word[..word.floor_char_boundary(200)]
 }

@@ -6,14 +6,15 @@
 pub mod codec;
 pub mod conditions;
 pub mod cron;
-pub mod debounce;
 pub mod defaults;
 pub mod details;
 pub mod draft;
 pub mod error;
-pub mod home;
+pub mod keywords;
 mod names;
 pub mod outcome;
+pub mod overlap;
+pub mod qualify;
 pub mod rate;
 pub mod schedule;
 pub mod secret;
@@ -25,20 +26,20 @@ pub mod text;
 pub mod trace;
 pub mod typos;
 pub mod upstream;
-pub mod words;
 pub mod zone;
 mod zone_hints;
 
-pub use conditions::{Conditions, ConditionsDraft, Event, Needs};
-pub use debounce::{Debounce, Overlap};
-pub use details::{Day, Details};
-pub use draft::Draft;
+pub use conditions::{Conditions, ConditionsDraft, NotifyEvent, WorkerRequirements};
+pub use details::{ExcludedDate, ScheduleDetails};
+pub use draft::TaskDraft;
 pub use error::{FieldError, InvalidReason};
-pub use outcome::{AttemptOutcome, StopWhy};
+pub use outcome::{AttemptOutcome, StopReason};
+pub use overlap::{Debounce, Overlap};
 pub use rate::Rate;
-pub use settings::{Settings, SettingsDraft, SettingsUpdate, Targets};
+pub use settings::{ClusterSettings, NotifyTargets, SettingsDraft, SettingsUpdate};
 pub use task::{
-    About, Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, Retry, Rule, Schedule,
+    Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, RecurrenceRule, RetryPolicy,
+    Schedule, TaskMetadata,
 };
-pub use trace::Trace;
-pub use upstream::{Fate, Handed, OnFailure, Recalled};
+pub use trace::TraceContext;
+pub use upstream::{ArchivedUpstreams, OnFailure, UpstreamOutcome, UpstreamResult};

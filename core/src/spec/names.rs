@@ -3,7 +3,7 @@
 use alloc::format;
 
 use super::error::FieldError;
-use super::text::outside_calendar;
+use super::text::out_of_range;
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -15,9 +15,9 @@ pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
         return Err(FieldError::invalid(field, "must not be empty", hint));
     }
     let first = id.starts_with(|c: char| c.is_ascii_alphanumeric());
-    let fits = |c: char| first && u8::try_from(c).is_ok_and(is_of_ids);
+    let fits = |c: char| first && u8::try_from(c).is_ok_and(is_id_byte);
     // The fold avoids a branch per byte, which the CPU would mispredict on UUIDs.
-    if !id.bytes().fold(first, |all, byte| all & is_of_ids(byte))
+    if !id.bytes().fold(first, |all, byte| all & is_id_byte(byte))
         && let Some((at, c)) = id.char_indices().find(|(_, c)| !fits(*c))
     {
         let detail = format!("{c:?} at position {} is not allowed", at + 1);
@@ -29,15 +29,15 @@ pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
     Ok(())
 }
 
-const fn is_of_ids(byte: u8) -> bool {
+const fn is_id_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() | (byte == b'.') | (byte == b'_') | (byte == b':') | (byte == b'-')
 }
 
 /// Checks that an optional time is in the range that every client can display.
-pub fn check_moment(field: &str, moment: Option<Timestamp>) -> Result<(), FieldError> {
-    match moment {
-        Some(moment) if !Timestamp::CALENDAR.contains(&moment) => {
-            Err(outside_calendar(field, format!("{moment}")))
+pub fn check_time(field: &str, time: Option<Timestamp>) -> Result<(), FieldError> {
+    match time {
+        Some(time) if !Timestamp::VALID_RANGE.contains(&time) => {
+            Err(out_of_range(field, format!("{time}")))
         }
         Some(_) | None => Ok(()),
     }

@@ -33,7 +33,7 @@ impl AttemptOutcome {
 /// The reason why the leader stops an attempt. The discriminant is the stored tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum StopWhy {
+pub enum StopReason {
     Cancelled = 1,
     TimedOut = 2,
     /// A newer run replaces this one, which is killed without a grace period.

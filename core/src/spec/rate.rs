@@ -19,12 +19,13 @@ impl Rate {
     pub fn parse(field: &str, text: &str) -> Result<Self, FieldError> {
         let hint = "use COUNT/PERIOD, such as 100/1m for 100 starts per minute";
         let shown: alloc::string::String = text.chars().take(32).collect();
-        let wrong = |detail: &str| FieldError::invalid(field, format!("{shown:?} {detail}"), hint);
+        let invalid =
+            |detail: &str| FieldError::invalid(field, format!("{shown:?} {detail}"), hint);
         let Some((starts, period)) = text.split_once('/') else {
-            return Err(wrong("is not a valid rate"));
+            return Err(invalid("is not a valid rate"));
         };
         let starts: u32 =
-            starts.trim().parse().map_err(|_| wrong("does not start with a whole number"))?;
+            starts.trim().parse().map_err(|_| invalid("does not start with a whole number"))?;
         if starts == 0 {
             let remedy = "to stop a queue, use `dtask queue pause`";
             return Err(FieldError::invalid(
@@ -41,12 +42,12 @@ impl Rate {
         };
         let rate = Self { starts, period_ms };
         if period_ms == 0 || period_ms > RATE_PERIOD_MS_MAX {
-            let most = format_duration_ms(RATE_PERIOD_MS_MAX);
-            return Err(wrong(&format!("has a period outside the range of 1ms to {most}")));
+            let max = format_duration_ms(RATE_PERIOD_MS_MAX);
+            return Err(invalid(&format!("has a period outside the range of 1ms to {max}")));
         }
-        if !rate.is_bounded() {
-            let most = 1_000_000 / RATE_GAP_MICROS_MIN;
-            let detail = format!("{shown:?} is more than the maximum of {most} starts per second");
+        if !rate.is_valid() {
+            let max = 1_000_000 / RATE_GAP_MICROS_MIN;
+            let detail = format!("{shown:?} is more than the maximum of {max} starts per second");
             return Err(FieldError::invalid(
                 field,
                 detail,
@@ -64,7 +65,7 @@ impl Rate {
     }
 
     /// Whether the rate is within the limits that [`Rate::parse`] enforces.
-    pub const fn is_bounded(self) -> bool {
+    pub const fn is_valid(self) -> bool {
         self.starts > 0
             && self.period_ms > 0
             && self.period_ms <= RATE_PERIOD_MS_MAX

@@ -6,10 +6,10 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
-use super::cron::Calendars;
-use super::details::Details;
+use super::cron::CronUnion;
+use super::details::ScheduleDetails;
 use super::error::FieldError;
-use super::task::{Misfire, Recurrence, Rule};
+use super::task::{Misfire, Recurrence, RecurrenceRule};
 use crate::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS, FIRES_COUNTED_MAX};
 use crate::seeded_bugs::Bug;
 use crate::time::Timestamp;
@@ -28,28 +28,28 @@ pub fn is_misfire(reason: &str) -> bool {
     reason.split(';').next() == Some(SKIPPED_MISFIRE)
 }
 
-/// A parsed [`Rule`], which the leader caches.
+/// A parsed [`RecurrenceRule`], which the leader caches.
 #[derive(Clone, Debug)]
-pub enum Clockwork {
+pub enum ParsedRule {
     Every {
         /// The interval in microseconds, which is positive.
         period: i64,
         /// The origin. `None` means the time at which the task was accepted.
         start: Option<Timestamp>,
     },
-    Calendar(Box<Calendars>),
+    Cron(Box<CronUnion>),
 }
 
-impl Clockwork {
+impl ParsedRule {
     /// Parses a rule. Rules are validated on submit, so this fails only if the zone has since been
     /// removed from the time zone database.
-    pub fn new(rule: &Rule) -> Result<Self, FieldError> {
+    pub fn new(rule: &RecurrenceRule) -> Result<Self, FieldError> {
         match rule {
-            Rule::Every { period_ms, start } => {
+            RecurrenceRule::Every { period_ms, start } => {
                 Ok(Self::Every { period: micros(*period_ms).max(1), start: *start })
             }
-            Rule::Cron { expr, zone, gap, fold } => {
-                Calendars::parse(expr, zone, *gap, *fold).map(|c| Self::Calendar(Box::new(c)))
+            RecurrenceRule::Cron { expr, zone, gap, fold } => {
+                CronUnion::parse(expr, zone, *gap, *fold).map(|c| Self::Cron(Box::new(c)))
             }
         }
     }
@@ -57,51 +57,56 @@ impl Clockwork {
 
 /// The fire times of a schedule: its parsed rule, limited by its start, end and excluded dates.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock<'a> {
-    work: &'a Clockwork,
-    details: &'a Details,
+pub struct FireTimes<'a> {
+    rule: &'a ParsedRule,
+    details: &'a ScheduleDetails,
 }
 
-impl<'a> Clock<'a> {
-    pub const fn new(work: &'a Clockwork, details: &'a Details) -> Self {
-        Self { work, details }
+impl<'a> FireTimes<'a> {
+    pub const fn new(rule: &'a ParsedRule, details: &'a ScheduleDetails) -> Self {
+        Self { rule, details }
     }
 
     /// The first fire time of a task accepted at `accepted`.
     pub fn first(&self, accepted: Timestamp) -> Option<Timestamp> {
-        let first = match self.work {
-            Clockwork::Every { period, start: None } => Some(accepted.plus_micros(*period)),
-            Clockwork::Every { start: Some(start), .. } if *start >= accepted => Some(*start),
-            Clockwork::Every { period, start: Some(start) } => {
+        let first = match self.rule {
+            ParsedRule::Every { period, start: None } => Some(accepted.plus_micros(*period)),
+            ParsedRule::Every { start: Some(start), .. } if *start >= accepted => Some(*start),
+            ParsedRule::Every { period, start: Some(start) } => {
                 every_after(*start, *period, accepted.plus_micros(-1))
             }
-            Clockwork::Calendar(calendars) => {
+            ParsedRule::Cron(calendars) => {
                 let begin = self.details.starts_at.map(|start| start.plus_micros(-1));
-                calendars
-                    .next_but(begin.map_or(accepted, |at| at.max(accepted)), &self.details.except)
+                calendars.next_except(
+                    begin.map_or(accepted, |at| at.max(accepted)),
+                    &self.details.except,
+                )
             }
         };
-        first.filter(|first| self.goes_on(*first))
+        first.filter(|first| self.is_before_end(*first))
     }
 
     /// The first fire time strictly after `after`. `known` is any fire time of the schedule, and
     /// anchors an interval. Returns `None` for an interval that counts from the end of a run.
     pub fn next_after(&self, known: Timestamp, after: Timestamp) -> Option<Timestamp> {
-        let next = match self.work {
-            Clockwork::Every { .. } if self.details.from_finish => None,
-            Clockwork::Every { period, .. } => every_after(known, *period, after),
-            Clockwork::Calendar(calendars) => calendars.next_but(after, &self.details.except),
+        let next = match self.rule {
+            ParsedRule::Every { .. } if self.details.from_finish => None,
+            ParsedRule::Every { period, .. } => every_after(known, *period, after),
+            ParsedRule::Cron(calendars) => calendars.next_except(after, &self.details.except),
         };
-        next.filter(|next| self.goes_on(*next))
+        next.filter(|next| self.is_before_end(*next))
     }
 
     /// Skips from the fire time `due` to the first one after `now`. Also returns how many others
     /// were skipped, which for cron is capped at [`FIRES_COUNTED_MAX`].
-    pub fn pass_over(&self, due: Timestamp, now: Timestamp) -> (Option<Timestamp>, u32) {
+    pub fn skip_past(&self, due: Timestamp, now: Timestamp) -> (Option<Timestamp>, u32) {
         let now = now.max(due);
-        if let Clockwork::Every { period, .. } = self.work {
+        if let ParsedRule::Every { period, .. } = self.rule {
             if self.details.from_finish {
-                return (Some(now.plus_micros(*period)).filter(|next| self.goes_on(*next)), 0);
+                return (
+                    Some(now.plus_micros(*period)).filter(|next| self.is_before_end(*next)),
+                    0,
+                );
             }
             let last = self.details.ends_at.map_or(now, |end| end.min(now));
             let passed = last.as_micros().saturating_sub(due.as_micros()).max(0) / period;
@@ -116,7 +121,7 @@ impl<'a> Clock<'a> {
         (self.next_after(due, now), passed)
     }
 
-    fn goes_on(&self, at: Timestamp) -> bool {
+    fn is_before_end(&self, at: Timestamp) -> bool {
         self.details.ends_at.is_none_or(|end| at <= end)
     }
 }
@@ -131,7 +136,7 @@ fn every_after(origin: Timestamp, period: i64, after: Timestamp) -> Option<Times
 
 /// The leader's decision for a due schedule, which becomes a `Fire` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct FireDecision {
     /// The fire time to run or skip. It always equals the schedule's `next_run_at`, because `apply`
     /// accepts no other (P6.3).
     pub fire_time: Timestamp,
@@ -151,52 +156,52 @@ pub struct Decision {
 /// outage. The next decision continues from there.
 pub fn decide(
     recurrence: &Recurrence,
-    clockwork: &Clockwork,
+    rule: &ParsedRule,
     due: Timestamp,
     now: Timestamp,
-) -> Decision {
-    let clock = Clock::new(clockwork, &recurrence.details);
-    let next = clock.next_after(due, due);
-    let mut decision = Decision { fire_time: due, next, skip: false, also_missed: 0 };
-    let mut judge = Judge { recurrence, now, newer: None };
-    if judge.is_on_time(due) {
+) -> FireDecision {
+    let times = FireTimes::new(rule, &recurrence.details);
+    let next = times.next_after(due, due);
+    let mut decision = FireDecision { fire_time: due, next, skip: false, also_missed: 0 };
+    let mut filter = MisfireFilter { recurrence, now, lookahead: None };
+    if filter.is_on_time(due) {
         return decision;
     }
-    judge.look_ahead(clock, due, due);
-    if !judge.passes_over(due, next) {
+    filter.look_ahead(times, due, due);
+    if !filter.skips(due, next) {
         return decision;
     }
     decision.skip = true;
-    if let (Clockwork::Every { period, .. }, Some(next)) = (clockwork, decision.next) {
-        leap(&mut decision, next, *period, (recurrence, now));
-        judge.look_ahead(clock, due, decision.next.unwrap_or(next));
+    if let (ParsedRule::Every { period, .. }, Some(next)) = (rule, decision.next) {
+        skip_intervals(&mut decision, next, *period, (recurrence, now));
+        filter.look_ahead(times, due, decision.next.unwrap_or(next));
     } else {
-        judge.step();
+        filter.step();
     }
     for _ in 0..FIRES_COUNTED_MAX {
         let Some(candidate) = decision.next.filter(|next| *next <= now) else { break };
-        let following = clock.next_after(due, candidate);
-        if !judge.passes_over(candidate, following) {
+        let following = times.next_after(due, candidate);
+        if !filter.skips(candidate, following) {
             break;
         }
         decision.next = following;
         decision.also_missed = decision.also_missed.saturating_add(1);
-        judge.step();
+        filter.step();
     }
     decision
 }
 
 /// Skips the fire times from `due` to `through` regardless of the policy, with the same limit per
 /// call as [`decide`].
-pub fn skip_through(clock: Clock<'_>, due: Timestamp, through: Timestamp) -> Decision {
-    let next = clock.next_after(due, due);
-    let mut decision = Decision { fire_time: due, next, skip: true, also_missed: 0 };
-    if let (Clockwork::Every { .. }, Some(_)) = (clock.work, next) {
-        (decision.next, decision.also_missed) = clock.pass_over(due, through);
+pub fn skip_through(times: FireTimes<'_>, due: Timestamp, through: Timestamp) -> FireDecision {
+    let next = times.next_after(due, due);
+    let mut decision = FireDecision { fire_time: due, next, skip: true, also_missed: 0 };
+    if let (ParsedRule::Every { .. }, Some(_)) = (times.rule, next) {
+        (decision.next, decision.also_missed) = times.skip_past(due, through);
     }
     for _ in 0..FIRES_COUNTED_MAX {
         let Some(passed) = decision.next.filter(|next| *next <= through) else { break };
-        decision.next = clock.next_after(due, passed);
+        decision.next = times.next_after(due, passed);
         decision.also_missed += 1;
     }
     decision
@@ -205,7 +210,7 @@ pub fn skip_through(clock: Clock<'_>, due: Timestamp, through: Timestamp) -> Dec
 /// Estimates the cron searches that [`decide`] needed for a fire time that was `late` and skipped
 /// `also_missed` others. The leader uses it to keep plans short.
 pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u32 {
-    let Rule::Cron { expr, gap, .. } = &recurrence.rule else { return 0 };
+    let RecurrenceRule::Cron { expr, gap, .. } = &recurrence.rule else { return 0 };
     let asked = match recurrence.misfire {
         _ if late.as_millis() <= u128::from(FIRE_ON_TIME_MS) => 1,
         Misfire::Skip | Misfire::FireOnce => 2 + also_missed,
@@ -222,26 +227,26 @@ pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u3
 /// Estimates the cost of parsing a schedule and finding one fire time, in units of one expression
 /// without excluded dates.
 pub fn cost(recurrence: &Recurrence) -> u32 {
-    let Rule::Cron { expr, .. } = &recurrence.rule else { return 0 };
+    let RecurrenceRule::Cron { expr, .. } = &recurrence.rule else { return 0 };
     super::cron::count(expr) * (1 + recurrence.details.except.len() as u32 / 16)
 }
 
 /// Applies the misfire policy to a schedule's missed fire times.
-struct Judge<'a> {
+struct MisfireFilter<'a> {
     recurrence: &'a Recurrence,
     now: Timestamp,
     /// For `fire_all`: the fire time that is [`FIRE_ALL_MAX`] after the one being evaluated.
-    newer: Option<Newer<'a>>,
+    lookahead: Option<Lookahead<'a>>,
 }
 
-struct Newer<'a> {
-    clock: Clock<'a>,
+struct Lookahead<'a> {
+    clock: FireTimes<'a>,
     known: Timestamp,
     /// `None` once it is in the future.
     at: Option<Timestamp>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> MisfireFilter<'a> {
     fn is_on_time(&self, fire_time: Timestamp) -> bool {
         self.now.since(fire_time).as_millis() <= u128::from(FIRE_ON_TIME_MS)
     }
@@ -249,7 +254,7 @@ impl<'a> Judge<'a> {
     /// Whether a fire time is skipped. One that is on time never is, and one older than `catch_up`
     /// always is. Otherwise `skip` skips it, `fire_once` does if a later one is due, and `fire_all`
     /// does if [`FIRE_ALL_MAX`] later ones are due.
-    fn passes_over(&self, fire_time: Timestamp, following: Option<Timestamp>) -> bool {
+    fn skips(&self, fire_time: Timestamp, following: Option<Timestamp>) -> bool {
         let late = self.now.since(fire_time).as_millis();
         let too_old = late > u128::from(self.recurrence.catch_up_ms);
         !self.is_on_time(fire_time)
@@ -260,29 +265,30 @@ impl<'a> Judge<'a> {
                     following.is_some_and(|next| next <= self.now)
                 }
                 Misfire::FireAll => {
-                    too_old || self.newer.as_ref().is_some_and(|newer| newer.at.is_some())
+                    too_old
+                        || self.lookahead.as_ref().is_some_and(|lookahead| lookahead.at.is_some())
                 }
             }
     }
 
     /// Positions the lookahead [`FIRE_ALL_MAX`] fire times after `from`.
-    fn look_ahead(&mut self, clock: Clock<'a>, known: Timestamp, from: Timestamp) {
+    fn look_ahead(&mut self, times: FireTimes<'a>, known: Timestamp, from: Timestamp) {
         if self.recurrence.misfire == Misfire::FireAll {
-            self.newer = Some(Newer { clock, known, at: Some(from) });
+            self.lookahead = Some(Lookahead { clock: times, known, at: Some(from) });
             (0..FIRE_ALL_MAX).for_each(|_| self.step());
         }
     }
 
     fn step(&mut self) {
-        let Some(newer) = &mut self.newer else { return };
-        let next = newer.at.and_then(|at| newer.clock.next_after(newer.known, at));
-        newer.at = next.filter(|next| *next <= self.now);
+        let Some(lookahead) = &mut self.lookahead else { return };
+        let next = lookahead.at.and_then(|at| lookahead.clock.next_after(lookahead.known, at));
+        lookahead.at = next.filter(|next| *next <= self.now);
     }
 }
 
 /// Skips all but the last few missed fire times of an interval schedule in constant time.
-fn leap(
-    decision: &mut Decision,
+fn skip_intervals(
+    decision: &mut FireDecision,
     next: Timestamp,
     period: i64,
     (recurrence, now): (&Recurrence, Timestamp),

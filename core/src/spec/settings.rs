@@ -6,30 +6,30 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::conditions::{Event, KEEP_FOREVER, check_notify_url, check_retain};
+use super::conditions::{KEEP_FOREVER, NotifyEvent, check_notify_url, check_retain};
 use super::defaults;
-use super::error::{FieldError, shown};
-use super::text::{duration, format_duration_ms};
+use super::error::{FieldError, excerpt};
+use super::text::{check_duration, format_duration_ms};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 
-/// The key of [`Targets::node`] in the API's `notify` map.
+/// The key of [`NotifyTargets::node`] in the API's `notify` map.
 pub const NODE_EVENT: &str = "node";
 
 /// The URLs of the default notifications.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Targets {
+pub struct NotifyTargets {
     /// URLs for the events of tasks, ascending by event.
-    pub tasks: Vec<(Event, Box<str>)>,
+    pub tasks: Vec<(NotifyEvent, Box<str>)>,
     /// The URL for node faults and their ends.
     pub node: Option<Box<str>>,
 }
 
 /// The settings of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ClusterSettings {
     /// Where default notifications go.
-    pub notify: Targets,
+    pub notify: NotifyTargets,
     /// How long after its fire time a run is late, for the default `late` notification.
     pub late_after_ms: u64,
     /// How long a node fault, or its end, must last before it is reported.
@@ -40,11 +40,11 @@ pub struct Settings {
     pub retain_ms: u64,
 }
 
-/// An update of [`Settings`]. A field that is `None` keeps its value.
+/// An update of [`ClusterSettings`]. A field that is `None` keeps its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettingsUpdate {
     /// Replaces all notification URLs.
-    pub notify: Option<Targets>,
+    pub notify: Option<NotifyTargets>,
     pub late_after_ms: Option<u64>,
     pub node_fault_after_ms: Option<u64>,
     pub ui_url: Option<Box<str>>,
@@ -72,10 +72,10 @@ pub struct SettingsDraft<'a> {
     pub reset: &'a [String],
 }
 
-impl Default for Settings {
+impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
-            notify: Targets::default(),
+            notify: NotifyTargets::default(),
             late_after_ms: defaults::LATE_AFTER_MS,
             // Longer than a restart, so that a rolling upgrade pages nobody.
             node_fault_after_ms: 60_000,
@@ -85,9 +85,9 @@ impl Default for Settings {
     }
 }
 
-impl Targets {
+impl NotifyTargets {
     /// The URL for an event of a task.
-    pub fn url(&self, event: Event) -> Option<&str> {
+    pub fn url(&self, event: NotifyEvent) -> Option<&str> {
         self.tasks.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
 
@@ -106,8 +106,8 @@ impl Targets {
     }
 
     fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        let tasks = from.list(Event::ALL.len(), |from| {
-            Ok((from.one_of("an event", &Event::ALL)?, read_url(from)?))
+        let tasks = from.list(NotifyEvent::ALL.len(), |from| {
+            Ok((from.one_of("an event", &NotifyEvent::ALL)?, read_url(from)?))
         })?;
         Ok(Self { tasks, node: from.option(read_url)? })
     }
@@ -118,7 +118,7 @@ fn read_url(from: &mut Cursor<'_>) -> Result<Box<str>, DecodeError> {
     url.map(Box::from).ok_or(DecodeError::Range("a URL"))
 }
 
-impl Settings {
+impl ClusterSettings {
     /// Overwrites the fields that `update` sets.
     pub fn update(&mut self, update: &SettingsUpdate) {
         if let Some(notify) = &update.notify {
@@ -142,7 +142,7 @@ impl Settings {
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
-            notify: Targets::read(from)?,
+            notify: NotifyTargets::read(from)?,
             late_after_ms: from.u64()?,
             node_fault_after_ms: from.u64()?,
             ui_url: read_url(from)?,
@@ -154,7 +154,7 @@ impl Settings {
 impl SettingsUpdate {
     /// The total length of the update's URLs.
     pub fn bytes(&self) -> usize {
-        let urls = self.notify.iter().flat_map(Targets::named).map(|(_, url)| url.len());
+        let urls = self.notify.iter().flat_map(NotifyTargets::named).map(|(_, url)| url.len());
         urls.sum::<usize>() + self.ui_url.as_deref().map_or(0, str::len)
     }
 
@@ -191,7 +191,7 @@ impl SettingsUpdate {
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
-            notify: from.option(Targets::read)?,
+            notify: from.option(NotifyTargets::read)?,
             late_after_ms: from.option(Cursor::u64)?,
             node_fault_after_ms: from.option(Cursor::u64)?,
             ui_url: from.option(read_url)?,
@@ -204,7 +204,8 @@ impl SettingsUpdate {
 impl SettingsDraft<'_> {
     /// Validates the update, and returns the first error.
     pub fn check(&self) -> Result<SettingsUpdate, FieldError> {
-        let span = |field, ms: Option<i64>| ms.map(|_| duration(field, ms, 0, 1_000)).transpose();
+        let span =
+            |field, ms: Option<i64>| ms.map(|_| check_duration(field, ms, 0, 1_000)).transpose();
         let mut update = SettingsUpdate {
             notify: (!self.notify.is_empty()).then(|| self.targets()).transpose()?,
             late_after_ms: span("late_after", self.late_after_ms)?,
@@ -227,14 +228,14 @@ impl SettingsDraft<'_> {
         Ok(update)
     }
 
-    fn targets(&self) -> Result<Targets, FieldError> {
-        let mut targets = Targets::default();
+    fn targets(&self) -> Result<NotifyTargets, FieldError> {
+        let mut targets = NotifyTargets::default();
         for &(name, url) in &self.notify {
-            match Event::ALL.into_iter().find(|event| event.name() == name) {
+            match NotifyEvent::ALL.into_iter().find(|event| event.name() == name) {
                 Some(event) => targets.tasks.push((event, url.into())),
                 None if name == NODE_EVENT => targets.node = Some(url.into()),
                 None => {
-                    let detail = format!("unknown event {:?}", shown(name));
+                    let detail = format!("unknown event {:?}", excerpt(name));
                     let hint = "use failure, recovered, late, missed, overlap or node";
                     return Err(FieldError::invalid("notify", detail, hint));
                 }
@@ -247,7 +248,7 @@ impl SettingsDraft<'_> {
 }
 
 fn reset(update: &mut SettingsUpdate, name: &str) -> Result<(), FieldError> {
-    let default = Settings::default();
+    let default = ClusterSettings::default();
     let was_set = match name {
         "notify" => update.notify.replace(default.notify).is_some(),
         "late_after" => update.late_after_ms.replace(default.late_after_ms).is_some(),
@@ -258,7 +259,7 @@ fn reset(update: &mut SettingsUpdate, name: &str) -> Result<(), FieldError> {
         "retain" => update.retain_ms.replace(default.retain_ms).is_some(),
         _ => {
             let hint = "use notify, late_after, node_fault_after, ui_url or retain";
-            let detail = format!("unknown setting {:?}", shown(name));
+            let detail = format!("unknown setting {:?}", excerpt(name));
             return Err(FieldError::invalid("reset", detail, hint));
         }
     };

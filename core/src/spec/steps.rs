@@ -9,45 +9,45 @@ use alloc::{format, vec};
 use bytes::Bytes;
 
 use super::codec::{put_profile, read_profile};
-use super::error::{FieldError, InvalidReason, shown};
+use super::error::{FieldError, InvalidReason, excerpt};
 use super::names::check_id;
 use super::task::Profile;
 pub use super::task::WORKFLOW_KIND as KIND;
-use super::upstream::{Handed, OnFailure};
+use super::upstream::{OnFailure, UpstreamResult};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
 use crate::limits;
 
 /// The magic bytes at the start of a step table.
-const MARK: &[u8] = b"\0steps\x01";
+const MAGIC: &[u8] = b"\0steps\x01";
 
 /// One step of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct WorkflowStep {
     /// Unique within the workflow.
     pub name: Box<str>,
     /// The names of the steps that this one depends on.
     pub after: Vec<Box<str>>,
     /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
-    pub work: Work,
+    pub work: StepTask,
 }
 
 /// The definition of the task that is created to run a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Work {
+pub struct StepTask {
     /// From 0 to 9.
     pub priority: u8,
     /// Includes the settings that the step inherits from its workflow.
     pub profile: Profile,
     pub payload: Bytes,
     /// In a retried workflow, the result of a step that already succeeded and is not run again.
-    pub taken_over: Option<Handed>,
+    pub reused_result: Option<UpstreamResult>,
 }
 
 /// A borrowed row of a step table, decoded only far enough to tell whether the step can start.
 #[derive(Clone, Copy, Debug)]
-pub struct Row<'a> {
+pub struct StepRow<'a> {
     pub name: &'a str,
     /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
@@ -55,10 +55,10 @@ pub struct Row<'a> {
     work: &'a [u8],
 }
 
-impl Row<'_> {
+impl StepRow<'_> {
     /// The row indexes of the step's dependencies, which all precede it.
     pub fn after(&self) -> impl Iterator<Item = usize> + Clone {
-        self.after.iter().map(|place| usize::from(u16::from_le_bytes(*place)))
+        self.after.iter().map(|index| usize::from(u16::from_le_bytes(*index)))
     }
 
     /// Decodes only the step's queue and type, which start its profile.
@@ -70,92 +70,101 @@ impl Row<'_> {
     }
 
     /// Decodes the rest of the row. Fails if it is malformed or the step has steps of its own.
-    pub fn work(&self) -> Result<Work, DecodeError> {
+    pub fn work(&self) -> Result<StepTask, DecodeError> {
         let mut from = Cursor::new(self.work);
         let (priority, profile) = (from.u8()?, read_profile(from.bytes()?)?);
         let payload = Bytes::copy_from_slice(from.bytes()?);
-        let taken_over = from.option(Handed::read)?;
+        let reused_result = from.option(UpstreamResult::read)?;
         if priority > limits::PRIORITY_MAX || profile.has_steps() || profile.debounce.is_some() {
             return Err(DecodeError::Range("a step"));
         }
-        Ok(Work { priority, profile, payload, taken_over })
+        Ok(StepTask { priority, profile, payload, reused_result })
     }
 }
 
 /// Whether a payload starts with the magic bytes of a step table.
 pub fn is_table(payload: &[u8]) -> bool {
-    payload.starts_with(MARK)
+    payload.starts_with(MAGIC)
 }
 
 /// Splits a step table into rows, and checks its limits and order.
-pub fn rows(table: &[u8]) -> Result<Vec<Row<'_>>, DecodeError> {
+pub fn rows(table: &[u8]) -> Result<Vec<StepRow<'_>>, DecodeError> {
     let mut from =
-        Cursor::new(table.strip_prefix(MARK).ok_or(DecodeError::Range("a table of steps"))?);
-    let (mut place, mut edges) = (0, 0);
+        Cursor::new(table.strip_prefix(MAGIC).ok_or(DecodeError::Range("a table of steps"))?);
+    let (mut index, mut edges) = (0, 0);
     from.list(limits::STEPS_MAX, |from| {
         let (name, on_failure) =
             (from.text()?, from.one_of("a rule for failures", &OnFailure::ALL)?);
         let len = usize::from(from.u16()?);
-        let row =
-            Row { name, on_failure, after: from.take(2 * len)?.as_chunks().0, work: from.bytes()? };
+        let row = StepRow {
+            name,
+            on_failure,
+            after: from.take(2 * len)?.as_chunks().0,
+            work: from.bytes()?,
+        };
         edges += len;
         let fits = edges <= limits::STEP_EDGES_MAX && name.len() <= limits::STEP_NAME_CHARS_MAX;
-        let ordered = row.after().all(|before| before < place);
-        place += 1;
+        let ordered = row.after().all(|before| before < index);
+        index += 1;
         if fits && ordered { Ok(row) } else { Err(DecodeError::Range("a step")) }
     })
 }
 
 /// Whether `holds` is true for a task's profile and for those of all its steps.
-pub fn each_profile(task: &Profile, payload: &[u8], holds: impl Fn(&Profile) -> bool) -> bool {
+pub fn all_profiles(task: &Profile, payload: &[u8], holds: impl Fn(&Profile) -> bool) -> bool {
     let rows = if *task.kind == *KIND { rows(payload).unwrap_or_default() } else { Vec::new() };
     holds(task) && rows.iter().all(|row| row.work().is_ok_and(|step| holds(&step.profile)))
 }
 
 /// Like [`all_profiles`], but only for queues and types, which avoids copying.
-pub fn each_class(task: &Profile, payload: &[u8], holds: impl Fn(&str, &str) -> bool) -> bool {
+pub fn all_classes(task: &Profile, payload: &[u8], holds: impl Fn(&str, &str) -> bool) -> bool {
     let rows = if *task.kind == *KIND { rows(payload).unwrap_or_default() } else { Vec::new() };
     holds(&task.queue, &task.kind)
         && rows.iter().all(|row| row.class().is_ok_and(|(queue, kind)| holds(queue, kind)))
 }
 
 /// Fully decodes a step table.
-pub fn read(table: &[u8]) -> Result<Vec<Step>, DecodeError> {
+pub fn read(table: &[u8]) -> Result<Vec<WorkflowStep>, DecodeError> {
     let rows = rows(table)?;
-    let step = |row: &Row<'_>| {
+    let step = |row: &StepRow<'_>| {
         let after = row.after().map(|before| rows[before].name.into()).collect();
-        Ok(Step { name: row.name.into(), after, on_failure: row.on_failure, work: row.work()? })
+        Ok(WorkflowStep {
+            name: row.name.into(),
+            after,
+            on_failure: row.on_failure,
+            work: row.work()?,
+        })
     };
     rows.iter().map(step).collect()
 }
 
 /// Encodes steps as a table, keeping their order as far as dependencies allow. Fails on an invalid,
 /// duplicate or unknown name, a cycle or an exceeded limit.
-pub fn table(steps: &[Step]) -> Result<Bytes, FieldError> {
+pub fn table(steps: &[WorkflowStep]) -> Result<Bytes, FieldError> {
     at_most(steps.len(), "steps", limits::STEPS_MAX)?;
     let edges = steps.iter().map(|step| step.after.len()).sum();
     at_most(edges, "dependencies", limits::STEP_EDGES_MAX)?;
-    let before = before(steps)?;
-    let order = order(&before).map_err(|cycle| {
+    let before = dependency_indexes(steps)?;
+    let order = topological_order(&before).map_err(|cycle| {
         let names: Vec<&str> = cycle.into_iter().map(|step| &*steps[step].name).collect();
         let detail = format!("the dependencies form a cycle: {}", names.join(" after "));
         FieldError::invalid("steps", detail, "remove one of these steps from an `after` list")
-            .because(InvalidReason::StepCycle)
+            .with_reason(InvalidReason::StepCycle)
     })?;
-    let places: BTreeMap<usize, u16> = order.iter().copied().zip(0..).collect();
-    let mut out = MARK.to_vec();
+    let indexes: BTreeMap<usize, u16> = order.iter().copied().zip(0..).collect();
+    let mut out = MAGIC.to_vec();
     out.put_list(&order, |out, &given| {
-        let Step { name, on_failure, work, after: _ } = &steps[given];
-        let mut after: Vec<u16> = before[given].iter().map(|step| places[step]).collect();
+        let WorkflowStep { name, on_failure, work, after: _ } = &steps[given];
+        let mut after: Vec<u16> = before[given].iter().map(|step| indexes[step]).collect();
         after.sort_unstable();
         let (mut rest, mut profile) = (vec![work.priority], Vec::new());
         put_profile(&mut profile, &work.profile);
         rest.put_bytes(&profile);
         rest.put_bytes(&work.payload);
-        rest.put_option(work.taken_over.as_ref(), Handed::put);
+        rest.put_option(work.reused_result.as_ref(), UpstreamResult::put);
         out.put_text(name);
         out.put_u8(*on_failure as u8);
-        out.put_list(&after, |out, place| out.put_u16(*place));
+        out.put_list(&after, |out, index| out.put_u16(*index));
         out.put_bytes(&rest);
     });
     at_most(out.len(), "bytes", limits::PAYLOAD_BYTES_MAX)?;
@@ -163,19 +172,19 @@ pub fn table(steps: &[Step]) -> Result<Bytes, FieldError> {
 }
 
 /// Checks a total over all steps, described by `what`, against its limit.
-pub fn at_most(given: usize, what: &str, most: usize) -> Result<(), FieldError> {
-    if given <= most {
+pub fn at_most(given: usize, what: &str, max: usize) -> Result<(), FieldError> {
+    if given <= max {
         return Ok(());
     }
     let hint = "process several items per step, and pass references instead of large data";
-    Err(FieldError::invalid("steps", format!("has {given} {what}, but the limit is {most}"), hint))
+    Err(FieldError::invalid("steps", format!("has {given} {what}, but the limit is {max}"), hint))
 }
 
 /// Validates the step names, and returns the indexes of each step's dependencies.
-fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
-    let mut places = BTreeMap::new();
-    for (place, Step { name, .. }) in steps.iter().enumerate() {
-        let field = format!("steps[{place}].name");
+fn dependency_indexes(steps: &[WorkflowStep]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
+    let mut indexes = BTreeMap::new();
+    for (index, WorkflowStep { name, .. }) in steps.iter().enumerate() {
+        let field = format!("steps[{index}].name");
         check_id(&field, name)?;
         if name.len() > limits::STEP_NAME_CHARS_MAX {
             let detail = format!(
@@ -185,7 +194,7 @@ fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
             );
             return Err(FieldError::invalid(field, detail, "use a shorter name"));
         }
-        if places.insert(&**name, place).is_some() {
+        if indexes.insert(&**name, index).is_some() {
             return Err(FieldError::invalid(
                 field,
                 format!("the step name {name} is used twice"),
@@ -193,22 +202,22 @@ fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
             ));
         }
     }
-    let of_step = |(place, step): (usize, &Step)| {
+    let of_step = |(index, step): (usize, &WorkflowStep)| {
         let unknown = |name: &str| {
             let (field, hint) =
-                (format!("steps[{place}].after"), "use the name of a step in this workflow");
-            FieldError::invalid(field, format!("unknown step {:?}", shown(name)), hint)
+                (format!("steps[{index}].after"), "use the name of a step in this workflow");
+            FieldError::invalid(field, format!("unknown step {:?}", excerpt(name)), hint)
         };
         step.after
             .iter()
-            .map(|name| places.get(&**name).copied().ok_or_else(|| unknown(name)))
+            .map(|name| indexes.get(&**name).copied().ok_or_else(|| unknown(name)))
             .collect()
     };
     steps.iter().enumerate().map(of_step).collect()
 }
 
 /// Sorts the steps topologically. On failure, returns a cycle with its first step at both ends.
-fn order(before: &[BTreeSet<usize>]) -> Result<Vec<usize>, Vec<usize>> {
+fn topological_order(before: &[BTreeSet<usize>]) -> Result<Vec<usize>, Vec<usize>> {
     let (mut order, mut placed) = (Vec::new(), vec![false; before.len()]);
     for first in 0..before.len() {
         let mut path = vec![first];
@@ -229,10 +238,13 @@ fn order(before: &[BTreeSet<usize>]) -> Result<Vec<usize>, Vec<usize>> {
 }
 
 /// The steps that a retry does not rerun: those that succeeded, as did all their ancestors (P18.5).
-pub fn to_take_over(steps: &[Step], ended_well: impl Fn(&str) -> bool) -> BTreeSet<Box<str>> {
+pub fn reusable_steps(
+    steps: &[WorkflowStep],
+    succeeded: impl Fn(&str) -> bool,
+) -> BTreeSet<Box<str>> {
     let mut taken = BTreeSet::new();
     for step in steps {
-        if ended_well(&step.name) && step.after.iter().all(|before| taken.contains(before)) {
+        if succeeded(&step.name) && step.after.iter().all(|before| taken.contains(before)) {
             taken.insert(step.name.clone());
         }
     }
@@ -252,7 +264,7 @@ pub fn run_token(id: &str) -> Option<Token> {
 }
 
 /// The workflow's id and the step's name, if `id` belongs to a step.
-pub fn named_by(id: &str) -> Option<(&str, &str)> {
+pub fn parse_id(id: &str) -> Option<(&str, &str)> {
     let (task, rest) = id.split_once('~')?;
     Some((task, rest.split_once('~')?.1))
 }

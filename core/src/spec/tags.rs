@@ -1,7 +1,7 @@
 //! The tags in encoded profiles and recurrences, shared by the encoder and the decoder. They are
 //! part of the disk format: never change or reuse one.
 
-use super::debounce::Overlap;
+use super::overlap::Overlap;
 use super::task::{Backoff, DstFold, DstGap, Misfire};
 use crate::cursor::DecodeError;
 

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::conditions::{self, Conditions};
-use super::debounce::{Debounce, Overlap};
 pub use super::defaults;
-use super::details::Details;
-use super::trace::Trace;
-use super::upstream::Recalled;
+use super::details::ScheduleDetails;
+use super::overlap::{Debounce, Overlap};
+use super::trace::TraceContext;
+use super::upstream::ArchivedUpstreams;
 use crate::time::Timestamp;
 
 /// The task type of a workflow.
@@ -31,9 +31,9 @@ pub struct NewTask {
     pub schedule: Schedule,
     pub profile: Profile,
     /// The results of dependencies that exist only in the history database. Not part of the spec.
-    pub recalled: Recalled,
+    pub archived_upstreams: ArchivedUpstreams,
     /// The submitter's trace context. Not part of the spec, and always empty for a schedule.
-    pub trace: Trace,
+    pub trace: TraceContext,
 }
 
 /// The settings that many tasks share. `apply` interns them from a table in each log entry (P5.2).
@@ -42,14 +42,14 @@ pub struct Profile {
     /// The task type, such as `exec`, which selects the handler. The API calls it `type`.
     pub kind: Box<str>,
     pub queue: Box<str>,
-    pub retry: Retry,
+    pub retry: RetryPolicy,
     /// The time limit of one attempt. The worker enforces it, with the leader as a backstop.
     pub run_timeout_ms: u64,
     /// The concurrency key, or empty. Runs with the same queue and key run one at a time by
     /// default, and different keys are served round-robin.
     pub key: Box<str>,
     pub debounce: Option<Debounce>,
-    pub about: About,
+    pub about: TaskMetadata,
     /// `None` if all conditions have their default values.
     pub conditions: Option<Box<Conditions>>,
 }
@@ -80,7 +80,7 @@ impl Profile {
 
 /// A task's descriptive metadata, which is used for searching and never affects scheduling.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct About {
+pub struct TaskMetadata {
     /// The team, or the directory of task files, that the task belongs to. May be empty.
     pub owner: Box<str>,
     /// Tag names and values, sorted by name. Names are unique.
@@ -89,7 +89,7 @@ pub struct About {
 
 /// A task's policy for retrying failed attempts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Retry {
+pub struct RetryPolicy {
     /// The number of attempts allowed after the first.
     pub max_retries: u16,
     pub backoff: Backoff,
@@ -124,24 +124,24 @@ pub enum Schedule {
 /// A recurring schedule: the rule for its fire times, and its misfire and overlap policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recurrence {
-    pub rule: Rule,
+    pub rule: RecurrenceRule,
     pub misfire: Misfire,
     /// A fire time older than this is skipped with the reason `misfire`, whatever the policy.
     pub catch_up_ms: u64,
     pub overlap: Overlap,
-    pub details: Details,
+    pub details: ScheduleDetails,
 }
 
 impl Recurrence {
     /// Whether both have the same fire times, so that an edit can keep the next fire time.
-    pub fn same_clock(&self, other: &Self) -> bool {
-        self.rule == other.rule && self.details.same_clock(&other.details)
+    pub fn same_fire_times(&self, other: &Self) -> bool {
+        self.rule == other.rule && self.details.same_fire_times(&other.details)
     }
 }
 
 /// The rule that generates a recurring task's fire times.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum RecurrenceRule {
     /// Every `period_ms` milliseconds from `start`: `start + k * period`.
     Every {
         /// The interval, at least [`EVERY_MS_MIN`](crate::limits::EVERY_MS_MIN).

@@ -24,7 +24,7 @@ const UNITS: [(&str, u64); 6] = [
 /// Parses a duration such as `1h30m`, `250ms` or `7d` into milliseconds. Each unit can appear once,
 /// largest first.
 pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
-    let wrong = |detail: String| {
+    let invalid = |detail: String| {
         let hint = match loose_duration_ms(text) {
             Some(ms) => format!("write {}", format_duration_ms(ms)),
             None => String::from("write a duration like 30s, 1h30m or 250ms"),
@@ -34,7 +34,7 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
     let shown: String = text.chars().take(32).collect();
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(wrong(String::from("a duration is missing")));
+        return Err(invalid(String::from("a duration is missing")));
     }
     if rest.starts_with('-') {
         let hint = "it must be zero or more, such as 30s";
@@ -47,24 +47,24 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
         let letters = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
         let (unit, after) = after.split_at(letters);
         if unit.is_empty() && after.starts_with(['.', ',']) {
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "{shown:?} has a fraction, but only whole numbers are allowed"
             )));
         }
         if unit.is_empty() && after.starts_with(char::is_whitespace) {
-            return Err(wrong(format!("{shown:?} contains a space")));
+            return Err(invalid(format!("{shown:?} contains a space")));
         }
         if number.is_empty() || unit.is_empty() && !after.is_empty() {
-            return Err(wrong(format!("{shown:?} is not a duration")));
+            return Err(invalid(format!("{shown:?} is not a duration")));
         }
         if unit.is_empty() {
-            return Err(wrong(format!("{shown:?} has a number without a unit")));
+            return Err(invalid(format!("{shown:?} has a number without a unit")));
         }
         let Some(at) = UNITS.iter().position(|(name, _)| *name == unit) else {
-            return Err(wrong(format!("{shown:?} has the unknown unit {unit:?}")));
+            return Err(invalid(format!("{shown:?} has the unknown unit {unit:?}")));
         };
         if at < smaller {
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "{shown:?} must list units from largest to smallest, each at most once"
             )));
         }
@@ -77,7 +77,7 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
             .filter(|total| *total <= DURATION_MS_MAX)
             .ok_or_else(|| {
                 let max = format_duration_ms(DURATION_MS_MAX);
-                wrong(format!("{shown:?} is longer than the maximum of {max}"))
+                invalid(format!("{shown:?} is longer than the maximum of {max}"))
             })?;
         rest = after;
     }
@@ -109,7 +109,7 @@ pub fn format_duration_ms(mut ms: u64) -> String {
 }
 
 /// Validates an optional duration, which must be between `min` and [`DURATION_MS_MAX`].
-pub(super) fn duration(
+pub(super) fn check_duration(
     field: &str,
     ms: Option<i64>,
     default: u64,
@@ -117,7 +117,7 @@ pub(super) fn duration(
 ) -> Result<u64, FieldError> {
     let Some(ms) = ms else { return Ok(default) };
     let max = DURATION_MS_MAX;
-    let fault = match u64::try_from(ms) {
+    let detail = match u64::try_from(ms) {
         Ok(ms) if ms < min => format!("{} is too short", format_duration_ms(ms)),
         Ok(ms) if ms > max => format!("{} is too long", format_duration_ms(ms)),
         Ok(ms) => return Ok(ms),
@@ -125,7 +125,7 @@ pub(super) fn duration(
     };
     let hint =
         format!("use a duration from {} to {}", format_duration_ms(min), format_duration_ms(max));
-    Err(FieldError::invalid(field, fault, hint))
+    Err(FieldError::invalid(field, detail, hint))
 }
 
 /// Parses an RFC 3339 time. The offset can be omitted if a zone is given. A local time in the
@@ -137,13 +137,13 @@ pub fn parse_time(
     timezone: Option<&str>,
 ) -> Result<Timestamp, FieldError> {
     let text = text.trim();
-    if let Ok(moment) = text.parse::<jiff::Timestamp>() {
-        return Ok(Timestamp::from_micros(moment.as_microsecond()));
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        return Ok(Timestamp::from_micros(time.as_microsecond()));
     }
     let shown: String = text.chars().take(40).collect();
     let Ok(civil) = text.parse::<civil::DateTime>() else {
         if is_too_late(text) {
-            return Err(outside_calendar(field, format!("{shown:?}")));
+            return Err(out_of_range(field, format!("{shown:?}")));
         }
         return Err(FieldError::invalid(
             field,
@@ -155,9 +155,9 @@ pub fn parse_time(
         return Err(missing_offset(field, text, civil, "set a time zone"));
     };
     let zone = zone::find("timezone", timezone)?;
-    let moment = zone.to_ambiguous_timestamp(civil).compatible();
-    let moment = moment.map_err(|_| outside_calendar(field, format!("{shown:?}")))?;
-    Ok(Timestamp::from_micros(moment.as_microsecond()))
+    let time = zone.to_ambiguous_timestamp(civil).compatible();
+    let time = time.map_err(|_| out_of_range(field, format!("{shown:?}")))?;
+    Ok(Timestamp::from_micros(time.as_microsecond()))
 }
 
 /// Parses the end of a period like [`parse_time`], except that a date alone includes that whole
@@ -199,24 +199,24 @@ fn is_too_late(text: &str) -> bool {
 }
 
 /// The error for a time outside the supported range.
-pub(super) fn outside_calendar(field: &str, shown: String) -> FieldError {
+pub(super) fn out_of_range(field: &str, shown: String) -> FieldError {
     let detail = format!("{shown} is outside the supported date range");
     FieldError::invalid(field, detail, "use a year from 1 to 9998")
 }
 
 /// Formats a time as RFC 3339 with the zone's offset, omitting a zero fraction.
-pub fn format_time_in(moment: Timestamp, zone: &jiff::tz::TimeZone) -> String {
-    match jiff::Timestamp::from_microsecond(moment.as_micros()) {
+pub fn format_time_in(time: Timestamp, zone: &jiff::tz::TimeZone) -> String {
+    match jiff::Timestamp::from_microsecond(time.as_micros()) {
         Ok(stamp) => format!("{}", stamp.display_with_offset(zone.to_offset(stamp))),
-        Err(_) => format!("{moment}"),
+        Err(_) => format!("{time}"),
     }
 }
 
 /// Displays text as a quoted JSON string. This is all the JSON support that `core` needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Json<'a>(pub &'a str);
+pub struct JsonString<'a>(pub &'a str);
 
-impl core::fmt::Display for Json<'_> {
+impl core::fmt::Display for JsonString<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut rest = self.0;
         f.write_str("\"")?;
@@ -238,7 +238,7 @@ impl core::fmt::Display for Json<'_> {
 
 /// Quotes a word for a POSIX shell, because suggested commands contain names that other users
 /// chose.
-pub fn quoted(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
     match !word.is_empty() && word.chars().all(plain) {
         true => word.into(),

@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 
-use super::error::{FieldError, shown};
+use super::error::{FieldError, excerpt};
 use crate::limits::TRACESTATE_BYTES_MAX;
 
 /// The length of a `traceparent` of version 00.
@@ -13,9 +13,9 @@ const EXAMPLE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 /// A `traceparent` directly followed by its `tracestate`. Empty if the task has no trace context.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trace(Box<str>);
+pub struct TraceContext(Box<str>);
 
-impl Trace {
+impl TraceContext {
     /// The longest stored form.
     pub const BYTES_MAX: usize = PARENT_BYTES + TRACESTATE_BYTES_MAX;
 
@@ -33,7 +33,7 @@ impl Trace {
             return Err(FieldError::invalid("tracestate", "requires traceparent", hint));
         }
         let Some(fields) = fields_of(parent) else {
-            let detail = format!("{:?} is not a valid W3C traceparent", shown(parent));
+            let detail = format!("{:?} is not a valid W3C traceparent", excerpt(parent));
             let hint = format!("use lower-case hex digits and nonzero ids, as in {EXAMPLE}");
             return Err(FieldError::invalid("traceparent", detail, hint));
         };
@@ -94,22 +94,22 @@ mod tests {
 
     #[test]
     fn valid_context_keeps_both_values() {
-        let trace = Trace::parse(EXAMPLE, "a=1,b=2").expect("valid");
+        let trace = TraceContext::parse(EXAMPLE, "a=1,b=2").expect("valid");
         assert_eq!((trace.parent(), trace.state()), (EXAMPLE, "a=1,b=2"));
-        assert_eq!(Trace::from_stored(trace.as_stored()), trace);
-        assert!(Trace::parse("", "").expect("valid").is_empty());
+        assert_eq!(TraceContext::from_stored(trace.as_stored()), trace);
+        assert!(TraceContext::parse("", "").expect("valid").is_empty());
     }
 
     #[test]
     fn later_version_is_reduced_to_version_zero() {
         let later = format!("cc{}-more", &EXAMPLE[2..]);
-        assert_eq!(Trace::parse(&later, "").expect("valid").parent(), EXAMPLE);
+        assert_eq!(TraceContext::parse(&later, "").expect("valid").parent(), EXAMPLE);
     }
 
     #[test]
     fn malformed_values_name_their_field() {
         let field =
-            |parent: &str, state: &str| Trace::parse(parent, state).expect_err(parent).field;
+            |parent: &str, state: &str| TraceContext::parse(parent, state).expect_err(parent).field;
         for parent in [
             EXAMPLE.to_uppercase(),
             format!("{EXAMPLE}-more"),

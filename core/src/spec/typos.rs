@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 /// The Levenshtein distance between two strings, in characters.
-pub fn edits(a: &str, b: &str) -> usize {
+pub fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.chars().enumerate() {
@@ -24,8 +24,8 @@ mod tests {
 
     #[test]
     fn edits_are_counted_in_characters() {
-        assert_eq!(edits("zurich", "zürich"), 1);
-        assert_eq!(edits("retries", "max_retries"), 4);
-        assert_eq!(edits("", "cron"), 4);
+        assert_eq!(edit_distance("zurich", "zürich"), 1);
+        assert_eq!(edit_distance("retries", "max_retries"), 4);
+        assert_eq!(edit_distance("", "cron"), 4);
     }
 }

@@ -25,7 +25,7 @@ pub enum OnFailure {
 
 /// How a step or task finished, as seen by its dependents. The position of a variant is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum UpstreamOutcome {
     Succeeded,
     Failed,
     Cancelled,
@@ -36,8 +36,8 @@ pub enum Fate {
 
 /// The result of a finished step or task, as it is passed to dependents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handed {
-    pub fate: Fate,
+pub struct UpstreamResult {
+    pub outcome: UpstreamOutcome,
     /// The fencing token of its last attempt.
     pub execution: Option<Token>,
     /// The output, if it is passed by value. All dependents share the allocation.
@@ -45,7 +45,7 @@ pub struct Handed {
 }
 
 /// The results of dependencies that have left memory, read from the history database, by task id.
-pub type Recalled = Vec<(Box<str>, Handed)>;
+pub type ArchivedUpstreams = Vec<(Box<str>, UpstreamResult)>;
 
 impl OnFailure {
     /// All variants, in the order of their stored tags.
@@ -53,39 +53,43 @@ impl OnFailure {
 
     /// Given the outcomes of its dependencies, returns the outcome of a step that must not run, or
     /// `None` if it runs.
-    pub fn judge(self, mut before: impl Iterator<Item = Fate>) -> Option<Fate> {
-        match (self, before.all(Fate::is_good)) {
-            (Self::Skip, false) => Some(Fate::Skipped),
-            (Self::Fail, false) => Some(Fate::Failed),
-            (Self::Only, true) => Some(Fate::NotNeeded),
+    pub fn outcome_without_running(
+        self,
+        mut before: impl Iterator<Item = UpstreamOutcome>,
+    ) -> Option<UpstreamOutcome> {
+        match (self, before.all(UpstreamOutcome::is_success)) {
+            (Self::Skip, false) => Some(UpstreamOutcome::Skipped),
+            (Self::Fail, false) => Some(UpstreamOutcome::Failed),
+            (Self::Only, true) => Some(UpstreamOutcome::NotNeeded),
             (Self::Run, _) | (Self::Only, false) | (Self::Skip | Self::Fail, true) => None,
         }
     }
 }
 
-impl Fate {
+impl UpstreamOutcome {
     const ALL: [Self; 5] =
         [Self::Succeeded, Self::Failed, Self::Cancelled, Self::Skipped, Self::NotNeeded];
 
     /// Whether dependents treat this as a success.
-    pub const fn is_good(self) -> bool {
+    pub const fn is_success(self) -> bool {
         matches!(self, Self::Succeeded | Self::NotNeeded)
     }
 }
 
-impl Handed {
+impl UpstreamResult {
     /// A result without an execution or output.
-    pub const fn bare(fate: Fate) -> Self {
-        Self { fate, execution: None, output: None }
+    pub const fn bare(outcome: UpstreamOutcome) -> Self {
+        Self { outcome, execution: None, output: None }
     }
 
     /// The output is kept only if the outcome is a success and the output is small and valid text.
-    pub fn new(fate: Fate, execution: Option<Token>, result: Option<&[u8]>) -> Self {
-        let small =
-            result.filter(|it| fate == Fate::Succeeded && it.len() <= limits::HANDED_BYTES_MAX);
+    pub fn new(outcome: UpstreamOutcome, execution: Option<Token>, result: Option<&[u8]>) -> Self {
+        let small = result.filter(|it| {
+            outcome == UpstreamOutcome::Succeeded && it.len() <= limits::UPSTREAM_RESULT_BYTES_MAX
+        });
         let is_text = |it: &&[u8]| it.iter().all(|byte| *byte >= b' ' || b"\n\r\t".contains(byte));
         let output = small.filter(is_text).and_then(|it| core::str::from_utf8(it).ok());
-        Self { fate, execution, output: output.map(Into::into) }
+        Self { outcome, execution, output: output.map(Into::into) }
     }
 
     /// The length of the output in bytes.
@@ -96,17 +100,17 @@ impl Handed {
     /// Returns a copy that keeps its output only if it fits in `budget`, and deducts it from
     /// `budget`.
     #[must_use]
-    pub fn within(&self, room: &mut usize) -> Self {
-        let output = self.output.as_ref().filter(|output| output.len() <= *room).cloned();
+    pub fn within(&self, budget: &mut usize) -> Self {
+        let output = self.output.as_ref().filter(|output| output.len() <= *budget).cloned();
         let kept = Self { output, ..*self };
-        *room -= kept.bytes();
+        *budget -= kept.bytes();
         kept
     }
 
-    pub(crate) fn put(out: &mut Vec<u8>, handed: &Self) {
-        out.put_u8(handed.fate as u8);
-        out.put_option(handed.execution, |out, token| out.put_u64(token.0));
-        out.put_option(handed.output.as_deref().map(str::as_bytes), Vec::put_bytes);
+    pub(crate) fn put(out: &mut Vec<u8>, upstream: &Self) {
+        out.put_u8(upstream.outcome as u8);
+        out.put_option(upstream.execution, |out, token| out.put_u64(token.0));
+        out.put_option(upstream.output.as_deref().map(str::as_bytes), Vec::put_bytes);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -114,7 +118,7 @@ impl Handed {
             core::str::from_utf8(from.bytes()?).map(Arc::from).map_err(|_| DecodeError::Text)
         };
         Ok(Self {
-            fate: from.one_of("a fate", &Fate::ALL)?,
+            outcome: from.one_of("a fate", &UpstreamOutcome::ALL)?,
             execution: from.option(Cursor::u64)?.map(Token),
             output: from.option(text)?,
         })
@@ -122,23 +126,26 @@ impl Handed {
 }
 
 /// Appends nothing for an empty list.
-pub(crate) fn put_recalled(out: &mut Vec<u8>, recalled: &Recalled) {
-    if recalled.is_empty() {
+pub(crate) fn put_archived_upstreams(out: &mut Vec<u8>, upstreams: &ArchivedUpstreams) {
+    if upstreams.is_empty() {
         return;
     }
-    out.put_list(recalled, |out, (id, handed)| {
+    out.put_list(upstreams, |out, (id, upstream)| {
         out.put_text(id);
-        Handed::put(out, handed);
+        UpstreamResult::put(out, upstream);
     });
 }
 
-pub(crate) fn read_recalled(from: &mut Cursor<'_>) -> Result<Recalled, DecodeError> {
-    let read =
-        from.list(limits::UPSTREAMS_MAX, |from| Ok((from.text()?.into(), Handed::read(from)?)))?;
+pub(crate) fn read_archived_upstreams(
+    from: &mut Cursor<'_>,
+) -> Result<ArchivedUpstreams, DecodeError> {
+    let read = from.list(limits::UPSTREAMS_MAX, |from| {
+        Ok((from.text()?.into(), UpstreamResult::read(from)?))
+    })?;
     if read.is_empty() { Err(DecodeError::Trailing) } else { Ok(read) }
 }
 
 /// An estimate of the list's size in a log entry.
-pub(crate) fn recalled_bytes(recalled: &Recalled) -> usize {
-    recalled.iter().map(|(id, handed)| 20 + id.len() + handed.bytes()).sum()
+pub(crate) fn archived_upstreams_bytes(upstreams: &ArchivedUpstreams) -> usize {
+    upstreams.iter().map(|(id, upstream)| 20 + id.len() + upstream.bytes()).sum()
 }

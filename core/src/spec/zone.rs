@@ -28,7 +28,7 @@ pub fn find(field: &str, name: &str) -> Result<TimeZone, FieldError> {
     let hint = zone_hints::hint(name);
     let shown: String = name.chars().take(64).collect();
     Err(FieldError::invalid(field, format!("unknown time zone {shown:?}"), hint)
-        .because(InvalidReason::TimezoneUnknown))
+        .with_reason(InvalidReason::TimezoneUnknown))
 }
 
 /// The zone's name as the database spells it.

@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use jiff::tz::TimeZoneDatabase;
 
-use super::typos::edits;
+use super::typos::edit_distance;
 
 /// Common abbreviations and Windows names, with the zones of the places that use them.
 const ALIASES: [(&[&str], &str); 22] = [
@@ -84,9 +84,9 @@ fn nearest(name: &str) -> Option<String> {
     let database = TimeZoneDatabase::bundled();
     let candidates = database.available().filter_map(|known| {
         let lower = known.as_str().to_ascii_lowercase();
-        let whole = edits(name, &lower);
+        let whole = edit_distance(name, &lower);
         // `whole` also covers a mistyped separator, as in `europe-paris`.
-        let distance = edits(city(name), city(&lower)).min(whole);
+        let distance = edit_distance(city(name), city(&lower)).min(whole);
         let is_close = distance <= allowed || is_transposition(city(name), city(&lower));
         is_close.then(|| (distance, whole, String::from(known.as_str())))
     });

@@ -14,14 +14,14 @@ use crate::cursor::Put;
 use crate::id::IndexKey;
 use crate::state::State;
 use crate::state::index::profiles::Profiles;
-use crate::state::outbox::Change;
+use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
-use crate::state::rows::course::{Course, Head, Part};
-use crate::state::rows::ended::Ended;
-use crate::state::rows::extras::{AllExtras, Extras};
-use crate::state::rows::record::{Body, Record, flag};
-use crate::state::rows::schedules::{Schedules, Series};
+use crate::state::rows::dedup::DedupEntry;
+use crate::state::rows::extras::{AllExtras, TaskExtras};
+use crate::state::rows::record::{PackedBody, Record, flag};
+use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
+use crate::state::rows::schedules::{RunSeries, Schedules};
 use crate::state::rows::tags::kind;
 use crate::time::Timestamp;
 
@@ -51,11 +51,11 @@ impl Digest {
         slot: u32,
         record: &Record,
         profile: u128,
-        beside: (Option<&Series>, Option<&Extras>),
+        side_rows: (Option<&RunSeries>, Option<&TaskExtras>),
     ) -> u128 {
         self.row(kind::RECORD, |out| {
             out.put_u128(profile);
-            codec::put_record(out, slot, record, beside);
+            codec::put_record(out, slot, record, side_rows);
         })
     }
 
@@ -65,7 +65,7 @@ impl Digest {
     }
 
     /// Hashes the row of a record's body without copying the payload.
-    pub(crate) fn body(&mut self, slot: u32, serial: u64, body: &Body) -> u128 {
+    pub(crate) fn body(&mut self, slot: u32, serial: u64, body: &PackedBody) -> u128 {
         let content = self.content(body.bytes());
         self.row(kind::BODY, |out| {
             out.put_u32(slot);
@@ -78,28 +78,28 @@ impl Digest {
         self.row(kind::ATTEMPT, |out| codec::put_attempt(out, token, attempt))
     }
 
-    pub(crate) fn ended(&mut self, number: u64, ended: &Ended) -> u128 {
-        self.row(kind::DEDUP, |out| codec::put_ended(out, number, ended))
+    pub(crate) fn dedup_entry(&mut self, number: u64, ended: &DedupEntry) -> u128 {
+        self.row(kind::DEDUP, |out| codec::put_dedup_entry(out, number, ended))
     }
 
     /// The sum of the hashes of a run's conditions and dependencies.
-    pub(crate) fn course(&mut self, slot: u32, course: &Course) -> u128 {
-        let head = self.head(slot, &course.head);
-        let parts = course.parts().iter().enumerate();
-        parts.fold(head, |sum, (place, part)| sum.wrapping_add(self.part(slot, place, part)))
+    pub(crate) fn run_conditions(&mut self, slot: u32, conditions: &RunConditions) -> u128 {
+        let head = self.head(slot, &conditions.head);
+        let parts = conditions.dependencies().iter().enumerate();
+        parts.fold(head, |sum, (index, part)| sum.wrapping_add(self.dependency(slot, index, part)))
     }
 
-    fn head(&mut self, slot: u32, head: &Head) -> u128 {
+    fn head(&mut self, slot: u32, head: &ConditionsHead) -> u128 {
         self.row(kind::CONDITIONS, |out| {
             out.put_u32(slot);
             head.put(out);
         })
     }
 
-    fn part(&mut self, slot: u32, place: usize, part: &Part) -> u128 {
+    fn dependency(&mut self, slot: u32, index: usize, part: &Dependency) -> u128 {
         self.row(kind::DEPENDENCY, |out| {
             out.put_u32(slot);
-            out.put_u32(place as u32);
+            out.put_u32(index as u32);
             part.put(out);
         })
     }
@@ -129,12 +129,12 @@ pub(crate) fn record_hash(
     slot: u32,
     record: &Record,
 ) -> u128 {
-    let profile = profiles.at(record.profile).map_or(0, |held| held.hash);
-    let beside = match record.has(flag::RECURRING | flag::EXTRAS) {
-        true => (schedules.at(slot), extras.get(&slot).map(Box::as_ref)),
+    let profile = profiles.get(record.profile).map_or(0, |interned| interned.hash);
+    let side_rows = match record.has(flag::RECURRING | flag::EXTRAS) {
+        true => (schedules.get(slot), extras.get(&slot).map(Box::as_ref)),
         false => (None, None),
     };
-    digest.record(slot, record, profile, beside)
+    digest.record(slot, record, profile, side_rows)
 }
 
 /// The seed of digests and content hashes.
@@ -146,18 +146,18 @@ pub(crate) const fn seed(key: IndexKey) -> u64 {
 impl State {
     /// The digest of all replicated state at the applied index.
     pub fn digest(&self) -> u128 {
-        self.digest_beside(self.outbox.newest(), self.outbox.stored())
+        self.digest_with_outbox(self.outbox.newest(), self.outbox.stored())
     }
 
     /// The digest with explicit outbox positions, for the snapshot loader, which has no outbox yet.
-    pub(crate) fn digest_beside(&self, newest: u64, stored: u64) -> u128 {
+    pub(crate) fn digest_with_outbox(&self, newest: u64, stored: u64) -> u128 {
         let mut row = Vec::with_capacity(128);
         row.put_u8(kind::META);
         row.raw(&self.key.0);
         self.meta.put(&mut row);
         row.put_u64(newest);
         row.put_u64(stored);
-        row.put_u64(self.ids.ended_numbers().1);
+        row.put_u64(self.ids.dedup_range().1);
         self.digest.sum.wrapping_add(xxh3_128_with_seed(&row, self.digest.seed))
     }
 
@@ -168,7 +168,7 @@ impl State {
     /// One change number per entry is enough, because rows are read only between entries and
     /// `HistoryStored` refuses a number from its own entry.
     pub(crate) fn touch(&mut self, slot: u32) {
-        let Some(record) = self.slab.at(slot) else { return };
+        let Some(record) = self.slab.get(slot) else { return };
         if record.has(flag::TOUCHED) {
             return;
         }
@@ -176,7 +176,7 @@ impl State {
         let Some(row) = self.record_row(slot) else { return };
         self.digest.subtract(row);
         self.keep_record_image(slot);
-        let change = self.outbox.push(Change::Record { slot, serial });
+        let change = self.outbox.push(ChangeRef::Record { slot, serial });
         let at = self.meta.at;
         if let Some(record) = self.slab.derived_mut(slot) {
             record.flags |= flag::TOUCHED;
@@ -189,7 +189,7 @@ impl State {
     }
 
     /// Adds the touched records back to the digest at the end of an entry.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn rehash_touched(&mut self) {
         while let Some(slot) = self.dirty.pop() {
             let touched = |record: &&mut Record| record.has(flag::TOUCHED);
             let Some(record) = self.slab.derived_mut(slot).filter(touched) else { continue };
@@ -201,12 +201,16 @@ impl State {
     }
 
     /// Edits the head of a run's conditions, which are created on first use.
-    pub(crate) fn amend(&mut self, slot: u32, change: impl FnOnce(&mut Head)) {
-        let Some(run) = self.slab.at(slot).map(|record| record.named(slot)) else { return };
+    pub(crate) fn edit_conditions_head(
+        &mut self,
+        slot: u32,
+        change: impl FnOnce(&mut ConditionsHead),
+    ) {
+        let Some(run) = self.slab.get(slot).map(|record| record.reference(slot)) else { return };
         self.keep_record_image(slot);
-        let mut head = Head::default();
-        if let Some(course) = self.courses.at(slot) {
-            head = course.head.clone();
+        let mut head = ConditionsHead::default();
+        if let Some(conditions) = self.run_conditions.get(slot) {
+            head = conditions.head.clone();
             let row = self.digest.head(slot, &head);
             self.digest.subtract(row);
         }
@@ -217,26 +221,26 @@ impl State {
     }
 
     /// Replaces a run's dependency at index `place`, or appends it.
-    pub(crate) fn set_part(&mut self, slot: u32, place: usize, part: Part) {
+    pub(crate) fn set_dependency(&mut self, slot: u32, index: usize, part: Dependency) {
         self.keep_record_image(slot);
-        let Some(course) = self.courses.at(slot) else { return };
-        if let Some(before) = course.parts().get(place) {
-            let row = self.digest.part(slot, place, before);
+        let Some(conditions) = self.run_conditions.get(slot) else { return };
+        if let Some(before) = conditions.dependencies().get(index) {
+            let row = self.digest.dependency(slot, index, before);
             self.digest.subtract(row);
         }
-        let row = self.digest.part(slot, place, &part);
+        let row = self.digest.dependency(slot, index, &part);
         self.digest.add(row);
-        self.edit_conditions(slot, |courses| courses.set_part(slot, place, part));
+        self.edit_conditions(slot, |courses| courses.set_dependency(slot, index, part));
     }
 
     /// Removes the conditions of a run that is touched or about to leave memory.
-    pub(crate) fn drop_course(&mut self, slot: u32) {
-        if let Some(course) = self.courses.at(slot)
-            && let Some(record) = self.slab.at(slot)
+    pub(crate) fn drop_conditions(&mut self, slot: u32) {
+        if let Some(conditions) = self.run_conditions.get(slot)
+            && let Some(record) = self.slab.get(slot)
         {
-            let rows = self.digest.course(slot, course);
+            let rows = self.digest.run_conditions(slot, conditions);
             self.digest.subtract(rows);
-            let run = record.named(slot);
+            let run = record.reference(slot);
             self.edit_conditions(slot, |courses| courses.remove(run));
         }
     }
@@ -266,8 +270,8 @@ impl State {
 
     /// The current hash of a record's row.
     pub(crate) fn record_row(&mut self, slot: u32) -> Option<u128> {
-        let record = self.slab.at(slot)?;
-        let beside = (&self.schedules, &self.extras);
-        Some(record_hash(&mut self.digest, &self.profiles, beside, slot, record))
+        let record = self.slab.get(slot)?;
+        let side_rows = (&self.schedules, &self.extras);
+        Some(record_hash(&mut self.digest, &self.profiles, side_rows, slot, record))
     }
 }

@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 
 use super::{Applied, Command, RaiseLevel, Refusal, State};
 use crate::id::NodeId;
-use crate::member::{REHEARSAL, release};
+use crate::member::{TEST_LEVEL, release};
 use crate::state::apply::ApplyError;
-use crate::state::command::entry::{EntryRef, Head};
+use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::snapshot::SnapshotError;
 
 impl State {
@@ -15,9 +15,9 @@ impl State {
     /// # Errors
     ///
     /// It does not. The error names a release that does.
-    pub fn fits(&self) -> Result<(), SnapshotError> {
+    pub fn check_level_supported(&self) -> Result<(), SnapshotError> {
         let (needed, known) = (self.meta.level, self.levels);
-        if known.know(needed) {
+        if known.supports(needed) {
             return Ok(());
         }
         Err(SnapshotError::Level { needed, known, release: release(needed).into() })
@@ -25,12 +25,12 @@ impl State {
 
     /// Rejects an entry with an unsupported frame version or level before decoding it. Skipping the
     /// entry would make this replica diverge (P5.1).
-    pub(super) fn check_head(&self, index: u64, entry: &[u8]) -> Result<(), ApplyError> {
-        let Some(Head { version, level }) = Head::of(entry) else { return Ok(()) };
-        if version != Head::VERSION {
+    pub(super) fn check_entry_header(&self, index: u64, entry: &[u8]) -> Result<(), ApplyError> {
+        let Some(EntryHeader { version, level }) = EntryHeader::of(entry) else { return Ok(()) };
+        if version != EntryHeader::VERSION {
             return Err(ApplyError::Frame { index, version });
         }
-        if level > self.levels.to {
+        if level > self.levels.max {
             let release = Box::from(release(level));
             return Err(ApplyError::Level { index, needed: level, known: self.levels, release });
         }
@@ -42,7 +42,7 @@ impl State {
     /// (P15.3).
     pub(super) fn check_raise(&self, index: u64, entry: &EntryRef<'_>) -> Result<(), ApplyError> {
         let Some(Ok(Command::RaiseLevel(raise))) = entry.commands().next() else { return Ok(()) };
-        if raise.to > self.levels.to && self.may_raise(raise.to, &raise.members) {
+        if raise.to > self.levels.max && self.may_raise(raise.to, &raise.members) {
             let (needed, release) = (raise.to, Box::from(raise.release));
             return Err(ApplyError::Level { index, needed, known: self.levels, release });
         }
@@ -51,7 +51,7 @@ impl State {
 
     /// Whether `to` is the next level and all these members have announced support for it.
     pub fn may_raise(&self, to: u32, members: &[NodeId]) -> bool {
-        let knows = |id: &NodeId| self.members.get(id).is_some_and(|it| it.levels.know(to));
+        let knows = |id: &NodeId| self.members.get(id).is_some_and(|it| it.levels.supports(to));
         to == self.meta.level.saturating_add(1) && !members.is_empty() && members.iter().all(knows)
     }
 
@@ -67,7 +67,7 @@ impl State {
     /// Counts entries at the rehearsal level, which exists to test upgrades. The behavior depends
     /// on the state's level, not on what the binary supports.
     pub(super) const fn rehearse(&mut self) {
-        if self.meta.level >= REHEARSAL {
+        if self.meta.level >= TEST_LEVEL {
             self.meta.rehearsed += 1;
         }
     }

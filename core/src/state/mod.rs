@@ -7,92 +7,94 @@
 //! rebuilt when a snapshot is loaded.
 
 mod apply;
-pub mod audit;
 pub mod command;
+pub mod consistency;
 mod digest;
 mod index;
 mod level;
 pub mod outbox;
+mod quota;
 mod read;
-mod reborn;
+mod restore;
 mod rows;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
 pub mod view;
-mod weights;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::grant::TokenGrants;
 use crate::id::{IndexKey, NodeId};
-use crate::member::{Levels, Member};
-use crate::pass::Passes;
+use crate::member::{FeatureLevels, NodeInfo};
 use crate::time::Timestamp;
 
 pub use apply::{
-    Applied, ApplyError, Changes, Finished, Recall, Recalled, Refusal, Survivor, Tail,
+    Applied, ApplyError, Changes, Finished, HistoryPosition, ReconcileReport, Reconciler, Refusal,
+    UncommittedTail,
 };
 pub use command::{
-    Backfill, Becomes, By, Close, Command, Create, Fire, Missed, NewLimits, Onward, Open, Original,
-    Passed, Past, RaiseLevel, RequestId, Rerun, Reschedule, Start, Update, Wish,
+    ArchivedTaskRef, Backfill, Close, Command, Create, Fire, LimitsPatch, MissedFires, Open,
+    OriginalRun, Patch, PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind, Reschedule,
+    ResumePoint, SkippedFires, Start, Update,
 };
-pub use index::keys::{Behind, KeyId};
+pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
-pub use read::due::{DueHand, DueSchedule};
-pub use read::lines::{Line, Rest};
+pub use read::due::{DueBackfill, DueSchedule};
 pub use read::lookup::OpenAttempt;
 pub use read::queues::{QueueView, TypeView, WorkView};
+pub use read::ready::{ReadyCursor, ReadyQueue};
 pub use read::retries::{OwnPayload, RunInput};
 pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
-pub use read::upcoming::{Moment, StoredFire};
-pub use reborn::RebornError;
-pub use rows::acts::{Act, Verb};
-pub use rows::ended::EndedTask;
-pub use rows::meta::Dropped;
-pub use rows::settings::{Fault, FaultKind, Retention, SettingsRow, Window};
+pub use read::upcoming::{DuePosition, StoredFire};
+pub use restore::RestoreError;
+pub use rows::audit_log::{AuditAction, AuditEntry};
+pub use rows::dedup::FinishedTask;
+pub use rows::meta::DroppedRows;
+pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
 
 /// The replicated state of a cluster, with its derived indexes.
 #[derive(Debug)]
 pub struct State {
     key: IndexKey,
     /// The feature levels that this binary supports. Not replicated.
-    levels: Levels,
+    levels: FeatureLevels,
     meta: rows::meta::Meta,
     slab: index::slab::Slab,
     /// The ids of tasks in memory, and the dedup table.
-    ids: index::ids::Ids,
+    ids: index::ids::IdIndex,
     profiles: index::profiles::Profiles,
     /// The ready queues and the indexes of queues and keys. Derived.
     classes: index::ready::Classes,
     /// Waiting runs by due time. Derived.
-    timers: index::timers::Timers,
+    timers: index::timers::TimerHeap,
     schedules: rows::schedules::Schedules,
     /// Extra fields of tasks that were edited, paused or debounced.
     extras: rows::extras::AllExtras,
     /// The dependencies, alarms and checkpoints of runs.
-    courses: rows::course::Courses,
+    run_conditions: rows::run_conditions::RunConditionsTable,
     /// When each queue or the cluster last resumed, which restarts `queue_timeout`.
     resumed: BTreeMap<Box<str>, Timestamp>,
     /// Fire times up to this time are skipped, after the cluster resumed without catching up.
     skips_through: Option<Timestamp>,
     /// The limits of each queue that has any.
-    limits: BTreeMap<Box<str>, rows::limits::Limits>,
+    limits: BTreeMap<Box<str>, rows::limits::QueueLimits>,
     /// Paused queues. The empty name is the whole cluster.
     pauses: BTreeMap<Box<str>, view::PauseView>,
     /// The access token grants, by name.
-    passes: Passes,
+    grants: TokenGrants,
     /// The cluster's settings; `None` until they are first changed.
     settings: Option<Box<SettingsRow>>,
     /// Audit entries by change number, until history has stored them.
-    acts: BTreeMap<u64, rows::acts::Act>,
+    audit_log: BTreeMap<u64, rows::audit_log::AuditEntry>,
     attempts: rows::attempts::Attempts,
     instances: rows::instances::Instances,
     /// The addresses and feature levels that each node announced.
-    members: BTreeMap<NodeId, Member>,
+    members: BTreeMap<NodeId, NodeInfo>,
     /// The changes that history has not stored yet. Derived.
     outbox: outbox::HistoryOutbox,
     digest: digest::Digest,
@@ -103,11 +105,11 @@ pub struct State {
     /// The size of all record bodies, retained payloads and attempt results. Derived.
     held_bytes: u64,
     /// The memory that is held only because history has not stored it. Derived.
-    pinned: outbox::Pinned,
+    backlog: outbox::BacklogSize,
     /// Set while an entry of release a33e213, which had no namespace quotas, is applied.
     ignores_quotas: bool,
     /// The snapshot in progress. Not replicated.
-    walk: Option<Box<snapshot::Walk>>,
+    walk: Option<Box<snapshot::SnapshotWalk>>,
 }
 
 impl State {
@@ -116,23 +118,23 @@ impl State {
         let seed = digest::seed(key);
         Self {
             key,
-            levels: Levels::OWN,
+            levels: FeatureLevels::SUPPORTED,
             meta: rows::meta::Meta::default(),
             slab: index::slab::Slab::default(),
-            ids: index::ids::Ids::starting_at(0),
+            ids: index::ids::IdIndex::starting_at(0),
             profiles: index::profiles::Profiles::new(seed),
             classes: index::ready::Classes::default(),
-            timers: index::timers::Timers::default(),
+            timers: index::timers::TimerHeap::default(),
             schedules: rows::schedules::Schedules::default(),
             extras: BTreeMap::new(),
-            courses: rows::course::Courses::default(),
+            run_conditions: rows::run_conditions::RunConditionsTable::default(),
             resumed: BTreeMap::new(),
             skips_through: None,
             limits: BTreeMap::new(),
             pauses: BTreeMap::new(),
-            passes: Passes::new(),
+            grants: TokenGrants::new(),
             settings: None,
-            acts: BTreeMap::new(),
+            audit_log: BTreeMap::new(),
             attempts: rows::attempts::Attempts::default(),
             instances: rows::instances::Instances::default(),
             members: BTreeMap::new(),
@@ -141,7 +143,7 @@ impl State {
             dirty: Vec::new(),
             live_tasks: 0,
             held_bytes: 0,
-            pinned: outbox::Pinned::default(),
+            backlog: outbox::BacklogSize::default(),
             ignores_quotas: false,
             walk: None,
         }
@@ -150,21 +152,21 @@ impl State {
     /// Sets the capacity of the dedup table (P8.2). The value is replicated, so call this only on
     /// an empty state, with the same value on every node.
     #[must_use]
-    pub const fn keeping_ended_ids(mut self, most: u64) -> Self {
-        self.meta.ended_max = most;
+    pub const fn with_dedup_capacity(mut self, max: u64) -> Self {
+        self.meta.dedup_capacity = max;
         self
     }
 
     /// Overrides the feature levels that this binary supports.
     #[must_use]
-    pub const fn knowing(mut self, levels: Levels) -> Self {
+    pub const fn with_levels(mut self, levels: FeatureLevels) -> Self {
         self.levels = levels;
         self
     }
 
     /// The access token grants, by name.
-    pub const fn passes(&self) -> &Passes {
-        &self.passes
+    pub const fn grants(&self) -> &TokenGrants {
+        &self.grants
     }
 
     pub fn settings(&self) -> Option<&SettingsRow> {
@@ -172,8 +174,8 @@ impl State {
     }
 
     /// The audit entries after this change number that history has not stored yet.
-    pub fn acts_after(&self, number: u64) -> impl Iterator<Item = (u64, &Act)> {
-        self.acts.range(number + 1..).map(|(number, act)| (*number, act))
+    pub fn audit_entries_after(&self, number: u64) -> impl Iterator<Item = (u64, &AuditEntry)> {
+        self.audit_log.range(number + 1..).map(|(number, act)| (*number, act))
     }
 
     /// Frees up to `pages` pages of 256 records, and returns whether more remain. This lets a node

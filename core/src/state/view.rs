@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::id::{RunNumber, Token};
 use crate::spec::codec::{put_profile, put_recurrence};
-use crate::spec::{AttemptOutcome, Fate, Profile, Recurrence, Trace};
+use crate::spec::{AttemptOutcome, Profile, Recurrence, TraceContext, UpstreamOutcome};
 use crate::time::Timestamp;
 
 /// The status of a task or run (docs/reference/task.md). A task's status derives from its runs.
@@ -28,13 +28,13 @@ pub enum TaskStatus {
     Skipped = 7,
 }
 
-impl From<Fate> for TaskStatus {
-    fn from(fate: Fate) -> Self {
+impl From<UpstreamOutcome> for TaskStatus {
+    fn from(fate: UpstreamOutcome) -> Self {
         match fate {
-            Fate::Succeeded => Self::Succeeded,
-            Fate::Failed => Self::Failed,
-            Fate::Cancelled => Self::Cancelled,
-            Fate::Skipped | Fate::NotNeeded => Self::Skipped,
+            UpstreamOutcome::Succeeded => Self::Succeeded,
+            UpstreamOutcome::Failed => Self::Failed,
+            UpstreamOutcome::Cancelled => Self::Cancelled,
+            UpstreamOutcome::Skipped | UpstreamOutcome::NotNeeded => Self::Skipped,
         }
     }
 }
@@ -54,14 +54,14 @@ impl TaskStatus {
     }
 
     /// The outcome that dependents see for a finished run with this status and reason.
-    pub fn fate(self, reason: &str) -> Option<Fate> {
+    pub fn fate(self, reason: &str) -> Option<UpstreamOutcome> {
         match self {
             Self::Waiting | Self::Ready | Self::Running => None,
-            Self::Succeeded => Some(Fate::Succeeded),
-            Self::Failed => Some(Fate::Failed),
-            Self::Cancelled => Some(Fate::Cancelled),
-            Self::Skipped if reason == "not_needed" => Some(Fate::NotNeeded),
-            Self::Skipped => Some(Fate::Skipped),
+            Self::Succeeded => Some(UpstreamOutcome::Succeeded),
+            Self::Failed => Some(UpstreamOutcome::Failed),
+            Self::Cancelled => Some(UpstreamOutcome::Cancelled),
+            Self::Skipped if reason == "not_needed" => Some(UpstreamOutcome::NotNeeded),
+            Self::Skipped => Some(UpstreamOutcome::Skipped),
         }
     }
 
@@ -115,7 +115,7 @@ pub struct TaskView {
     /// The backfill in progress, if any.
     pub backfill: Option<BackfillView>,
     /// The trace context that was given with the submit.
-    pub trace: Trace,
+    pub trace: TraceContext,
 }
 
 impl TaskView {
@@ -137,15 +137,15 @@ impl TaskView {
         let reason = self.last_run.as_ref().map_or(0, |run| run.reason.len());
         self.payload.len().max(spec.len() + self.name.len() + reason)
             <= crate::limits::PAYLOAD_BYTES_MAX
-            && self.trace.as_stored().len() <= Trace::BYTES_MAX
+            && self.trace.as_stored().len() <= TraceContext::BYTES_MAX
     }
 }
 
 impl TaskView {
     /// The fields that list filters need.
-    pub fn glance(&self) -> TaskGlance<'_> {
+    pub fn summary(&self) -> TaskSummary<'_> {
         let schedule = self.recurrence.is_some();
-        TaskGlance {
+        TaskSummary {
             id: &self.id,
             name: &self.name,
             profile: &self.profile,
@@ -179,7 +179,7 @@ pub struct PauseView {
 
 /// The fields of a task that list filters need, borrowed.
 #[derive(Clone, Copy, Debug)]
-pub struct TaskGlance<'a> {
+pub struct TaskSummary<'a> {
     pub id: &'a str,
     /// The display name, or the id if the task has none.
     pub name: &'a str,
@@ -241,7 +241,7 @@ pub enum WaitCode {
 
 impl WaitCode {
     /// Whether the wait results from a setting or a pause, so that more workers would not end it.
-    pub const fn is_wished(self) -> bool {
+    pub const fn is_intentional(self) -> bool {
         match self {
             Self::PreviousRun
             | Self::Dependency

@@ -11,11 +11,11 @@ use dtask_proto::v1 as pb;
 use dtask_proto::v1::peer_envelope::Body as Wire;
 
 use crate::consensus::{
-    Body, Envelope, LogEntry, Mark, Membership, Place, RaftMessage, SnapshotMeta, SnapshotPiece,
-    Vitals,
+    DigestCheckpoint, Envelope, EnvelopeBody, LogEntry, Membership, Place, RaftMessage,
+    SnapshotChunk, SnapshotMeta, Vitals,
 };
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
-use crate::member::{Levels, Member};
+use crate::member::{FeatureLevels, NodeInfo};
 use crate::time::Timestamp;
 
 /// The reason why a peer message is invalid. The receiver closes the stream.
@@ -31,27 +31,29 @@ pub enum EnvelopeError {
 
 pub fn encode_envelope(envelope: Envelope) -> pb::PeerEnvelope {
     let body = match envelope.body {
-        Body::Introduce { voters, ask } => {
-            Wire::Introduce(pb::PeerIntroduce { voters: numbers(voters), ask })
+        EnvelopeBody::Introduce { voters, wants_reply } => {
+            Wire::Introduce(pb::PeerIntroduce { voters: numbers(voters), ask: wants_reply })
         }
-        Body::Reject { reason } => Wire::Reject(pb::PeerReject { reason: reason.into() }),
-        Body::Founded { founders } => {
+        EnvelopeBody::Reject { reason } => Wire::Reject(pb::PeerReject { reason: reason.into() }),
+        EnvelopeBody::Founders { founders } => {
             let founders = founders
                 .into_iter()
                 .map(|(id, incarnation)| pb::PeerFounder { id: id.0, incarnation: incarnation.0 });
             Wire::Founded(pb::PeerFounded { founders: founders.collect() })
         }
-        Body::Farewell { changes } => Wire::Farewell(pb::PeerFarewell { changes }),
-        Body::Announce(Member { grpc, http, levels }) => Wire::Announce(pb::PeerAnnounce {
-            grpc: grpc.into(),
-            http: http.into(),
-            level_from: levels.from,
-            level_to: levels.to,
-        }),
-        Body::Raft(messages) => Wire::Raft(pb::PeerRaft {
+        EnvelopeBody::Removed { changes } => Wire::Farewell(pb::PeerFarewell { changes }),
+        EnvelopeBody::Announce(NodeInfo { grpc, http, levels }) => {
+            Wire::Announce(pb::PeerAnnounce {
+                grpc: grpc.into(),
+                http: http.into(),
+                level_from: levels.min,
+                level_to: levels.max,
+            })
+        }
+        EnvelopeBody::Raft(messages) => Wire::Raft(pb::PeerRaft {
             messages: messages.into_iter().map(encode_message).collect(),
         }),
-        Body::Snapshot(piece) => Wire::Snapshot(pb::PeerSnapshotPiece {
+        EnvelopeBody::Snapshot(piece) => Wire::Snapshot(pb::PeerSnapshotPiece {
             index: piece.index,
             term: piece.term,
             offset: piece.offset,
@@ -72,25 +74,25 @@ pub fn encode_envelope(envelope: Envelope) -> pb::PeerEnvelope {
 
 pub fn decode_envelope(message: pb::PeerEnvelope) -> Result<Envelope, EnvelopeError> {
     let body = match message.body.ok_or(EnvelopeError::Unknown)? {
-        Wire::Introduce(pb::PeerIntroduce { voters, ask }) => {
-            Body::Introduce { voters: nodes(voters), ask }
+        Wire::Introduce(pb::PeerIntroduce { voters, ask: wants_reply }) => {
+            EnvelopeBody::Introduce { voters: nodes(voters), wants_reply }
         }
         Wire::Reject(pb::PeerReject { reason }) => {
-            Body::Reject { reason: String::into_boxed_str(reason) }
+            EnvelopeBody::Reject { reason: String::into_boxed_str(reason) }
         }
         Wire::Founded(pb::PeerFounded { founders }) => {
             let founder = |it: pb::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
-            Body::Founded { founders: founders.into_iter().map(founder).collect() }
+            EnvelopeBody::Founders { founders: founders.into_iter().map(founder).collect() }
         }
-        Wire::Farewell(pb::PeerFarewell { changes }) => Body::Farewell { changes },
+        Wire::Farewell(pb::PeerFarewell { changes }) => EnvelopeBody::Removed { changes },
         Wire::Announce(pb::PeerAnnounce { grpc, http, level_from, level_to }) => {
-            let levels = Levels { from: level_from, to: level_to };
-            Body::Announce(Member { grpc: grpc.into(), http: http.into(), levels })
+            let levels = FeatureLevels { min: level_from, max: level_to };
+            EnvelopeBody::Announce(NodeInfo { grpc: grpc.into(), http: http.into(), levels })
         }
-        Wire::Raft(raft) => Body::Raft(
+        Wire::Raft(raft) => EnvelopeBody::Raft(
             raft.messages.into_iter().map(decode_message).collect::<Result<_, EnvelopeError>>()?,
         ),
-        Wire::Snapshot(piece) => Body::Snapshot(SnapshotPiece {
+        Wire::Snapshot(piece) => EnvelopeBody::Snapshot(SnapshotChunk {
             index: piece.index,
             term: piece.term,
             offset: piece.offset,
@@ -109,39 +111,39 @@ pub fn decode_envelope(message: pb::PeerEnvelope) -> Result<Envelope, EnvelopeEr
 }
 
 fn encode_vitals(vitals: Vitals) -> pb::PeerVitals {
-    let Vitals { wall, mark, echo, marks, sync, grpc } = vitals;
+    let Vitals { wall, seq, echo, checkpoints, sync, grpc } = vitals;
     pb::PeerVitals {
         wall: wall.as_micros(),
-        mark,
-        echo: echo.map(|(mark, age)| pb::PeerEcho { mark, age_micros: micros(age) }),
-        marks: marks.into_iter().map(encode_mark).collect(),
+        mark: seq,
+        echo: echo.map(|(seq, age)| pb::PeerEcho { mark: seq, age_micros: micros(age) }),
+        marks: checkpoints.into_iter().map(encode_mark).collect(),
         sync_micros: micros(sync),
         grpc: grpc.into(),
     }
 }
 
 fn decode_vitals(vitals: pb::PeerVitals) -> Vitals {
-    let pb::PeerVitals { wall, mark, echo, marks, sync_micros, grpc } = vitals;
+    let pb::PeerVitals { wall, mark: seq, echo, marks, sync_micros, grpc } = vitals;
     Vitals {
         wall: Timestamp::from_micros(wall),
-        mark,
+        seq,
         echo: echo.map(|echo| (echo.mark, Duration::from_micros(echo.age_micros))),
-        marks: marks.into_iter().map(decode_mark).collect(),
+        checkpoints: marks.into_iter().map(decode_mark).collect(),
         sync: Duration::from_micros(sync_micros),
         grpc: grpc.into(),
     }
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the halves of a digest")]
-const fn encode_mark(Mark { index, level, digest }: Mark) -> pb::PeerMark {
+const fn encode_mark(DigestCheckpoint { index, level, digest }: DigestCheckpoint) -> pb::PeerMark {
     let (digest_high, digest_low) = ((digest >> 64) as u64, digest as u64);
     pb::PeerMark { index, level, digest_high, digest_low }
 }
 
-fn decode_mark(mark: pb::PeerMark) -> Mark {
+fn decode_mark(mark: pb::PeerMark) -> DigestCheckpoint {
     let pb::PeerMark { index, level, digest_high, digest_low } = mark;
     let digest = u128::from(digest_high) << 64 | u128::from(digest_low);
-    Mark { index, level, digest }
+    DigestCheckpoint { index, level, digest }
 }
 
 fn micros(span: Duration) -> u64 {
@@ -237,7 +239,7 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn crosses(body: Body) {
+    fn assert_round_trip(body: EnvelopeBody) {
         let envelope = Envelope {
             group: GroupId(1),
             cluster: Some(ClusterId(u64::MAX)),
@@ -246,9 +248,13 @@ mod tests {
             body,
             vitals: Some(Box::new(Vitals {
                 wall: Timestamp::from_micros(-7),
-                mark: 1 << 40,
+                seq: 1 << 40,
                 echo: Some((u64::MAX, Duration::from_micros(11))),
-                marks: alloc::vec![Mark { index: 8, level: 1, digest: u128::MAX - 5 }],
+                checkpoints: alloc::vec![DigestCheckpoint {
+                    index: 8,
+                    level: 1,
+                    digest: u128::MAX - 5
+                }],
                 sync: Duration::from_micros(13),
                 grpc: "a:7100".into(),
             })),
@@ -260,19 +266,28 @@ mod tests {
 
     #[test]
     fn every_body_round_trips() {
-        crosses(Body::Introduce { voters: vec![NodeId(1), NodeId(2)], ask: true });
-        crosses(Body::Reject { reason: "an empty disk".into() });
-        let levels = Levels { from: 2, to: 3 };
-        crosses(Body::Announce(Member { grpc: "a:7100".into(), http: "".into(), levels }));
-        crosses(Body::Snapshot(SnapshotPiece {
+        assert_round_trip(EnvelopeBody::Introduce {
+            voters: vec![NodeId(1), NodeId(2)],
+            wants_reply: true,
+        });
+        assert_round_trip(EnvelopeBody::Reject { reason: "an empty disk".into() });
+        let levels = FeatureLevels { min: 2, max: 3 };
+        assert_round_trip(EnvelopeBody::Announce(NodeInfo {
+            grpc: "a:7100".into(),
+            http: "".into(),
+            levels,
+        }));
+        assert_round_trip(EnvelopeBody::Snapshot(SnapshotChunk {
             index: 9,
             term: 3,
             offset: 1 << 40,
             data: Bytes::from_static(b"piece"),
             last: true,
         }));
-        crosses(Body::Founded { founders: vec![(NodeId(1), Incarnation(u64::MAX))] });
-        crosses(Body::Farewell { changes: 7 });
+        assert_round_trip(EnvelopeBody::Founders {
+            founders: vec![(NodeId(1), Incarnation(u64::MAX))],
+        });
+        assert_round_trip(EnvelopeBody::Removed { changes: 7 });
         let members = Membership {
             changes: 4,
             confirmed: 3,
@@ -280,7 +295,7 @@ mod tests {
             seats: 5,
             nodes: vec![Place { id: NodeId(1), incarnation: Incarnation(u64::MAX), votes: true }],
         };
-        crosses(Body::Raft(vec![
+        assert_round_trip(EnvelopeBody::Raft(vec![
             RaftMessage::default(),
             RaftMessage {
                 kind: 18,

@@ -6,74 +6,74 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::attached::Attached;
-use super::io::{AttemptName, AttemptProblem, Ending, Signal};
-use super::live::Live;
-use super::said::Said;
-use crate::frame::{Assignment, Report};
+use super::attached::AttachedOutput;
+use super::io::{AttemptName, AttemptProblem, HandlerExit, HandlerSignal};
+use super::live::LiveOutput;
+use super::updates::HandlerUpdates;
+use crate::frame::{Assignment, AttemptReport};
 use crate::id::Token;
 use crate::limits;
 use crate::spec::text::format_duration_ms;
-use crate::spec::{AttemptOutcome, StopWhy};
+use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::{Instant, Now, Timestamp};
 
 /// How long a stopped handler's remaining output can take to reach its attached reader.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const FINAL_OUTPUT_WAIT: Duration = Duration::from_secs(2);
 
 /// When a handler is stopped because its lease is expiring, measured from the time that the last
 /// acknowledged heartbeat was sent (P7.4).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fence {
+pub(super) struct FenceTimeouts {
     /// The handler is asked to stop.
     pub(super) term: Duration,
     /// The worker kills the handler.
     pub(super) kill: Duration,
     /// The watchdog kills the handler, in case the worker itself is stuck.
-    pub(super) guard: Duration,
+    pub(super) watchdog: Duration,
 }
 
 /// How much earlier than its watchdog a healthy worker kills a handler.
 const WATCHDOG_LAG: Duration = Duration::from_secs(1);
 
-impl Fence {
+impl FenceTimeouts {
     /// Derives the timeouts from the lease duration. The last one allows for 5% clock drift on each
     /// side. The others are as late as possible, because a leader may still return: 9, 12 and 13 s
     /// for a 15 s lease, and 72, 77 and 78 s for 90 s.
     pub(super) fn of(lease: Duration) -> Self {
-        let guard = lease * 13 / 15;
-        let kill = guard.saturating_sub(WATCHDOG_LAG).max(lease * 4 / 5);
+        let watchdog = lease * 13 / 15;
+        let kill = watchdog.saturating_sub(WATCHDOG_LAG).max(lease * 4 / 5);
         let term = kill.saturating_sub(limits::STOP_GRACE).max(lease * 3 / 5);
-        Self { term, kill, guard }
+        Self { term, kill, watchdog }
     }
 }
 
 /// An attempt whose handler is running, or whose attached output is still being delivered.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct RunningAttempt {
     /// When the newest acknowledged `Hello` or `Heartbeat` that covers this attempt was sent
     /// (P7.4).
     pub(super) lease_from: Instant,
     /// The first heartbeat that lists this attempt. Replies to older ones say nothing about it.
-    pub(super) named_from: u64,
+    pub(super) first_heartbeat: u64,
     pub(super) started_at: Option<Timestamp>,
-    pub(super) live: Live,
+    pub(super) live: LiveOutput,
     /// Boxed, because most handlers report no progress or checkpoint.
-    pub(super) said: Option<Box<Said>>,
+    pub(super) updates: Option<Box<HandlerUpdates>>,
     /// The output buffer for an attached reader (P7.9).
-    pub(super) attached: Option<Attached>,
+    pub(super) attached: Option<AttachedOutput>,
     /// The report, held back while the attached reader still lacks output of the finished handler.
-    pub(super) done: Option<Report>,
+    pub(super) held_report: Option<AttemptReport>,
     name: AttemptName,
     run_timeout_ms: u64,
     timeout_at: Option<Instant>,
     /// The worker stopped the attempt at `timeout_at`. A stop by the leader may be for a deadline.
     exceeded_timeout: bool,
-    stop: Option<Stop>,
+    stop: Option<StopRequest>,
     killed: bool,
 }
 
 #[derive(Debug)]
-struct Stop {
+struct StopRequest {
     /// The outcome to report, unless a reason with higher precedence follows.
     outcome: AttemptOutcome,
     kill_at: Instant,
@@ -81,10 +81,10 @@ struct Stop {
 
 /// A finished attempt whose report has not been acknowledged.
 #[derive(Debug)]
-pub(super) struct Ended {
-    pub(super) report: Report,
+pub(super) struct FinishedAttempt {
+    pub(super) report: AttemptReport,
     /// The first heartbeat that lists this attempt.
-    pub(super) named_from: u64,
+    pub(super) first_heartbeat: u64,
     /// Whether the report was sent in the current session.
     pub(super) sent: bool,
     /// The total bytes of output that the handler wrote.
@@ -94,28 +94,28 @@ pub(super) struct Ended {
 /// The action to take when one of an attempt's deadlines passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expiry {
-    pub(super) signal: Signal,
+    pub(super) signal: HandlerSignal,
     /// True if the cause is the expiring lease.
     pub(super) fenced: bool,
 }
 
-impl Running {
+impl RunningAttempt {
     /// Starts an attempt now, under a lease that counts from `lease_from`.
     pub(super) fn start(
         assignment: &Assignment,
         now: Now,
         lease_from: Instant,
-        named_from: u64,
+        first_heartbeat: u64,
     ) -> Self {
         let timeout = Duration::from_millis(assignment.run_timeout_ms);
         Self {
             lease_from,
-            named_from,
+            first_heartbeat,
             started_at: None,
-            live: Live::default(),
-            said: None,
+            live: LiveOutput::default(),
+            updates: None,
             attached: None,
-            done: None,
+            held_report: None,
             name: AttemptName {
                 task_id: assignment.task_id.clone(),
                 kind: assignment.kind.clone(),
@@ -133,13 +133,13 @@ impl Running {
 
     /// The time by which the watchdog must kill the handler. `None` once the worker has killed it,
     /// so that a process that survives SIGKILL does not make the watchdog kill all the others.
-    pub(super) fn guarded_until(&self, fence: Fence) -> Option<Instant> {
-        (!self.killed && self.done.is_none()).then(|| self.lease_from + fence.guard)
+    pub(super) fn watchdog_deadline(&self, fence: FenceTimeouts) -> Option<Instant> {
+        (!self.killed && self.held_report.is_none()).then(|| self.lease_from + fence.watchdog)
     }
 
     /// The attempt's next deadline.
-    pub(super) fn due(&self, fence: Fence) -> Option<Instant> {
-        if self.done.is_some() {
+    pub(super) fn due(&self, fence: FenceTimeouts) -> Option<Instant> {
+        if self.held_report.is_some() {
             return self.stop.as_ref().map(|stop| stop.kill_at);
         }
         if self.killed {
@@ -159,7 +159,7 @@ impl Running {
     pub(super) fn expire(
         &mut self,
         now: Instant,
-        fence: Fence,
+        fence: FenceTimeouts,
         kill_grace: Duration,
     ) -> Option<Expiry> {
         if self.killed {
@@ -170,23 +170,23 @@ impl Running {
         if now >= self.lease_from + fence.kill {
             self.stop(AttemptOutcome::Lost, now);
             self.killed = true;
-            return Some(Expiry { signal: Signal::Kill, fenced: true });
+            return Some(Expiry { signal: HandlerSignal::Kill, fenced: true });
         }
         match &self.stop {
             Some(stop) if now >= stop.kill_at => {
                 self.killed = true;
-                Some(Expiry { signal: Signal::Kill, fenced: false })
+                Some(Expiry { signal: HandlerSignal::Kill, fenced: false })
             }
             Some(_) => None,
             None if now >= self.lease_from + fence.term => {
                 let kill_at = (now + kill_grace).min(self.lease_from + fence.kill);
                 self.stop(AttemptOutcome::Lost, kill_at);
-                Some(Expiry { signal: Signal::Term, fenced: true })
+                Some(Expiry { signal: HandlerSignal::Term, fenced: true })
             }
             None if self.timeout_at.is_some_and(|at| now >= at) => {
                 self.exceeded_timeout = true;
                 self.stop(AttemptOutcome::TimedOut, now + kill_grace);
-                Some(Expiry { signal: Signal::Term, fenced: false })
+                Some(Expiry { signal: HandlerSignal::Term, fenced: false })
             }
             None => None,
         }
@@ -198,13 +198,13 @@ impl Running {
         match &mut self.stop {
             Some(stop) => {
                 stop.kill_at = stop.kill_at.min(kill_at);
-                if strength(outcome) > strength(stop.outcome) {
+                if precedence(outcome) > precedence(stop.outcome) {
                     stop.outcome = outcome;
                 }
                 false
             }
             None => {
-                self.stop = Some(Stop { outcome, kill_at });
+                self.stop = Some(StopRequest { outcome, kill_at });
                 true
             }
         }
@@ -212,10 +212,10 @@ impl Running {
 
     /// Holds the report until the attached reader has all output (P7.9). A stopped attempt waits
     /// only briefly, for an acknowledgement that is in flight.
-    pub(super) fn linger(&mut self, now: Instant, report: Report) {
-        self.done = Some(report);
+    pub(super) fn linger(&mut self, now: Instant, report: AttemptReport) {
+        self.held_report = Some(report);
         if let Some(stop) = &mut self.stop {
-            stop.kill_at = stop.kill_at.max(now + LAST_WORDS);
+            stop.kill_at = stop.kill_at.max(now + FINAL_OUTPUT_WAIT);
         }
     }
 
@@ -224,45 +224,50 @@ impl Running {
     }
 
     /// Builds the report for a handler that has finished.
-    pub(super) fn report(&mut self, token: Token, now: Timestamp, ending: Ending) -> Report {
+    pub(super) fn report(
+        &mut self,
+        token: Token,
+        now: Timestamp,
+        exit: HandlerExit,
+    ) -> AttemptReport {
         let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        let mut report = Report {
+        let mut report = AttemptReport {
             token,
-            outcome: if ending.succeeded {
+            outcome: if exit.succeeded {
                 AttemptOutcome::Succeeded
-            } else if ending.again_after.is_some() {
+            } else if exit.again_after.is_some() {
                 AttemptOutcome::Interrupted
             } else {
                 AttemptOutcome::Failed
             },
             started_at: self.started_at.or(Some(now)),
             finished_at: Some(now),
-            exit_code: ending.exit_code,
-            retryable: ending.retryable,
-            output: ending.output,
-            error: ending.error,
+            exit_code: exit.exit_code,
+            retryable: exit.retryable,
+            output: exit.output,
+            error: exit.error,
             tail: self.live.tail(),
-            again_after_ms: ending.again_after.map(millis),
+            again_after_ms: exit.again_after.map(millis),
             saved: None,
-            retry_after_ms: ending.retry_after.map(millis),
+            retry_after_ms: exit.retry_after.map(millis),
             not_started: false,
         };
         // P7.6: a handler that finishes after a stop request has that request's outcome.
-        if let Some(stop) = self.stop.as_ref().filter(|_| !ending.conclusive) {
+        if let Some(stop) = self.stop.as_ref().filter(|_| !exit.conclusive) {
             report.outcome = stop.outcome;
             report.retryable = stop.outcome != AttemptOutcome::Cancelled;
             report.error = self.reason(stop.outcome, &report.error);
         }
         if report.outcome != AttemptOutcome::Succeeded {
-            report.saved = self.said.take().and_then(|said| said.into_saved());
+            report.saved = self.updates.take().and_then(|updates| updates.into_saved());
         }
-        report.bound();
+        report.enforce_limits();
         report
     }
 
     /// What the operator should know about this attempt's `report`, if anything.
-    pub(super) fn problem(&self, report: &Report) -> Option<Box<AttemptProblem>> {
-        let &Report { token, outcome, ref error, .. } = report;
+    pub(super) fn problem(&self, report: &AttemptReport) -> Option<Box<AttemptProblem>> {
+        let &AttemptReport { token, outcome, ref error, .. } = report;
         let is_problem = match outcome {
             AttemptOutcome::Failed | AttemptOutcome::TimedOut | AttemptOutcome::Lost => true,
             AttemptOutcome::Succeeded => !error.is_empty(),
@@ -292,7 +297,7 @@ impl Running {
     }
 }
 
-impl Ended {
+impl FinishedAttempt {
     /// Whether the report must be sent even though the leader no longer extends the lease. The leader
     /// stops extending a stopped attempt before a long kill grace ends, but still accepts its report.
     pub(super) const fn is_awaited(&self) -> bool {
@@ -306,9 +311,9 @@ impl Ended {
         now: Timestamp,
         outcome: AttemptOutcome,
         why: &str,
-        named_from: u64,
+        first_heartbeat: u64,
     ) -> Self {
-        let report = Report {
+        let report = AttemptReport {
             token,
             outcome,
             started_at: None,
@@ -323,21 +328,21 @@ impl Ended {
             retry_after_ms: None,
             not_started: true,
         };
-        Self { report, named_from, sent: false, written: 0 }
+        Self { report, first_heartbeat, sent: false, written: 0 }
     }
 }
 
 /// The outcome of an attempt that is stopped for this reason.
-pub(super) const fn outcome_of(why: StopWhy) -> AttemptOutcome {
+pub(super) const fn outcome_of(why: StopReason) -> AttemptOutcome {
     match why {
-        StopWhy::Cancelled | StopWhy::Terminated => AttemptOutcome::Cancelled,
-        StopWhy::TimedOut => AttemptOutcome::TimedOut,
+        StopReason::Cancelled | StopReason::Terminated => AttemptOutcome::Cancelled,
+        StopReason::TimedOut => AttemptOutcome::TimedOut,
     }
 }
 
 /// Ranks the reasons to stop, with the most final one highest. For example, a cancelled run must
 /// not be retried because its lease also expired.
-const fn strength(outcome: AttemptOutcome) -> u8 {
+const fn precedence(outcome: AttemptOutcome) -> u8 {
     match outcome {
         AttemptOutcome::Cancelled => 4,
         AttemptOutcome::TimedOut => 3,

@@ -29,7 +29,7 @@ pub struct WorkerConfig {
     /// Set by the watchdog after this instance's process and handlers have died. The worker then
     /// runs nothing, and only reports the instance's attempts as lost so that their leases need not
     /// expire.
-    pub heir: bool,
+    pub failure_report: bool,
 }
 
 /// The connect timeout. It is short because a dead machine never responds and there are others to
@@ -53,20 +53,20 @@ pub const QUICK_TRIES: u32 = 25;
 /// The maximum backoff after those tries.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// How long a drained worker waits for its last results to be acknowledged.
-pub const FAREWELL_WAIT: Duration = Duration::from_secs(10);
+pub const FINAL_ACK_WAIT: Duration = Duration::from_secs(10);
 /// The drain timeout of a dismissed worker, which is longer than any attempt can take.
-pub const DISMISSED_WITHIN: Duration = Duration::from_secs(3_650 * 86_400);
+pub const DISMISS_TIMEOUT: Duration = Duration::from_secs(3_650 * 86_400);
 /// The minimum interval between two chunks of an attempt's live output.
 pub const OUTPUT_PERIOD: Duration = Duration::from_millis(20);
 /// The largest chunk of live output, which gives 3 MiB/s for each followed attempt.
-pub const OUTPUT_PIECE_BYTES: usize = 64 << 10;
+pub const OUTPUT_CHUNK_BYTES: usize = 64 << 10;
 /// The output buffer of a followed attempt. Other attempts keep only the tail.
 pub const LIVE_BYTES_MAX: usize = 1 << 20;
 /// The cost of unacknowledged output at which an attached handler's writes block (P7.9). It is
 /// twice the amount in flight, so the handler can keep writing meanwhile.
 pub const ATTACHED_HELD_MAX: u64 = 8 << 20;
 /// The fixed cost of a write in addition to its bytes, so that many small writes are limited too.
-pub const WRITE_WEIGHT: u64 = 64;
+pub const WRITE_OVERHEAD: u64 = 64;
 /// Output in flight to all attached readers together. Heartbeats queue behind it, and a 10 Mbit/s
 /// link carries it before they time out.
 pub const ATTACHED_SENT_BYTES: u64 = 4 << 20;
@@ -76,7 +76,7 @@ pub const ATTACHED_SENT_FRAMES: usize = 512;
 /// queue on the leader.
 pub const ATTACHED_FRAMES_MAX: usize = 100;
 /// The largest chunk of attached output.
-pub const ATTACHED_PIECE_BYTES: usize = 256 << 10;
+pub const ATTACHED_CHUNK_BYTES: usize = 256 << 10;
 /// How long an attached attempt waits for an absent reader while there is a session. An election
 /// and a reader's reconnection take a few seconds.
 pub const READER_WAIT: Duration = Duration::from_secs(30);

@@ -45,7 +45,7 @@ pub enum Input {
     Saved { token: Token, data: Bytes },
     /// The handler and everything that it started have exited. This follows every `StartHandler`
     /// once.
-    Ended { token: Token, ending: Ending },
+    Finished { token: Token, exit: HandlerExit },
     /// Starts a graceful shutdown. The worker accepts no new attempts, and interrupts those still
     /// running after `within`. If this is repeated, the earlier deadline applies.
     Drain { within: Duration },
@@ -53,7 +53,7 @@ pub enum Input {
 
 /// How a handler finished, before the worker's own reasons for stopping it are considered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
+pub struct HandlerExit {
     pub succeeded: bool,
     /// Whether another attempt could succeed.
     pub retryable: bool,
@@ -75,7 +75,7 @@ pub struct Ending {
     pub conclusive: bool,
 }
 
-impl Ending {
+impl HandlerExit {
     pub fn success(output: Bytes) -> Self {
         Self { succeeded: true, output, ..Self::failure("", true) }
     }
@@ -115,25 +115,25 @@ pub enum Effect {
     },
     /// Arm the watchdog: no handler may outlive `until`, even if the worker hangs, unless a later
     /// effect moves the deadline (P7.4). This precedes the `StartHandler` that it covers.
-    Guard { until: Instant },
+    ArmWatchdog { until: Instant },
     /// Run the handler, and reply with one `Input::Finished`.
     StartHandler(Box<Assignment>),
     /// Ask the handler to stop, or kill it and everything that it started.
-    SignalHandler { token: Token, signal: Signal },
+    SignalHandler { token: Token, signal: HandlerSignal },
     /// Flow control: the handler's writes block once their total [`write_cost`](super::write_cost)
     /// reaches this limit. The initial limit is
     /// [`ATTACHED_HELD_MAX`](super::config::ATTACHED_HELD_MAX) for an attached handler, and none
     /// for others.
-    Allow { token: Token, weight: u64 },
+    AllowOutput { token: Token, cost_limit: u64 },
     /// Log an event for the operator.
-    Note(Note),
+    Log(WorkerEvent),
     /// The worker has shut down, and the process may exit. This is the last effect.
-    Done(Farewell),
+    Done(WorkerExit),
 }
 
 /// How a handler is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Signal {
+pub enum HandlerSignal {
     /// SIGTERM, which lets the handler clean up.
     Term,
     /// SIGKILL to the handler's whole process group.
@@ -142,7 +142,7 @@ pub enum Signal {
 
 /// The reason why a worker shut down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Farewell {
+pub enum WorkerExit {
     /// The worker drained, and all its reports were acknowledged.
     Drained,
     /// The worker drained, but some reports were not acknowledged in time. Their leases will
@@ -154,11 +154,11 @@ pub enum Farewell {
 
 /// An event that the host logs and counts for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
+pub enum WorkerEvent {
     /// A session with the leader was established.
-    Joined { server: Box<str>, session: SessionId },
+    SessionStarted { server: Box<str>, session: SessionId },
     /// The session ended, and the worker is looking for the leader again.
-    Parted { server: Box<str>, why: &'static str },
+    SessionEnded { server: Box<str>, why: &'static str },
     /// The worker stopped a handler because its lease could not be renewed in time (P7.4).
     Fenced { token: Token },
     /// The worker stopped a handler because the leader refused to renew its lease.

@@ -12,7 +12,7 @@ use super::config::{
     BACKOFF_MAX, BACKOFF_MIN, BACKOFF_QUICK_MAX, CONNECT_WAIT, QUICK_TRIES, SILENCE_MAX,
     TRANSFER_SILENCE_MAX, WELCOME_WAIT,
 };
-use super::io::{ConnectionId, Effect, Note};
+use super::io::{ConnectionId, Effect, WorkerEvent};
 use crate::id::SessionId;
 use crate::machine::Outbox;
 use crate::rng::Rng;
@@ -24,7 +24,7 @@ const HOPS_MAX: u8 = 2;
 
 /// The state machine of a worker's connection and session.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct LeaderLink {
     servers: Vec<Box<str>>,
     /// The index of the server to try next if there is no leader hint.
     next: usize,
@@ -38,11 +38,11 @@ pub(super) struct Link {
     failures: u32,
     rng: Rng,
     connection: ConnectionId,
-    state: State,
+    state: LinkState,
 }
 
 #[derive(Debug)]
-enum State {
+enum LinkState {
     /// Backing off before the next try.
     Waiting {
         until: Instant,
@@ -52,24 +52,24 @@ enum State {
         until: Instant,
     },
     /// The `Hello` was sent, and the `Welcome` is pending.
-    Greeting {
+    Handshaking {
         server: Box<str>,
         sent: Instant,
         until: Instant,
     },
-    Open(Session),
+    Open(LinkSession),
     /// The link never reconnects.
     Closed,
 }
 
 /// An established session with the leader.
 #[derive(Debug)]
-struct Session {
+struct LinkSession {
     server: Box<str>,
     id: SessionId,
     /// When the newest acknowledged `Hello` or heartbeat was sent.
-    answered: Instant,
-    every: Duration,
+    last_acked: Instant,
+    heartbeat_interval: Duration,
     next: Instant,
     /// The number and send time of each unanswered heartbeat, oldest first. The session ends at the
     /// latest when the oldest is a lease old.
@@ -78,7 +78,7 @@ struct Session {
     excused_until: Instant,
 }
 
-impl Link {
+impl LeaderLink {
     /// Creates a link whose first connect is due at once.
     pub(super) const fn new(servers: Vec<Box<str>>, rng: Rng) -> Self {
         Self {
@@ -90,100 +90,104 @@ impl Link {
             failures: 0,
             rng,
             connection: ConnectionId(0),
-            state: State::Waiting { until: Instant::from_micros(0) },
+            state: LinkState::Waiting { until: Instant::from_micros(0) },
         }
     }
 
     pub(super) fn is_current(&self, connection: ConnectionId) -> bool {
         self.connection == connection
-            && !matches!(self.state, State::Waiting { .. } | State::Closed)
+            && !matches!(self.state, LinkState::Waiting { .. } | LinkState::Closed)
     }
 
     /// The established session, if there is one.
     pub(super) const fn session(&self) -> Option<(ConnectionId, SessionId)> {
         match &self.state {
-            State::Open(session) => Some((self.connection, session.id)),
-            State::Waiting { .. }
-            | State::Connecting { .. }
-            | State::Greeting { .. }
-            | State::Closed => None,
+            LinkState::Open(session) => Some((self.connection, session.id)),
+            LinkState::Waiting { .. }
+            | LinkState::Connecting { .. }
+            | LinkState::Handshaking { .. }
+            | LinkState::Closed => None,
         }
     }
 
     /// When the session's newest acknowledged `Hello` or heartbeat was sent.
-    pub(super) const fn answered(&self) -> Option<Instant> {
+    pub(super) const fn last_acked(&self) -> Option<Instant> {
         match &self.state {
-            State::Open(session) => Some(session.answered),
-            State::Waiting { .. }
-            | State::Connecting { .. }
-            | State::Greeting { .. }
-            | State::Closed => None,
+            LinkState::Open(session) => Some(session.last_acked),
+            LinkState::Waiting { .. }
+            | LinkState::Connecting { .. }
+            | LinkState::Handshaking { .. }
+            | LinkState::Closed => None,
         }
     }
 
     /// The next deadline and its reason.
     pub(super) fn due(&self) -> Option<(Instant, &'static str)> {
         match &self.state {
-            State::Waiting { until } => Some((*until, "try to connect")),
-            State::Connecting { until, .. } => Some((*until, "the connection does not stand")),
-            State::Greeting { until, .. } => Some((*until, "the hello is unanswered")),
-            State::Open(session) => Some(match session.silent_at() {
+            LinkState::Waiting { until } => Some((*until, "try to connect")),
+            LinkState::Connecting { until, .. } => Some((*until, "the connection does not stand")),
+            LinkState::Handshaking { until, .. } => Some((*until, "the hello is unanswered")),
+            LinkState::Open(session) => Some(match session.silent_at() {
                 Some(at) if at <= session.next => (at, "heartbeats are unanswered"),
                 Some(_) | None => (session.next, "send a heartbeat"),
             }),
-            State::Closed => None,
+            LinkState::Closed => None,
         }
     }
 
     /// Handles timeouts, and starts a connect if one is due.
     pub(super) fn tick(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         let overdue = match &self.state {
-            State::Connecting { until, .. } => (now >= *until).then_some("connecting timed out"),
-            State::Greeting { until, .. } => (now >= *until).then_some("the handshake timed out"),
-            State::Open(session) => session
+            LinkState::Connecting { until, .. } => {
+                (now >= *until).then_some("connecting timed out")
+            }
+            LinkState::Handshaking { until, .. } => {
+                (now >= *until).then_some("the handshake timed out")
+            }
+            LinkState::Open(session) => session
                 .silent_at()
                 .is_some_and(|at| now >= at)
                 .then_some("the leader did not answer heartbeats"),
-            State::Waiting { .. } | State::Closed => None,
+            LinkState::Waiting { .. } | LinkState::Closed => None,
         };
         if let Some(why) = overdue {
-            self.leave(now, why, out);
+            self.disconnect(now, why, out);
         }
-        if let State::Waiting { until } = self.state
+        if let LinkState::Waiting { until } = self.state
             && now >= until
         {
             self.connection.0 += 1;
             let server = self.choose();
             out.push(Effect::Connect { connection: self.connection, server: server.clone() });
-            self.state = State::Connecting { server, until: now + CONNECT_WAIT };
+            self.state = LinkState::Connecting { server, until: now + CONNECT_WAIT };
         }
     }
 
     /// Handles an established connection. Returns true if a `Hello` must be sent.
     pub(super) fn connected(&mut self, now: Instant) -> bool {
-        let State::Connecting { server, .. } = &mut self.state else { return false };
+        let LinkState::Connecting { server, .. } = &mut self.state else { return false };
         let server = core::mem::take(server);
-        self.state = State::Greeting { server, sent: now, until: now + WELCOME_WAIT };
+        self.state = LinkState::Handshaking { server, sent: now, until: now + WELCOME_WAIT };
         true
     }
 
     /// Handles a `Welcome`. Returns when the `Hello` was sent, or `None` if none is pending.
-    pub(super) fn welcomed(
+    pub(super) fn on_welcome(
         &mut self,
         id: SessionId,
-        every: Duration,
+        heartbeat_interval: Duration,
         out: &mut Outbox<Effect>,
     ) -> Option<Instant> {
-        let State::Greeting { server, sent, .. } = &mut self.state else { return None };
+        let LinkState::Handshaking { server, sent, .. } = &mut self.state else { return None };
         let (server, sent) = (core::mem::take(server), *sent);
-        out.push(Effect::Note(Note::Joined { server: server.clone(), session: id }));
+        out.push(Effect::Log(WorkerEvent::SessionStarted { server: server.clone(), session: id }));
         (self.failures, self.hops) = (0, 0);
-        self.state = State::Open(Session {
+        self.state = LinkState::Open(LinkSession {
             server,
             id,
-            answered: sent,
-            every,
-            next: sent + every,
+            last_acked: sent,
+            heartbeat_interval,
+            next: sent + heartbeat_interval,
             unanswered: VecDeque::new(),
             excused_until: sent,
         });
@@ -191,12 +195,12 @@ impl Link {
     }
 
     pub(super) fn heartbeat_due(&self, now: Instant) -> bool {
-        matches!(&self.state, State::Open(session) if now >= session.next)
+        matches!(&self.state, LinkState::Open(session) if now >= session.next)
     }
 
     pub(super) fn heartbeat_sent(&mut self, now: Instant, seq: u64) {
-        if let State::Open(session) = &mut self.state {
-            session.next = now + session.every;
+        if let LinkState::Open(session) = &mut self.state {
+            session.next = now + session.heartbeat_interval;
             session.unanswered.push_back((seq, now));
         }
     }
@@ -204,16 +208,16 @@ impl Link {
     /// Handles the reply to heartbeat `seq`, and returns when that was sent. Returns `None` if it
     /// belongs to another session or a newer one was already answered.
     pub(super) fn renewed(&mut self, seq: u64) -> Option<Instant> {
-        let State::Open(session) = &mut self.state else { return None };
-        let place = session.unanswered.iter().position(|&(sent, _)| sent == seq)?;
-        let (_, sent) = session.unanswered.drain(..=place).next_back()?;
-        session.answered = sent;
+        let LinkState::Open(session) = &mut self.state else { return None };
+        let index = session.unanswered.iter().position(|&(sent, _)| sent == seq)?;
+        let (_, sent) = session.unanswered.drain(..=index).next_back()?;
+        session.last_acked = sent;
         Some(sent)
     }
 
     /// Bulk data is moving. That excuses an unanswered heartbeat until it is `lease` old.
     pub(super) fn transferring(&mut self, now: Instant, lease: Duration) {
-        if let State::Open(session) = &mut self.state
+        if let LinkState::Open(session) = &mut self.state
             && let Some(&(_, sent)) = session.unanswered.front()
         {
             session.excused_until = (now + TRANSFER_SILENCE_MAX).min(sent + lease);
@@ -222,15 +226,15 @@ impl Link {
 
     /// Handles a connection that the host reports as closed.
     pub(super) fn disconnected(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        self.part("the connection was closed", out);
+        self.log_session_end("the connection was closed", out);
         self.avoid();
         self.retry(now);
     }
 
     /// Closes the connection and schedules a reconnect.
-    pub(super) fn leave(&mut self, now: Instant, why: &'static str, out: &mut Outbox<Effect>) {
+    pub(super) fn disconnect(&mut self, now: Instant, why: &'static str, out: &mut Outbox<Effect>) {
         out.push(Effect::Disconnect { connection: self.connection });
-        self.part(why, out);
+        self.log_session_end(why, out);
         self.avoid();
         self.retry(now);
     }
@@ -238,11 +242,11 @@ impl Link {
     /// Marks the current server, so that the next try uses another one.
     fn avoid(&mut self) {
         self.silent = match &mut self.state {
-            State::Connecting { server, .. } | State::Greeting { server, .. } => {
+            LinkState::Connecting { server, .. } | LinkState::Handshaking { server, .. } => {
                 Some(core::mem::take(server))
             }
-            State::Open(session) => Some(core::mem::take(&mut session.server)),
-            State::Waiting { .. } | State::Closed => None,
+            LinkState::Open(session) => Some(core::mem::take(&mut session.server)),
+            LinkState::Waiting { .. } | LinkState::Closed => None,
         };
     }
 
@@ -254,10 +258,10 @@ impl Link {
         out: &mut Outbox<Effect>,
     ) {
         out.push(Effect::Disconnect { connection: self.connection });
-        self.part("the node is not the leader", out);
+        self.log_session_end("the node is not the leader", out);
         if leader.is_some() && self.hops < HOPS_MAX {
             self.hops += 1;
-            self.state = State::Waiting { until: now };
+            self.state = LinkState::Waiting { until: now };
         } else {
             self.hops = 0;
             self.retry(now);
@@ -267,15 +271,18 @@ impl Link {
 
     /// Closes the link permanently.
     pub(super) fn close(&mut self, out: &mut Outbox<Effect>) {
-        if !matches!(self.state, State::Waiting { .. } | State::Closed) {
+        if !matches!(self.state, LinkState::Waiting { .. } | LinkState::Closed) {
             out.push(Effect::Disconnect { connection: self.connection });
         }
-        self.state = State::Closed;
+        self.state = LinkState::Closed;
     }
 
-    fn part(&self, why: &'static str, out: &mut Outbox<Effect>) {
-        if let State::Open(session) = &self.state {
-            out.push(Effect::Note(Note::Parted { server: session.server.clone(), why }));
+    fn log_session_end(&self, why: &'static str, out: &mut Outbox<Effect>) {
+        if let LinkState::Open(session) = &self.state {
+            out.push(Effect::Log(WorkerEvent::SessionEnded {
+                server: session.server.clone(),
+                why,
+            }));
         }
     }
 
@@ -292,7 +299,7 @@ impl Link {
             }
         };
         self.failures = self.failures.saturating_add(1);
-        self.state = State::Waiting { until: now + wait };
+        self.state = LinkState::Waiting { until: now + wait };
     }
 
     fn choose(&mut self) -> Box<str> {
@@ -301,22 +308,22 @@ impl Link {
         if let Some(hint) = self.hint.take().filter(|hint| Some(hint) != silent.as_ref()) {
             return hint;
         }
-        let mut server = self.turn();
+        let mut server = self.next_in_rotation();
         if Some(&server) == silent.as_ref() {
-            server = self.turn();
+            server = self.next_in_rotation();
         }
         server
     }
 
     /// The next server in round-robin order.
-    fn turn(&mut self) -> Box<str> {
+    fn next_in_rotation(&mut self) -> Box<str> {
         let server = self.servers.get(self.next).cloned().unwrap_or_default();
         self.next = (self.next + 1) % self.servers.len().max(1);
         server
     }
 }
 
-impl Session {
+impl LinkSession {
     fn silent_at(&self) -> Option<Instant> {
         self.unanswered.front().map(|&(_, sent)| (sent + SILENCE_MAX).max(self.excused_until))
     }

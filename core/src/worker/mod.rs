@@ -12,30 +12,31 @@ mod attempt;
 mod attempts;
 mod link;
 mod live;
-mod said;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod updates;
 
-pub use attached::weight;
+pub use attached::write_cost;
 pub use config::WorkerConfig;
 pub use io::{
-    AttemptName, AttemptProblem, ConnectionId, Effect, Ending, Farewell, Input, Note, Signal,
+    AttemptName, AttemptProblem, ConnectionId, Effect, HandlerExit, HandlerSignal, Input,
+    WorkerEvent, WorkerExit,
 };
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use attempt::Fence;
-use attempts::{Arrival, Attempts};
-use config::{DISMISSED_WITHIN, FAREWELL_WAIT, OUTPUT_PERIOD};
-use link::Link;
+use attempt::FenceTimeouts;
+use attempts::{AssignmentContext, WorkerAttempts};
+use config::{DISMISS_TIMEOUT, FINAL_ACK_WAIT, OUTPUT_PERIOD};
+use link::LeaderLink;
 
 use crate::frame::{Assignment, Hello, LeaderFrame, WorkerFrame};
 use crate::id::{SessionId, Token};
 use crate::limits;
-use crate::machine::{Deadline, Machine, Outbox, When};
+use crate::machine::{Deadline, Machine, Outbox, WakeTime};
 use crate::rng::Rng;
 use crate::spec::AttemptOutcome;
 use crate::time::{Instant, Now};
@@ -44,43 +45,43 @@ use crate::time::{Instant, Now};
 #[derive(Debug)]
 pub struct Worker {
     config: WorkerConfig,
-    link: Link,
-    attempts: Attempts,
+    link: LeaderLink,
+    attempts: WorkerAttempts,
     /// The number of the latest heartbeat.
     seq: u64,
     /// The earliest time for the next chunk of live output.
     output_at: Instant,
-    drain: Option<Drain>,
+    drain: Option<DrainState>,
     refused: Option<Box<str>>,
     done: bool,
 }
 
 /// The progress of a graceful shutdown.
 #[derive(Debug)]
-struct Drain {
+struct DrainState {
     /// Attempts that are still running at this time are interrupted.
-    by: Instant,
+    deadline: Instant,
     interrupted: bool,
     /// The heartbeat that was sent after `Draining`. Its reply proves that the leader has read that
     /// frame.
     marker: Option<u64>,
     /// The leader has seen `Draining`, and assigns nothing more.
-    heard: bool,
+    confirmed: bool,
     /// The deadline for the last acknowledgements, set once nothing is running.
-    farewell: Option<Instant>,
+    exit_at: Option<Instant>,
     /// How far a bulk transfer can postpone `exit_at`.
-    farewell_limit: Option<Instant>,
+    exit_limit: Option<Instant>,
 }
 
-impl Drain {
-    const fn until(by: Instant) -> Self {
+impl DrainState {
+    const fn until(deadline: Instant) -> Self {
         Self {
-            by,
+            deadline,
             interrupted: false,
             marker: None,
-            heard: false,
-            farewell: None,
-            farewell_limit: None,
+            confirmed: false,
+            exit_at: None,
+            exit_limit: None,
         }
     }
 }
@@ -90,10 +91,10 @@ impl Worker {
     pub fn new(config: WorkerConfig) -> Self {
         let rng = Rng::new(config.instance.0).fork("reconnect");
         Self {
-            link: Link::new(config.servers.clone(), rng),
-            attempts: Attempts::new(config.slots, Fence::of(config.lease)),
+            link: LeaderLink::new(config.servers.clone(), rng),
+            attempts: WorkerAttempts::new(config.slots, FenceTimeouts::of(config.lease)),
             // A failure report exits as soon as the leader has received it.
-            drain: config.heir.then(|| Drain::until(Instant::default())),
+            drain: config.failure_report.then(|| DrainState::until(Instant::default())),
             config,
             seq: 0,
             output_at: Instant::default(),
@@ -121,7 +122,7 @@ impl Worker {
     }
 
     /// Whether the worker has a session with the leader.
-    pub const fn is_joined(&self) -> bool {
+    pub const fn has_session(&self) -> bool {
         self.link.session().is_some()
     }
 
@@ -129,7 +130,7 @@ impl Worker {
         self.done
     }
 
-    fn greet(&mut self, now: Now, out: &mut Outbox<Effect>, connection: ConnectionId) {
+    fn send_hello(&mut self, now: Now, out: &mut Outbox<Effect>, connection: ConnectionId) {
         if !self.link.connected(now.mono) {
             return;
         }
@@ -148,20 +149,20 @@ impl Worker {
         out.push(Effect::Send { connection, session: None, frame });
     }
 
-    fn hear(&mut self, now: Now, frame: LeaderFrame, out: &mut Outbox<Effect>) {
+    fn on_frame(&mut self, now: Now, frame: LeaderFrame, out: &mut Outbox<Effect>) {
         match frame {
             LeaderFrame::Welcome { session, lease_ttl_ms, heartbeat_ms, extends } => {
-                let told = Duration::from_millis(lease_ttl_ms);
-                let fence = Fence::of(told.min(self.config.lease));
-                self.join(now, (session, fence, heartbeat_ms), extends, out);
+                let granted = Duration::from_millis(lease_ttl_ms);
+                let fence = FenceTimeouts::of(granted.min(self.config.lease));
+                self.on_welcome(now, (session, fence, heartbeat_ms), extends, out);
             }
             LeaderFrame::NotLeader { leader } => {
-                self.attempts.parted();
+                self.attempts.on_session_ended();
                 self.link.redirected(now.mono, leader.map(|(_, address)| address), out);
             }
             LeaderFrame::Refused { reason } => {
                 self.link.close(out);
-                self.attempts.parted();
+                self.attempts.on_session_ended();
                 self.refused = Some(reason);
                 self.attempts.stop_all(
                     AttemptOutcome::Interrupted,
@@ -171,23 +172,23 @@ impl Worker {
             }
             frame if self.link.session().is_none() => {
                 drop(frame);
-                self.leave(now, "protocol error: message before the handshake", out);
+                self.disconnect(now, "protocol error: message before the handshake", out);
             }
             LeaderFrame::Open(list) => self.open(now, list, out),
             LeaderFrame::Renewed { seq, extends } => {
                 if let Some(sent) = self.link.renewed(seq) {
                     self.attempts.extend(now.mono, sent, seq, extends, out);
                     if let Some(drain) = &mut self.drain {
-                        drain.heard |= drain.marker.is_some_and(|marker| seq >= marker);
+                        drain.confirmed |= drain.marker.is_some_and(|marker| seq >= marker);
                     }
                 }
             }
             LeaderFrame::Dismiss => {
                 if self.drain.is_none() {
-                    out.push(Effect::Note(Note::Dismissed));
+                    out.push(Effect::Log(WorkerEvent::Dismissed));
                 }
                 // There is no deadline for this drain, because each handler has its own timeout.
-                self.begin_drain(now.mono, DISMISSED_WITHIN);
+                self.begin_drain(now.mono, DISMISS_TIMEOUT);
             }
             LeaderFrame::Stop { token, why } => self.attempts.stop(now.mono, token, why, out),
             LeaderFrame::Acknowledged(ranges) => self.attempts.acknowledged(&ranges),
@@ -201,81 +202,87 @@ impl Worker {
                 self.attempts.unfollow_attached(now.mono, token, out);
             }
             LeaderFrame::Unfollow { token, attached: false } => self.attempts.unfollow(token),
-            LeaderFrame::Taken { token, offset } => self.attempts.taken(token, offset, out),
+            LeaderFrame::Taken { token, offset } => {
+                self.attempts.on_output_acked(token, offset, out)
+            }
         }
     }
 
-    fn join(
+    fn on_welcome(
         &mut self,
         now: Now,
-        (session, fence, heartbeat_ms): (SessionId, Fence, u64),
+        (session, fence, heartbeat_ms): (SessionId, FenceTimeouts, u64),
         extends: Vec<Token>,
         out: &mut Outbox<Effect>,
     ) {
         // Clamp the interval, so that a faulty leader can neither silence the worker nor make it
         // flood.
         let every = Duration::from_millis(heartbeat_ms.max(100)).min(limits::LEASE_HEARTBEAT);
-        let Some(sent) = self.link.welcomed(session, every, out) else {
-            return self.leave(now, "protocol error: second handshake", out);
+        let Some(sent) = self.link.on_welcome(session, every, out) else {
+            return self.disconnect(now, "protocol error: second handshake", out);
         };
         // The `Hello` listed every attempt, because none is assigned before the `Welcome`.
         self.attempts.extend(now.mono, sent, u64::MAX, extends, out);
-        self.attempts.joined(now.mono, fence);
+        self.attempts.on_session_started(now.mono, fence);
         if let Some(drain) = &mut self.drain {
             drain.marker = None;
         }
     }
 
     fn open(&mut self, now: Now, list: Vec<Assignment>, out: &mut Outbox<Effect>) {
-        let Some(lease_from) = self.link.answered() else { return };
+        let Some(lease_from) = self.link.last_acked() else { return };
         if self.attempts.len() + list.len() > limits::WORKER_HELD_MAX {
-            return self.leave(now, "protocol error: the leader assigned too many attempts", out);
+            return self.disconnect(
+                now,
+                "protocol error: the leader assigned too many attempts",
+                out,
+            );
         }
         // Frames arrive in order, so the leader started these leases after it answered the newest
         // acknowledged heartbeat. Counting from when that was sent, the worker's lease ends first.
-        let refusal = if self.config.heir {
+        let refusal = if self.config.failure_report {
             let why = "the worker process died, and its handlers were killed";
             Some((AttemptOutcome::Lost, why))
         } else {
             let draining = self.drain.is_some();
             draining.then_some((AttemptOutcome::Interrupted, "the worker is shutting down"))
         };
-        let arrival = Arrival { lease_from, named_from: self.seq + 1, refusal };
+        let context = AssignmentContext { lease_from, first_heartbeat: self.seq + 1, refusal };
         for assignment in list {
-            self.attempts.open(now, assignment, arrival, out);
+            self.attempts.open(now, assignment, context, out);
         }
     }
 
-    fn leave(&mut self, now: Now, why: &'static str, out: &mut Outbox<Effect>) {
-        self.attempts.parted();
-        self.link.leave(now.mono, why, out);
+    fn disconnect(&mut self, now: Now, why: &'static str, out: &mut Outbox<Effect>) {
+        self.attempts.on_session_ended();
+        self.link.disconnect(now.mono, why, out);
     }
 
     fn transferring(&mut self, now: Instant) {
         self.link.transferring(now, self.config.lease);
-        if let Some(Drain { farewell: Some(until), farewell_limit, .. }) = &mut self.drain {
-            let limit = *farewell_limit.get_or_insert(now + self.config.lease);
-            *until = (now + FAREWELL_WAIT).min(limit);
+        if let Some(DrainState { exit_at: Some(until), exit_limit, .. }) = &mut self.drain {
+            let limit = *exit_limit.get_or_insert(now + self.config.lease);
+            *until = (now + FINAL_ACK_WAIT).min(limit);
         }
     }
 
     fn begin_drain(&mut self, now: Instant, within: Duration) {
-        let by = now + within;
+        let deadline = now + within;
         match &mut self.drain {
-            Some(drain) => drain.by = drain.by.min(by),
-            None => self.drain = Some(Drain::until(by)),
+            Some(drain) => drain.deadline = drain.deadline.min(deadline),
+            None => self.drain = Some(DrainState::until(deadline)),
         }
     }
 
     /// Handles the deadlines of the link and of a drain.
     fn tick(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        let joined = self.is_joined();
+        let joined = self.has_session();
         self.link.tick(now.mono, out);
-        if joined && !self.is_joined() {
-            self.attempts.parted();
+        if joined && !self.has_session() {
+            self.attempts.on_session_ended();
         }
         if let Some(drain) = &mut self.drain
-            && now.mono >= drain.by
+            && now.mono >= drain.deadline
             && !drain.interrupted
         {
             drain.interrupted = true;
@@ -291,7 +298,7 @@ impl Worker {
         };
         let mut beat = self.link.heartbeat_due(now.mono);
         if let Some(drain) = &mut self.drain
-            && !drain.heard
+            && !drain.confirmed
             && drain.marker.is_none()
         {
             send(WorkerFrame::Draining);
@@ -301,14 +308,14 @@ impl Worker {
         if let Some(started) = self.attempts.take_started() {
             send(started);
         }
-        let paced = now.mono >= self.output_at && self.attempts.is_owing();
+        let paced = now.mono >= self.output_at && self.attempts.has_unsent_output();
         if paced {
             self.output_at = now.mono + OUTPUT_PERIOD;
         }
         self.attempts.take_output(paced, &mut send);
         self.attempts.take_attached(&mut send);
         self.attempts.take_reports(&mut send);
-        self.attempts.take_said(now.mono, beat, &mut send);
+        self.attempts.take_updates(now.mono, beat, &mut send);
         if beat {
             self.seq += 1;
             send(WorkerFrame::Heartbeat { seq: self.seq, tokens: self.attempts.tokens() });
@@ -321,24 +328,25 @@ impl Worker {
             return;
         }
         let results = self.attempts.len();
-        let farewell = if let Some(reason) = self.refused.take() {
-            Some(Farewell::Refused { reason })
+        let exit = if let Some(reason) = self.refused.take() {
+            Some(WorkerExit::Refused { reason })
         } else if let Some(drain) = &mut self.drain {
-            let until = *drain.farewell.get_or_insert(now + FAREWELL_WAIT);
+            let until = *drain.exit_at.get_or_insert(now + FINAL_ACK_WAIT);
             // A failure report must wait for the leader even without a session.
-            let unheard = !drain.heard && (self.config.heir || self.link.session().is_some());
+            let unconfirmed =
+                !drain.confirmed && (self.config.failure_report || self.link.session().is_some());
             match results {
-                0 if !unheard || now >= until => Some(Farewell::Drained),
+                0 if !unconfirmed || now >= until => Some(WorkerExit::Drained),
                 0 => None,
-                results => (now >= until).then_some(Farewell::Unacknowledged { results }),
+                results => (now >= until).then_some(WorkerExit::Unacknowledged { results }),
             }
         } else {
             None
         };
-        if let Some(farewell) = farewell {
+        if let Some(exit) = exit {
             self.link.close(out);
             self.done = true;
-            out.push(Effect::Done(farewell));
+            out.push(Effect::Done(exit));
         }
     }
 }
@@ -358,18 +366,18 @@ impl Machine for Worker {
             Input::Wake => self.tick(now, out),
             Input::Flush => {
                 self.tick(now, out);
-                self.attempts.guard(out);
+                self.attempts.update_watchdog(out);
                 self.flush_frames(now, out);
                 self.finish(now.mono, out);
             }
             Input::Connected { connection } => {
                 if self.link.is_current(connection) {
-                    self.greet(now, out, connection);
+                    self.send_hello(now, out, connection);
                 }
             }
             Input::Disconnected { connection } => {
                 if self.link.is_current(connection) {
-                    self.attempts.parted();
+                    self.attempts.on_session_ended();
                     self.link.disconnected(now.mono, out);
                 }
             }
@@ -380,19 +388,21 @@ impl Machine for Worker {
             }
             Input::Frame { connection, frame } => {
                 if self.link.is_current(connection) {
-                    self.hear(now, frame, out);
+                    self.on_frame(now, frame, out);
                 }
             }
             Input::Started { token } => self.attempts.started(now.wall, token),
             Input::Attached { token } => {
-                self.attempts.attach(token, self.is_joined().then_some(now.mono));
+                self.attempts.attach(token, self.has_session().then_some(now.mono));
             }
             Input::Output { token, pipe, data } => self.attempts.output(token, pipe, data),
             Input::Progress { token, progress } => {
-                self.attempts.say(token, |said| said.progress(progress));
+                self.attempts.record_update(token, |updates| updates.progress(progress));
             }
-            Input::Saved { token, data } => self.attempts.say(token, |said| said.save(data)),
-            Input::Ended { token, ending } => self.attempts.ended(now, token, ending, out),
+            Input::Saved { token, data } => {
+                self.attempts.record_update(token, |updates| updates.save(data))
+            }
+            Input::Finished { token, exit } => self.attempts.finished(now, token, exit, out),
             Input::Drain { within } => self.begin_drain(now.mono, within),
         }
     }
@@ -402,18 +412,18 @@ impl Machine for Worker {
             return None;
         }
         let attempts = self.attempts.next_due().map(|at| (at, "stop a handler"));
-        let output = (self.attempts.is_owing() && self.is_joined())
+        let output = (self.attempts.has_unsent_output() && self.has_session())
             .then_some((self.output_at, "send live output"));
-        let drain = self.drain.as_ref().and_then(|drain| match drain.farewell {
+        let drain = self.drain.as_ref().and_then(|drain| match drain.exit_at {
             Some(at) => Some((at, "results stay unacknowledged")),
             None if drain.interrupted => None,
-            None => Some((drain.by, "the drain has taken too long")),
+            None => Some((drain.deadline, "the drain has taken too long")),
         });
         [self.link.due(), attempts, output, drain]
             .into_iter()
             .flatten()
             .min()
-            .map(|(at, why)| Deadline { at: When::Mono(at), why })
+            .map(|(at, why)| Deadline { at: WakeTime::Mono(at), why })
     }
 
     fn wake() -> Input {

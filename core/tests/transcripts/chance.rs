@@ -3,7 +3,7 @@
 
 use dtask_core::rng::Rng;
 
-use super::script::Script;
+use super::script::Interpreter;
 
 /// The number of random steps before the faults end.
 const STEPS: u64 = 150;
@@ -11,7 +11,7 @@ const STEPS: u64 = 150;
 /// Runs one seed, and checks that all accepted tasks have finished.
 pub(crate) fn play(seed: u64) {
     let mut rng = Rng::new(seed);
-    let mut script = Script::default();
+    let mut script = Interpreter::default();
     let snapshot = if rng.chance(1, 2) { 1_000 } else { 16 << 20 };
     script.command(&format!("cluster 3 snapshot={snapshot}"));
     // A small outbox, so that a history outage soon drops finished tasks (P9.5). It takes effect at

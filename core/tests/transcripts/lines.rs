@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use dtask_core::ask::{Accepted, Rejection, Reply};
-use dtask_core::effect::Note;
+use dtask_core::api::{Accepted, Rejection, Reply};
+use dtask_core::effect::LogEvent;
 use dtask_core::id::{NodeId, Token};
 use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_core::time::Timestamp;
@@ -17,28 +17,28 @@ pub(crate) fn when(at: Timestamp, began: Timestamp) -> String {
 /// Formats a node's log event. Returns `None` for events that transcripts omit.
 pub(crate) fn note(
     node: NodeId,
-    note: &Note,
+    note: &LogEvent,
     (now, began): (Timestamp, Timestamp),
 ) -> Option<String> {
     Some(match note {
-        Note::Leading { term } => format!("node {node} leads term {term}"),
-        Note::LeaseExpired { token, .. } => {
+        LogEvent::Leading { term } => format!("node {node} leads term {term}"),
+        LogEvent::LeaseExpired { token, .. } => {
             format!("{}: lease of token {token} ends", when(now, began))
         }
-        Note::Fenced { token } => format!("report of token {token} is stale"),
-        Note::SnapshotTaken { .. } => format!("node {node} took a snapshot"),
-        Note::SnapshotInstalled { .. } => format!("node {node} installed a snapshot"),
-        Note::HandsOn { to, why } => {
+        LogEvent::Fenced { token } => format!("report of token {token} is stale"),
+        LogEvent::SnapshotTaken { .. } => format!("node {node} took a snapshot"),
+        LogEvent::SnapshotInstalled { .. } => format!("node {node} installed a snapshot"),
+        LogEvent::TransferringLeadership { to, why } => {
             format!("node {node} hands on to node {to}: {}", why.reason())
         }
-        Note::Diverged { index } => format!("node {node} has diverged by index {index}"),
-        Note::HistoryRefused { text } => format!("node {node} stores nothing: {text}"),
-        Note::Warning { text } => format!("node {node} warns: {text}"),
-        Note::Following { .. }
-        | Note::Formed { .. }
-        | Note::Applied { .. }
-        | Note::Attempts(_)
-        | Note::Failed { .. } => return None,
+        LogEvent::Diverged { index } => format!("node {node} has diverged by index {index}"),
+        LogEvent::HistoryRefused { text } => format!("node {node} stores nothing: {text}"),
+        LogEvent::Warning { text } => format!("node {node} warns: {text}"),
+        LogEvent::Following { .. }
+        | LogEvent::Formed { .. }
+        | LogEvent::Applied { .. }
+        | LogEvent::Attempts(_)
+        | LogEvent::RunFailed { .. } => return None,
     })
 }
 
@@ -57,8 +57,8 @@ pub(crate) fn reply(what: &str, reply: &Reply, began: Timestamp) -> Option<Strin
             let each = attempts.iter().map(attempt);
             format!("{what}: {}, {}", task(task_view, began), each.collect::<Vec<_>>().join(", "))
         }
-        Reply::Claimed { before: false } => format!("{what}: claimed"),
-        Reply::Claimed { before: true } => format!("{what}: claimed before"),
+        Reply::Claimed { repeated: false } => format!("{what}: claimed"),
+        Reply::Claimed { repeated: true } => format!("{what}: claimed before"),
         Reply::NotLive { .. } => format!("{what}: not in memory"),
         Reply::Repeated { .. } => format!("{what}: answered before, not in memory"),
         Reply::Rejected(why) => format!("{what}: {}", rejected(why)),
@@ -91,7 +91,7 @@ pub(crate) fn reply(what: &str, reply: &Reply, began: Timestamp) -> Option<Strin
         | Reply::Troubles { .. }
         | Reply::Joined(_)
         | Reply::Settings(_)
-        | Reply::Copy { .. }
+        | Reply::BackupChunk { .. }
         | Reply::Applied { .. } => return None,
     })
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtask_core::consensus::{LogEntry, SnapshotMeta};
-use dtask_core::log::{LogFact, Persist, Recovered};
+use dtask_core::log::{LogMetadata, Persist, Recovered};
 use dtask_core::machine::Driver;
 use dtask_core::node::Node;
 
 /// A node and the state that survives its crash.
-pub(crate) struct Member {
+pub(crate) struct HostedNode {
     /// `None` while the node is down.
     pub(crate) driver: Option<Driver<Node>>,
     pub(crate) disk: Recovered,
@@ -17,13 +17,13 @@ pub(crate) struct Member {
     pub(crate) writing: BTreeMap<u64, Vec<Bytes>>,
     pub(crate) files: BTreeMap<u64, Vec<Bytes>>,
     /// Snapshot bytes written since the node started.
-    pub(crate) taken: u64,
-    pub(crate) lives: u64,
+    pub(crate) snapshot_bytes: u64,
+    pub(crate) boot_count: u64,
     /// The offset of the node's wall clock, in microseconds.
     pub(crate) ahead: i64,
 }
 
-impl Member {
+impl HostedNode {
     /// Applies a durable record to the disk.
     pub(crate) fn write(&mut self, persist: Persist) {
         let disk = &mut self.disk;
@@ -32,13 +32,13 @@ impl Member {
             disk.entries.retain(|entry| entry.index < first);
             disk.entries.extend(persist.entries);
         }
-        match persist.fact {
-            Some(LogFact::Formed { cluster, voters }) => disk.formed = Some((cluster, voters)),
-            Some(LogFact::Compacted(meta)) => {
+        match persist.metadata {
+            Some(LogMetadata::Formed { cluster, voters }) => disk.formed = Some((cluster, voters)),
+            Some(LogMetadata::Compacted(meta)) => {
                 disk.entries.retain(|entry| entry.index > meta.index);
                 self.adopt(meta);
             }
-            Some(LogFact::Reset(meta)) => {
+            Some(LogMetadata::Reset(meta)) => {
                 disk.entries.clear();
                 self.adopt(meta);
             }

@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use dtask_core::ask::{Mutation, Request};
-use dtask_core::effect::Note;
-use dtask_core::frame::{Kept, LeaderFrame, WorkerFrame};
+use dtask_core::api::{Mutation, Request};
+use dtask_core::effect::LogEvent;
+use dtask_core::frame::{AttachedChunk, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, NodeId, RunNumber, SessionId, Ticket, Token};
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
-use dtask_core::state::{Missed, Wish};
+use dtask_core::state::{MissedFires, RerunKind};
 use dtask_core::time::Timestamp;
 
 use super::lines;
-use super::words::{Words, span};
-use super::worker::Worker;
-use super::world::{Seen, World};
+use super::words::{CommandLine, span};
+use super::worker::ScriptedWorker;
+use super::world::{Observation, TranscriptHost};
 
 /// Runs a transcript, and returns its text with the actual output below each command.
 pub(crate) fn play(text: &str) -> String {
-    let mut script = Script::default();
+    let mut script = Interpreter::default();
     let mut out = String::new();
     for line in text.lines() {
         if line.starts_with("->") {
@@ -41,10 +41,10 @@ pub(crate) fn play(text: &str) -> String {
 
 /// The state of a running transcript.
 #[derive(Default)]
-pub(crate) struct Script {
-    world: Option<World>,
+pub(crate) struct Interpreter {
+    world: Option<TranscriptHost>,
     began: Timestamp,
-    workers: BTreeMap<String, Worker>,
+    workers: BTreeMap<String, ScriptedWorker>,
     /// The label of each client request, which prefixes its replies.
     asked: BTreeMap<Ticket, String>,
     sessions: u64,
@@ -52,15 +52,15 @@ pub(crate) struct Script {
     lines: Vec<String>,
 }
 
-impl Script {
-    fn world(&mut self) -> &mut World {
+impl Interpreter {
+    fn world(&mut self) -> &mut TranscriptHost {
         self.world.as_mut().expect("the first command is `cluster`")
     }
 
     /// Executes one command line.
     pub(crate) fn command(&mut self, line: &str) {
         let line = self.name_nodes(line);
-        let words = Words::new(&line);
+        let words = CommandLine::new(&line);
         let node = |place: usize| NodeId(words.plain(place).parse().expect("a node"));
         match words.plain(0) {
             "cluster" => {
@@ -85,17 +85,18 @@ impl Script {
                 let asked = self.asked.iter().filter(|(_, asked)| *asked == words.plain(1));
                 let ticket = asked.map(|(ticket, _)| *ticket).max().expect("a reader");
                 let input = match words.number("offset") {
-                    Some(offset) => Input::Taken { ticket, offset },
+                    Some(offset) => Input::OutputConsumed { ticket, offset },
                     None => Input::Abandon { ticket },
                 };
                 let to = self.to(&words);
-                self.world().tell(to, input);
+                self.world().deliver(to, input);
             }
             "output" => {
                 let offset = words.number("offset").unwrap_or(0);
                 let data = words.plain(3).as_bytes().to_vec().into();
                 let token = Token(words.plain(2).parse().expect("a token"));
-                let attached = words.pipe().map(|pipe| Kept { pipe, from: offset });
+                let attached =
+                    words.pipe().map(|pipe| AttachedChunk { pipe, retained_from: offset });
                 let frame = WorkerFrame::Output { token, offset, data, end: false, attached };
                 self.frame(words.plain(1), frame);
             }
@@ -112,9 +113,9 @@ impl Script {
                 self.worker(words.plain(1)).tokens.retain(|held| *held != token);
             }
             "behind" | "level" => {
-                let Worker { session, node, .. } = *self.worker(words.plain(1));
+                let ScriptedWorker { session, node, .. } = *self.worker(words.plain(1));
                 let behind = words.plain(0) == "behind";
-                self.world().tell(node, Input::WorkerBehind { session, behind });
+                self.world().deliver(node, Input::WorkerBehind { session, behind });
             }
             "leave" => {
                 let session = self.worker(words.plain(1)).session;
@@ -150,13 +151,13 @@ impl Script {
             }
             word => panic!("{word} is no command"),
         }
-        self.look();
+        self.collect_output();
     }
 
     /// Expands placeholders: LEADER is the leader, FOLLOWER the first other node, and OLD the node
     /// that LEADER last stood for.
     fn name_nodes(&mut self, line: &str) -> String {
-        let leader = self.world.as_ref().and_then(World::leader);
+        let leader = self.world.as_ref().and_then(TranscriptHost::leader);
         let mut line = line.to_owned();
         if line.contains("LEADER") {
             let leader = leader.expect("a node leads");
@@ -168,14 +169,14 @@ impl Script {
     }
 
     fn cluster(&mut self, nodes: u64, snapshot: u64) {
-        let world = World::new(nodes, snapshot);
+        let world = TranscriptHost::new(nodes, snapshot);
         self.began = world.now().wall;
         self.world = Some(world);
         for _ in 0..200 {
             if self.world().leader().is_some() {
                 break;
             }
-            self.world().pass(Duration::from_millis(50));
+            self.world().advance(Duration::from_millis(50));
         }
         // Times in the output count from when the leader is ready.
         self.began = self.world().now().wall;
@@ -184,9 +185,9 @@ impl Script {
     fn advance(&mut self, span: Duration) {
         let mut left = span;
         while !left.is_zero() {
-            let passed = self.world().pass(left);
+            let passed = self.world().advance(left);
             left -= passed;
-            self.look();
+            self.collect_output();
             let due: Vec<String> = self
                 .workers
                 .iter_mut()
@@ -197,25 +198,25 @@ impl Script {
                 .collect();
             for name in due {
                 self.beat(&name);
-                self.look();
+                self.collect_output();
             }
         }
     }
 
-    fn to(&mut self, words: &Words<'_>) -> NodeId {
+    fn to(&mut self, words: &CommandLine<'_>) -> NodeId {
         match words.number("node") {
             Some(node) => NodeId(node),
             None => self.world().leader().unwrap_or(NodeId(1)),
         }
     }
 
-    fn send(&mut self, words: &Words<'_>, what: String, request: Request) {
+    fn send(&mut self, words: &CommandLine<'_>, what: String, request: Request) {
         let to = self.to(words);
         let ticket = self.world().ask(to, request);
         self.asked.insert(ticket, what);
     }
 
-    fn submit(&mut self, words: &Words<'_>) {
+    fn submit(&mut self, words: &CommandLine<'_>) {
         let task = words.task(self.began);
         let request = if words.plain.contains(&"again") {
             Request::Resubmit(vec![task])
@@ -225,23 +226,23 @@ impl Script {
         self.send(words, words.plain(1).to_owned(), request);
     }
 
-    fn ask(&mut self, words: &Words<'_>) {
+    fn ask(&mut self, words: &CommandLine<'_>) {
         let id: Box<str> = words.plain(1).into();
         let run = words.number("run").map(|run| RunNumber(run as u32));
-        let rerun = |id, wish| {
+        let rerun = |id, kind| {
             let request = words.pair("request").map(Into::into);
-            let beside = words.pair("overlap") == Some("allow");
+            let ignore_overlap = words.pair("overlap") == Some("allow");
             let (payload, past) = (None, None);
             Request::Mutate(Mutation::Trigger {
                 id,
-                wish,
-                beside,
+                kind,
+                ignore_overlap,
                 payload,
                 request,
                 retry: false,
                 past,
                 stored_run: None,
-                recalled: Vec::new(),
+                upstreams: Vec::new(),
             })
         };
         let stale = words.plain.contains(&"stale");
@@ -252,8 +253,8 @@ impl Script {
                 request: words.pair("request").map(Into::into),
                 retry: false,
             }),
-            "trigger" => rerun(id, Wish::Trigger),
-            "retry" => rerun(id, run.map_or(Wish::RetryLatest, Wish::Retry)),
+            "trigger" => rerun(id, RerunKind::Trigger),
+            "retry" => rerun(id, run.map_or(RerunKind::RetryLatest, RerunKind::Retry)),
             "delete" => Request::Mutate(Mutation::Delete {
                 id,
                 cancel: words.plain.contains(&"running"),
@@ -261,8 +262,11 @@ impl Script {
             }),
             "change" => {
                 let revision = words.number("revision").map(|revision| revision as u32);
-                let seen = dtask_core::ask::Seen { serial: None, revision };
-                Request::Mutate(Mutation::Update { task: Box::new(words.task(self.began)), seen })
+                let expected = dtask_core::api::ExpectedVersion { serial: None, revision };
+                Request::Mutate(Mutation::Update {
+                    task: Box::new(words.task(self.began)),
+                    expected,
+                })
             }
             // Pauses and resumes a task. The commands `pause` and `resume` apply to processes.
             "rest" => Request::Mutate(Mutation::Pause { id, note: "".into() }),
@@ -270,7 +274,7 @@ impl Script {
                 let run = words.plain.contains(&"missed");
                 Request::Mutate(Mutation::Resume {
                     id,
-                    missed: if run { Missed::Run } else { Missed::Skip },
+                    missed: if run { MissedFires::Run } else { MissedFires::Skip },
                     past: None,
                 })
             }
@@ -278,11 +282,11 @@ impl Script {
             "hold" | "release" => {
                 let queue = if &*id == "-" { "".into() } else { id };
                 let pause = (words.plain(0) == "hold").then(|| "".into());
-                Request::Mutate(Mutation::Valve { queue, pause })
+                Request::Mutate(Mutation::SetQueuePause { queue, pause })
             }
             "dismiss" => Request::Dismiss { worker: id },
             "wait" => Request::Wait { id, run },
-            "attempts" => Request::Attempts { id, whole: None, stale },
+            "attempts" => Request::Attempts { id, with_output: None, stale },
             "follow" => {
                 let offset = words.number("offset").unwrap_or(0);
                 let attached = words.plain.contains(&"attached");
@@ -293,15 +297,15 @@ impl Script {
         self.send(words, words.plain(1).to_owned(), request);
     }
 
-    fn worker(&mut self, name: &str) -> &mut Worker {
+    fn worker(&mut self, name: &str) -> &mut ScriptedWorker {
         self.workers.get_mut(name).unwrap_or_else(|| panic!("worker {name} has not joined"))
     }
 
-    fn join(&mut self, words: &Words<'_>) {
+    fn join(&mut self, words: &CommandLine<'_>) {
         let name = words.plain(1);
         let hello = words.hello(InstanceId(self.workers.len() as u64 + 1));
         let node = self.to(words);
-        let worker = Worker {
+        let worker = ScriptedWorker {
             hello,
             session: SessionId(0),
             node,
@@ -329,7 +333,7 @@ impl Script {
     fn frame(&mut self, name: &str, frame: WorkerFrame) {
         let worker = self.worker(name);
         let (session, node) = (worker.session, worker.node);
-        self.world().say(session, node, frame);
+        self.world().send_frame(session, node, frame);
     }
 
     fn beat(&mut self, name: &str) {
@@ -340,7 +344,7 @@ impl Script {
         self.frame(name, frame);
     }
 
-    fn report(&mut self, words: &Words<'_>) {
+    fn report(&mut self, words: &CommandLine<'_>) {
         let now = self.world().now().wall;
         self.frame(words.plain(1), WorkerFrame::Reports(vec![words.report(now)]));
     }
@@ -355,7 +359,7 @@ impl Script {
     pub(crate) fn check_states(&mut self) {
         let nodes = self.world().nodes();
         for node in &nodes {
-            node.state().audit().expect("a state that adds up");
+            node.state().check_consistency().expect("a state that adds up");
             let digest = (node.state().applied_index(), node.state().digest());
             let first = nodes[0].state();
             assert_eq!((first.applied_index(), first.digest()), digest);
@@ -369,7 +373,7 @@ impl Script {
             let leader = self.world().leader();
             if !self.world().is_connected(session) && leader.is_some() {
                 self.rejoin(&name, leader);
-                self.look();
+                self.collect_output();
             }
             for token in self.worker(&name).tokens.clone() {
                 if rng.chance(1, 3) {
@@ -380,21 +384,21 @@ impl Script {
     }
 
     /// Turns the observed effects into output lines.
-    fn look(&mut self) {
+    fn collect_output(&mut self) {
         for seen in self.world().seen() {
             match seen {
-                Seen::Answer(ticket, reply) => {
+                Observation::Answer(ticket, reply) => {
                     let what = self.asked.get(&ticket).cloned().unwrap_or_default();
                     let line = lines::reply(&what, &reply, self.began);
                     self.lines.extend(line);
                 }
-                Seen::Frame(node, session, frame) => self.hear(node, session, frame),
-                Seen::Closed(session) => {
+                Observation::Frame(node, session, frame) => self.on_frame(node, session, frame),
+                Observation::Closed(session) => {
                     if let Some(name) = self.name_of(session) {
                         self.lines.push(format!("{name}: disconnected"));
                     }
                 }
-                Seen::Note(node, note) => self.note(node, &note),
+                Observation::Note(node, note) => self.note(node, &note),
             }
         }
     }
@@ -404,13 +408,13 @@ impl Script {
         workers.find(|(_, worker)| worker.session == session).map(|(name, _)| name.clone())
     }
 
-    fn hear(&mut self, node: NodeId, session: SessionId, frame: LeaderFrame) {
+    fn on_frame(&mut self, node: NodeId, session: SessionId, frame: LeaderFrame) {
         let Some(name) = self.name_of(session) else { return };
         let Some(line) = self.worker(&name).on_frame(node, frame) else { return };
         self.lines.push(format!("{name}: {line}"));
     }
 
-    fn note(&mut self, node: NodeId, note: &Note) {
+    fn note(&mut self, node: NodeId, note: &LogEvent) {
         self.lines.extend(lines::note(node, note, (self.now(), self.began)));
     }
 

@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::frame::{Hello, Pipe, Report};
+use dtask_core::frame::{AttemptReport, Hello, Pipe};
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::limits;
-use dtask_core::spec::draft::{parse_word, words};
+use dtask_core::spec::draft::{keywords, parse_keyword};
 use dtask_core::spec::{
-    About, AttemptOutcome, Backoff, Details, DstFold, DstGap, Misfire, NewTask, Overlap, Profile,
-    Recurrence, Retry, Rule, Schedule,
+    AttemptOutcome, Backoff, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence,
+    RecurrenceRule, RetryPolicy, Schedule, ScheduleDetails, TaskMetadata,
 };
 use dtask_core::time::Timestamp;
 
 /// A parsed command line: positional words and `key=value` pairs.
-pub(crate) struct Words<'a> {
+pub(crate) struct CommandLine<'a> {
     pub(crate) plain: Vec<&'a str>,
     pairs: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> CommandLine<'a> {
     pub(crate) fn new(line: &'a str) -> Self {
         let mut words = Self { plain: Vec::new(), pairs: BTreeMap::new() };
         for word in line.split_whitespace() {
@@ -77,7 +77,7 @@ impl<'a> Words<'a> {
     }
 
     /// The report that `report WORKER TOKEN OUTCOME` describes.
-    pub(crate) fn report(&self, now: Timestamp) -> Report {
+    pub(crate) fn report(&self, now: Timestamp) -> AttemptReport {
         let outcome = match self.plain(3) {
             "ok" => AttemptOutcome::Succeeded,
             "fails" => AttemptOutcome::Failed,
@@ -86,7 +86,7 @@ impl<'a> Words<'a> {
             "timed_out" => AttemptOutcome::TimedOut,
             word => panic!("{word} is no outcome"),
         };
-        Report {
+        AttemptReport {
             token: Token(self.plain(2).parse().expect("a token")),
             outcome,
             started_at: self.pair("started").is_none().then_some(now),
@@ -115,18 +115,20 @@ impl<'a> Words<'a> {
                 },
                 catch_up_ms: self.millis("catch_up").unwrap_or(86_400_000),
                 overlap: match self.pair("overlap") {
-                    Some(word) => parse_word("overlap", word, &words::OVERLAP).expect("a policy"),
+                    Some(word) => {
+                        parse_keyword("overlap", word, &keywords::OVERLAP).expect("a policy")
+                    }
                     None => Overlap::Skip,
                 },
-                details: Details::default(),
+                details: ScheduleDetails::default(),
             }))
         };
         let schedule = if let Some(due) = self.millis("due") {
             Schedule::At(began + Duration::from_millis(due))
         } else if let Some(period_ms) = self.millis("every") {
-            recurring(Rule::Every { period_ms, start: None })
+            recurring(RecurrenceRule::Every { period_ms, start: None })
         } else if let Some(expr) = self.pair("cron") {
-            recurring(Rule::Cron {
+            recurring(RecurrenceRule::Cron {
                 expr: expr.replace('_', " ").into(),
                 zone: self.pair("zone").unwrap_or("UTC").into(),
                 gap: DstGap::Auto,
@@ -144,7 +146,7 @@ impl<'a> Words<'a> {
             profile: Profile {
                 kind: self.pair("type").unwrap_or("mail").into(),
                 queue: self.pair("queue").unwrap_or("default").into(),
-                retry: Retry {
+                retry: RetryPolicy {
                     max_retries: self.number("retries").unwrap_or(3) as u16,
                     backoff: Backoff::Fixed,
                     backoff_base_ms: self.millis("backoff").unwrap_or(1_000),
@@ -154,15 +156,15 @@ impl<'a> Words<'a> {
                 run_timeout_ms: self.millis("timeout").unwrap_or(86_400_000),
                 key: "".into(),
                 debounce: None,
-                about: About::default(),
+                about: TaskMetadata::default(),
                 conditions: dtask_core::spec::Conditions {
                     at_most_once: self.pair("delivery").is_some(),
                     ..Default::default()
                 }
                 .boxed(),
             },
-            recalled: Vec::new(),
-            trace: dtask_core::spec::Trace::default(),
+            archived_upstreams: Vec::new(),
+            trace: dtask_core::spec::TraceContext::default(),
         }
     }
 }

@@ -8,7 +8,7 @@ use dtask_core::id::{NodeId, SessionId, Token};
 use super::lines;
 
 /// A fake worker that the commands of a transcript control.
-pub(crate) struct Worker {
+pub(crate) struct ScriptedWorker {
     pub(crate) hello: Hello,
     pub(crate) session: SessionId,
     pub(crate) node: NodeId,
@@ -19,7 +19,7 @@ pub(crate) struct Worker {
     pub(crate) next_beat: Duration,
 }
 
-impl Worker {
+impl ScriptedWorker {
     /// Updates the worker's tokens, and describes the frame. Routine renewals give no output.
     pub(crate) fn on_frame(&mut self, node: NodeId, frame: LeaderFrame) -> Option<String> {
         Some(match frame {

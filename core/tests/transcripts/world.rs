@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::ask::{Reply, Request};
-use dtask_core::consensus::{Body, Envelope, SnapshotPiece};
-use dtask_core::effect::{Effect, Note};
+use dtask_core::api::{Reply, Request};
+use dtask_core::consensus::{Envelope, EnvelopeBody, SnapshotChunk};
+use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::{GroupId, Incarnation, NodeId, SessionId, Ticket};
 use dtask_core::log::Recovered;
@@ -16,27 +16,27 @@ use dtask_core::node::{Addresses, Input, Node, NodeConfig};
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::{Instant, Now, Timestamp};
 
-use super::member::Member;
+use super::member::HostedNode;
 
 /// The initial wall-clock time, 2026-01-01T00:00:00Z.
 const START: i64 = 1_767_225_600;
 
 /// An effect that is visible outside the cluster.
 #[derive(Debug)]
-pub(crate) enum Seen {
+pub(crate) enum Observation {
     /// A reply to a client.
     Answer(Ticket, Reply),
     Frame(NodeId, SessionId, LeaderFrame),
     /// The node closed a worker's connection.
     Closed(SessionId),
     /// An event for the node's log.
-    Note(NodeId, Note),
+    Note(NodeId, LogEvent),
 }
 
 /// The nodes of a transcript, with their network and history database.
-pub(crate) struct World {
+pub(crate) struct TranscriptHost {
     now: Now,
-    members: BTreeMap<NodeId, Member>,
+    members: BTreeMap<NodeId, HostedNode>,
     /// Nodes that are partitioned from all others.
     cut: BTreeSet<NodeId>,
     /// Suspended nodes, which receive no inputs.
@@ -45,8 +45,8 @@ pub(crate) struct World {
     pub(crate) hung: BTreeSet<NodeId>,
     /// Nodes that use a different address from their next start on.
     moved: BTreeSet<NodeId>,
-    mail: VecDeque<Envelope>,
-    seen: VecDeque<Seen>,
+    in_flight: VecDeque<Envelope>,
+    seen: VecDeque<Observation>,
     /// The node that each worker session is connected to.
     sessions: BTreeMap<SessionId, NodeId>,
     history: u64,
@@ -65,7 +65,7 @@ pub(crate) struct World {
     pub(crate) wakes: u64,
 }
 
-impl World {
+impl TranscriptHost {
     /// Creates and starts a cluster of `nodes` nodes.
     pub(crate) fn new(nodes: u64, snapshot_log_bytes_min: u64) -> Self {
         let now =
@@ -77,7 +77,7 @@ impl World {
             paused: BTreeSet::new(),
             hung: BTreeSet::new(),
             moved: BTreeSet::new(),
-            mail: VecDeque::new(),
+            in_flight: VecDeque::new(),
             seen: VecDeque::new(),
             sessions: BTreeMap::new(),
             history: 0,
@@ -93,13 +93,13 @@ impl World {
         };
         for id in 1..=nodes {
             let disk = Recovered { incarnation: Incarnation(1_000 + id), ..Recovered::default() };
-            let member = Member {
+            let member = HostedNode {
                 driver: None,
                 disk,
                 writing: BTreeMap::new(),
                 files: BTreeMap::new(),
-                taken: 0,
-                lives: 0,
+                snapshot_bytes: 0,
+                boot_count: 0,
                 ahead: 0,
             };
             world.members.insert(NodeId(id), member);
@@ -129,9 +129,9 @@ impl World {
     pub(crate) fn start(&mut self, id: NodeId) {
         let voters: Vec<NodeId> = self.members.keys().copied().collect();
         let Some(member) = self.members.get_mut(&id) else { return };
-        member.lives += 1;
-        member.taken = 0;
-        member.disk.life = member.lives;
+        member.boot_count += 1;
+        member.snapshot_bytes = 0;
+        member.disk.boot_count = member.boot_count;
         let mut config = NodeConfig::new(id, voters, member.disk.incarnation, 7);
         let host = if self.moved.contains(&id) { "moved" } else { "node" };
         config.addresses = Addresses {
@@ -140,7 +140,7 @@ impl World {
         };
         config.snapshot_log_bytes_min = self.snapshot_log_bytes_min;
         config.outbox_bytes_max = self.outbox_bytes_max;
-        config.ended_kept = 5;
+        config.finished_kept = 5;
         let node = Node::new(config, member.disk.clone());
         member.driver = Some(Driver::new(node));
         self.settle();
@@ -192,7 +192,7 @@ impl World {
     /// Makes a node open the database, whether or not it is the leader.
     pub(crate) fn open_history(&mut self, id: NodeId) {
         let through = self.history;
-        self.tell(id, Input::HistoryReady { epoch: self.epoch, through });
+        self.deliver(id, Input::HistoryReady { epoch: self.epoch, through });
     }
 
     /// Behaves like `--history none`.
@@ -223,18 +223,18 @@ impl World {
     pub(crate) fn ask(&mut self, to: NodeId, request: Request) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.tell(to, Input::Ask { ticket, request, by: None });
+        self.deliver(to, Input::Request { ticket, request, by: None });
         ticket
     }
 
     /// Delivers a worker's frame to a node.
-    pub(crate) fn say(&mut self, session: SessionId, to: NodeId, frame: WorkerFrame) {
+    pub(crate) fn send_frame(&mut self, session: SessionId, to: NodeId, frame: WorkerFrame) {
         self.sessions.insert(session, to);
-        self.tell(to, Input::Worker { session, frame });
+        self.deliver(to, Input::Worker { session, frame });
     }
 
     /// Feeds an input to a node, and runs until the cluster is idle.
-    pub(crate) fn tell(&mut self, to: NodeId, input: Input) {
+    pub(crate) fn deliver(&mut self, to: NodeId, input: Input) {
         self.feed(to, input);
         self.settle();
     }
@@ -263,24 +263,25 @@ impl World {
     /// Breaks a worker's connection.
     pub(crate) fn hang_up(&mut self, session: SessionId) {
         if let Some(node) = self.sessions.remove(&session) {
-            self.tell(node, Input::WorkerGone { session });
+            self.deliver(node, Input::WorkerDisconnected { session });
         }
     }
 
     pub(crate) fn shut_down(&mut self, id: NodeId) {
-        self.tell(id, Input::Shutdown);
+        self.deliver(id, Input::Shutdown);
     }
 
     /// Takes the effects observed since the last call.
-    pub(crate) fn seen(&mut self) -> Vec<Seen> {
+    pub(crate) fn seen(&mut self) -> Vec<Observation> {
         self.seen.drain(..).collect()
     }
 
     /// Advances to the next deadline, but by at most `span`. Returns the time that passed.
-    pub(crate) fn pass(&mut self, span: Duration) -> Duration {
+    pub(crate) fn advance(&mut self, span: Duration) -> Duration {
         let sleeps = self.members.iter().filter(|(id, _)| !self.paused.contains(id));
-        let sleeps = sleeps
-            .filter_map(|(_, member)| member.driver.as_ref()?.sleep(shown(self.now, member.ahead)));
+        let sleeps = sleeps.filter_map(|(_, member)| {
+            member.driver.as_ref()?.sleep(skewed(self.now, member.ahead))
+        });
         let step = sleeps.min().unwrap_or(span).max(Duration::from_micros(100)).min(span);
         self.wakes += 1;
         self.now.mono = self.now.mono + step;
@@ -298,7 +299,7 @@ impl World {
         }
         let Some(member) = self.members.get_mut(&to) else { return };
         if let Some(driver) = &mut member.driver {
-            driver.feed(shown(self.now, member.ahead), input);
+            driver.feed(skewed(self.now, member.ahead), input);
         }
     }
 
@@ -317,17 +318,17 @@ impl World {
                     continue;
                 }
                 if let Some(driver) = &mut member.driver {
-                    driver.flush(shown(self.now, member.ahead));
+                    driver.flush(skewed(self.now, member.ahead));
                     effects.extend(driver.effects().map(|effect| (*id, effect)));
                 }
             }
             for (id, effect) in effects.drain(..) {
                 self.perform(id, effect);
             }
-            if self.mail.is_empty() && !self.restless() {
+            if self.in_flight.is_empty() && !self.take_fed() {
                 return;
             }
-            while let Some(envelope) = self.mail.pop_front() {
+            while let Some(envelope) = self.in_flight.pop_front() {
                 let (from, to) = (envelope.from.0, envelope.to);
                 if !self.cut.contains(&from) && !self.cut.contains(&to) {
                     self.feed(to, Input::Peer(Box::new(envelope)));
@@ -338,7 +339,7 @@ impl World {
         panic!("the nodes never come to rest");
     }
 
-    fn restless(&mut self) -> bool {
+    fn take_fed(&mut self) -> bool {
         std::mem::take(&mut self.fed)
     }
 
@@ -351,17 +352,19 @@ impl World {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.write(persist);
                 }
-                self.back(id, Input::Persisted { n });
+                self.feed_back(id, Input::Persisted { n });
             }
-            Effect::Send(envelope) => self.mail.push_back(*envelope),
-            Effect::Copy { .. } | Effect::Links(_) | Effect::Passes(_) => {}
-            Effect::Answer { ticket, reply } => self.seen.push_back(Seen::Answer(ticket, reply)),
+            Effect::Send(envelope) => self.in_flight.push_back(*envelope),
+            Effect::SendBackup { .. } | Effect::Links(_) | Effect::SetTokenGrants(_) => {}
+            Effect::Reply { ticket, reply } => {
+                self.seen.push_back(Observation::Answer(ticket, reply))
+            }
             Effect::ToWorker { session, frame } => {
-                self.seen.push_back(Seen::Frame(id, session, frame));
+                self.seen.push_back(Observation::Frame(id, session, frame));
             }
             Effect::CloseSession { session } => {
                 self.sessions.remove(&session);
-                self.seen.push_back(Seen::Closed(session));
+                self.seen.push_back(Observation::Closed(session));
             }
             Effect::OpenHistory { .. } => {
                 let through = self.history;
@@ -370,26 +373,26 @@ impl World {
                 } else {
                     Input::HistoryFailed { why: "unplugged".into() }
                 };
-                self.back(id, input);
+                self.feed_back(id, input);
             }
             Effect::StoreHistory(batch) => {
                 if self.history_up && (batch.epoch, batch.after) == (self.epoch, self.history) {
                     self.note_gap(&batch);
                     self.history = batch.through;
                     let (epoch, through) = (batch.epoch, batch.through);
-                    self.back(id, Input::HistoryStored { epoch, through });
+                    self.feed_back(id, Input::HistoryStored { epoch, through });
                 } else {
-                    self.back(id, Input::HistoryFailed { why: "unplugged".into() });
+                    self.feed_back(id, Input::HistoryFailed { why: "unplugged".into() });
                 }
             }
-            Effect::Note(note) => self.seen.push_back(Seen::Note(id, note)),
+            Effect::Note(note) => self.seen.push_back(Observation::Note(id, note)),
             Effect::Halt { reason } => panic!("node {id} halts: {reason}"),
             Effect::SnapshotWrite { index, data } => {
                 let Some(member) = self.members.get_mut(&id) else { return };
-                member.taken += data.len() as u64;
-                let bytes = member.taken;
+                member.snapshot_bytes += data.len() as u64;
+                let bytes = member.snapshot_bytes;
                 member.writing.entry(index).or_default().push(data);
-                self.back(id, Input::SnapshotWritten { bytes });
+                self.feed_back(id, Input::SnapshotWritten { bytes });
             }
             Effect::SnapshotFinish { index } => {
                 if let Some(member) = self.members.get_mut(&id)
@@ -397,7 +400,7 @@ impl World {
                 {
                     member.files.insert(index, file);
                 }
-                self.back(id, Input::SnapshotSaved { index });
+                self.feed_back(id, Input::SnapshotSaved { index });
             }
             Effect::SnapshotAbort { index } => {
                 if let Some(member) = self.members.get_mut(&id) {
@@ -434,8 +437,8 @@ impl World {
             let last = pieces.peek().is_none();
             let data = Bytes::copy_from_slice(data);
             let len = data.len() as u64;
-            let body = Body::Snapshot(SnapshotPiece { index, term, offset, data, last });
-            self.mail.push_back(Envelope {
+            let body = EnvelopeBody::Snapshot(SnapshotChunk { index, term, offset, data, last });
+            self.in_flight.push_back(Envelope {
                 group: GroupId(1),
                 cluster,
                 from: sender,
@@ -445,16 +448,16 @@ impl World {
             });
             offset += len;
         }
-        self.back(from, Input::SnapshotSent { to, delivered: true });
+        self.feed_back(from, Input::SnapshotSent { to, delivered: true });
     }
 
-    fn back(&mut self, id: NodeId, input: Input) {
+    fn feed_back(&mut self, id: NodeId, input: Input) {
         self.fed = true;
         self.feed(id, input);
     }
 }
 
 /// The time on a node whose wall clock is `ahead` microseconds fast.
-fn shown(now: Now, ahead: i64) -> Now {
+fn skewed(now: Now, ahead: i64) -> Now {
     Now { mono: now.mono, wall: now.wall.plus_micros(ahead) }
 }

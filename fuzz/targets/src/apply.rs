@@ -5,11 +5,11 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::id::IndexKey;
-use dtask_core::member::Levels;
-use dtask_core::state::command::entry::{EntryRef, Head};
+use dtask_core::member::FeatureLevels;
+use dtask_core::state::command::entry::{EntryHeader, EntryRef};
 use dtask_core::state::{Changes, Command, State};
 
-use crate::entries::Planner;
+use crate::entries::EntryGenerator;
 use crate::snapshot::load;
 
 /// The most entries that one input produces.
@@ -17,39 +17,39 @@ const ENTRIES_MAX: usize = 40;
 
 /// Runs the input twice: with plain tasks, and with tasks that have conditions and steps.
 pub(crate) fn run(data: &[u8]) {
-    live(data, Planner::new(true));
-    live(data, Planner::new(false));
+    run_with(data, EntryGenerator::new(true));
+    run_with(data, EntryGenerator::new(false));
 }
 
-fn live(data: &[u8], planner: Planner) {
+fn run_with(data: &[u8], planner: EntryGenerator) {
     let mut u = Unstructured::new(data);
-    let mut life = Life::new(planner);
+    let mut harness = ApplyHarness::new(planner);
     for _ in 0..ENTRIES_MAX {
-        if u.is_empty() || life.step(&mut u).is_err() {
+        if u.is_empty() || harness.step(&mut u).is_err() {
             break;
         }
     }
-    life.end();
+    harness.end();
 }
 
 /// A state under test, with every entry that was applied to it.
-struct Life {
+struct ApplyHarness {
     state: State,
-    planner: Planner,
+    planner: EntryGenerator,
     entries: Vec<(u64, Bytes)>,
     /// The snapshot in progress: its bytes so far, and the number of entries applied before it
     /// began.
-    walk: Option<(Vec<u8>, usize)>,
+    snapshot: Option<(Vec<u8>, usize)>,
     index: u64,
 }
 
-impl Life {
-    fn new(planner: Planner) -> Self {
+impl ApplyHarness {
+    fn new(planner: EntryGenerator) -> Self {
         Self {
             state: State::new(IndexKey([7; 16])),
             planner,
             entries: Vec::new(),
-            walk: None,
+            snapshot: None,
             index: 0,
         }
     }
@@ -57,9 +57,9 @@ impl Life {
     fn step(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         let kind = u8::arbitrary(u)?;
         if kind & 0x30 == 0x30 {
-            self.begin_walk();
+            self.begin_snapshot();
         }
-        self.go_on(usize::from(kind >> 6) * 200 + 1);
+        self.continue_snapshot(usize::from(kind >> 6) * 200 + 1);
         let entry = match kind & 0x0f {
             0 => Bytes::new(),
             1 => {
@@ -80,8 +80,9 @@ impl Life {
         let applied = self.state.apply(self.index, &entry, &mut changes);
         let parsed = EntryRef::parse(&entry).ok();
         if applied.is_err() {
-            let known = Head::of(&entry)
-                .is_some_and(|head| head.version == Head::VERSION && head.level <= Levels::OWN.to);
+            let known = EntryHeader::of(&entry).is_some_and(|head| {
+                head.version == EntryHeader::VERSION && head.level <= FeatureLevels::SUPPORTED.max
+            });
             let first = parsed.and_then(|entry| entry.commands().next());
             let raises = matches!(first, Some(Ok(Command::RaiseLevel(_))));
             assert!(!known || raises, "only an entry of a newer program halts");
@@ -98,7 +99,7 @@ impl Life {
             assert_eq!(self.state.digest(), before.2);
         }
         assert!(self.state.at() >= before.1, "S16");
-        self.state.audit().expect("consistent between entries");
+        self.state.check_consistency().expect("consistent between entries");
         let mut after = self.state.stored();
         while let Some(batch) = self.state.history_batch(after, 5) {
             assert!(batch.through > after);
@@ -108,21 +109,21 @@ impl Life {
         self.entries.push((self.index, entry));
     }
 
-    fn begin_walk(&mut self) {
+    fn begin_snapshot(&mut self) {
         self.state.begin_snapshot();
-        self.walk = Some((Vec::new(), self.entries.len()));
+        self.snapshot = Some((Vec::new(), self.entries.len()));
     }
 
-    fn go_on(&mut self, bytes: usize) {
-        let Some((mut stream, begun)) = self.walk.take() else { return };
+    fn continue_snapshot(&mut self, bytes: usize) {
+        let Some((mut stream, begun)) = self.snapshot.take() else { return };
         let step = self.state.step_snapshot(bytes).expect("the walk's digest is the state's");
         stream.extend_from_slice(&step.data);
         if !step.done {
-            self.walk = Some((stream, begun));
+            self.snapshot = Some((stream, begun));
             return;
         }
         let mut replica = load(&stream, 61).expect("it was just walked");
-        replica.audit().expect("what was loaded is consistent");
+        replica.check_consistency().expect("what was loaded is consistent");
         for (index, entry) in &self.entries[begun..] {
             let mut changes = Changes::default();
             replica.apply(*index, entry, &mut changes).expect("it was applied before");
@@ -134,7 +135,7 @@ impl Life {
     /// Finishes the snapshot, and checks that a replay of all entries gives the same state.
     fn end(mut self) {
         for _ in 0..100 {
-            self.go_on(10_000);
+            self.continue_snapshot(10_000);
         }
         let mut replica = State::new(IndexKey([7; 16]));
         for (index, entry) in &self.entries {

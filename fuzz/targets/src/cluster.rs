@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dtask_core::ask::{Reply, Request};
-use dtask_core::consensus::{Body, Envelope, SnapshotPiece};
+use dtask_core::api::{Reply, Request};
+use dtask_core::consensus::{Envelope, EnvelopeBody, SnapshotChunk};
 use dtask_core::id::{NodeId, Ticket};
-use dtask_core::log::File;
+use dtask_core::log::DataFile;
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
-use dtask_core::spec::{Draft, NewTask};
+use dtask_core::spec::{NewTask, TaskDraft};
 
-use crate::host::{Host, Said, clock};
+use crate::host::{FuzzHost, TurnOutput, clock};
 
 const NODES: usize = 3;
 /// The capacity of one link. Older messages are dropped.
@@ -23,7 +23,7 @@ const STEPS_MAX: usize = 600;
 /// Each byte is one step, and selects an event and a node.
 pub(crate) fn run(data: &[u8]) {
     let Some((&first, steps)) = data.split_first() else { return };
-    let mut cluster = Cluster::new();
+    let mut cluster = FuzzCluster::new();
     if first & 1 == 0 {
         cluster.heal(60);
     }
@@ -35,20 +35,20 @@ pub(crate) fn run(data: &[u8]) {
 
 /// A sample of the messages that a new cluster exchanges, for use as seeds.
 pub(crate) fn envelopes() -> Vec<Envelope> {
-    let mut cluster = Cluster::new();
-    let mut said = Vec::new();
+    let mut cluster = FuzzCluster::new();
+    let mut output = Vec::new();
     for _ in 0..30 {
         let waiting = cluster.links.values().flatten().cloned();
-        said.extend(waiting);
+        output.extend(waiting);
         cluster.heal(1);
         cluster.submit(0);
     }
-    let step = (said.len() / 60).max(1);
-    said.into_iter().step_by(step).collect()
+    let step = (output.len() / 60).max(1);
+    output.into_iter().step_by(step).collect()
 }
 
-struct Cluster {
-    hosts: Vec<Host>,
+struct FuzzCluster {
+    hosts: Vec<FuzzHost>,
     /// The elapsed time on each node's clocks.
     micros: [u64; NODES],
     links: BTreeMap<(usize, usize), VecDeque<Envelope>>,
@@ -58,72 +58,72 @@ struct Cluster {
     digests: BTreeMap<u64, u128>,
     /// The last index that each node has applied since it started.
     applied: [u64; NODES],
-    asked: BTreeMap<Ticket, String>,
+    pending: BTreeMap<Ticket, String>,
     /// S7: ids that were acknowledged.
     acknowledged: Vec<String>,
     next: u64,
     rng: Rng,
 }
 
-impl Cluster {
+impl FuzzCluster {
     fn new() -> Self {
         let mut cluster = Self {
-            hosts: (1..=NODES as u64).map(|id| Host::new(id, NODES as u64)).collect(),
+            hosts: (1..=NODES as u64).map(|id| FuzzHost::new(id, NODES as u64)).collect(),
             micros: [0, 7_000, 13_000],
             links: BTreeMap::new(),
             leaders: BTreeMap::new(),
             digests: BTreeMap::new(),
             applied: [0; NODES],
-            asked: BTreeMap::new(),
+            pending: BTreeMap::new(),
             acknowledged: Vec::new(),
             next: 0,
             rng: Rng::new(1),
         };
-        for who in 0..NODES {
-            cluster.start(who);
+        for node_index in 0..NODES {
+            cluster.start(node_index);
         }
         cluster
     }
 
     fn step(&mut self, step: u8) {
-        let (kind, who) = (step / 6, usize::from(step) % NODES);
-        let other = (who + 1 + usize::from(step) / 3 % 2) % NODES;
+        let (kind, node_index) = (step / 6, usize::from(step) % NODES);
+        let other = (node_index + 1 + usize::from(step) / 3 % 2) % NODES;
         match kind {
             0..=7 => self.pass_time(
-                who,
+                node_index,
                 [1_000, 20_000, 50_000, 50_000, 50_000, 100_000, 400_000, 1_200_000]
                     [usize::from(kind)],
             ),
-            8..=15 => self.deliver(other, who, usize::MAX),
-            16 | 17 => self.deliver(other, who, 1),
+            8..=15 => self.deliver(other, node_index, usize::MAX),
+            16 | 17 => self.deliver(other, node_index, 1),
             18 => {
-                self.link(other, who).pop_front();
+                self.link(other, node_index).pop_front();
             }
             19 => {
-                let again = self.link(other, who).front().cloned();
-                self.link(other, who).extend(again);
+                let again = self.link(other, node_index).front().cloned();
+                self.link(other, node_index).extend(again);
             }
             20 => {
-                let link = self.link(other, who);
+                let link = self.link(other, node_index);
                 link.rotate_left(usize::from(!link.is_empty()));
             }
-            21 => self.link(other, who).clear(),
-            22..=26 => self.sync(who),
-            27 => self.unreachable(other, who),
-            28..=33 => self.submit(who),
-            34 => self.crash(who, false),
-            35 => self.crash(who, true),
-            36..=38 => self.start(who),
+            21 => self.link(other, node_index).clear(),
+            22..=26 => self.sync(node_index),
+            27 => self.unreachable(other, node_index),
+            28..=33 => self.submit(node_index),
+            34 => self.crash(node_index, false),
+            35 => self.crash(node_index, true),
+            36..=38 => self.start(node_index),
             39 => {
-                let inputs = self.hosts[who].history();
-                self.turn(who, inputs);
+                let inputs = self.hosts[node_index].history();
+                self.turn(node_index, inputs);
             }
             _ => {
                 for from in 0..NODES {
-                    self.deliver(from, who, usize::MAX);
+                    self.deliver(from, node_index, usize::MAX);
                 }
-                self.sync(who);
-                self.pass_time(who, 50_000);
+                self.sync(node_index);
+                self.pass_time(node_index, 50_000);
             }
         }
     }
@@ -132,43 +132,43 @@ impl Cluster {
         self.links.entry((from, to)).or_default()
     }
 
-    fn turn(&mut self, who: usize, inputs: Vec<Input>) {
-        if self.hosts[who].driver.is_none() {
+    fn turn(&mut self, node_index: usize, inputs: Vec<Input>) {
+        if self.hosts[node_index].driver.is_none() {
             return;
         }
-        let said = self.hosts[who].turn(clock(self.micros[who]), inputs);
-        self.hear(who, said);
+        let output = self.hosts[node_index].turn(clock(self.micros[node_index]), inputs);
+        self.check_output(node_index, output);
     }
 
-    fn hear(&mut self, who: usize, said: Said) {
-        let id = self.hosts[who].id;
-        assert_eq!(said.halted, None, "node {id} halts although its disk kept its promises");
-        for term in said.leading {
+    fn check_output(&mut self, node_index: usize, output: TurnOutput) {
+        let id = self.hosts[node_index].id;
+        assert_eq!(output.halted, None, "node {id} halts although its disk kept its promises");
+        for term in output.leading {
             let leader = *self.leaders.entry(term).or_insert(id);
             assert_eq!(leader, id, "S1: two leaders of term {term}");
         }
-        if let Some(node) = self.hosts[who].node() {
+        if let Some(node) = self.hosts[node_index].node() {
             let (index, digest) = (node.state().applied_index(), node.state().digest());
-            assert!(index >= self.applied[who], "node {id} went back to an earlier index");
-            self.applied[who] = index;
+            assert!(index >= self.applied[node_index], "node {id} went back to an earlier index");
+            self.applied[node_index] = index;
             // A state has no digest key until the cluster is formed.
             if index > 0 {
                 let first = *self.digests.entry(index).or_insert(digest);
                 assert_eq!(first, digest, "S6: node {id} differs at index {index}");
             }
         }
-        for (ticket, reply) in said.answers {
-            if let (Some(task), Reply::Submitted(results)) = (self.asked.remove(&ticket), reply)
+        for (ticket, reply) in output.answers {
+            if let (Some(task), Reply::Submitted(results)) = (self.pending.remove(&ticket), reply)
                 && matches!(results.as_slice(), [Ok(_)])
             {
                 self.acknowledged.push(task);
             }
         }
-        for envelope in said.envelopes {
-            self.send(who, envelope);
+        for envelope in output.envelopes {
+            self.send(node_index, envelope);
         }
-        for (to, index, term) in said.transfers {
-            self.transfer(who, to, index, term);
+        for (to, index, term) in output.transfers {
+            self.transfer(node_index, to, index, term);
         }
     }
 
@@ -182,9 +182,10 @@ impl Cluster {
     }
 
     /// Sends a snapshot. Its chunks share the link with other messages, and can be lost like them.
-    fn transfer(&mut self, who: usize, to: NodeId, index: u64, term: u64) {
-        let host = &self.hosts[who];
-        let (Some(file), Some(node)) = (host.disk.read(&File::Snapshot(index).name()), host.node())
+    fn transfer(&mut self, node_index: usize, to: NodeId, index: u64, term: u64) {
+        let host = &self.hosts[node_index];
+        let (Some(file), Some(node)) =
+            (host.disk.read(&DataFile::Snapshot(index).name()), host.node())
         else {
             return;
         };
@@ -197,17 +198,17 @@ impl Cluster {
         let len = file.len() as u64;
         for data in pieces {
             let end = offset + data.len() as u64;
-            let piece = SnapshotPiece { index, term, offset, data: data.into(), last: end == len };
-            let body = Body::Snapshot(piece);
-            self.send(who, Envelope { group, cluster, from, to, body, vitals: None });
+            let piece = SnapshotChunk { index, term, offset, data: data.into(), last: end == len };
+            let body = EnvelopeBody::Snapshot(piece);
+            self.send(node_index, Envelope { group, cluster, from, to, body, vitals: None });
             offset = end;
         }
-        self.turn(who, vec![Input::SnapshotSent { to, delivered: true }]);
+        self.turn(node_index, vec![Input::SnapshotSent { to, delivered: true }]);
     }
 
-    fn pass_time(&mut self, who: usize, micros: u64) {
-        self.micros[who] += micros;
-        self.turn(who, vec![Input::Wake]);
+    fn pass_time(&mut self, node_index: usize, micros: u64) {
+        self.micros[node_index] += micros;
+        self.turn(node_index, vec![Input::Wake]);
     }
 
     fn deliver(&mut self, from: usize, to: usize, most: usize) {
@@ -223,50 +224,50 @@ impl Cluster {
         self.turn(from, vec![Input::PeerUnreachable { to }]);
     }
 
-    fn sync(&mut self, who: usize) {
-        if self.hosts[who].driver.is_some() {
-            let inputs = self.hosts[who].sync();
-            self.turn(who, inputs);
+    fn sync(&mut self, node_index: usize) {
+        if self.hosts[node_index].driver.is_some() {
+            let inputs = self.hosts[node_index].sync();
+            self.turn(node_index, inputs);
         }
     }
 
-    fn submit(&mut self, who: usize) {
+    fn submit(&mut self, node_index: usize) {
         self.next += 1;
         // Every third id is a repeat.
         let id = format!("t{}", self.next - self.next % 3 / 2);
         let ticket = Ticket(self.next);
-        self.asked.insert(ticket, id.clone());
+        self.pending.insert(ticket, id.clone());
         let request = Request::Submit(vec![task(&id)]);
-        self.turn(who, vec![Input::Ask { ticket, request, by: None }]);
+        self.turn(node_index, vec![Input::Request { ticket, request, by: None }]);
     }
 
-    fn crash(&mut self, who: usize, power: bool) {
-        self.hosts[who].crash(power.then_some(&mut self.rng));
-        self.applied[who] = 0;
+    fn crash(&mut self, node_index: usize, power: bool) {
+        self.hosts[node_index].crash(power.then_some(&mut self.rng));
+        self.applied[node_index] = 0;
     }
 
-    fn start(&mut self, who: usize) {
-        if self.hosts[who].driver.is_some() {
+    fn start(&mut self, node_index: usize) {
+        if self.hosts[node_index].driver.is_some() {
             return;
         }
-        self.hosts[who].start().expect("the disk kept its promises");
-        self.turn(who, vec![Input::Wake]);
+        self.hosts[node_index].start().expect("the disk kept its promises");
+        self.turn(node_index, vec![Input::Wake]);
     }
 
     /// Runs `rounds` fault-free rounds of 50 ms each.
     fn heal(&mut self, rounds: usize) {
-        for who in 0..NODES {
-            self.start(who);
+        for node_index in 0..NODES {
+            self.start(node_index);
         }
         for _ in 0..rounds {
-            for who in 0..NODES {
+            for node_index in 0..NODES {
                 for from in 0..NODES {
-                    self.deliver(from, who, usize::MAX);
+                    self.deliver(from, node_index, usize::MAX);
                 }
-                self.sync(who);
-                let inputs = self.hosts[who].history();
-                self.turn(who, inputs);
-                self.pass_time(who, 50_000);
+                self.sync(node_index);
+                let inputs = self.hosts[node_index].history();
+                self.turn(node_index, inputs);
+                self.pass_time(node_index, 50_000);
             }
         }
     }
@@ -276,26 +277,26 @@ impl Cluster {
         let fresh = "fresh".to_owned();
         for round in 0..40 {
             self.heal(20);
-            let leader = (0..NODES).find(|who| {
-                self.hosts[*who].node().is_some_and(dtask_core::node::Node::is_leading)
+            let leader = (0..NODES).find(|node_index| {
+                self.hosts[*node_index].node().is_some_and(dtask_core::node::Node::is_leading)
             });
             let Some(leader) = leader else { continue };
             if self.acknowledged.contains(&fresh) {
-                return self.judge(leader);
+                return self.check_acknowledged(leader);
             }
             let ticket = Ticket(1_000_000 + round);
-            self.asked.insert(ticket, fresh.clone());
+            self.pending.insert(ticket, fresh.clone());
             let request = Request::Submit(vec![task(&fresh)]);
-            self.turn(leader, vec![Input::Ask { ticket, request, by: None }]);
+            self.turn(leader, vec![Input::Request { ticket, request, by: None }]);
         }
         panic!("L1: forty seconds after healing no task is taken");
     }
 
-    fn judge(&self, leader: usize) {
+    fn check_acknowledged(&self, leader: usize) {
         let node = self.hosts[leader].node().expect("it leads");
-        node.state().audit().expect("consistent");
+        node.state().check_consistency().expect("consistent");
         for id in &self.acknowledged {
-            let known = node.state().find(id).is_some() || node.state().ended(id).is_some();
+            let known = node.state().find(id).is_some() || node.state().finished_task(id).is_some();
             assert!(known, "S7: {id} was acknowledged and is lost");
         }
     }
@@ -303,6 +304,6 @@ impl Cluster {
 
 fn task(id: &str) -> NewTask {
     let payload = vec![b'p'; 300].into();
-    let draft = Draft { id, kind: "noop", payload, ..Draft::default() };
+    let draft = TaskDraft { id, kind: "noop", payload, ..TaskDraft::default() };
     draft.check().expect("a valid task")
 }

@@ -2,17 +2,17 @@
 //! and times cover their whole range.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
+use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
-use dtask_core::member::{FIRST, Levels};
-use dtask_core::pass::{Pass, Role};
-use dtask_core::spec::draft::words;
+use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::spec::draft::keywords;
 use dtask_core::spec::{
-    About, AttemptOutcome, Backoff, Details, DstFold, DstGap, Misfire, Profile, Rate, Recurrence,
-    Retry, Rule,
+    AttemptOutcome, Backoff, DstFold, DstGap, Misfire, Profile, Rate, Recurrence, RecurrenceRule,
+    RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 use dtask_core::state::{
-    Becomes, Close, Command, Create, Fire, NewLimits, Onward, Open, Passed, RequestId, Rerun,
-    Start, State, Update, Wish,
+    Close, Command, Create, Fire, LimitsPatch, Open, Patch, RequestId, Rerun, RerunKind,
+    ResumePoint, SkippedFires, Start, State, Update,
 };
 use dtask_core::time::Timestamp;
 
@@ -23,7 +23,7 @@ pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
     Ok(Profile {
         kind: WORDS[u.choose_index(WORDS.len())?].into(),
         queue: WORDS[u.choose_index(2)?].into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: *u.choose(&[0, 0, 1, 2, u16::MAX])?,
             backoff: if bool::arbitrary(u)? { Backoff::Fixed } else { Backoff::Exponential },
             backoff_base_ms: *u.choose(&[0, 1, 1_000, u64::MAX])?,
@@ -33,7 +33,7 @@ pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
         run_timeout_ms: *u.choose(&[1, 60_000, u64::MAX])?,
         key: "".into(),
         debounce: None,
-        about: About {
+        about: TaskMetadata {
             owner: if u.ratio(1, 8)? { "ops".into() } else { "".into() },
             tags: if u.ratio(1, 8)? { vec![("team".into(), "mail".into())] } else { vec![] },
         },
@@ -72,43 +72,43 @@ pub(crate) fn command<'a>(
         21 => Command::Pause { target: record(u, state)?, note: word(u)? },
         22 | 23 => {
             let target = record(u, state)?;
-            let onward = if bool::arbitrary(u)? { Some(onward(u, state, target)?) } else { None };
-            Command::Resume { target, onward }
+            let resume_point =
+                if bool::arbitrary(u)? { Some(onward(u, state, target)?) } else { None };
+            Command::Resume { target, resume_point }
         }
         24 => {
             let pause = if bool::arbitrary(u)? { Some(word(u)?) } else { None };
             match (*u.choose(&["", "a", "b"])?, pause) {
                 ("", None) if state.applied_index().is_multiple_of(2) => Command::SkipAhead,
-                (queue, pause) => Command::Valve { queue, pause },
+                (queue, pause) => Command::SetQueuePause { queue, pause },
             }
         }
         25 => {
-            let most =
-                [Becomes::Same, Becomes::Lifted, Becomes::Is(0), Becomes::Is(1), Becomes::Is(2)];
-            let rate = |starts| Becomes::Is(Rate { starts, period_ms: 10_000 });
-            let rates = [Becomes::Same, Becomes::Same, Becomes::Lifted, rate(0), rate(1), rate(50)];
+            let most = [Patch::Keep, Patch::Clear, Patch::Set(0), Patch::Set(1), Patch::Set(2)];
+            let rate = |starts| Patch::Set(Rate { starts, period_ms: 10_000 });
+            let rates = [Patch::Keep, Patch::Keep, Patch::Clear, rate(0), rate(1), rate(50)];
             let (concurrency, per_key) = (*u.choose(&most)?, *u.choose(&most)?);
-            let new = NewLimits { concurrency, rate: *u.choose(&rates)?, per_key };
+            let new = LimitsPatch { concurrency, rate: *u.choose(&rates)?, per_key };
             Command::Limit { queue: u.choose(&["", "a", "b"])?, new }
         }
         26 => {
-            let pass = Pass {
+            let grant = TokenGrant {
                 hash: [u8::arbitrary(u)? & 1; 32],
                 role: *u.choose(&Role::ALL)?,
                 kinds: vec![word(u)?.into()],
                 queues: Vec::new(),
-                inside: false,
-                made_at: Timestamp::default(),
-                until: None,
+                namespaced: false,
+                created_at: Timestamp::default(),
+                expires_at: None,
             };
-            let pass = if u.ratio(2, 3)? { Some(Box::new(pass)) } else { None };
-            Command::Pass { name: word(u)?, pass }
+            let grant = if u.ratio(2, 3)? { Some(Box::new(grant)) } else { None };
+            Command::SetGrant { name: word(u)?, grant }
         }
         _ => Command::SetAddresses {
             node: NodeId(u.int_in_range(0..=3)?),
             grpc: word(u)?,
             http: word(u)?,
-            levels: Levels { from: FIRST, to: FIRST + u32::from(u8::arbitrary(u)? & 1) },
+            levels: FeatureLevels { min: LEVEL_1, max: LEVEL_1 + u32::from(u8::arbitrary(u)? & 1) },
         },
     })
 }
@@ -135,8 +135,8 @@ fn create<'a>(u: &mut Unstructured<'_>, payload: &'a [u8]) -> Result<Create<'a>>
         priority: u.int_in_range(0..=10)?,
         start: start(u)?,
         open: maybe_instance(u)?,
-        retry: u.ratio(1, 8)?,
-        recalled: Vec::new(),
+        is_resend: u.ratio(1, 8)?,
+        archived_upstreams: Vec::new(),
         trace: "",
     })
 }
@@ -163,26 +163,30 @@ fn update<'a>(u: &mut Unstructured<'_>, state: &State, payload: &'a [u8]) -> Res
         profile: u.int_in_range(0..=2)?,
         priority: u.int_in_range(0..=10)?,
         start: start(u)?,
-        passed: if u.ratio(2, 3)? { Some(passed(u, state, target)?) } else { None },
+        skipped: if u.ratio(2, 3)? { Some(passed(u, state, target)?) } else { None },
     })
 }
 
-fn onward(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<Onward> {
+fn onward(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<ResumePoint> {
     let next = match u.int_in_range(0..=7)? {
         0 => None,
         1 => Some(time(u)?),
         _ => Some(state.at().plus_micros(100_000_000)),
     };
-    Ok(Onward { revision: revision(u, state, target)?, next, passed: passed(u, state, target)? })
+    Ok(ResumePoint {
+        revision: revision(u, state, target)?,
+        next,
+        skipped: passed(u, state, target)?,
+    })
 }
 
 /// Missed fire times, usually counted from the task's next fire time.
-fn passed(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<Passed> {
+fn passed(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<SkippedFires> {
     let due = match state.due_time(target, Timestamp::MAX) {
         Some(due) if u.ratio(7, 8)? => due,
         Some(_) | None => time(u)?,
     };
-    Ok(Passed { due, also_missed: *u.choose(&[0, 1, u32::MAX])? })
+    Ok(SkippedFires { due, also_missed: *u.choose(&[0, 1, u32::MAX])? })
 }
 
 fn revision(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<u32> {
@@ -191,17 +195,17 @@ fn revision(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Resul
 
 fn recurrence(u: &mut Unstructured<'_>) -> Result<Recurrence> {
     let rule = if bool::arbitrary(u)? {
-        Rule::Every { period_ms: *u.choose(&[0, 1_000, u64::MAX])?, start: None }
+        RecurrenceRule::Every { period_ms: *u.choose(&[0, 1_000, u64::MAX])?, start: None }
     } else {
         let (gap, fold) = (DstGap::Auto, DstFold::Auto);
-        Rule::Cron { expr: word(u)?.into(), zone: "UTC".into(), gap, fold }
+        RecurrenceRule::Cron { expr: word(u)?.into(), zone: "UTC".into(), gap, fold }
     };
     Ok(Recurrence {
         rule,
         misfire: if bool::arbitrary(u)? { Misfire::Skip } else { Misfire::FireOnce },
         catch_up_ms: *u.choose(&[0, 10_000, u64::MAX])?,
-        overlap: u.choose(&words::OVERLAP)?.1,
-        details: Details::default(),
+        overlap: u.choose(&keywords::OVERLAP)?.1,
+        details: ScheduleDetails::default(),
     })
 }
 
@@ -274,7 +278,7 @@ fn fire(u: &mut Unstructured<'_>, state: &State) -> Result<Fire<'static>> {
         skip,
         also_missed,
         open: maybe_instance(u)?,
-        again: false,
+        is_backfill: false,
     })
 }
 
@@ -304,14 +308,22 @@ fn instance(u: &mut Unstructured<'_>) -> Result<InstanceId> {
 }
 
 fn rerun(u: &mut Unstructured<'_>) -> Result<Rerun<'static>> {
-    let wish = match u.int_in_range(0..=3)? {
-        0 | 1 => Wish::Trigger,
-        2 => Wish::RetryLatest,
-        _ => Wish::Retry(RunNumber(u.int_in_range(0..=3)?)),
+    let kind = match u.int_in_range(0..=3)? {
+        0 | 1 => RerunKind::Trigger,
+        2 => RerunKind::RetryLatest,
+        _ => RerunKind::Retry(RunNumber(u.int_in_range(0..=3)?)),
     };
     let (key, open) = (key(u)?, maybe_instance(u)?);
     let payload = u.ratio(1, 8)?.then_some(&b"its own"[..]);
-    Ok(Rerun { wish, key, open, beside: u.ratio(1, 8)?, payload, recalled: &[], original: None })
+    Ok(Rerun {
+        kind,
+        key,
+        open,
+        concurrent: u.ratio(1, 8)?,
+        payload,
+        archived_upstreams: &[],
+        original: None,
+    })
 }
 
 fn key(u: &mut Unstructured<'_>) -> Result<Option<RequestId<'static>>> {
@@ -319,7 +331,7 @@ fn key(u: &mut Unstructured<'_>) -> Result<Option<RequestId<'static>>> {
         return Ok(None);
     }
     let content = u.int_in_range(0..=3)?;
-    Ok(Some(RequestId { request: word(u)?, content, retry: bool::arbitrary(u)? }))
+    Ok(Some(RequestId { request: word(u)?, content, is_resend: bool::arbitrary(u)? }))
 }
 
 fn maybe_instance(u: &mut Unstructured<'_>) -> Result<Option<InstanceId>> {

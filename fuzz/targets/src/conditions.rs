@@ -3,15 +3,18 @@
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::spec::steps::{self, Step, Work};
-use dtask_core::spec::{Conditions, Event, Fate, Handed, Needs, OnFailure, Profile};
+use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::{
+    Conditions, NotifyEvent, OnFailure, Profile, UpstreamOutcome, UpstreamResult,
+    WorkerRequirements,
+};
 use dtask_core::state::{Command, State};
 
 use crate::commands::{self, record, word};
 
 /// A task profile that may have steps, dependencies, a broadcast or notifications.
 pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
-    let mut profile = of_step(u)?;
+    let mut profile = step_profile(u)?;
     let mut more = profile.conditions().clone();
     match u.int_in_range(0..=5)? {
         0..=2 => profile.kind = steps::KIND.into(),
@@ -22,18 +25,21 @@ pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
         (more.after, more.on_failure) = (vec![word(u)?.into()], *u.choose(&OnFailure::ALL)?);
     }
     if u.ratio(1, 3)? {
-        more.notify = Event::ALL.map(|event| (event, "http://ops".into())).into();
+        more.notify = NotifyEvent::ALL.map(|event| (event, "http://ops".into())).into();
         more.late_after_ms = span(u)?;
     }
     Ok(Profile { conditions: more.boxed(), ..profile })
 }
 
-fn of_step(u: &mut Unstructured<'_>) -> Result<Profile> {
+fn step_profile(u: &mut Unstructured<'_>) -> Result<Profile> {
     let conditions = Conditions {
         queue_timeout_ms: span(u)?,
         deadline_ms: span(u)?,
         at_most_once: u.ratio(1, 4)?,
-        needs: Needs { more_slots: *u.choose(&[0, 0, 1, u32::MAX])?, ..Needs::default() },
+        needs: WorkerRequirements {
+            extra_slots: *u.choose(&[0, 0, 1, u32::MAX])?,
+            ..WorkerRequirements::default()
+        },
         ..Conditions::default()
     };
     let key = *u.choose(&["", "", "k"])?;
@@ -44,21 +50,27 @@ fn span(u: &mut Unstructured<'_>) -> Result<Option<u64>> {
     u.choose(&[None, None, None, Some(0), Some(20_000), Some(200_000), Some(u64::MAX)]).copied()
 }
 
-fn end(u: &mut Unstructured<'_>) -> Result<Handed> {
-    u.choose(&[Fate::Succeeded, Fate::Failed, Fate::NotNeeded]).map(|fate| Handed::bare(*fate))
+fn end(u: &mut Unstructured<'_>) -> Result<UpstreamResult> {
+    u.choose(&[UpstreamOutcome::Succeeded, UpstreamOutcome::Failed, UpstreamOutcome::NotNeeded])
+        .map(|fate| UpstreamResult::bare(*fate))
 }
 
 /// A step table, which is the payload of a workflow.
 pub(crate) fn table(u: &mut Unstructured<'_>) -> Result<Bytes> {
-    let mut all: Vec<Step> = Vec::new();
+    let mut all: Vec<WorkflowStep> = Vec::new();
     for name in ["a", "b", "c", "d"].into_iter().take(u.int_in_range(1..=4)?) {
         let which = u8::arbitrary(u)?;
         let before = all.iter().enumerate().filter(|(place, _)| which >> place & 1 == 1);
         let after: Vec<_> = before.map(|(_, step)| step.name.clone()).collect();
         let rule = if after.is_empty() { OnFailure::Skip } else { *u.choose(&OnFailure::ALL)? };
-        let taken_over = if u.ratio(1, 8)? { Some(end(u)?) } else { None };
-        let work = Work { priority: 5, profile: of_step(u)?, payload: Bytes::new(), taken_over };
-        all.push(Step { name: name.into(), after, on_failure: rule, work });
+        let reused_result = if u.ratio(1, 8)? { Some(end(u)?) } else { None };
+        let work = StepTask {
+            priority: 5,
+            profile: step_profile(u)?,
+            payload: Bytes::new(),
+            reused_result,
+        };
+        all.push(WorkflowStep { name: name.into(), after, on_failure: rule, work });
     }
     Ok(steps::table(&all).expect("each comes after earlier ones"))
 }
@@ -79,7 +91,7 @@ pub(crate) fn command<'a>(
         Command::Create(create) => {
             create.payload = table;
             if u.ratio(1, 4)? {
-                create.recalled = vec![(word(u)?.into(), end(u)?)];
+                create.archived_upstreams = vec![(word(u)?.into(), end(u)?)];
             }
         }
         Command::Update(update) => update.payload = table,

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
-use dtask_cli::config::{File, known, settings, under};
+use dtask_cli::config::{File, known_keys, settings, with_file_defaults};
 
 /// Treats the input as the text of a configuration file.
 pub(crate) fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let path = Path::new("dtask.toml");
-    let known = known(&dtask_cli::command());
+    let known = known_keys(&dtask_cli::command());
     let file = match File::parse(path, text, &known) {
         Ok(file) => file,
         Err(error) => {
@@ -23,7 +23,7 @@ pub(crate) fn run(data: &[u8]) {
         assert!(known.contains(place));
         assert!((1..=text.lines().count()).contains(&value.line));
     }
-    let mut command = under(dtask_cli::command(), &file);
+    let mut command = with_file_defaults(dtask_cli::command(), &file);
     match command.try_get_matches_from_mut(["dtask", "config", "print"]) {
         Ok(matches) => {
             let settings = settings(&command, &file, &matches);
@@ -41,7 +41,9 @@ pub(crate) fn run(data: &[u8]) {
     }
     for section in ["serve", "work"] {
         let words = ["dtask", section];
-        if let Err(error) = under(dtask_cli::command(), &file).try_get_matches_from(words) {
+        if let Err(error) =
+            with_file_defaults(dtask_cli::command(), &file).try_get_matches_from(words)
+        {
             assert!(!error.to_string().is_empty());
         }
     }

@@ -2,18 +2,18 @@
 //! schedule must give increasing whole-second fire times that do not depend on where the search
 //! starts.
 
-use dtask_core::spec::cron::{Calendar, Expression, explain};
-use dtask_core::spec::schedule::{Clock, Clockwork};
+use dtask_core::spec::cron::{CronExpression, CronSchedule, explain};
+use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::spec::text::{format_duration_ms, parse_duration_ms, parse_time};
 use dtask_core::spec::zone;
-use dtask_core::spec::{Details, DstFold, DstGap, Rule};
+use dtask_core::spec::{DstFold, DstGap, RecurrenceRule, ScheduleDetails};
 use dtask_core::time::Timestamp;
 
 use crate::meter;
 
 /// Start times for the search: the extremes, around daylight saving changes, and near and beyond
 /// the end of the time zone tables.
-const MOMENTS: [i64; 8] = [
+const START_TIMES: [i64; 8] = [
     i64::MIN,
     -62_135_596_800_000_000,
     0,
@@ -34,20 +34,20 @@ pub(crate) fn run(data: &[u8]) {
     // Fields expand to lists of numbers, at most a few thousand for years and seconds.
     meter::bounded(data.len(), 4_096, || calendar(choice, expr, zone));
     duration(lines.next().unwrap_or("1h"));
-    moment(lines.next().unwrap_or("2026-03-01T09:00:00Z"), zone);
+    timestamp(lines.next().unwrap_or("2026-03-01T09:00:00Z"), zone);
 }
 
 fn calendar(choice: u8, expr: &str, zone: &str) {
     let gap = [DstGap::Auto, DstGap::Skip, DstGap::Next][usize::from(choice) % 3];
     let folds = [DstFold::Auto, DstFold::First, DstFold::Second, DstFold::Both];
     let fold = folds[usize::from(choice) / 3 % 4];
-    let parsed = Expression::parse(expr);
+    let parsed = CronExpression::parse(expr);
     assert_eq!(parsed.is_ok(), explain(expr).is_ok(), "what is taken is explained");
     if let Err(error) = &parsed {
         assert!(!error.detail.is_empty() && !error.hint.is_empty());
         assert!(expr.get(error.span.clone()).is_some(), "{error:?} points into the expression");
     }
-    let calendar = match (parsed, Calendar::parse(expr, zone, gap, fold)) {
+    let calendar = match (parsed, CronSchedule::parse(expr, zone, gap, fold)) {
         (Ok(expression), Ok(calendar)) => {
             assert_eq!(calendar.expression().source(), expression.source());
             calendar
@@ -58,7 +58,7 @@ fn calendar(choice: u8, expr: &str, zone: &str) {
             return;
         }
     };
-    let from = Timestamp::from_micros(MOMENTS[usize::from(choice) / 12 % MOMENTS.len()]);
+    let from = Timestamp::from_micros(START_TIMES[usize::from(choice) / 12 % START_TIMES.len()]);
     let times: Vec<Timestamp> = calendar.after(from).take(4).collect();
     let mut before = from;
     for &at in &times {
@@ -73,9 +73,10 @@ fn calendar(choice: u8, expr: &str, zone: &str) {
     // Leaders store the expression with the canonical zone name, so that must give the same rule.
     let name = zone::canonical_name(calendar.zone());
     let source = calendar.expression().source();
-    let rule = Rule::Cron { expr: source.into(), zone: name.into(), gap, fold };
-    let clockwork = Clockwork::new(&rule).expect("it was taken before");
-    let again = Clock::new(&clockwork, &Details::default()).next_after(Timestamp::default(), from);
+    let rule = RecurrenceRule::Cron { expr: source.into(), zone: name.into(), gap, fold };
+    let clockwork = ParsedRule::new(&rule).expect("it was taken before");
+    let again = FireTimes::new(&clockwork, &ScheduleDetails::default())
+        .next_after(Timestamp::default(), from);
     assert_eq!(again, times.first().copied(), "the stored rule is the same");
 }
 
@@ -90,7 +91,7 @@ fn duration(text: &str) {
     }
 }
 
-fn moment(text: &str, zone: &str) {
+fn timestamp(text: &str, zone: &str) {
     if let Ok(at) = parse_time("at", text, Some(zone)) {
         assert_eq!(parse_time("at", &at.to_string(), None), Ok(at), "{at}");
     }

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Result, Unstructured};
-use dtask_core::spec::cron::Calendar;
+use dtask_core::spec::cron::CronSchedule;
 use dtask_core::spec::{DstFold, DstGap};
 use dtask_core::time::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 /// A cron field's text and the values that it matches.
-struct Field {
+struct OracleField {
     text: String,
     values: Vec<i64>,
     starred: bool,
@@ -19,7 +19,7 @@ struct Field {
 
 /// A day-of-week field.
 enum Weekday {
-    Plain(Field),
+    Plain(OracleField),
     /// The n-th such weekday of the month.
     Nth(i64, i64),
     /// The last such weekday of the month.
@@ -28,16 +28,16 @@ enum Weekday {
 
 /// A day-of-month field.
 enum Day {
-    Plain(Field),
+    Plain(OracleField),
     /// The last day of the month, or some days before it.
     Last(i64),
 }
 
-struct Case {
-    minute: Field,
-    hour: Field,
+struct OracleCase {
+    minute: OracleField,
+    hour: OracleField,
     day: Day,
-    month: Field,
+    month: OracleField,
     weekday: Weekday,
     gap: DstGap,
     fold: DstFold,
@@ -52,7 +52,7 @@ pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let Ok(Some(case)) = case(&mut u) else { return };
     let text = case.text();
-    let calendar = match Calendar::parse(&text, &case.name, case.gap, case.fold) {
+    let calendar = match CronSchedule::parse(&text, &case.name, case.gap, case.fold) {
         Ok(calendar) => calendar,
         // For example, 30 February.
         Err(error) => {
@@ -60,7 +60,7 @@ pub(crate) fn run(data: &[u8]) {
             return;
         }
     };
-    let expected = case.walk();
+    let expected = case.expected_fire_times();
     let found: Vec<i64> = calendar
         .after(Timestamp::from_seconds(case.from - 1))
         .map(|moment| moment.as_micros() / 1_000_000)
@@ -71,7 +71,7 @@ pub(crate) fn run(data: &[u8]) {
 }
 
 /// A step is at most as long as the field, as `Calendar::parse` demands.
-fn field(u: &mut Unstructured<'_>, low: i64, high: i64) -> Result<Field> {
+fn field(u: &mut Unstructured<'_>, low: i64, high: i64) -> Result<OracleField> {
     let (text, values): (String, Vec<i64>) = match u.int_in_range(0..=4)? {
         0 => ("*".to_owned(), (low..=high).collect()),
         1 => {
@@ -93,10 +93,10 @@ fn field(u: &mut Unstructured<'_>, low: i64, high: i64) -> Result<Field> {
             (format!("{a}-{b}/{step}"), (a..=b).step_by(step as usize).collect())
         }
     };
-    Ok(Field { starred: text.starts_with('*'), text, values })
+    Ok(OracleField { starred: text.starts_with('*'), text, values })
 }
 
-fn case(u: &mut Unstructured<'_>) -> Result<Option<Case>> {
+fn case(u: &mut Unstructured<'_>) -> Result<Option<OracleCase>> {
     let gap = *u.choose(&[DstGap::Auto, DstGap::Skip, DstGap::Next])?;
     let fold = *u.choose(&[DstFold::Auto, DstFold::First, DstFold::Second, DstFold::Both])?;
     let database = TimeZoneDatabase::bundled();
@@ -133,26 +133,26 @@ fn case(u: &mut Unstructured<'_>) -> Result<Option<Case>> {
     };
     let month = if u.ratio(3, 4)? { every_month() } else { field(u, 1, 12)? };
     let (minute, hour) = (field(u, 0, 59)?, field(u, 0, 23)?);
-    Ok(Some(Case { minute, hour, day, month, weekday, gap, fold, zone, name, from, to }))
+    Ok(Some(OracleCase { minute, hour, day, month, weekday, gap, fold, zone, name, from, to }))
 }
 
 fn plain_day(u: &mut Unstructured<'_>) -> Result<Day> {
     if u.ratio(2, 3)? {
         let values = (1..=31).collect();
-        return Ok(Day::Plain(Field { text: "*".to_owned(), values, starred: true }));
+        return Ok(Day::Plain(OracleField { text: "*".to_owned(), values, starred: true }));
     }
     field(u, 1, 31).map(Day::Plain)
 }
 
-fn every() -> Field {
-    Field { text: "*".to_owned(), values: (0..=6).collect(), starred: true }
+fn every() -> OracleField {
+    OracleField { text: "*".to_owned(), values: (0..=6).collect(), starred: true }
 }
 
-fn every_month() -> Field {
-    Field { text: "*".to_owned(), values: (1..=12).collect(), starred: true }
+fn every_month() -> OracleField {
+    OracleField { text: "*".to_owned(), values: (1..=12).collect(), starred: true }
 }
 
-impl Case {
+impl OracleCase {
     fn text(&self) -> String {
         let day = match &self.day {
             Day::Plain(field) => field.text.clone(),
@@ -180,7 +180,7 @@ impl Case {
             Weekday::Nth(named, nth) => weekday == *named && (day - 1) / 7 + 1 == *nth,
             Weekday::Last(named) => weekday == *named && day > length - 7,
         };
-        let starred = |field: &Field| field.starred;
+        let starred = |field: &OracleField| field.starred;
         let both = matches!(&self.day, Day::Plain(field) if starred(field))
             || matches!(&self.weekday, Weekday::Plain(field) if starred(field));
         let day = if both { of_month && of_week } else { of_month || of_week };
@@ -195,7 +195,7 @@ impl Case {
 
     /// The oracle: tests every minute against the rule. It scans an extra day on each side, so that
     /// a repeated hour at the border is seen in full.
-    fn walk(&self) -> Vec<i64> {
+    fn expected_fire_times(&self) -> Vec<i64> {
         let shown = |instant: i64| {
             self.zone.to_datetime(jiff::Timestamp::from_second(instant).expect("in range"))
         };

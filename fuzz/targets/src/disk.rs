@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::log::{DiskOp, File};
+use dtask_core::log::{DataFile, DiskOp};
 
 /// The size of a segment header.
 pub(crate) const HEADER: usize = 4_096;
@@ -12,14 +12,14 @@ const HEAD: usize = 80;
 
 /// An in-memory disk on which every operation is durable immediately.
 #[derive(Debug, Default)]
-pub(crate) struct Plain {
+pub(crate) struct LosslessDisk {
     segments: BTreeMap<u64, Vec<u8>>,
-    rest: BTreeMap<File, Vec<u8>>,
+    rest: BTreeMap<DataFile, Vec<u8>>,
 }
 
-impl Plain {
+impl LosslessDisk {
     /// A disk with these segments, and an empty file for each of `others`.
-    pub(crate) fn holding(segments: BTreeMap<u64, Vec<u8>>, others: Vec<File>) -> Self {
+    pub(crate) fn holding(segments: BTreeMap<u64, Vec<u8>>, others: Vec<DataFile>) -> Self {
         Self { segments, rest: others.into_iter().map(|file| (file, Vec::new())).collect() }
     }
 
@@ -27,7 +27,7 @@ impl Plain {
         &self.segments
     }
 
-    pub(crate) fn others(&self) -> Vec<File> {
+    pub(crate) fn others(&self) -> Vec<DataFile> {
         self.rest.keys().copied().collect()
     }
 
@@ -54,19 +54,19 @@ impl Plain {
         }
     }
 
-    fn put(&mut self, file: File, content: Vec<u8>) {
+    fn put(&mut self, file: DataFile, content: Vec<u8>) {
         match file {
-            File::Segment(number) => self.segments.insert(number, content),
-            File::SegmentTemp(_) | File::Snapshot(_) | File::SnapshotTemp(_) => {
+            DataFile::Segment(number) => self.segments.insert(number, content),
+            DataFile::SegmentTemp(_) | DataFile::Snapshot(_) | DataFile::SnapshotTemp(_) => {
                 self.rest.insert(file, content)
             }
         };
     }
 
-    fn take(&mut self, file: &File) -> Option<Vec<u8>> {
+    fn take(&mut self, file: &DataFile) -> Option<Vec<u8>> {
         match file {
-            File::Segment(number) => self.segments.remove(number),
-            File::SegmentTemp(_) | File::Snapshot(_) | File::SnapshotTemp(_) => {
+            DataFile::Segment(number) => self.segments.remove(number),
+            DataFile::SegmentTemp(_) | DataFile::Snapshot(_) | DataFile::SnapshotTemp(_) => {
                 self.rest.remove(file)
             }
         }
@@ -75,7 +75,7 @@ impl Plain {
 
 /// The values that the next record or header must have to continue the checksum chain.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Chain {
+pub(crate) struct ChainPosition {
     seed: u32,
     offset: u64,
     life: u64,
@@ -86,14 +86,19 @@ pub(crate) struct Chain {
 
 /// Repairs a header's magic, version, number, length and checksum. With `link`, also repairs its
 /// owner and its place in the chain.
-pub(crate) fn mend_header(segment: &mut [u8], number: u64, link: bool, chain: &mut Option<Chain>) {
+pub(crate) fn repair_header(
+    segment: &mut [u8],
+    number: u64,
+    link: bool,
+    chain: &mut Option<ChainPosition>,
+) {
     let len = segment.len() as u64;
     segment[..8].copy_from_slice(b"DTASKLOG");
     put(segment, 8, &1_u32.to_le_bytes());
     put(segment, 24, &number.to_le_bytes());
     put(segment, 72, &len.to_le_bytes());
     if link {
-        let last = chain.unwrap_or(Chain {
+        let last = chain.unwrap_or(ChainPosition {
             seed: u32_at(segment, 20),
             offset: u64_at(segment, 64),
             life: u64_at(segment, 56),
@@ -116,7 +121,7 @@ pub(crate) fn mend_header(segment: &mut [u8], number: u64, link: bool, chain: &m
 
 /// Repairs the lengths and checksums of a segment's records. With `link`, also chains each record
 /// to the previous one.
-pub(crate) fn mend_records(segment: &mut [u8], link: bool, chain: &mut Option<Chain>) {
+pub(crate) fn repair_records(segment: &mut [u8], link: bool, chain: &mut Option<ChainPosition>) {
     let mut at = HEADER;
     while segment.len() >= at + HEAD {
         let room = (segment.len() - at) & !7;

@@ -2,7 +2,7 @@
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::member::FIRST;
+use dtask_core::member::LEVEL_1;
 use dtask_core::state::State;
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::time::Timestamp;
@@ -14,14 +14,14 @@ const COMMANDS_MAX: usize = 12;
 
 /// Generates log entries with mostly increasing timestamps.
 #[derive(Debug)]
-pub(crate) struct Planner {
+pub(crate) struct EntryGenerator {
     /// The timestamp of the previous entry.
     at: Timestamp,
     /// No task has conditions or steps.
     plain: bool,
 }
 
-impl Planner {
+impl EntryGenerator {
     pub(crate) fn new(plain: bool) -> Self {
         Self { at: Timestamp::default(), plain }
     }
@@ -32,7 +32,7 @@ impl Planner {
             0 => Timestamp::from_micros(i64::arbitrary(u)?),
             seconds => self.at.plus_micros(i64::from(seconds) * 250_000),
         };
-        let level = if u8::arbitrary(u)? == 255 { FIRST + 1 } else { FIRST };
+        let level = if u8::arbitrary(u)? == 255 { LEVEL_1 + 1 } else { LEVEL_1 };
         let mut builder = EntryBuilder::new(level, self.at);
         let profile = if self.plain { commands::profile } else { conditions::profile };
         let command = if self.plain { commands::command } else { conditions::command };

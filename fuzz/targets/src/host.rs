@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::ask::Reply;
+use dtask_core::api::Reply;
 use dtask_core::consensus::Envelope;
-use dtask_core::effect::{Effect, Note};
+use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::LeaderFrame;
 use dtask_core::id::{ClusterId, GroupId, Incarnation, NodeId, SessionId, Ticket};
-use dtask_core::log::{DiskOp, File, Found, Identity, Owner, Persist, Writer, recover};
+use dtask_core::log::{
+    DataFile, DiskOp, ExpectedOwner, LogIdentity, LogWriter, Persist, RecoveredLog, recover,
+};
 use dtask_core::machine::Driver;
 use dtask_core::node::{Addresses, Input, Node, NodeConfig};
 use dtask_core::rng::Rng;
@@ -23,7 +25,7 @@ const SNAPSHOT_LOG_BYTES: u64 = 3_000;
 
 /// The effects of one turn that the host leaves to the fuzz target.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct TurnOutput {
     pub(crate) envelopes: Vec<Envelope>,
     pub(crate) answers: Vec<(Ticket, Reply)>,
     pub(crate) frames: Vec<(SessionId, LeaderFrame)>,
@@ -36,12 +38,12 @@ pub(crate) struct Said {
 }
 
 /// One node, running or stopped, with its disk.
-pub(crate) struct Host {
+pub(crate) struct FuzzHost {
     pub(crate) id: NodeId,
     voters: u64,
     pub(crate) disk: Disk,
     pub(crate) driver: Option<Driver<Node>>,
-    writer: Option<Writer>,
+    writer: Option<LogWriter>,
     waiting: Vec<Persist>,
     finishing: Vec<u64>,
     /// The snapshot bytes written since the start. `told` is how many of them were acknowledged.
@@ -53,7 +55,7 @@ pub(crate) struct Host {
     pub(crate) stores: Vec<(u64, u64)>,
 }
 
-impl Host {
+impl FuzzHost {
     /// A stopped node with an empty disk, in a cluster of `voters` nodes.
     pub(crate) fn new(id: u64, voters: u64) -> Self {
         Self {
@@ -76,21 +78,21 @@ impl Host {
     pub(crate) fn start(&mut self) -> Result<(), String> {
         self.lives += 1;
         (self.written, self.told) = (0, 0);
-        let mut found = self.look()?;
+        let mut found = self.recover_log()?;
         if found.is_none() {
             let incarnation = Incarnation(self.id.0 * 100 + 1);
-            let identity = Identity { group: GroupId(1), node: self.id, incarnation };
-            self.perform(&Writer::create(identity, SEGMENT_BYTES));
-            found = self.look()?;
+            let identity = LogIdentity { group: GroupId(1), node: self.id, incarnation };
+            self.perform(&LogWriter::create(identity, SEGMENT_BYTES));
+            found = self.recover_log()?;
         }
         let found = found.expect("it was just made");
-        let (mut writer, ops) = Writer::open(&found, SEGMENT_BYTES);
+        let (mut writer, ops) = LogWriter::open(&found, SEGMENT_BYTES);
         self.perform(&ops);
         writer.synced();
         self.writer = Some(writer);
         let mut recovered = found.recovered;
         if let Some(meta) = &recovered.meta {
-            let file = self.disk.read(&File::Snapshot(meta.index).name()).unwrap_or_default();
+            let file = self.disk.read(&DataFile::Snapshot(meta.index).name()).unwrap_or_default();
             recovered.snapshot = file.chunks(700).map(Bytes::copy_from_slice).collect();
         }
         let config = self.config(recovered.incarnation);
@@ -98,13 +100,13 @@ impl Host {
         Ok(())
     }
 
-    fn look(&self) -> Result<Option<Found>, String> {
-        let owner = Owner { group: GroupId(1), node: self.id, others: Vec::new() };
+    fn recover_log(&self) -> Result<Option<RecoveredLog>, String> {
+        let owner = ExpectedOwner { group: GroupId(1), node: self.id, others: Vec::new() };
         let mut segments: BTreeMap<u64, &[u8]> = BTreeMap::new();
         let mut others = Vec::new();
         for name in self.disk.names() {
-            match File::parse(name) {
-                Some(File::Segment(number)) => {
+            match DataFile::parse(name) {
+                Some(DataFile::Segment(number)) => {
                     segments.insert(number, self.disk.read(name).unwrap_or_default());
                 }
                 Some(file) => others.push(file),
@@ -130,51 +132,54 @@ impl Host {
     }
 
     /// Feeds inputs and ends the turn.
-    pub(crate) fn turn(&mut self, now: Now, inputs: impl IntoIterator<Item = Input>) -> Said {
-        let mut said = Said::default();
-        let Some(driver) = &mut self.driver else { return said };
+    pub(crate) fn turn(&mut self, now: Now, inputs: impl IntoIterator<Item = Input>) -> TurnOutput {
+        let mut output = TurnOutput::default();
+        let Some(driver) = &mut self.driver else { return output };
         for input in inputs {
             driver.feed(now, input);
         }
         driver.flush(now);
         let effects: Vec<Effect> = driver.effects().collect();
         for effect in effects {
-            self.effect(effect, &mut said);
+            self.effect(effect, &mut output);
         }
-        if said.halted.is_some() {
+        if output.halted.is_some() {
             self.crash(None);
         }
-        said
+        output
     }
 
-    fn effect(&mut self, effect: Effect, said: &mut Said) {
+    fn effect(&mut self, effect: Effect, output: &mut TurnOutput) {
         match effect {
             Effect::Persist(persist) => self.waiting.push(persist),
-            Effect::Send(envelope) => said.envelopes.push(*envelope),
-            Effect::SendSnapshot { to, index, term } => said.transfers.push((to, index, term)),
+            Effect::Send(envelope) => output.envelopes.push(*envelope),
+            Effect::SendSnapshot { to, index, term } => output.transfers.push((to, index, term)),
             Effect::SnapshotWrite { index, data } => {
                 self.written += data.len() as u64;
-                self.disk.append(&File::SnapshotTemp(index).name(), &data);
+                self.disk.append(&DataFile::SnapshotTemp(index).name(), &data);
             }
             Effect::SnapshotFinish { index } => self.finishing.push(index),
             Effect::SnapshotAbort { index } => {
                 self.finishing.retain(|other| *other != index);
-                self.disk.remove(&File::SnapshotTemp(index).name());
+                self.disk.remove(&DataFile::SnapshotTemp(index).name());
             }
-            Effect::Answer { ticket, reply } => said.answers.push((ticket, reply)),
-            Effect::ToWorker { session, frame } => said.frames.push((session, frame)),
-            Effect::CloseSession { session } => said.closed.push(session),
+            Effect::Reply { ticket, reply } => output.answers.push((ticket, reply)),
+            Effect::ToWorker { session, frame } => output.frames.push((session, frame)),
+            Effect::CloseSession { session } => output.closed.push(session),
             Effect::OpenHistory { cluster } => self.wants_history = Some(cluster),
             Effect::StoreHistory(batch) => self.stores.push((batch.epoch, batch.through)),
             Effect::CloseHistory => {
                 self.wants_history = None;
                 self.stores.clear();
             }
-            Effect::Note(Note::Leading { term }) => said.leading.push(term),
-            Effect::Copy { .. } | Effect::Links(_) | Effect::Passes(_) | Effect::Note(_) => {}
+            Effect::Note(LogEvent::Leading { term }) => output.leading.push(term),
+            Effect::SendBackup { .. }
+            | Effect::Links(_)
+            | Effect::SetTokenGrants(_)
+            | Effect::Note(_) => {}
             Effect::Halt { reason } => {
                 assert!(!reason.is_empty(), "a halt says why");
-                said.halted = Some(reason);
+                output.halted = Some(reason);
             }
         }
     }
@@ -196,7 +201,7 @@ impl Host {
             inputs.push(Input::SnapshotWritten { bytes: self.written });
         }
         for index in std::mem::take(&mut self.finishing) {
-            let (from, to) = (File::SnapshotTemp(index), File::Snapshot(index));
+            let (from, to) = (DataFile::SnapshotTemp(index), DataFile::Snapshot(index));
             self.perform(&[
                 DiskOp::Sync { file: from },
                 DiskOp::Rename { from, to },

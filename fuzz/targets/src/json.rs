@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::meter;
-use crate::requests::{applies, refused, submit};
+use crate::requests::{check_applies, refused, submit};
 
 /// The memory allowed per input byte: `{},` is a task of a batch, and about 500 bytes as a message.
 const FACTOR: usize = 2_000;
@@ -22,21 +22,21 @@ const FACTOR: usize = 2_000;
 pub(crate) fn run(data: &[u8]) {
     let Some((&kind, body)) = data.split_first() else { return };
     let taken = meter::bounded(data.len(), FACTOR, || read(kind, body));
-    taken.iter().for_each(applies);
+    taken.iter().for_each(check_applies);
 }
 
 /// Parses and converts the input, and returns the accepted tasks.
 fn read(kind: u8, body: &[u8]) -> Vec<NewTask> {
     match kind % 8 {
         0 | 1 => {
-            return crosses::<v1::TaskSpec>(body).and_then(submit).into_iter().collect();
+            return round_trip::<v1::TaskSpec>(body).and_then(submit).into_iter().collect();
         }
         2 => {
-            let request = crosses::<v1::SubmitTasksRequest>(body).unwrap_or_default();
+            let request = round_trip::<v1::SubmitTasksRequest>(body).unwrap_or_default();
             return request.tasks.into_iter().filter_map(submit).collect();
         }
         3 => {
-            crosses::<v1::ListTasksRequest>(body);
+            round_trip::<v1::ListTasksRequest>(body);
         }
         4 => query::<v1::ListTasksRequest>(body),
         5 => query::<v1::ListExecutionsRequest>(body),
@@ -46,13 +46,13 @@ fn read(kind: u8, body: &[u8]) -> Vec<NewTask> {
     Vec::new()
 }
 
-fn crosses<T>(body: &[u8]) -> Option<T>
+fn round_trip<T>(body: &[u8]) -> Option<T>
 where
     T: DeserializeOwned + Serialize + PartialEq + std::fmt::Debug,
 {
     match json::read::<T>(body) {
         Ok(message) => {
-            same(&message);
+            assert_round_trip(&message);
             Some(message)
         }
         Err(fault) => {
@@ -66,7 +66,7 @@ where
 
 /// Checks the round trip. A value that cannot be written, such as an unknown enum number, must have
 /// been refused.
-fn same<T>(message: &T)
+fn assert_round_trip<T>(message: &T)
 where
     T: DeserializeOwned + Serialize + PartialEq + std::fmt::Debug,
 {
@@ -81,7 +81,7 @@ where
     let Ok(text) = std::str::from_utf8(text) else { return };
     let pairs = RawQuery(Some(text.to_owned()));
     match input::query::<T>(&pairs, &[]) {
-        Ok(message) => same(&message),
+        Ok(message) => assert_round_trip(&message),
         Err(fault) => refused(fault),
     }
 }

@@ -32,44 +32,92 @@ mod world;
 
 /// A fuzz target's name, description and entry point.
 #[derive(Clone, Copy, Debug)]
-pub struct Target {
+pub struct FuzzTarget {
     /// Names the binary, the corpus and the dictionary.
     pub name: &'static str,
-    pub says: &'static str,
+    pub description: &'static str,
     /// Runs one input, and panics if it finds a bug.
     pub run: fn(&[u8]),
 }
 
 /// All fuzz targets. The replay, the fuzzer and the docs all use this one list.
-pub const TARGETS: &[Target] = &[
-    Target {
+pub const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget {
         name: "entry",
-        says: "entries of the replicated log, their commands and profiles",
+        description: "entries of the replicated log, their commands and profiles",
         run: entry::run,
     },
-    Target { name: "log", says: "segments and records of a node's log", run: log::run },
-    Target { name: "snapshot", says: "a snapshot's stream, in any pieces", run: snapshot::run },
-    Target { name: "peer", says: "envelopes between nodes", run: peer::run },
-    Target { name: "frames", says: "frames of a worker's session, both ways", run: frames::run },
-    Target { name: "cron", says: "cron expressions, zones, durations, moments", run: cron::run },
-    Target {
+    FuzzTarget { name: "log", description: "segments and records of a node's log", run: log::run },
+    FuzzTarget {
+        name: "snapshot",
+        description: "a snapshot's stream, in any pieces",
+        run: snapshot::run,
+    },
+    FuzzTarget { name: "peer", description: "envelopes between nodes", run: peer::run },
+    FuzzTarget {
+        name: "frames",
+        description: "frames of a worker's session, both ways",
+        run: frames::run,
+    },
+    FuzzTarget {
+        name: "cron",
+        description: "cron expressions, zones, durations, moments",
+        run: cron::run,
+    },
+    FuzzTarget {
         name: "cron_oracle",
-        says: "fire times against a walk minute by minute",
+        description: "fire times against a walk minute by minute",
         run: cron_oracle::run,
     },
-    Target { name: "apply", says: "arbitrary entries applied to a state", run: apply::run },
-    Target { name: "restart", says: "a node's start from an arbitrary disk", run: restart::run },
-    Target { name: "node_peer", says: "arbitrary peers' messages to a node", run: node_peer::run },
-    Target { name: "worker", says: "arbitrary frames and moments for a worker", run: worker::run },
-    Target { name: "sessions", says: "arbitrary workers' frames to a leader", run: sessions::run },
-    Target { name: "cluster", says: "the schedule of a cluster of three", run: cluster::run },
-    Target { name: "world", says: "faults and load of a World run", run: world::run },
+    FuzzTarget {
+        name: "apply",
+        description: "arbitrary entries applied to a state",
+        run: apply::run,
+    },
+    FuzzTarget {
+        name: "restart",
+        description: "a node's start from an arbitrary disk",
+        run: restart::run,
+    },
+    FuzzTarget {
+        name: "node_peer",
+        description: "arbitrary peers' messages to a node",
+        run: node_peer::run,
+    },
+    FuzzTarget {
+        name: "worker",
+        description: "arbitrary frames and moments for a worker",
+        run: worker::run,
+    },
+    FuzzTarget {
+        name: "sessions",
+        description: "arbitrary workers' frames to a leader",
+        run: sessions::run,
+    },
+    FuzzTarget {
+        name: "cluster",
+        description: "the schedule of a cluster of three",
+        run: cluster::run,
+    },
+    FuzzTarget { name: "world", description: "faults and load of a World run", run: world::run },
     #[cfg(feature = "edges")]
-    Target { name: "requests", says: "gRPC requests to domain values", run: requests::run },
+    FuzzTarget {
+        name: "requests",
+        description: "gRPC requests to domain values",
+        run: requests::run,
+    },
     #[cfg(feature = "edges")]
-    Target { name: "json", says: "HTTP bodies, queries and keys to domain values", run: json::run },
+    FuzzTarget {
+        name: "json",
+        description: "HTTP bodies, queries and keys to domain values",
+        run: json::run,
+    },
     #[cfg(feature = "edges")]
-    Target { name: "config", says: "dtask.toml under the command line", run: config::run },
+    FuzzTarget {
+        name: "config",
+        description: "dtask.toml under the command line",
+        run: config::run,
+    },
 ];
 
 /// Runs the named target on one input. Panics if it finds a bug, or if there is no such target.

@@ -7,30 +7,32 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dtask_core::consensus::LogEntry;
 use dtask_core::id::{GroupId, NodeId};
-use dtask_core::log::{File, Found, LogFact, Owner, Persist, Writer, recover};
+use dtask_core::log::{
+    DataFile, ExpectedOwner, LogMetadata, LogWriter, Persist, RecoveredLog, recover,
+};
 
-use crate::disk::{HEADER, Plain, mend_header, mend_records};
+use crate::disk::{HEADER, LosslessDisk, repair_header, repair_records};
 use crate::meter;
 
 /// The memory allowed per input byte: an entry is 24 bytes on disk and about 80 in a growing list.
 const FACTOR: usize = 32;
 
 /// The node that opens the directory in every input.
-pub(crate) fn owner() -> Owner {
-    Owner { group: GroupId(1), node: NodeId(2), others: Vec::new() }
+pub(crate) fn owner() -> ExpectedOwner {
+    ExpectedOwner { group: GroupId(1), node: NodeId(2), others: Vec::new() }
 }
 
 /// A fuzzed data directory. `repair` has flags for headers (1), records (2) and chain links (4).
-struct Case {
-    mend: u8,
+struct LogCase {
+    repair: u8,
     segments: BTreeMap<u64, Vec<u8>>,
-    others: Vec<File>,
+    others: Vec<DataFile>,
 }
 
 /// The input is 1 byte each for the repair flags, the first segment number and a snapshot index.
 /// Segments follow, each with a 16-bit length, its header fields and its records.
-fn read(data: &[u8]) -> Option<Case> {
-    let (&[mend, first, snapshot], mut rest) = data.split_first_chunk::<3>()?;
+fn read(data: &[u8]) -> Option<LogCase> {
+    let (&[repair, first, snapshot], mut rest) = data.split_first_chunk::<3>()?;
     let mut segments = BTreeMap::new();
     let mut number = u64::from(first);
     while let Some((len, after)) = rest.split_first_chunk::<2>() {
@@ -47,8 +49,8 @@ fn read(data: &[u8]) -> Option<Case> {
             break;
         }
     }
-    let others = if snapshot == 0 { vec![] } else { vec![File::Snapshot(u64::from(snapshot))] };
-    Some(Case { mend, segments, others })
+    let others = if snapshot == 0 { vec![] } else { vec![DataFile::Snapshot(u64::from(snapshot))] };
+    Some(LogCase { repair, segments, others })
 }
 
 /// Recovers the log, opens it, appends to it and recovers it again.
@@ -56,22 +58,22 @@ pub(crate) fn run(data: &[u8]) {
     let Some(mut case) = read(data) else { return };
     let mut chain = None;
     for (number, segment) in &mut case.segments {
-        if case.mend & 1 != 0 {
-            mend_header(segment, *number, case.mend & 4 != 0, &mut chain);
+        if case.repair & 1 != 0 {
+            repair_header(segment, *number, case.repair & 4 != 0, &mut chain);
         }
-        if case.mend & 2 != 0 {
-            mend_records(segment, case.mend & 4 != 0, &mut chain);
+        if case.repair & 2 != 0 {
+            repair_records(segment, case.repair & 4 != 0, &mut chain);
         }
     }
     let len: usize = case.segments.values().map(Vec::len).sum();
     let found = meter::bounded(len, FACTOR, || recover(&owner(), &case.segments, &case.others));
     let Ok(Some(found)) = found else { return };
-    sound(&found);
-    let mut disk = Plain::holding(case.segments, case.others);
-    go_on(&mut disk, &found, case.mend != 0);
+    check_recovered(&found);
+    let mut disk = LosslessDisk::holding(case.segments, case.others);
+    check_reopen(&mut disk, &found, case.repair != 0);
 }
 
-fn sound(found: &Found) {
+fn check_recovered(found: &RecoveredLog) {
     let recovered = &found.recovered;
     let base = recovered.meta.as_ref().map_or(0, |meta| meta.index);
     for (expected, entry) in (base + 1..).zip(&recovered.entries) {
@@ -83,22 +85,22 @@ fn sound(found: &Found) {
 }
 
 /// Checks that a second start sees what the first saw, and a third sees what the second wrote.
-fn go_on(disk: &mut Plain, found: &Found, mended: bool) {
+fn check_reopen(disk: &mut LosslessDisk, found: &RecoveredLog, repaired: bool) {
     let first = disk.segments().keys().next().copied();
-    let (mut writer, ops) = Writer::open(found, 8_192);
+    let (mut writer, ops) = LogWriter::open(found, 8_192);
     disk.perform(&ops);
     writer.synced();
-    if mended && disk.segments().keys().next().copied() != first {
+    if repaired && disk.segments().keys().next().copied() != first {
         // Recovery trusts a header's summary of the earlier segments. A repaired header may claim
         // anything, and that takes effect once those segments are removed.
         let _ = recover(&owner(), disk.segments(), &disk.others());
         return;
     }
-    let Some(again) = look(disk, mended) else { return };
+    let Some(again) = recover_again(disk, repaired) else { return };
     let mut expected = found.recovered.clone();
-    expected.life += 1;
+    expected.boot_count += 1;
     assert_eq!(again.recovered, expected);
-    let (mut writer, ops) = Writer::open(&again, 8_192);
+    let (mut writer, ops) = LogWriter::open(&again, 8_192);
     disk.perform(&ops);
     writer.synced();
     let state = &expected.hard_state;
@@ -110,22 +112,23 @@ fn go_on(disk: &mut Plain, found: &Found, mended: bool) {
         conf_change: false,
         data: Bytes::from_static(b"a further entry"),
     };
-    let fact = expected.formed.clone().map(|(cluster, voters)| LogFact::Formed { cluster, voters });
-    let persist = Persist { n: 1, hard_state: *state, entries: vec![entry.clone()], fact };
+    let metadata =
+        expected.formed.clone().map(|(cluster, voters)| LogMetadata::Formed { cluster, voters });
+    let persist = Persist { n: 1, hard_state: *state, entries: vec![entry.clone()], metadata };
     let mut ops = Vec::new();
     writer.append(&[persist], &mut ops);
     disk.perform(&ops);
-    let Some(Found { recovered: last, .. }) = look(disk, mended) else { return };
+    let Some(RecoveredLog { recovered: last, .. }) = recover_again(disk, repaired) else { return };
     assert_eq!(last.entries.last(), Some(&entry));
     assert_eq!(last.entries.len(), expected.entries.len() + 1);
     assert_eq!(last.formed, expected.formed);
 }
 
 /// Recovers again. Returns `None` if a repaired counter was at its maximum and has now exceeded it.
-fn look(disk: &Plain, mended: bool) -> Option<Found> {
+fn recover_again(disk: &LosslessDisk, repaired: bool) -> Option<RecoveredLog> {
     match recover(&owner(), disk.segments(), &disk.others()) {
         Ok(found) => Some(found.expect("there is a log")),
-        Err(error) if mended && error.to_string().contains("impossibly large") => None,
+        Err(error) if repaired && error.to_string().contains("impossibly large") => None,
         Err(error) => panic!("it was opened before: {error}"),
     }
 }

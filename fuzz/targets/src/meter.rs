@@ -5,10 +5,10 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 /// The system allocator, with a byte count for each thread.
-struct Counting;
+struct MeteredAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 
 thread_local! {
     /// Bytes that this thread has allocated and not freed; another thread may free them.
@@ -27,7 +27,7 @@ fn count(bytes: isize) {
 
 // SAFETY: every call goes to the system's allocator with the arguments as they came; counting
 // touches thread-local numbers that need neither allocation nor destruction.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for MeteredAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
         // SAFETY: the caller upholds the same contract.

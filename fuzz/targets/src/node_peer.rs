@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::ask::Request;
+use dtask_core::api::Request;
 use dtask_core::consensus::{
-    Body, Envelope, LogEntry, Mark, Place, RaftMessage, SnapshotMeta, SnapshotPiece, Vitals,
+    DigestCheckpoint, Envelope, EnvelopeBody, LogEntry, Place, RaftMessage, SnapshotChunk,
+    SnapshotMeta, Vitals,
 };
 use dtask_core::id::{ClusterId, GroupId, Incarnation, IndexKey, NodeId, Ticket};
 use dtask_core::node::Input;
@@ -18,8 +19,8 @@ use dtask_core::wire::peer::decode_envelope;
 use dtask_proto::v1;
 use prost::Message as _;
 
-use crate::host::{Host, clock};
-use crate::snapshot::walk;
+use crate::host::{FuzzHost, clock};
+use crate::snapshot::encode_snapshot;
 
 /// The most steps that one input runs.
 const STEPS_MAX: usize = 60;
@@ -27,45 +28,45 @@ const STEPS_MAX: usize = 60;
 /// Forms a cluster with 2 simulated peers, then runs the steps that the input selects.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
-    let mut bench = Bench::new();
+    let mut harness = PeerHarness::new();
     for _ in 0..STEPS_MAX {
-        if u.is_empty() || bench.step(&mut u).is_err() || bench.host.driver.is_none() {
+        if u.is_empty() || harness.step(&mut u).is_err() || harness.host.driver.is_none() {
             break;
         }
     }
-    if let Some(node) = bench.host.node() {
-        node.state().audit().expect("consistent whatever peers say");
+    if let Some(node) = harness.host.node() {
+        node.state().check_consistency().expect("consistent whatever peers say");
     }
 }
 
-struct Bench {
-    host: Host,
+struct PeerHarness {
+    host: FuzzHost,
     micros: u64,
     cluster: Option<ClusterId>,
     rng: Rng,
 }
 
-impl Bench {
+impl PeerHarness {
     fn new() -> Self {
-        let mut host = Host::new(1, 3);
+        let mut host = FuzzHost::new(1, 3);
         host.start().expect("an empty disk");
-        let mut bench = Self { host, micros: 0, cluster: None, rng: Rng::new(3) };
-        bench.turn(vec![Input::Wake]);
+        let mut harness = Self { host, micros: 0, cluster: None, rng: Rng::new(3) };
+        harness.turn(vec![Input::Wake]);
         for id in [2, 3] {
             let voters = (1..=3).map(NodeId).collect();
-            let body = Body::Introduce { voters, ask: false };
-            let envelope = bench.envelope(id, body);
-            bench.turn(vec![Input::Peer(Box::new(envelope))]);
+            let body = EnvelopeBody::Introduce { voters, wants_reply: false };
+            let envelope = harness.envelope(id, body);
+            harness.turn(vec![Input::Peer(Box::new(envelope))]);
         }
         for _ in 0..3 {
-            bench.sync();
+            harness.sync();
         }
-        bench.cluster = bench.host.node().and_then(|node| node.consensus().cluster_id());
-        assert!(bench.cluster.is_some(), "three introductions form a cluster");
-        bench
+        harness.cluster = harness.host.node().and_then(|node| node.consensus().cluster_id());
+        assert!(harness.cluster.is_some(), "three introductions form a cluster");
+        harness
     }
 
-    fn envelope(&self, from: u64, body: Body) -> Envelope {
+    fn envelope(&self, from: u64, body: EnvelopeBody) -> Envelope {
         Envelope {
             group: GroupId(1),
             cluster: self.cluster,
@@ -104,7 +105,7 @@ impl Bench {
             }
             4 => {
                 let request = Request::Barrier;
-                self.turn(vec![Input::Ask { ticket: Ticket(1), request, by: None }]);
+                self.turn(vec![Input::Request { ticket: Ticket(1), request, by: None }]);
             }
             5 => {
                 let power = bool::arbitrary(u)?;
@@ -118,7 +119,8 @@ impl Bench {
                 for _ in 0..u.int_in_range(1..=2)? {
                     messages.push(self.message(u)?);
                 }
-                let mut envelope = self.envelope(u.int_in_range(2..=3)?, Body::Raft(messages));
+                let mut envelope =
+                    self.envelope(u.int_in_range(2..=3)?, EnvelopeBody::Raft(messages));
                 match u8::arbitrary(u)? {
                     255 => envelope.from.1 = Incarnation(u64::arbitrary(u)?),
                     200..=254 => envelope.vitals = Some(Box::new(self.vitals(u)?)),
@@ -146,16 +148,20 @@ impl Bench {
         let long = |u: &mut Unstructured<'_>| -> Result<Duration> {
             Ok(Duration::from_micros(if bool::arbitrary(u)? { 1_000 } else { u64::arbitrary(u)? }))
         };
-        let mut marks = Vec::new();
+        let mut checkpoints = Vec::new();
         for _ in 0..u.int_in_range(0..=3)? {
             let index = u64::from(u8::arbitrary(u)? % 4) * 1_024;
             let level = u.int_in_range(0..=2)?;
-            marks.push(Mark { index, level, digest: u128::from(u8::arbitrary(u)?) });
+            checkpoints.push(DigestCheckpoint {
+                index,
+                level,
+                digest: u128::from(u8::arbitrary(u)?),
+            });
         }
-        let mark = Self::number(u, 5)?;
+        let seq = Self::number(u, 5)?;
         let echo = if bool::arbitrary(u)? { Some((Self::number(u, 5)?, long(u)?)) } else { None };
         let wall = Timestamp::from_micros(wall);
-        Ok(Vitals { wall, mark, echo, marks, sync: long(u)?, grpc: "".into() })
+        Ok(Vitals { wall, seq, echo, checkpoints, sync: long(u)?, grpc: "".into() })
     }
 
     fn message(&mut self, u: &mut Unstructured<'_>) -> Result<RaftMessage> {
@@ -210,7 +216,7 @@ impl Bench {
     /// Sends a valid or corrupt snapshot in chunks, followed by its Raft message.
     fn snapshot(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         let meta = self.meta(u)?;
-        let mut stream = walk(&mut State::new(IndexKey([7; 16])), 4_096);
+        let mut stream = encode_snapshot(&mut State::new(IndexKey([7; 16])), 4_096);
         if u8::arbitrary(u)? > 200 {
             let at = u.choose_index(stream.len())?;
             stream[at] = u8::arbitrary(u)?;
@@ -219,14 +225,14 @@ impl Bench {
         let mut offset = 0;
         for data in stream.chunks(100) {
             let end = offset + data.len() as u64;
-            let piece = SnapshotPiece {
+            let piece = SnapshotChunk {
                 index: meta.index,
                 term: meta.term,
                 offset,
                 data: Bytes::copy_from_slice(data),
                 last: end == len,
             };
-            let envelope = self.envelope(2, Body::Snapshot(piece));
+            let envelope = self.envelope(2, EnvelopeBody::Snapshot(piece));
             self.turn(vec![Input::Peer(Box::new(envelope))]);
             offset = end;
         }
@@ -237,7 +243,7 @@ impl Bench {
         let mut message = self.message(u)?;
         message.kind = 7;
         message.snapshot = Some(meta);
-        let envelope = self.envelope(2, Body::Raft(vec![message]));
+        let envelope = self.envelope(2, EnvelopeBody::Raft(vec![message]));
         self.turn(vec![Input::Peer(Box::new(envelope))]);
         self.sync();
         Ok(())

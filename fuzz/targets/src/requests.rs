@@ -1,11 +1,11 @@
 //! Fuzzes gRPC requests. Each message must survive a round trip, an accepted task must respect its
 //! limits and apply cleanly, and an error must survive conversion to a status.
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_core::id::IndexKey;
 use dtask_core::leader::draft::{Drafts, Origin};
 use dtask_core::limits;
-use dtask_core::member::FIRST;
+use dtask_core::member::LEVEL_1;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::{Applied, Changes, Create, Start, State};
@@ -24,39 +24,39 @@ const FACTOR: usize = 2_000;
 pub(crate) fn run(data: &[u8]) {
     let Some((&kind, body)) = data.split_first() else { return };
     let taken = meter::bounded(data.len(), FACTOR, || read(kind, body));
-    taken.iter().for_each(applies);
+    taken.iter().for_each(check_applies);
 }
 
 /// Decodes and converts the input, and returns the accepted tasks.
 fn read(kind: u8, body: &[u8]) -> Vec<NewTask> {
     let mut tasks = Vec::new();
     match kind % 13 {
-        0 => crosses::<v1::SubmitTaskRequest>(body, |request| {
+        0 => round_trip::<v1::SubmitTaskRequest>(body, |request| {
             tasks.extend(submit(*request.task.unwrap_or_default()));
         }),
-        1 => crosses::<v1::SubmitTasksRequest>(body, |request| {
+        1 => round_trip::<v1::SubmitTasksRequest>(body, |request| {
             tasks.extend(request.tasks.into_iter().filter_map(submit));
         }),
-        2 => crosses::<v1::ListTasksRequest>(body, |request| {
+        2 => round_trip::<v1::ListTasksRequest>(body, |request| {
             if let Ok(filter) = spec::task_filter(&request) {
                 assert!(filter.statuses.is_sorted_by(|a, b| a < b));
             }
         }),
-        3 => crosses::<v1::GetTaskRequest>(body, drop),
-        4 => crosses::<v1::CancelTaskRequest>(body, drop),
-        5 => crosses::<v1::TriggerTaskRequest>(body, drop),
-        6 => crosses::<v1::DeleteTaskRequest>(body, drop),
-        7 => crosses::<v1::WaitTaskRequest>(body, drop),
-        8 => crosses::<v1::ListRunsRequest>(body, drop),
-        9 => crosses::<v1::ListExecutionsRequest>(body, drop),
-        10 => crosses::<v1::StreamLogsRequest>(body, drop),
-        11 => crosses::<v1::GetExecutionRequest>(body, drop),
+        3 => round_trip::<v1::GetTaskRequest>(body, drop),
+        4 => round_trip::<v1::CancelTaskRequest>(body, drop),
+        5 => round_trip::<v1::TriggerTaskRequest>(body, drop),
+        6 => round_trip::<v1::DeleteTaskRequest>(body, drop),
+        7 => round_trip::<v1::WaitTaskRequest>(body, drop),
+        8 => round_trip::<v1::ListRunsRequest>(body, drop),
+        9 => round_trip::<v1::ListExecutionsRequest>(body, drop),
+        10 => round_trip::<v1::StreamLogsRequest>(body, drop),
+        11 => round_trip::<v1::GetExecutionRequest>(body, drop),
         _ => status(body),
     }
     tasks
 }
 
-fn crosses<T>(body: &[u8], then: impl FnOnce(T))
+fn round_trip<T>(body: &[u8], then: impl FnOnce(T))
 where
     T: Message + Default + PartialEq + std::fmt::Debug,
 {
@@ -70,7 +70,7 @@ where
 pub(crate) fn submit(task: v1::TaskSpec) -> Option<NewTask> {
     match spec::new_task(task, || "fresh".to_owned()) {
         Ok(task) => {
-            bounds(&task);
+            check_limits(&task);
             Some(task)
         }
         Err(fault) => {
@@ -80,15 +80,15 @@ pub(crate) fn submit(task: v1::TaskSpec) -> Option<NewTask> {
     }
 }
 
-pub(crate) fn refused(fault: Fault) {
+pub(crate) fn refused(fault: ApiError) {
     let errors = &fault.0.errors;
     assert!(!fault.0.detail.is_empty());
     assert!(errors.iter().all(|error| !error.field.is_empty() && !error.detail.is_empty()));
     assert!((400..500).contains(&fault.http_status()), "the caller's mistake: {fault:?}");
-    assert_eq!(Fault::from_status(&fault.clone().into_status()), Some(fault.brief()));
+    assert_eq!(ApiError::from_status(&fault.clone().into_status()), Some(fault.truncated()));
 }
 
-fn bounds(task: &NewTask) {
+fn check_limits(task: &NewTask) {
     let text = |text: &str| assert!(text.chars().count() <= limits::NAME_CHARS_MAX, "{text:?}");
     for word in [&task.id, &task.name, &task.profile.kind, &task.profile.queue] {
         text(word);
@@ -108,9 +108,9 @@ fn bounds(task: &NewTask) {
 
 /// Drafts the task twice as a leader would, and checks that `apply` creates it once and recognizes
 /// the repeat.
-pub(crate) fn applies(task: &NewTask) {
+pub(crate) fn check_applies(task: &NewTask) {
     let at = Timestamp::from_seconds(1_000);
-    let mut drafts = Drafts::new(FIRST);
+    let mut drafts = Drafts::new(LEVEL_1);
     for _ in 0..2 {
         let start = match &task.schedule {
             Schedule::Now => Start::Ready,
@@ -126,13 +126,13 @@ pub(crate) fn applies(task: &NewTask) {
             payload: &task.payload,
             profile: 0,
             priority: task.priority,
-            retry: false,
+            is_resend: false,
             start,
             open: None,
-            recalled: Vec::new(),
+            archived_upstreams: Vec::new(),
             trace: "",
         };
-        drafts.create(at, &task.profile, create, Origin::Heir);
+        drafts.create(at, &task.profile, create, Origin::Superseded);
     }
     let mut state = State::new(IndexKey::default());
     let mut answers = Vec::new();
@@ -145,15 +145,15 @@ pub(crate) fn applies(task: &NewTask) {
     }
     assert!(matches!(answers[0], Applied::Created { .. }), "{answers:?} for {task:?}");
     assert!(matches!(answers[1], Applied::Repeated { .. }), "{answers:?} for {task:?}");
-    state.audit().expect("consistent");
+    state.check_consistency().expect("consistent");
 }
 
 /// Treats the input as the details of a status from another node.
 fn status(body: &[u8]) {
     let details = bytes::Bytes::copy_from_slice(body);
     let status = tonic::Status::with_details(tonic::Code::Unknown, "", details);
-    if let Some(fault) = Fault::from_status(&status) {
-        let again = Fault::from_status(&fault.clone().into_status()).expect("it is ours");
+    if let Some(fault) = ApiError::from_status(&status) {
+        let again = ApiError::from_status(&fault.clone().into_status()).expect("it is ours");
         assert_eq!(again, fault);
         assert!((400..600).contains(&fault.http_status()));
     }

@@ -5,25 +5,25 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
-use dtask_core::ask::Request;
+use dtask_core::api::Request;
 use dtask_core::id::Ticket;
-use dtask_core::log::File;
+use dtask_core::log::DataFile;
 use dtask_core::node::Input;
-use dtask_core::spec::Draft;
+use dtask_core::spec::TaskDraft;
 use dtask_sim::world::disk::Disk;
 
-use crate::disk::{mend_header, mend_records};
-use crate::host::{Host, clock};
+use crate::disk::{repair_header, repair_records};
+use crate::host::{FuzzHost, clock};
 
 /// Runs a node for a while, damages its disk and restarts it.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
-    let mut host = Host::new(1, 1);
+    let mut host = FuzzHost::new(1, 1);
     let mut time = 0;
     host.start().expect("an empty disk");
     let rounds = u.int_in_range(0..=60_u64).unwrap_or(0);
     for round in 0..rounds {
-        live(&mut host, &mut time, round);
+        run_round(&mut host, &mut time, round);
     }
     host.crash(None);
     if damage(&mut host.disk, &mut u).is_err() {
@@ -37,32 +37,32 @@ pub(crate) fn run(data: &[u8]) {
         if host.driver.is_none() {
             return;
         }
-        live(&mut host, &mut time, 1_000 + round);
+        run_round(&mut host, &mut time, 1_000 + round);
     }
     if let Some(node) = host.node() {
-        node.state().audit().expect("what it goes on with is consistent");
+        node.state().check_consistency().expect("what it goes on with is consistent");
     }
 }
 
 /// The disk of a node after `rounds` rounds of work.
-pub(crate) fn lived(rounds: u64) -> Disk {
-    let mut host = Host::new(1, 1);
+pub(crate) fn disk_after(rounds: u64) -> Disk {
+    let mut host = FuzzHost::new(1, 1);
     let mut time = 0;
     host.start().expect("an empty disk");
     for round in 0..rounds {
-        live(&mut host, &mut time, round);
+        run_round(&mut host, &mut time, round);
     }
     host.disk
 }
 
-fn live(host: &mut Host, time: &mut u64, round: u64) {
+fn run_round(host: &mut FuzzHost, time: &mut u64, round: u64) {
     *time += 100_000;
     let now = clock(*time);
     let id = format!("t{round}");
     let payload = vec![b'p'; 200].into();
-    let draft = Draft { id: &id, kind: "noop", payload, ..Draft::default() };
+    let draft = TaskDraft { id: &id, kind: "noop", payload, ..TaskDraft::default() };
     let request = Request::Submit(vec![draft.check().expect("a valid task")]);
-    let ask = Input::Ask { ticket: Ticket(round), request, by: None };
+    let ask = Input::Request { ticket: Ticket(round), request, by: None };
     host.turn(now, [Input::Wake, ask]);
     for _ in 0..2 {
         let inputs = host.sync();
@@ -89,10 +89,10 @@ fn damage(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
             }
             3 => {
                 let number = u.int_in_range(0..=20)?;
-                let files = [File::Segment(number), File::Snapshot(number)];
+                let files = [DataFile::Segment(number), DataFile::Snapshot(number)];
                 disk.rename(&name, &u.choose(&files)?.name());
             }
-            4 => disk.rename(&name, &File::Segment(u64::arbitrary(u)?).name()),
+            4 => disk.rename(&name, &DataFile::Segment(u64::arbitrary(u)?).name()),
             kind => {
                 // The important fields are near the start of a file.
                 let at = if kind < 7 {
@@ -108,16 +108,16 @@ fn damage(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
         }
     }
     if bool::arbitrary(u)? {
-        mend(disk, bool::arbitrary(u)?);
+        repair(disk, bool::arbitrary(u)?);
     }
     Ok(())
 }
 
 /// Repairs the checksums, and with `link` the chain, so that the damage looks like valid data.
-fn mend(disk: &mut Disk, link: bool) {
+fn repair(disk: &mut Disk, link: bool) {
     let mut segments = BTreeMap::new();
     for name in disk.names() {
-        if let Some(File::Segment(number)) = File::parse(name) {
+        if let Some(DataFile::Segment(number)) = DataFile::parse(name) {
             segments.insert(number, disk.read(name).unwrap_or_default().to_vec());
         }
     }
@@ -126,8 +126,8 @@ fn mend(disk: &mut Disk, link: bool) {
         if bytes.len() < crate::disk::HEADER {
             continue;
         }
-        mend_header(&mut bytes, number, link, &mut chain);
-        mend_records(&mut bytes, link, &mut chain);
-        disk.write(&File::Segment(number).name(), 0, &bytes);
+        repair_header(&mut bytes, number, link, &mut chain);
+        repair_records(&mut bytes, link, &mut chain);
+        disk.write(&DataFile::Segment(number).name(), 0, &bytes);
     }
 }

@@ -2,23 +2,23 @@
 //! messages, and requests. `dtask-fuzz-seeds` writes them into a corpus.
 
 use bytes::Bytes;
-use dtask_core::frame::{Assignment, Hello, LeaderFrame, Report, WorkerFrame};
+use dtask_core::frame::{Assignment, AttemptReport, Hello, LeaderFrame, WorkerFrame};
+use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{
     IndexKey, InstanceId, NodeId, RecordRef, RunNumber, Serial, SessionId, Slot, Token,
 };
 use dtask_core::limits;
-use dtask_core::log::File;
-use dtask_core::member::{FIRST, Levels};
-use dtask_core::pass::{Pass, Role};
+use dtask_core::log::DataFile;
+use dtask_core::member::{FeatureLevels, LEVEL_1};
 use dtask_core::rng::Rng;
 use dtask_core::spec::{
-    About, AttemptOutcome, Backoff, Details, DstFold, DstGap, Misfire, Overlap, Profile, Rate,
-    Recurrence, Retry, Rule, StopWhy,
+    AttemptOutcome, Backoff, DstFold, DstGap, Misfire, Overlap, Profile, Rate, Recurrence,
+    RecurrenceRule, RetryPolicy, ScheduleDetails, StopReason, TaskMetadata,
 };
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::{
-    Becomes, Changes, Close, Command, Create, Fire, NewLimits, Onward, Open, Passed, Rerun, Start,
-    State, Update,
+    Changes, Close, Command, Create, Fire, LimitsPatch, Open, Patch, Rerun, ResumePoint,
+    SkippedFires, Start, State, Update,
 };
 use dtask_core::time::Timestamp;
 use dtask_core::wire::peer::encode_envelope;
@@ -26,7 +26,7 @@ use dtask_core::wire::worker::{encode_leader_frame, encode_worker_frame};
 use dtask_proto::v1;
 use prost::Message as _;
 
-use crate::snapshot::walk;
+use crate::snapshot::encode_snapshot;
 use crate::{cluster, restart};
 
 /// A target's name and an input for it.
@@ -44,7 +44,7 @@ pub fn seeds() -> Vec<Seed> {
     seeds.extend(frames());
     seeds.extend(texts());
     seeds.extend(requests());
-    seeds.extend(chances());
+    seeds.extend(random_seeds());
     seeds
 }
 
@@ -52,7 +52,7 @@ fn profile() -> Profile {
     Profile {
         kind: "exec".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 3,
             backoff: Backoff::Exponential,
             backoff_base_ms: 1_000,
@@ -62,26 +62,26 @@ fn profile() -> Profile {
         run_timeout_ms: 86_400_000,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     }
 }
 
-fn recurring(rule: Rule) -> Start {
+fn recurring(rule: RecurrenceRule) -> Start {
     let recurrence = Recurrence {
         rule,
         misfire: Misfire::FireOnce,
         catch_up_ms: 86_400_000,
         overlap: Overlap::Skip,
-        details: Details::default(),
+        details: ScheduleDetails::default(),
     };
     let next = Some(Timestamp::from_seconds(1_020));
     Start::Recurring { recurrence: Box::new(recurrence), next }
 }
 
-fn cron() -> Rule {
+fn cron() -> RecurrenceRule {
     let (gap, fold) = (DstGap::Auto, DstFold::Auto);
-    Rule::Cron { expr: "30 2 * * 1-5".into(), zone: "Europe/Paris".into(), gap, fold }
+    RecurrenceRule::Cron { expr: "30 2 * * 1-5".into(), zone: "Europe/Paris".into(), gap, fold }
 }
 
 /// One command of each kind.
@@ -94,16 +94,17 @@ fn commands() -> Vec<Command<'static>> {
             payload: b"{\"a\":1}",
             profile: 0,
             priority: 5,
-            retry: false,
+            is_resend: false,
             start,
             open: Some(InstanceId(7)),
-            recalled: Vec::new(),
+            archived_upstreams: Vec::new(),
             trace: "",
         })
     };
-    let every = Rule::Every { period_ms: 60_000, start: Some(Timestamp::from_seconds(960)) };
+    let every =
+        RecurrenceRule::Every { period_ms: 60_000, start: Some(Timestamp::from_seconds(960)) };
     let schedule = RecordRef { slot: Slot(3), serial: Serial(4) };
-    let passed = Passed { due: Timestamp::from_seconds(1_020), also_missed: 1 };
+    let skipped = SkippedFires { due: Timestamp::from_seconds(1_020), also_missed: 1 };
     let update = Update {
         target: schedule,
         revision: 1,
@@ -112,10 +113,10 @@ fn commands() -> Vec<Command<'static>> {
         profile: 0,
         priority: 7,
         start: recurring(every.clone()),
-        passed: Some(passed),
+        skipped: Some(skipped),
     };
     let next = Some(Timestamp::from_seconds(1_080));
-    let onward = Some(Onward { revision: 2, next, passed });
+    let resume_point = Some(ResumePoint { revision: 2, next, skipped });
     vec![
         Command::RegisterInstance { instance: InstanceId(7), name: "w1", lease_ms: 15_000 },
         create("a", Start::Ready),
@@ -144,7 +145,7 @@ fn commands() -> Vec<Command<'static>> {
             skip: Some("misfire"),
             also_missed: 2,
             open: None,
-            again: false,
+            is_backfill: false,
         }),
         Command::HistoryStored { epoch: 1, through: 3 },
         Command::HistoryDropped { through: 1 },
@@ -153,45 +154,45 @@ fn commands() -> Vec<Command<'static>> {
         Command::Trigger { target, rerun: Rerun::default() },
         Command::Update(Box::new(update)),
         Command::Pause { target: schedule, note: "a release" },
-        Command::Resume { target: schedule, onward },
-        Command::Valve { queue: "default", pause: Some("a release") },
-        Command::Valve { queue: "default", pause: None },
+        Command::Resume { target: schedule, resume_point },
+        Command::SetQueuePause { queue: "default", pause: Some("a release") },
+        Command::SetQueuePause { queue: "default", pause: None },
         Command::SkipAhead,
         Command::Limit {
             queue: "default",
-            new: NewLimits {
-                concurrency: Becomes::Is(2),
-                rate: Becomes::Is(Rate { starts: 5, period_ms: 1_000 }),
-                per_key: Becomes::Lifted,
+            new: LimitsPatch {
+                concurrency: Patch::Set(2),
+                rate: Patch::Set(Rate { starts: 5, period_ms: 1_000 }),
+                per_key: Patch::Clear,
             },
         },
-        Command::Pass { name: "ci", pass: Some(Box::new(pass())) },
-        Command::Pass { name: "ci", pass: None },
+        Command::SetGrant { name: "ci", grant: Some(Box::new(pass())) },
+        Command::SetGrant { name: "ci", grant: None },
         Command::Delete { target, cancel: true },
         Command::RetireInstance { instance: InstanceId(7) },
         Command::SetAddresses {
             node: NodeId(1),
             grpc: "a:7100",
             http: "a:7180",
-            levels: Levels::OWN,
+            levels: FeatureLevels::SUPPORTED,
         },
     ]
 }
 
-fn pass() -> Pass {
-    Pass {
+fn pass() -> TokenGrant {
+    TokenGrant {
         hash: [7; 32],
         role: Role::Worker,
         kinds: vec!["resize".into()],
         queues: vec!["default".into()],
-        inside: false,
-        made_at: Timestamp::from_seconds(1_000),
-        until: Some(Timestamp::from_seconds(2_000)),
+        namespaced: false,
+        created_at: Timestamp::from_seconds(1_000),
+        expires_at: Some(Timestamp::from_seconds(2_000)),
     }
 }
 
 fn entry(commands: &[Command<'_>], second: i64) -> Bytes {
-    let mut builder = EntryBuilder::new(FIRST, Timestamp::from_seconds(second));
+    let mut builder = EntryBuilder::new(LEVEL_1, Timestamp::from_seconds(second));
     builder.intern(&profile());
     for command in commands {
         builder.push(command);
@@ -218,12 +219,12 @@ fn entries() -> Vec<Seed> {
 fn logs() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for rounds in [0, 1, 3, 12, 30] {
-        let disk = restart::lived(rounds);
+        let disk = restart::disk_after(rounds);
         let (mut bytes, mut snapshot, mut first) = (Vec::new(), 0, None);
         for name in disk.names() {
-            match File::parse(name) {
-                Some(File::Snapshot(index)) => snapshot = index as u8,
-                Some(File::Segment(number)) => {
+            match DataFile::parse(name) {
+                Some(DataFile::Snapshot(index)) => snapshot = index as u8,
+                Some(DataFile::Segment(number)) => {
                     first.get_or_insert(number as u8);
                     let content = disk.read(name).unwrap_or_default();
                     let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
@@ -233,7 +234,7 @@ fn logs() -> Vec<Seed> {
                     bytes.extend_from_slice(&(segment.len() as u16).to_le_bytes());
                     bytes.extend_from_slice(&segment);
                 }
-                Some(File::SegmentTemp(_) | File::SnapshotTemp(_)) | None => {}
+                Some(DataFile::SegmentTemp(_) | DataFile::SnapshotTemp(_)) | None => {}
             }
         }
         for mend in [1, 7] {
@@ -250,7 +251,7 @@ fn snapshots() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for (index, command) in (1..).zip(commands()) {
         let mut seed = vec![17];
-        seed.extend(walk(&mut state, 4_096));
+        seed.extend(encode_snapshot(&mut state, 4_096));
         seeds.push(("snapshot", seed));
         let mut changes = Changes::default();
         let entry = entry(&[command], 1_000 + index as i64);
@@ -271,7 +272,7 @@ fn frames() -> Vec<Seed> {
         draining: false,
         lease: limits::LEASE_TTL,
     };
-    let report = Report {
+    let report = AttemptReport {
         token: Token(4),
         outcome: AttemptOutcome::Failed,
         started_at: Some(Timestamp::from_seconds(1)),
@@ -311,7 +312,7 @@ fn frames() -> Vec<Seed> {
         saved: Bytes::new(),
         queue: "".into(),
         tags: Vec::new(),
-        trace: dtask_core::spec::Trace::default(),
+        trace: dtask_core::spec::TraceContext::default(),
     };
     let leader = [
         LeaderFrame::Welcome {
@@ -324,7 +325,7 @@ fn frames() -> Vec<Seed> {
         LeaderFrame::Refused { reason: "no".into() },
         LeaderFrame::Open(vec![assignment]),
         LeaderFrame::Renewed { seq: 2, extends: vec![Token(3)] },
-        LeaderFrame::Stop { token: Token(3), why: StopWhy::Cancelled },
+        LeaderFrame::Stop { token: Token(3), why: StopReason::Cancelled },
         LeaderFrame::Acknowledged(vec![(Token(3), Token(4))]),
         LeaderFrame::Follow { token: Token(3), offset: 0, attached: false },
         LeaderFrame::Unfollow { token: Token(3), attached: false },
@@ -422,7 +423,7 @@ fn requests() -> Vec<Seed> {
 }
 
 /// Random bytes, for the targets that generate their case from the input.
-fn chances() -> Vec<Seed> {
+fn random_seeds() -> Vec<Seed> {
     let targets = ["cron_oracle", "apply", "restart", "node_peer", "worker", "sessions", "world"];
     let mut seeds = Vec::new();
     for target in targets {

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::ask::{Mutation, Request};
-use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
+use dtask_core::api::{Mutation, Request};
+use dtask_core::frame::{AttemptReport, Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId, Ticket, Token};
 use dtask_core::limits;
 use dtask_core::node::{Input, Node};
-use dtask_core::spec::{AttemptOutcome, Draft};
-use dtask_core::state::Wish;
+use dtask_core::spec::{AttemptOutcome, TaskDraft};
+use dtask_core::state::RerunKind;
 use dtask_core::time::Timestamp;
 use dtask_core::wire::worker::{
     decode_leader_frame, decode_worker_frame, encode_leader_frame, encode_worker_frame,
@@ -20,7 +20,7 @@ use dtask_core::wire::worker::{
 use dtask_proto::v1;
 use prost::Message as _;
 
-use crate::host::{Host, Said, clock};
+use crate::host::{FuzzHost, TurnOutput, clock};
 
 /// The most steps that one input runs.
 const STEPS_MAX: usize = 120;
@@ -28,18 +28,18 @@ const STEPS_MAX: usize = 120;
 /// Starts a single-node cluster, then runs the steps that the input selects.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
-    let mut bench = Bench::new();
+    let mut harness = SessionHarness::new();
     for _ in 0..STEPS_MAX {
-        if u.is_empty() || bench.step(&mut u).is_err() {
+        if u.is_empty() || harness.step(&mut u).is_err() {
             break;
         }
     }
-    bench.settle();
-    bench.node().state().audit().expect("consistent whatever workers say");
+    harness.settle();
+    harness.node().state().check_consistency().expect("consistent whatever workers say");
 }
 
-struct Bench {
-    host: Host,
+struct SessionHarness {
+    host: FuzzHost,
     micros: u64,
     next: u64,
     /// The instance from each session's `Hello`.
@@ -48,18 +48,18 @@ struct Bench {
     given: BTreeMap<Token, InstanceId>,
 }
 
-impl Bench {
+impl SessionHarness {
     fn new() -> Self {
-        let mut host = Host::new(1, 1);
+        let mut host = FuzzHost::new(1, 1);
         host.start().expect("an empty disk");
-        let mut bench =
+        let mut harness =
             Self { host, micros: 0, next: 0, sessions: BTreeMap::new(), given: BTreeMap::new() };
         for _ in 0..60 {
-            bench.micros += 50_000;
-            bench.turn(vec![Input::Wake]);
-            bench.settle();
-            if bench.node().is_leading() {
-                return bench;
+            harness.micros += 50_000;
+            harness.turn(vec![Input::Wake]);
+            harness.settle();
+            if harness.node().is_leading() {
+                return harness;
             }
         }
         panic!("a node alone does not lead");
@@ -70,8 +70,8 @@ impl Bench {
     }
 
     fn turn(&mut self, inputs: Vec<Input>) {
-        let said = self.host.turn(clock(self.micros), inputs);
-        self.hear(said);
+        let output = self.host.turn(clock(self.micros), inputs);
+        self.check_output(output);
     }
 
     /// Completes all pending disk and database operations.
@@ -84,9 +84,9 @@ impl Bench {
         }
     }
 
-    fn hear(&mut self, said: Said) {
-        assert_eq!(said.halted, None);
-        for (session, frame) in said.frames {
+    fn check_output(&mut self, output: TurnOutput) {
+        assert_eq!(output.halted, None);
+        for (session, frame) in output.frames {
             let wire = encode_leader_frame(frame.clone());
             assert_eq!(decode_leader_frame(wire).as_ref(), Ok(&frame), "a worker reads it");
             if let LeaderFrame::Open(list) = frame {
@@ -100,7 +100,7 @@ impl Bench {
                 }
             }
         }
-        for session in said.closed {
+        for session in output.closed {
             self.sessions.remove(&session);
         }
     }
@@ -116,7 +116,7 @@ impl Bench {
             5 => {
                 let session = SessionId(u.int_in_range(1..=5)?);
                 self.sessions.remove(&session);
-                self.turn(vec![Input::WorkerGone { session }]);
+                self.turn(vec![Input::WorkerDisconnected { session }]);
             }
             6 => {
                 let id = format!("t{}", u.int_in_range(0..=8)?).into();
@@ -140,23 +140,26 @@ impl Bench {
                         attached: false,
                     },
                     3 => {
-                        let wish =
-                            if bool::arbitrary(u)? { Wish::RetryLatest } else { Wish::Trigger };
+                        let kind = if bool::arbitrary(u)? {
+                            RerunKind::RetryLatest
+                        } else {
+                            RerunKind::Trigger
+                        };
                         Request::Mutate(Mutation::Trigger {
                             id,
-                            wish,
-                            beside: false,
+                            kind,
+                            ignore_overlap: false,
                             payload: None,
                             request: None,
                             retry: false,
                             past: None,
                             stored_run: None,
-                            recalled: Vec::new(),
+                            upstreams: Vec::new(),
                         })
                     }
                     _ => Request::Workers,
                 };
-                self.turn(vec![Input::Ask { ticket, request, by: None }]);
+                self.turn(vec![Input::Request { ticket, request, by: None }]);
             }
             7 => {
                 let (epoch, through) = (u.int_in_range(0..=2)?, u.int_in_range(0..=40)?);
@@ -179,12 +182,12 @@ impl Bench {
                 self.turn(vec![Input::Worker { session, frame }]);
             }
         }
-        self.slots();
+        self.check_slots();
         Ok(())
     }
 
     /// Checks that no instance runs more attempts than any generated `Hello` has slots.
-    fn slots(&self) {
+    fn check_slots(&self) {
         let mut running: BTreeMap<InstanceId, u32> = BTreeMap::new();
         for open in self.node().state().open_attempts() {
             *running.entry(open.instance).or_default() += 1;
@@ -204,11 +207,18 @@ impl Bench {
         let kind = *u.choose(&["a", "a", "b"])?;
         let queue = *u.choose(&["", "", "q"])?;
         let max_retries = Some(u.int_in_range(0..=2)?);
-        let draft =
-            Draft { id: &id, kind, queue, payload, every_ms, max_retries, ..Draft::default() };
+        let draft = TaskDraft {
+            id: &id,
+            kind,
+            queue,
+            payload,
+            every_ms,
+            max_retries,
+            ..TaskDraft::default()
+        };
         let request = Request::Submit(vec![draft.check().expect("a valid task")]);
         let ticket = self.ticket();
-        self.turn(vec![Input::Ask { ticket, request, by: None }]);
+        self.turn(vec![Input::Request { ticket, request, by: None }]);
         Ok(())
     }
 
@@ -255,7 +265,7 @@ impl Bench {
         })
     }
 
-    fn report(&self, u: &mut Unstructured<'_>) -> Result<Report> {
+    fn report(&self, u: &mut Unstructured<'_>) -> Result<AttemptReport> {
         let outcomes = [
             AttemptOutcome::Succeeded,
             AttemptOutcome::Succeeded,
@@ -265,7 +275,7 @@ impl Bench {
             AttemptOutcome::Cancelled,
             AttemptOutcome::Interrupted,
         ];
-        Ok(Report {
+        Ok(AttemptReport {
             token: self.token(u)?,
             outcome: *u.choose(&outcomes)?,
             started_at: Some(Timestamp::from_micros(i64::arbitrary(u)?)),

@@ -6,10 +6,10 @@
 //! claim to detect. For those, the audit only has to report the problem.
 
 use dtask_core::id::{InstanceId, RecordRef, Serial, Slot, Token};
-use dtask_core::member::FIRST;
+use dtask_core::member::LEVEL_1;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::command::entry::EntryBuilder;
-use dtask_core::state::snapshot::{Loader, SnapshotError};
+use dtask_core::state::snapshot::{SnapshotError, SnapshotLoader};
 use dtask_core::state::{Changes, Close, Command, Open, Rerun, State};
 use dtask_core::time::Timestamp;
 
@@ -30,7 +30,7 @@ pub(crate) fn run(data: &[u8]) {
     let Some((&cut, stream)) = data.split_first() else { return };
     let piece = 1 + usize::from(cut) * 3;
     let loaded = meter::bounded(data.len() + SPARSE / FACTOR, FACTOR, || load(stream, piece));
-    let (state, mended) = match loaded {
+    let (state, repaired) = match loaded {
         Ok(state) => (state, false),
         Err(SnapshotError::Diverged { walked, .. }) => {
             let digest = digest_at(stream);
@@ -47,9 +47,9 @@ pub(crate) fn run(data: &[u8]) {
         }
         Err(_) => return,
     };
-    match state.audit() {
-        Ok(()) => go_on(state),
-        Err(what) => assert!(mended, "the stream's own digest fits, yet: {what}"),
+    match state.check_consistency() {
+        Ok(()) => check_usable(state),
+        Err(what) => assert!(repaired, "the stream's own digest fits, yet: {what}"),
     }
 }
 
@@ -61,7 +61,7 @@ fn digest_at(stream: &[u8]) -> usize {
 
 /// Loads a snapshot in chunks of `piece` bytes.
 pub(crate) fn load(stream: &[u8], piece: usize) -> Result<State, SnapshotError> {
-    let mut loader = Loader::new();
+    let mut loader = SnapshotLoader::new();
     for piece in stream.chunks(piece) {
         loader.push(piece)?;
     }
@@ -69,7 +69,7 @@ pub(crate) fn load(stream: &[u8], piece: usize) -> Result<State, SnapshotError> 
 }
 
 /// Encodes a complete snapshot of `state`, in steps of `step` bytes.
-pub(crate) fn walk(state: &mut State, step: usize) -> Vec<u8> {
+pub(crate) fn encode_snapshot(state: &mut State, step: usize) -> Vec<u8> {
     state.begin_snapshot();
     let mut stream = Vec::new();
     loop {
@@ -81,11 +81,11 @@ pub(crate) fn walk(state: &mut State, step: usize) -> Vec<u8> {
     }
 }
 
-fn go_on(mut state: State) {
-    let stream = walk(&mut state, 512);
+fn check_usable(mut state: State) {
+    let stream = encode_snapshot(&mut state, 512);
     let mut replica = load(&stream, 4_096).expect("it was just walked");
     assert_eq!(replica.digest(), state.digest());
-    let mut builder = EntryBuilder::new(FIRST, state.at().plus_micros(3_600_000_000));
+    let mut builder = EntryBuilder::new(LEVEL_1, state.at().plus_micros(3_600_000_000));
     for n in 0..3_u32 {
         let target = RecordRef { slot: Slot(n), serial: Serial(u64::from(n) + 1) };
         let instance = InstanceId(u64::from(n));
@@ -111,7 +111,7 @@ fn go_on(mut state: State) {
     for state in [&mut state, &mut replica] {
         let mut changes = Changes::default();
         state.apply(index, &entry, &mut changes).expect("the level is ours");
-        state.audit().expect("what was applied keeps it consistent");
+        state.check_consistency().expect("what was applied keeps it consistent");
     }
     assert_eq!(replica.digest(), state.digest());
 }

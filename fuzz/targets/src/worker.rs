@@ -11,10 +11,12 @@ use dtask_core::frame::{Assignment, LeaderFrame, Pipe, WorkerFrame};
 use dtask_core::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use dtask_core::limits;
 use dtask_core::machine::Driver;
-use dtask_core::spec::StopWhy;
+use dtask_core::spec::StopReason;
 use dtask_core::time::Timestamp;
 use dtask_core::wire::worker::{decode_leader_frame, encode_leader_frame};
-use dtask_core::worker::{ConnectionId, Effect, Ending, Input, Signal, Worker, WorkerConfig};
+use dtask_core::worker::{
+    ConnectionId, Effect, HandlerExit, HandlerSignal, Input, Worker, WorkerConfig,
+};
 use dtask_proto::v1;
 use prost::Message as _;
 
@@ -29,16 +31,16 @@ const STEPS_MAX: usize = 200;
 /// The input plays the leader, the network, the handlers and the clock.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
-    let mut life = Life::new();
-    life.feed(Input::Wake);
+    let mut harness = WorkerFuzzer::new();
+    harness.feed(Input::Wake);
     for _ in 0..STEPS_MAX {
-        if u.is_empty() || life.done || life.step(&mut u).is_err() {
+        if u.is_empty() || harness.done || harness.step(&mut u).is_err() {
             break;
         }
     }
 }
 
-struct Life {
+struct WorkerFuzzer {
     driver: Driver<Worker>,
     micros: u64,
     /// The latest requested connection, and whether it is established.
@@ -53,7 +55,7 @@ struct Life {
     done: bool,
 }
 
-impl Life {
+impl WorkerFuzzer {
     fn new() -> Self {
         let config = WorkerConfig {
             name: "w".into(),
@@ -64,7 +66,7 @@ impl Life {
             labels: vec![],
             servers: vec!["a:1".into(), "b:1".into()],
             lease: limits::LEASE_TTL_MIN,
-            heir: false,
+            failure_report: false,
         };
         Self {
             driver: Driver::new(Worker::new(config)),
@@ -109,7 +111,7 @@ impl Life {
                 assert_eq!(session.is_none(), matches!(frame, WorkerFrame::Hello(_)));
                 self.sent(&frame);
             }
-            Effect::Guard { until } => {
+            Effect::ArmWatchdog { until } => {
                 let now = clock(self.micros).mono;
                 assert!(until <= now + GUARD, "P7.4: longer than any lease");
                 self.guarded = true;
@@ -122,9 +124,9 @@ impl Life {
             }
             Effect::SignalHandler { token, signal } => {
                 let killed = self.running.get_mut(&token.0).expect("it signals what runs");
-                *killed |= signal == Signal::Kill;
+                *killed |= signal == HandlerSignal::Kill;
             }
-            Effect::Allow { .. } | Effect::Note(_) => {}
+            Effect::AllowOutput { .. } | Effect::Log(_) => {}
             Effect::Done(_) => {
                 assert!(self.running.is_empty(), "it leaves handlers behind");
                 self.done = true;
@@ -134,11 +136,11 @@ impl Life {
 
     fn sent(&mut self, frame: &WorkerFrame) {
         match frame {
-            WorkerFrame::Hello(hello) => self.names(&hello.tokens),
+            WorkerFrame::Hello(hello) => self.check_listed(&hello.tokens),
             WorkerFrame::Heartbeat { seq, tokens } => {
                 assert!(*seq > self.seq, "heartbeats are numbered upwards");
                 self.seq = *seq;
-                self.names(tokens);
+                self.check_listed(tokens);
             }
             WorkerFrame::Reports(list) => {
                 for report in list {
@@ -154,7 +156,7 @@ impl Life {
     }
 
     /// P7.2: checks that `tokens` lists every running handler.
-    fn names(&self, tokens: &[Token]) {
+    fn check_listed(&self, tokens: &[Token]) {
         for token in self.running.keys() {
             assert!(tokens.contains(&Token(*token)), "{token} runs and is not named");
         }
@@ -166,12 +168,12 @@ impl Life {
                 self.micros += u64::from(u16::arbitrary(u)?) * 100;
                 self.feed(Input::Wake);
             }
-            2 => self.punctual(),
+            2 => self.wake_on_time(),
             3 | 4 => {
-                if let Some((connection, stands)) = &mut self.connection
-                    && !*stands
+                if let Some((connection, connected)) = &mut self.connection
+                    && !*connected
                 {
-                    *stands = true;
+                    *connected = true;
                     let connection = *connection;
                     self.feed(Input::Connected { connection });
                 }
@@ -209,11 +211,11 @@ impl Life {
 
     /// Wakes the worker on time for a while, and checks that handlers are killed once their lease
     /// is over.
-    fn punctual(&mut self) {
+    fn wake_on_time(&mut self) {
         for _ in 0..400 {
             let before = self.micros;
-            let wish = self.driver.sleep(clock(self.micros)).unwrap_or(GUARD);
-            self.micros += (wish.as_micros() as u64).clamp(1, 500_000);
+            let sleep = self.driver.sleep(clock(self.micros)).unwrap_or(GUARD);
+            self.micros += (sleep.as_micros() as u64).clamp(1, 500_000);
             self.feed(Input::Wake);
             assert!(self.micros > before);
             if self.done {
@@ -237,12 +239,12 @@ impl Life {
             0 => Bytes::from(vec![0; limits::RESULT_BYTES_MAX + 1]),
             len => Bytes::from(vec![1; len.into()]),
         };
-        let ending = if bool::arbitrary(u)? {
-            Ending::success(output)
+        let exit = if bool::arbitrary(u)? {
+            HandlerExit::success(output)
         } else {
-            Ending::failure("e", bool::arbitrary(u)?)
+            HandlerExit::failure("e", bool::arbitrary(u)?)
         };
-        self.feed(Input::Ended { token: Token(token), ending });
+        self.feed(Input::Finished { token: Token(token), exit });
         Ok(())
     }
 
@@ -269,8 +271,11 @@ impl Life {
                 LeaderFrame::Renewed { seq, extends: self.tokens(u)? }
             }
             9 => {
-                let why =
-                    *u.choose(&[StopWhy::Cancelled, StopWhy::TimedOut, StopWhy::Terminated])?;
+                let why = *u.choose(&[
+                    StopReason::Cancelled,
+                    StopReason::TimedOut,
+                    StopReason::Terminated,
+                ])?;
                 LeaderFrame::Stop { token: token(u)?, why }
             }
             10 => {
@@ -330,7 +335,7 @@ impl Life {
                 saved: Bytes::new(),
                 queue: "".into(),
                 tags: Vec::new(),
-                trace: dtask_core::spec::Trace::default(),
+                trace: dtask_core::spec::TraceContext::default(),
             });
         }
         Ok(list)

@@ -2,7 +2,7 @@
 //! a seed, which reaches combinations that no profile draws. All of the simulator's checkers apply.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
-use dtask_sim::world::config::{Config, Profile};
+use dtask_sim::world::config::{Config, FaultProfile};
 use dtask_sim::world::{Sabotage, World};
 
 /// Runs the simulation that the input describes.
@@ -18,7 +18,7 @@ pub(crate) fn run(data: &[u8]) {
 
 fn config(u: &mut Unstructured<'_>) -> Result<Config> {
     let seed = u64::from(u16::arbitrary(u)?);
-    let profile = *u.choose(&Profile::HUNTING)?;
+    let profile = *u.choose(&FaultProfile::WITH_FAULTS)?;
     let mut config = Config::draw(seed, profile);
     config.nodes = *u.choose(&[1, 3, 3, 5])?;
     config.workers = u.int_in_range(0..=3)?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use dtask_core::rng::Rng;
-use dtask_fuzz::{TARGETS, Target};
+use dtask_fuzz::{FuzzTarget, TARGETS};
 
 /// The targets that exist only with the feature `edges`.
 const EDGES: [&str; 3] = ["config", "json", "requests"];
@@ -41,7 +41,7 @@ fn every_committed_input_passes() {
     });
 }
 
-fn replay(target: &Target) {
+fn replay(target: &FuzzTarget) {
     let begun = Instant::now();
     let corpus = files(&fuzz().join("corpus").join(target.name));
     assert!(!corpus.is_empty(), "{} has no corpus", target.name);

@@ -74,14 +74,14 @@ pub fn serialize<S: Serializer>(millis: &i64, out: S) -> Result<S::Ok, S::Error>
 ///
 /// Fails if the value is not a duration string.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
-    let Text(text) = Text::deserialize(from)?;
+    let DurationText(text) = DurationText::deserialize(from)?;
     parse(&text).map_err(de::Error::custom)
 }
 
 /// A duration string. Deserializing another JSON type gives an error with an example.
-struct Text(String);
+struct DurationText(String);
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for DurationText {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         super::read_text(from, "a duration with its unit, such as \"30s\"").map(Self)
     }
@@ -89,7 +89,7 @@ impl<'de> Deserialize<'de> for Text {
 
 /// The mapping of a duration that may be null.
 pub mod optional {
-    use super::{Deserialize, Deserializer, Serializer, Text, de};
+    use super::{Deserialize, Deserializer, DurationText, Serializer, de};
 
     /// Serializes a duration, or null.
     ///
@@ -109,8 +109,8 @@ pub mod optional {
     ///
     /// Fails on any other value.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
-        let text = Option::<Text>::deserialize(from)?;
-        text.map(|Text(text)| super::parse(&text).map_err(de::Error::custom)).transpose()
+        let text = Option::<DurationText>::deserialize(from)?;
+        text.map(|DurationText(text)| super::parse(&text).map_err(de::Error::custom)).transpose()
     }
 }
 

@@ -17,14 +17,14 @@ pub fn format(micros: i64) -> String {
 ///
 /// Returns a message for the user if the text is invalid or out of range.
 pub fn parse(text: &str) -> Result<i64, String> {
-    let moment: jiff::Timestamp = text.parse().map_err(|_| match is_too_late(text) {
+    let time: jiff::Timestamp = text.parse().map_err(|_| match is_too_late(text) {
         true => format!("`{text}` is out of range; use a year from 1 to 9998"),
         false => format!(
             "`{text}` is not an RFC 3339 time with a UTC offset, such as 2026-01-05T09:00:00Z or \
              2026-01-05T09:00:00+01:00"
         ),
     })?;
-    Ok(moment.as_microsecond())
+    Ok(time.as_microsecond())
 }
 
 /// Whether unparsable text starts with a year after 9998.
@@ -49,7 +49,7 @@ pub fn serialize<S: Serializer>(micros: &i64, out: S) -> Result<S::Ok, S::Error>
 ///
 /// Fails if the value is not an RFC 3339 string with an offset.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
-    let Text(text) = Text::deserialize(from)?;
+    let TimestampText(text) = TimestampText::deserialize(from)?;
     parse(&text).map_err(de::Error::custom)
 }
 
@@ -60,20 +60,23 @@ pub const NAME: &str = "dtask.v1.Moment";
 const EXPECTED: &str = "a time, such as \"2026-01-05T09:00:00Z\"";
 
 /// A timestamp string, deserialized as a newtype called [`NAME`].
-struct Text(String);
+struct TimestampText(String);
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for TimestampText {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Inside;
         impl<'de> de::Visitor<'de> for Inside {
-            type Value = Text;
+            type Value = TimestampText;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(EXPECTED)
             }
 
-            fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Text, D::Error> {
-                super::read_text(from, EXPECTED).map(Text)
+            fn visit_newtype_struct<D: Deserializer<'de>>(
+                self,
+                from: D,
+            ) -> Result<TimestampText, D::Error> {
+                super::read_text(from, EXPECTED).map(TimestampText)
             }
         }
         from.deserialize_newtype_struct(NAME, Inside)
@@ -82,7 +85,7 @@ impl<'de> Deserialize<'de> for Text {
 
 /// The mapping of a timestamp that may be null.
 pub mod optional {
-    use super::{Deserialize, Deserializer, Serializer, Text, de};
+    use super::{Deserialize, Deserializer, Serializer, TimestampText, de};
 
     /// Serializes a timestamp, or null.
     ///
@@ -102,8 +105,8 @@ pub mod optional {
     ///
     /// Fails on any other value.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
-        let text = Option::<Text>::deserialize(from)?;
-        text.map(|Text(text)| super::parse(&text).map_err(de::Error::custom)).transpose()
+        let text = Option::<TimestampText>::deserialize(from)?;
+        text.map(|TimestampText(text)| super::parse(&text).map_err(de::Error::custom)).transpose()
     }
 }
 
@@ -123,11 +126,12 @@ mod tests {
     #[test]
     fn year_out_of_range_has_its_own_error() {
         for text in ["9999-12-31T23:59:59Z", "10000-01-01T00:00:00Z", "+12026-01-05T09:00:00Z"] {
-            let told = parse(text).expect_err(text);
-            assert!(told.contains("use a year from 1 to 9998"), "{told}");
+            let message = parse(text).expect_err(text);
+            assert!(message.contains("use a year from 1 to 9998"), "{message}");
         }
         assert!(
-            parse("2026-13-01T00:00:00Z").is_err_and(|told| told.contains("not an RFC 3339 time"))
+            parse("2026-13-01T00:00:00Z")
+                .is_err_and(|message| message.contains("not an RFC 3339 time"))
         );
     }
 }

@@ -48,11 +48,11 @@ impl<'de, T: Part + Deserialize<'de>> de::Visitor<'de> for Counted<T> {
         while let Some(next) = from.next_element::<T>()? {
             parts += next.parts();
             if parts > PARTS_MAX {
-                let said = format!(
+                let message = format!(
                     "the request has more than {PARTS_MAX} tasks and steps in total; split it into \
                      smaller requests"
                 );
-                return Err(de::Error::custom(said));
+                return Err(de::Error::custom(message));
             }
             list.push(next);
         }

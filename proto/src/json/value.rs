@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 const BASE64: &str = "base64";
 /// The maximum nesting depth of embedded JSON. Many parsers allow 128 levels, including the
 /// response around the payload, and others overflow their stack.
-const LEVELS_MAX: usize = 100;
+const DEPTH_MAX: usize = 100;
 
 /// Serializes a payload. It works only with serde_json.
 ///
@@ -25,7 +25,7 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error
     }
     match serde_json::from_slice::<&RawValue>(bytes) {
         // An object that looks like the base64 wrapper is wrapped too, so that it round-trips.
-        Ok(raw) if escaped(raw.get()).is_none() && levels(raw.get()) <= LEVELS_MAX => {
+        Ok(raw) if escaped(raw.get()).is_none() && nesting_depth(raw.get()) <= DEPTH_MAX => {
             raw.serialize(out)
         }
         Ok(_) | Err(_) => {
@@ -54,7 +54,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error
 }
 
 /// The maximum nesting depth of arrays and objects in a JSON text.
-fn levels(json: &str) -> usize {
+fn nesting_depth(json: &str) -> usize {
     let (mut level, mut deepest) = (0_usize, 0);
     let (mut quoted, mut escaped) = (false, false);
     for byte in json.bytes() {

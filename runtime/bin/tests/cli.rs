@@ -5,9 +5,9 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-fn dtask(folder: &Path, words: &[&str]) -> Command {
+fn dtask(folder: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dtask"));
-    command.current_dir(folder).args(words);
+    command.current_dir(folder).args(args);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("DTASK_") {
             command.env_remove(name);
@@ -16,155 +16,163 @@ fn dtask(folder: &Path, words: &[&str]) -> Command {
     command
 }
 
-fn folder() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
 }
 
-fn run(words: &[&str]) -> Output {
-    dtask(folder().path(), words).output().expect("the binary runs")
+fn run(args: &[&str]) -> Output {
+    dtask(temp_dir().path(), args).output().expect("the binary runs")
 }
 
 /// Runs `dtask` and asserts that it exits with `code` and prints an error that contains `texts`.
 #[track_caller]
-fn refused(words: &[&str], code: i32, texts: &[&str]) {
-    let output = run(words);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{words:?}: {said}");
-    assert!(said.starts_with("error: "), "{words:?}: {said}");
-    assert!(!said.contains("panicked"), "{words:?}: {said}");
+fn assert_fails(args: &[&str], code: i32, texts: &[&str]) {
+    let output = run(args);
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{args:?}: {printed}");
+    assert!(printed.starts_with("error: "), "{args:?}: {printed}");
+    assert!(!printed.contains("panicked"), "{args:?}: {printed}");
     for text in texts {
-        assert!(said.contains(text), "{words:?} does not say {text:?}: {said}");
+        assert!(printed.contains(text), "{args:?} does not say {text:?}: {printed}");
     }
 }
 
 #[track_caller]
-fn prints(words: &[&str], expected: &str) {
-    let output = run(words);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{words:?}: {said}");
-    assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{words:?}");
+fn assert_prints(args: &[&str], expected: &str) {
+    let output = run(args);
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{args:?}: {printed}");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{args:?}");
 }
 
 #[test]
 fn invalid_cron_field_is_underlined() {
     let output = run(&["cron", "next", "0 25 * * *"]);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(2));
-    let lines: Vec<_> = said.lines().collect();
-    assert!(lines[0].starts_with("error: cron_expr: ") && lines[0].contains("hour"), "{said}");
-    assert_eq!(&lines[1..3], ["  0 25 * * *", "    ^^"], "{said}");
-    refused(&["submit", "--cron", "0 25 * * *", "x"], 2, &["hour", "hint: "]);
-    refused(&["cron", "explain", "0 0 30 2 *"], 2, &["cron_expr"]);
+    let lines: Vec<_> = printed.lines().collect();
+    assert!(lines[0].starts_with("error: cron_expr: ") && lines[0].contains("hour"), "{printed}");
+    assert_eq!(&lines[1..3], ["  0 25 * * *", "    ^^"], "{printed}");
+    assert_fails(&["submit", "--cron", "0 25 * * *", "x"], 2, &["hour", "hint: "]);
+    assert_fails(&["cron", "explain", "0 0 30 2 *"], 2, &["cron_expr"]);
 }
 
 #[test]
 fn invalid_input_fails_before_any_request() {
     let zone = ["submit", "--cron", "0 9 * * *", "--timezone", "Europe/Pariss", "x"];
-    refused(&zone, 2, &["timezone", "did you mean Europe/Paris?"]);
-    refused(&["submit", "--priority", "12", "x"], 2, &["priority", "12", "9"]);
-    refused(&["submit", "--priority", "high", "x"], 2, &["priority", "high"]);
-    refused(&["submit", "--id", "no spaces", "x"], 2, &["id: "]);
-    refused(&["submit", "--at", "2030-01-01T00:00:00", "x"], 2, &["at", "time zone"]);
-    refused(&["submit", "--every", "5", "x"], 2, &["every", "unit"]);
-    refused(
+    assert_fails(&zone, 2, &["timezone", "did you mean Europe/Paris?"]);
+    assert_fails(&["submit", "--priority", "12", "x"], 2, &["priority", "12", "9"]);
+    assert_fails(&["submit", "--priority", "high", "x"], 2, &["priority", "high"]);
+    assert_fails(&["submit", "--id", "no spaces", "x"], 2, &["id: "]);
+    assert_fails(&["submit", "--at", "2030-01-01T00:00:00", "x"], 2, &["at", "time zone"]);
+    assert_fails(&["submit", "--every", "5", "x"], 2, &["every", "unit"]);
+    assert_fails(
         &["submit", "--overlap", "never", "--every", "5s", "x"],
         2,
         &["overlap", "allow, skip"],
     );
-    refused(&["submit", "--payload", "@/no/such/file", "x"], 2, &["/no/such/file"]);
-    refused(&["submit", "--env", "A", "--", "true"], 2, &["--env", "NAME=VALUE"]);
-    refused(&["task", "list", "--status", "done"], 2, &["status", "`done`", "succeeded"]);
+    assert_fails(&["submit", "--payload", "@/no/such/file", "x"], 2, &["/no/such/file"]);
+    assert_fails(&["submit", "--env", "A", "--", "true"], 2, &["--env", "NAME=VALUE"]);
+    assert_fails(&["task", "list", "--status", "done"], 2, &["status", "`done`", "succeeded"]);
 }
 
 #[test]
 fn usage_error_has_a_hint() {
-    refused(&["submit", "--prority", "3", "x"], 2, &["--prority", "hint: ", "--priority"]);
-    refused(&["submit"], 2, &["dtask submit --help"]);
-    refused(&["sbmit"], 2, &["sbmit", "submit"]);
-    refused(&[], 2, &["hint: "]);
-    refused(&["serve", "--data", "d"], 2, &["--id", "--peer"]);
-    refused(&["submit", "--at", "x", "--cron", "y", "z"], 2, &["--at", "--cron"]);
+    assert_fails(&["submit", "--prority", "3", "x"], 2, &["--prority", "hint: ", "--priority"]);
+    assert_fails(&["submit"], 2, &["dtask submit --help"]);
+    assert_fails(&["sbmit"], 2, &["sbmit", "submit"]);
+    assert_fails(&[], 2, &["hint: "]);
+    assert_fails(&["serve", "--data", "d"], 2, &["--id", "--peer"]);
+    assert_fails(&["submit", "--at", "x", "--cron", "y", "z"], 2, &["--at", "--cron"]);
     let submit = ["submit", "--wait", "--every", "5s", "x"];
-    refused(&submit, 2, &["--wait", "dtask task wait"]);
+    assert_fails(&submit, 2, &["--wait", "dtask task wait"]);
 }
 
 #[test]
 fn update_validates_options_like_submit() {
-    refused(&["task", "update"], 2, &["<ID>", "dtask task update --help"]);
-    refused(&["task", "update", "a", "--id", "b"], 2, &["--id"]);
-    refused(&["task", "update", "a", "--at", "x", "--cron", "y"], 2, &["--at", "--cron"]);
-    refused(&["task", "update", "a", "--env", "A=b"], 2, &["COMMAND"]);
+    assert_fails(&["task", "update"], 2, &["<ID>", "dtask task update --help"]);
+    assert_fails(&["task", "update", "a", "--id", "b"], 2, &["--id"]);
+    assert_fails(&["task", "update", "a", "--at", "x", "--cron", "y"], 2, &["--at", "--cron"]);
+    assert_fails(&["task", "update", "a", "--env", "A=b"], 2, &["COMMAND"]);
 }
 
 #[test]
 fn command_without_dashes_gets_a_corrected_example() {
-    refused(&["submit", "ls", "-l"], 2, &["dtask submit -- ls -l"]);
-    let words = ["submit", "--id", "a", "echo", "it's late"];
-    refused(&words, 2, &[r"dtask submit --id a -- echo 'it'\''s late'"]);
-    refused(&["submit", "--wait", "echo", "hi"], 2, &["put the command after --"]);
-    refused(&["run", "date"], 2, &["dtask run -- date"]);
-    refused(&["submit", "--type", "resize"], 2, &["dtask submit TYPE"]);
+    assert_fails(&["submit", "ls", "-l"], 2, &["dtask submit -- ls -l"]);
+    let args = ["submit", "--id", "a", "echo", "it's late"];
+    assert_fails(&args, 2, &[r"dtask submit --id a -- echo 'it'\''s late'"]);
+    assert_fails(&["submit", "--wait", "echo", "hi"], 2, &["put the command after --"]);
+    assert_fails(&["run", "date"], 2, &["dtask run -- date"]);
+    assert_fails(&["submit", "--type", "resize"], 2, &["dtask submit TYPE"]);
 }
 
 #[test]
 fn out_of_range_values_are_reported() {
     for option in ["--in", "--catch-up", "--timeout", "--backoff-base"] {
         let told = format!("{option}: -5s is negative");
-        refused(&["submit", option, "-5s", "x"], 2, &[&told, "zero or more"]);
+        assert_fails(&["submit", option, "-5s", "x"], 2, &[&told, "zero or more"]);
     }
-    refused(&["submit", "--in=-5s", "x"], 2, &["in: ", "is negative", "zero or more"]);
-    refused(&["task", "list", "--page-size", "-1"], 2, &["--page-size: -1 is negative"]);
-    refused(&["submit", "--max-retries", "-1", "x"], 2, &["max_retries", "0 to 10000"]);
-    refused(&["submit", "--no-retry-exit", "-9,300", "x"], 2, &["300 is not a valid exit code"]);
+    assert_fails(&["submit", "--in=-5s", "x"], 2, &["in: ", "is negative", "zero or more"]);
+    assert_fails(&["task", "list", "--page-size", "-1"], 2, &["--page-size: -1 is negative"]);
+    assert_fails(&["submit", "--max-retries", "-1", "x"], 2, &["max_retries", "0 to 10000"]);
+    assert_fails(
+        &["submit", "--no-retry-exit", "-9,300", "x"],
+        2,
+        &["300 is not a valid exit code"],
+    );
     let late = ["submit", "--at", "9999-12-31T23:59:59Z", "x"];
-    refused(&late, 2, &["at: ", "outside the supported date range", "a year from 1 to 9998"]);
+    assert_fails(&late, 2, &["at: ", "outside the supported date range", "a year from 1 to 9998"]);
 }
 
 #[test]
 fn malformed_address_error_shows_the_expected_form() {
     let right = "HOST:PORT, such as 127.0.0.1:21100";
-    refused(&["task", "list", "--server", "21100"], 2, &["--server", right]);
-    refused(&["submit", "x", "--server", "http://127.0.0.1:21100"], 2, &["--server", right]);
-    refused(&["work", "--allow-exec", "--server", ""], 2, &["--server", "127.0.0.1:7100"]);
+    assert_fails(&["task", "list", "--server", "21100"], 2, &["--server", right]);
+    assert_fails(&["submit", "x", "--server", "http://127.0.0.1:21100"], 2, &["--server", right]);
+    assert_fails(&["work", "--allow-exec", "--server", ""], 2, &["--server", "127.0.0.1:7100"]);
 }
 
 #[test]
 fn new_node_rejects_history_file_that_is_not_sqlite() {
-    let folder = folder();
+    let folder = temp_dir();
     std::fs::write(folder.path().join("notes.txt"), "buy milk").expect("it writes");
-    let words = ["serve", "--id", "1", "--data", "d", "--peer", "1=127.0.0.1:1"];
-    let output = dtask(folder.path(), &words)
+    let args = ["serve", "--id", "1", "--data", "d", "--peer", "1=127.0.0.1:1"];
+    let output = dtask(folder.path(), &args)
         .args(["--grpc", "127.0.0.1:0", "--http", "127.0.0.1:0", "--history", "sqlite:notes.txt"])
         .output()
         .expect("the binary runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("error: --history: notes.txt: not an SQLite database"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(2), "{printed}");
+    assert!(printed.contains("error: --history: notes.txt: not an SQLite database"), "{printed}");
 }
 
 #[test]
 fn run_refuses_schedules_and_points_to_submit() {
-    refused(&["run", "--cron", "* * * * *", "--", "true"], 2, &["--cron", "dtask submit --cron"]);
-    refused(&["run", "--in", "5s", "--", "true"], 2, &["dtask submit --in"]);
+    assert_fails(
+        &["run", "--cron", "* * * * *", "--", "true"],
+        2,
+        &["--cron", "dtask submit --cron"],
+    );
+    assert_fails(&["run", "--in", "5s", "--", "true"], 2, &["dtask submit --in"]);
 }
 
 #[test]
 fn an_unreachable_cluster_has_its_own_exit_code() {
     let here = "127.0.0.1:1";
-    refused(&["submit", "--server", here, "x"], 5, &[here, "nothing was changed", "hint: "]);
-    refused(&["task", "get", "a", "--server", here], 5, &[here]);
-    refused(&["cluster", "status", "--server", here], 5, &[here]);
-    refused(&["queue", "pause", "mail", "--server", here], 5, &[here]);
+    assert_fails(&["submit", "--server", here, "x"], 5, &[here, "nothing was changed", "hint: "]);
+    assert_fails(&["task", "get", "a", "--server", here], 5, &[here]);
+    assert_fails(&["cluster", "status", "--server", here], 5, &[here]);
+    assert_fails(&["queue", "pause", "mail", "--server", here], 5, &[here]);
     // `dtask run` reserves the lower exit codes for the command.
-    refused(&["run", "--server", here, "--", "true"], 125, &[here]);
+    assert_fails(&["run", "--server", here, "--", "true"], 125, &[here]);
 }
 
 #[test]
 fn non_loopback_address_needs_insecure() {
     let serve = |grpc| ["serve", "--id", "1", "--data", "d", "--peer", "1=h:1", "--grpc", grpc];
-    refused(&serve("0.0.0.0:7100"), 2, &["--grpc", "0.0.0.0:7100", "--insecure"]);
-    refused(&serve("localhost"), 2, &["--grpc", "HOST:PORT"]);
-    refused(&["dev", "--http", "192.168.1.1:80"], 2, &["--http", "--insecure"]);
+    assert_fails(&serve("0.0.0.0:7100"), 2, &["--grpc", "0.0.0.0:7100", "--insecure"]);
+    assert_fails(&serve("localhost"), 2, &["--grpc", "HOST:PORT"]);
+    assert_fails(&["dev", "--http", "192.168.1.1:80"], 2, &["--http", "--insecure"]);
 }
 
 #[test]
@@ -173,11 +181,11 @@ fn cron_works_offline() {
         ["cron", "next", "30 2 * * *", "--timezone", zone, "--after", after, "--count", "2"]
     };
     // 02:30 does not exist on the 29th: it fires at the first instant after the gap.
-    prints(
+    assert_prints(
         &next("Europe/Paris", "2026-03-28T12:00:00Z"),
         "2026-03-29T03:00:00+02:00\n2026-03-30T02:30:00+02:00\n",
     );
-    prints(
+    assert_prints(
         &next("UTC", "2026-01-05T00:00:00Z"),
         "2026-01-05T02:30:00+00:00\n2026-01-06T02:30:00+00:00\n",
     );
@@ -188,41 +196,41 @@ fn cron_works_offline() {
 
 #[test]
 fn help_and_version_exit_successfully() {
-    for words in [&["--help"][..], &["submit", "--help"], &["task", "logs", "--help"]] {
-        let output = run(words);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success() && said.contains("Example"), "{words:?}: {said}");
+    for args in [&["--help"][..], &["submit", "--help"], &["task", "logs", "--help"]] {
+        let output = run(args);
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(output.status.success() && printed.contains("Example"), "{args:?}: {printed}");
     }
-    prints(&["-V"], &format!("dtask {}\n", env!("CARGO_PKG_VERSION")));
+    assert_prints(&["-V"], &format!("dtask {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
 fn closed_stdout_exits_quietly() {
-    let words = ["cron", "next", "* * * * * *", "--count", "10000"];
-    let mut child = dtask(folder().path(), &words)
+    let args = ["cron", "next", "* * * * * *", "--count", "10000"];
+    let mut child = dtask(temp_dir().path(), &args)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .expect("the binary runs");
     drop(child.stdout.take());
-    let mut said = String::new();
-    child.stderr.take().expect("piped").read_to_string(&mut said).expect("text");
-    assert!(child.wait().expect("it ends").success(), "{said}");
-    assert_eq!(said, "");
+    let mut printed = String::new();
+    child.stderr.take().expect("piped").read_to_string(&mut printed).expect("text");
+    assert!(child.wait().expect("it ends").success(), "{printed}");
+    assert_eq!(printed, "");
 }
 
 #[test]
 fn flag_beats_environment_beats_file_beats_default() {
-    let folder = folder();
+    let folder = temp_dir();
     let file =
         "server = [\"a:1\", \"b:1\"]\n[work]\nslots = 4\nallow_exec = true\nqueue = \"mail\"\n";
     std::fs::write(folder.path().join("dtask.toml"), file).expect("the file is written");
-    let print = |environment: &[(&str, &str)], words: &[&str]| {
+    let print = |environment: &[(&str, &str)], args: &[&str]| {
         let mut command = dtask(folder.path(), &["config", "print", "-o", "json"]);
-        let output = command.args(words).envs(environment.iter().copied()).output();
+        let output = command.args(args).envs(environment.iter().copied()).output();
         let output = output.expect("the binary runs");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{printed}");
         let settings: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
         move |section: &str, key: &str| {
             let list = settings.as_array().expect("a list");
@@ -250,48 +258,48 @@ fn flag_beats_environment_beats_file_beats_default() {
 
 #[test]
 fn config_error_names_its_line() {
-    let folder = folder();
+    let folder = temp_dir();
     let path = folder.path().join("other.toml");
-    let words = ["--config", path.to_str().expect("UTF-8"), "config", "print"];
-    let said = |text: &str| {
+    let args = ["--config", path.to_str().expect("UTF-8"), "config", "print"];
+    let printed = |text: &str| {
         std::fs::write(&path, text).expect("the file is written");
-        let output = dtask(folder.path(), &words).output().expect("the binary runs");
+        let output = dtask(folder.path(), &args).output().expect("the binary runs");
         assert_eq!(output.status.code(), Some(2), "{text}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
-    let unknown = said("[work]\nslot = 4\n");
+    let unknown = printed("[work]\nslot = 4\n");
     assert!(unknown.contains("other.toml:2: unknown key `slot` in [work]"), "{unknown}");
     assert!(unknown.contains("did you mean `slots`?"), "{unknown}");
-    assert!(said("[wrok]\nslots = 4\n").contains("did you mean `work`?"));
-    assert!(said("\n\nslots =\n").contains("other.toml:3: "));
-    assert!(said("server = 1.5\n").contains("`server` cannot be a float"));
+    assert!(printed("[wrok]\nslots = 4\n").contains("did you mean `work`?"));
+    assert!(printed("\n\nslots =\n").contains("other.toml:3: "));
+    assert!(printed("server = 1.5\n").contains("`server` cannot be a float"));
 }
 
 #[test]
 fn invalid_config_value_names_the_file() {
-    let folder = folder();
+    let folder = temp_dir();
     std::fs::write(folder.path().join("dtask.toml"), "\noutput = \"xml\"\n").expect("written");
     let output = dtask(folder.path(), &["cron", "explain", "@daily"]).output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("xml") && said.contains("dtask.toml:2"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(2), "{printed}");
+    assert!(printed.contains("xml") && printed.contains("dtask.toml:2"), "{printed}");
 }
 
 #[test]
 fn worker_rejects_invalid_options() {
-    refused(&["work"], 2, &["--handler TYPE=COMMAND", "--allow-exec"]);
-    refused(&["work", "--handler", "resize"], 2, &["--handler", "resize", "TYPE=COMMAND"]);
-    refused(&["work", "--allow-exec", "--label", "x"], 2, &["--label", "K=V"]);
-    refused(&["work", "--allow-exec", "--slots", "0"], 2, &["--slots"]);
+    assert_fails(&["work"], 2, &["--handler TYPE=COMMAND", "--allow-exec"]);
+    assert_fails(&["work", "--handler", "resize"], 2, &["--handler", "resize", "TYPE=COMMAND"]);
+    assert_fails(&["work", "--allow-exec", "--label", "x"], 2, &["--label", "K=V"]);
+    assert_fails(&["work", "--allow-exec", "--slots", "0"], 2, &["--slots"]);
     let labels = (0..65).map(|n| format!("k{n}=v")).collect::<Vec<_>>().join(",");
-    refused(&["work", "--allow-exec", "--label", &labels], 2, &["65 labels", "64"]);
-    refused(&["work", "--allow-exec", "--drain-timeout", "5"], 2, &["drain_timeout"]);
-    refused(&["work", "--allow-exec", "--log", "=="], 2, &["--log"]);
+    assert_fails(&["work", "--allow-exec", "--label", &labels], 2, &["65 labels", "64"]);
+    assert_fails(&["work", "--allow-exec", "--drain-timeout", "5"], 2, &["drain_timeout"]);
+    assert_fails(&["work", "--allow-exec", "--log", "=="], 2, &["--log"]);
 }
 
 #[test]
 fn worker_without_cluster_stops_on_sigterm() {
-    let mut child = dtask(folder().path(), &["work", "--allow-exec", "--server", "127.0.0.1:1"])
+    let mut child = dtask(temp_dir().path(), &["work", "--allow-exec", "--server", "127.0.0.1:1"])
         .stderr(Stdio::null())
         .spawn()
         .expect("the binary runs");
@@ -312,17 +320,21 @@ fn worker_without_cluster_stops_on_sigterm() {
 
 #[test]
 fn submit_rejects_tasks_that_could_never_run() {
-    refused(&["submit", "--env", "A=b", "resize"], 2, &["--env", "resize", "--"]);
-    refused(&["submit", "--cwd", "/tmp", "resize"], 2, &["--cwd"]);
-    refused(&["submit", "exec", "--payload", r#"{"argv":"ls -l"}"#], 2, &["payload", "argv"]);
-    refused(&["submit", "exec"], 2, &["payload", "argv"]);
+    assert_fails(&["submit", "--env", "A=b", "resize"], 2, &["--env", "resize", "--"]);
+    assert_fails(&["submit", "--cwd", "/tmp", "resize"], 2, &["--cwd"]);
+    assert_fails(&["submit", "exec", "--payload", r#"{"argv":"ls -l"}"#], 2, &["payload", "argv"]);
+    assert_fails(&["submit", "exec"], 2, &["payload", "argv"]);
 }
 
 #[test]
 fn mistakes_with_secrets_and_retention_name_the_right_form() {
-    refused(&["submit", "--secret-env", "db-password", "--", "true"], 2, &["PASSWORD=db-password"]);
-    refused(&["submit", "--retain", "never", "--", "true"], 2, &["forever"]);
-    refused(&["submit", "--notify", "slack-ops", "--", "true"], 2, &["secret:NAME", "none"]);
+    assert_fails(
+        &["submit", "--secret-env", "db-password", "--", "true"],
+        2,
+        &["PASSWORD=db-password"],
+    );
+    assert_fails(&["submit", "--retain", "never", "--", "true"], 2, &["forever"]);
+    assert_fails(&["submit", "--notify", "slack-ops", "--", "true"], 2, &["secret:NAME", "none"]);
 }
 
 /// Otherwise, a renamed option would be noticed only when a service fails to start.
@@ -342,7 +354,7 @@ fn packaged_units_and_their_configuration_files_are_valid() {
         }
         let (_, file) = start.split_once("--config /etc/dtask/").expect("a configuration file");
         let file = format!("{packaging}/config/{file}");
-        let output = dtask(folder().path(), &["config", "print", "--config", &file])
+        let output = dtask(temp_dir().path(), &["config", "print", "--config", &file])
             .output()
             .expect("the binary runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -354,16 +366,16 @@ fn packaged_units_and_their_configuration_files_are_valid() {
 
 #[test]
 fn apply_validates_files_before_any_request() {
-    let folder = folder();
+    let folder = temp_dir();
     let file = |name: &str, text: &str| {
         std::fs::write(folder.path().join(name), text).expect("it is written");
     };
-    let apply = |words: &[&str], code: i32, texts: &[&str]| {
-        let words = [&["apply", "--server", "127.0.0.1:1", "-f"], words].concat();
-        let output = dtask(folder.path(), &words).output().expect("the binary runs");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{words:?}: {said}");
-        assert!(texts.iter().all(|text| said.contains(text)), "{words:?}: {said}");
+    let apply = |args: &[&str], code: i32, texts: &[&str]| {
+        let args = [&["apply", "--server", "127.0.0.1:1", "-f"], args].concat();
+        let output = dtask(folder.path(), &args).output().expect("the binary runs");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {printed}");
+        assert!(texts.iter().all(|text| printed.contains(text)), "{args:?}: {printed}");
     };
     file("good.yaml", "id: a\ntype: x\n");
     file("bad.yaml", "id: b\ntype: x\ntimeout: 30\n");
@@ -372,32 +384,33 @@ fn apply_validates_files_before_any_request() {
     apply(&["."], 2, &["good.yaml:1: ", "already used by the task at ./bad.yaml:1"]);
     apply(&["none.yaml"], 2, &["cannot read none.yaml"]);
     apply(&["good.yaml"], 5, &["127.0.0.1:1", "nothing was changed"]);
-    refused(&["apply"], 2, &["--file"]);
-    refused(&["apply", "-f", "x", "--exit-code"], 2, &["--dry-run"]);
+    assert_fails(&["apply"], 2, &["--file"]);
+    assert_fails(&["apply", "-f", "x", "--exit-code"], 2, &["--dry-run"]);
 }
 
 #[test]
 fn import_converts_files_of_other_schedulers() {
-    let folder = folder();
+    let folder = temp_dir();
     let crontab = "30 2 * * * /opt/backup\n@reboot /opt/warm-up\n";
     std::fs::write(folder.path().join("crontab"), crontab).expect("it is written");
-    let words = ["import", "crontab", "crontab", "--timezone", "europe/paris"];
-    let output = dtask(folder.path(), &words).output().expect("the binary runs");
-    let [out, said] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
-    assert!(output.status.success(), "{said}");
+    let args = ["import", "crontab", "crontab", "--timezone", "europe/paris"];
+    let output = dtask(folder.path(), &args).output().expect("the binary runs");
+    let [out, printed] =
+        [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+    assert!(output.status.success(), "{printed}");
     assert!(
         out.contains("\n---\nid: backup\ncron_expr: 30 2 * * *\ntimezone: Europe/Paris\n"),
         "{out}"
     );
-    assert!(said.ends_with("1 of 2 entries is not carried over\n"), "{said}");
-    refused(&["import", "crontab", "-", "--timezone", "Paris"], 2, &["Europe/Paris"]);
-    refused(&["import", "dkron", "/etc/hostname"], 2, &["no JSON", "/v1/jobs"]);
+    assert!(printed.ends_with("1 of 2 entries is not carried over\n"), "{printed}");
+    assert_fails(&["import", "crontab", "-", "--timezone", "Paris"], 2, &["Europe/Paris"]);
+    assert_fails(&["import", "dkron", "/etc/hostname"], 2, &["no JSON", "/v1/jobs"]);
 }
 
 #[test]
 fn completion_without_a_cluster_prints_nothing() {
     for line in ["--server 127.0.0.1:1 task get ", "--config /no/such/file task get ", "nothing"] {
-        prints(&["__complete", line], "");
+        assert_prints(&["__complete", line], "");
         assert!(run(&["__complete", line]).stderr.is_empty(), "{line}");
     }
 }

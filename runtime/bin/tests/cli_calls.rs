@@ -7,7 +7,7 @@ mod scripted;
 use std::collections::VecDeque;
 use std::process::{Command, Output};
 
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use tonic::{Code, Status};
 
@@ -19,21 +19,21 @@ fn dtask(server: &str, words: &[&str]) -> Output {
     command.output().expect("the binary runs")
 }
 
-fn piece(offset: u64, data: &'static str, end: bool) -> Result<v1::LogChunk, Status> {
+fn chunk_at(offset: u64, data: &'static str, end: bool) -> Result<v1::LogChunk, Status> {
     Ok(v1::LogChunk { execution_id: 7, offset, data: data.into(), end, ..v1::LogChunk::default() })
 }
 
-fn chunk(data: &'static str) -> v1::LogChunk {
+fn final_chunk(data: &'static str) -> v1::LogChunk {
     v1::LogChunk { data: data.into(), end: true, ..v1::LogChunk::default() }
 }
 
-fn ended(status: ExecutionStatus) -> v1::Execution {
+fn execution_with(status: ExecutionStatus) -> v1::Execution {
     v1::Execution { id: 7, status: status.into(), ..v1::Execution::default() }
 }
 
 /// The exit code of `dtask run` for a command whose attempt finishes as `end`.
 fn run_exit(end: v1::Execution) -> Option<i32> {
-    let logs = [vec![piece(0, "out\n", true)]].into();
+    let logs = [vec![chunk_at(0, "out\n", true)]].into();
     let (_, server) = Node::start(Script { logs, end: Some(end), ..Script::default() });
     let output = dtask(&server, &["run", "--", "true"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "out\n");
@@ -42,19 +42,19 @@ fn run_exit(end: v1::Execution) -> Option<i32> {
 
 #[test]
 fn run_exit_code_reflects_the_outcome() {
-    let failed = |exit_code| v1::Execution { exit_code, ..ended(ExecutionStatus::Failed) };
-    assert_eq!(run_exit(ended(ExecutionStatus::Succeeded)), Some(0));
+    let failed = |exit_code| v1::Execution { exit_code, ..execution_with(ExecutionStatus::Failed) };
+    assert_eq!(run_exit(execution_with(ExecutionStatus::Succeeded)), Some(0));
     assert_eq!(run_exit(failed(Some(42))), Some(42));
-    assert_eq!(run_exit(ended(ExecutionStatus::TimedOut)), Some(124));
-    assert_eq!(run_exit(ended(ExecutionStatus::Lost)), Some(125));
-    let killed = v1::Execution { signal: Some(9), ..ended(ExecutionStatus::Failed) };
+    assert_eq!(run_exit(execution_with(ExecutionStatus::TimedOut)), Some(124));
+    assert_eq!(run_exit(execution_with(ExecutionStatus::Lost)), Some(125));
+    let killed = v1::Execution { signal: Some(9), ..execution_with(ExecutionStatus::Failed) };
     assert_eq!(run_exit(killed), Some(137));
 }
 
 #[test]
 fn run_submits_an_exec_task_without_retries() {
-    let logs = [vec![piece(0, "", true)]].into();
-    let end = Some(ended(ExecutionStatus::Succeeded));
+    let logs = [vec![chunk_at(0, "", true)]].into();
+    let end = Some(execution_with(ExecutionStatus::Succeeded));
     let (node, server) = Node::start(Script { logs, end, ..Script::default() });
     let words = ["run", "--env", "A=b=c", "--cwd", "/tmp", "--", "sh", "-c", "echo $A"];
     assert!(dtask(&server, &words).status.success());
@@ -70,11 +70,15 @@ fn run_submits_an_exec_task_without_retries() {
 #[test]
 fn output_is_resumed_by_offset_and_printed_once() {
     let logs = [
-        vec![piece(0, "one ", false), piece(4, "two ", false), Err(Status::unavailable("broken"))],
+        vec![
+            chunk_at(0, "one ", false),
+            chunk_at(4, "two ", false),
+            Err(Status::unavailable("broken")),
+        ],
         // After the reconnect, the node resends output that the client already has.
-        vec![piece(4, "two three\n", false), piece(14, "", true)],
+        vec![chunk_at(4, "two three\n", false), chunk_at(14, "", true)],
     ];
-    let end = Some(ended(ExecutionStatus::Succeeded));
+    let end = Some(execution_with(ExecutionStatus::Succeeded));
     let script = Script { logs: logs.into(), end, ..Script::default() };
     let (node, server) = Node::start(script);
     let output = dtask(&server, &["run", "--", "true"]);
@@ -85,21 +89,21 @@ fn output_is_resumed_by_offset_and_printed_once() {
 
 #[test]
 fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
-    let err = v1::LogChunk { execution_id: 7, offset: 4, ..chunk("err\n") };
+    let err = v1::LogChunk { execution_id: 7, offset: 4, ..final_chunk("err\n") };
     let err = Ok(v1::LogChunk { stderr: true, end: false, ..err });
     // The last chunk starts 92 bytes after the end of the previous one.
-    let logs = || [vec![piece(0, "out\n", false), err.clone(), piece(100, "", true)]].into();
+    let logs = || [vec![chunk_at(0, "out\n", false), err.clone(), chunk_at(100, "", true)]].into();
     let run = |end| {
         let (_, server) = Node::start(Script { logs: logs(), end: Some(end), ..Script::default() });
         dtask(&server, &["run", "--id", "a", "--", "true"])
     };
-    let output = run(ended(ExecutionStatus::Succeeded));
+    let output = run(execution_with(ExecutionStatus::Succeeded));
     assert_eq!(String::from_utf8_lossy(&output.stdout), "out\n");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.starts_with("err\n"), "{said}");
     assert!(said.contains("92 bytes of output were lost"), "{said}");
     assert_eq!(output.status.code(), Some(123));
-    let failed = v1::Execution { exit_code: Some(3), ..ended(ExecutionStatus::Failed) };
+    let failed = v1::Execution { exit_code: Some(3), ..execution_with(ExecutionStatus::Failed) };
     let output = run(failed);
     assert_eq!(output.status.code(), Some(3), "the command's own code");
     assert!(String::from_utf8_lossy(&output.stderr).contains("92 bytes"), "and still it is told");
@@ -107,8 +111,8 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
 
 #[test]
 fn output_of_every_attempt_is_printed() {
-    let of = |id, data| vec![Ok(v1::LogChunk { execution_id: id, ..chunk(data) })];
-    let attempt = |id, status| v1::Execution { id, ..ended(status) };
+    let of = |id, data| vec![Ok(v1::LogChunk { execution_id: id, ..final_chunk(data) })];
+    let attempt = |id, status| v1::Execution { id, ..execution_with(status) };
     let script = || Script {
         logs: [of(7, "one\n"), of(8, "two\n"), of(9, "three\n")].into(),
         earlier: [7, 8].map(|id| attempt(id, ExecutionStatus::Failed)).into(),
@@ -127,8 +131,8 @@ fn output_of_every_attempt_is_printed() {
 
 #[test]
 fn submit_is_retried_with_the_same_id() {
-    let submits = [Fault::no_leader(), Fault::outcome_unknown(), Fault::stopping()];
-    let submits = submits.map(Fault::into_status).into();
+    let submits = [ApiError::no_leader(), ApiError::outcome_unknown(), ApiError::stopping()];
+    let submits = submits.map(ApiError::into_status).into();
     let (node, server) = Node::start(Script { submits, ..Script::default() });
     let output = dtask(&server, &["submit", "x"]);
     assert!(output.status.success());
@@ -140,7 +144,7 @@ fn submit_is_retried_with_the_same_id() {
 
 #[test]
 fn rejection_is_reported_and_not_retried() {
-    let conflict = Fault::new(Code::AlreadyExists, Reason::IdConflict, "the id \"a\" is taken");
+    let conflict = ApiError::new(Code::AlreadyExists, Reason::IdConflict, "the id \"a\" is taken");
     let submits = [conflict.into_status()].into();
     let (node, server) = Node::start(Script { submits, ..Script::default() });
     let output = dtask(&server, &["submit", "--id", "a", "x"]);
@@ -276,7 +280,7 @@ fn bulk_action_on_explicit_ids_sends_no_as_of() {
 
 #[test]
 fn delete_succeeds_if_task_is_gone_after_a_lost_reply() {
-    let lost = VecDeque::from([Fault::outcome_unknown().into_status()]);
+    let lost = VecDeque::from([ApiError::outcome_unknown().into_status()]);
     let (_, server) = Node::start(Script { deletes: lost, ..Script::default() });
     let output = dtask(&server, &["task", "delete", "a"]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
@@ -285,7 +289,7 @@ fn delete_succeeds_if_task_is_gone_after_a_lost_reply() {
 
 #[test]
 fn delete_reports_not_found_if_earlier_try_had_no_effect() {
-    let nobody = VecDeque::from([Fault::no_leader().into_status()]);
+    let nobody = VecDeque::from([ApiError::no_leader().into_status()]);
     let (_, server) = Node::start(Script { deletes: nobody, ..Script::default() });
     assert_eq!(dtask(&server, &["task", "delete", "a"]).status.code(), Some(3));
 }
@@ -300,11 +304,11 @@ fn wait_returns_on_completion_or_timeout() {
     assert!(said.contains("100ms") && said.contains("no worker runs x"), "{said}");
 
     // A command's log also contains its standard output.
-    let logs = [vec![piece(0, "found\nno such file\n", true)]].into();
+    let logs = [vec![chunk_at(0, "found\nno such file\n", true)]].into();
     let failed = v1::Execution {
         exit_code: Some(2),
         output: "\"found\"".into(),
-        ..ended(ExecutionStatus::Failed)
+        ..execution_with(ExecutionStatus::Failed)
     };
     let (_, server) = Node::start(Script { logs, end: Some(failed), ..Script::default() });
     let output = dtask(&server, &["submit", "--wait", "--id", "a", "x"]);
@@ -313,7 +317,8 @@ fn wait_returns_on_completion_or_timeout() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.starts_with("no such file\nerror: task a failed: exit code 2"), "{said}");
 
-    let result = v1::Execution { output: "{\"n\":1}".into(), ..ended(ExecutionStatus::Succeeded) };
+    let result =
+        v1::Execution { output: "{\"n\":1}".into(), ..execution_with(ExecutionStatus::Succeeded) };
     let (_, server) = Node::start(Script { end: Some(result), ..Script::default() });
     let output = dtask(&server, &["submit", "--wait", "x"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "{\"n\":1}\n");
@@ -343,7 +348,7 @@ fn unhandled_type_suggests_submitting_a_command() {
 #[test]
 fn truncated_history_is_noted() {
     let runs = vec![v1::Run { run: 7, ..v1::Run::default() }];
-    let end = Some(ended(ExecutionStatus::Succeeded));
+    let end = Some(execution_with(ExecutionStatus::Succeeded));
     let (_, server) = Node::start(Script { runs, end, ..Script::default() });
     for list in ["runs", "executions"] {
         let output = dtask(&server, &["task", list, "a"]);

@@ -4,13 +4,13 @@
 //! `cargo build --release` would also build the simulator.
 #![cfg(not(madsim))]
 
-use dtask_sim::run::{Plan, report, run};
+use dtask_sim::run::{RunPlan, report, run};
 use dtask_sim::world::Sabotage;
 
 #[test]
 fn seeded_simulations_keep_every_invariant() {
     // The tests of `dtask-sim` run the seeds below 16.
-    let plan = Plan {
+    let plan = RunPlan {
         first: 16,
         count: 6,
         profile: None,

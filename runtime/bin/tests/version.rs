@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use dtask_core::member::Levels;
+use dtask_core::member::FeatureLevels;
 
 #[test]
 fn version_shows_release_commit_feature_levels_and_tzdata() {
@@ -19,7 +19,14 @@ fn version_shows_release_commit_feature_levels_and_tzdata() {
         let [version, commit, levels, tzdata] = lines[..] else { panic!("{text}") };
         assert_eq!(version, format!("{name} {}", env!("CARGO_PKG_VERSION")));
         assert_eq!(commit, concat!("commit: ", env!("DTASK_COMMIT")));
-        assert_eq!(levels, format!("feature levels: {} to {}", Levels::OWN.from, Levels::OWN.to));
+        assert_eq!(
+            levels,
+            format!(
+                "feature levels: {} to {}",
+                FeatureLevels::SUPPORTED.min,
+                FeatureLevels::SUPPORTED.max
+            )
+        );
         // A tzdata version is a year and a letter, such as 2026a.
         let (year, letter) = tzdata.strip_prefix("tzdata: ").expect(tzdata).split_at(4);
         assert!(year.parse::<u16>().is_ok_and(|year| year >= 2026), "{tzdata}");

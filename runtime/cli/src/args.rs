@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::cluster::{admin, token};
 use super::git::{apply, export};
-use super::overview::{audit, errors, fires, lately, stats, troubles};
+use super::overview::{audit, errors, fires, recent_runs, stats, troubles};
 use super::process::{bench, dev, serve, work};
 use super::show::out::Format;
 use super::task::{run, runs, submit};
@@ -27,10 +27,10 @@ use super::{cluster, cron, import, task};
   dtask submit --cron '30 2 * * 1-5' --timezone Europe/Paris -- ./report.sh
   dtask task list"
 )]
-pub(crate) struct Line {
+pub(crate) struct CommandLine {
     /// What every command takes.
     #[command(flatten)]
-    pub shared: Shared,
+    pub shared: GlobalOptions,
     /// The command.
     #[command(subcommand)]
     pub command: Command,
@@ -38,7 +38,7 @@ pub(crate) struct Line {
 
 /// What every command takes.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Shared {
+pub(crate) struct GlobalOptions {
     /// gRPC addresses of the scheduler nodes, comma-separated. Overrides the addresses in the
     /// access file
     #[arg(
@@ -137,7 +137,7 @@ pub(crate) enum Command {
     /// List the attempts (executions) of all tasks, newest first
     Executions(runs::ExecutionsArgs),
     /// List the failed, skipped and cancelled runs of all schedules
-    Runs(lately::RunsArgs),
+    Runs(recent_runs::RunsArgs),
     /// List the upcoming fire times (scheduled starts) of all tasks
     Fires(fires::FiresArgs),
     /// Count the finished attempts and skipped runs in each time interval

@@ -3,14 +3,14 @@
 use std::io::{Write as _, stderr};
 use std::time::Duration;
 
-use dtask_client::api::Fault;
-use dtask_client::net::socket_of;
+use dtask_client::api::ApiError;
+use dtask_client::net::socket_path_of;
 use dtask_client::{ClientConfig, ClusterClient, Error, SendError, Services};
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use futures_util::TryFutureExt as _;
 use tonic::{Response, Status};
 
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 
 /// A [`ClusterClient`] whose errors are [`Failure`]s, and that prints a note when a request is slow.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Client {
     /// Sends a request, and resends it as far as `repeat` allows.
     pub(crate) fn call<T: Send, F>(
         &self,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         request: impl Fn(Services) -> F + Sync,
     ) -> impl Future<Output = Result<T, Failure>>
     where
@@ -50,7 +50,7 @@ impl Client {
     pub(crate) fn call_with_wait<T: Send, F>(
         &self,
         wait: Duration,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         request: impl Fn(Services) -> F + Sync,
     ) -> impl Future<Output = Result<T, Failure>>
     where
@@ -73,7 +73,7 @@ impl Client {
             }
             Error::Unreachable(cause) => {
                 let Failure { message, hint, .. } = send_failure(cause, &servers);
-                let hint = if socket_of(&servers).is_some() {
+                let hint = if socket_path_of(&servers).is_some() {
                     "the admin socket exists only while a secured node is running, and only that \
                      node's user and root can connect"
                 } else if hint.is_empty() {
@@ -83,8 +83,10 @@ impl Client {
                 };
                 Failure { no_effect: true, ..Failure::new(code::UNREACHABLE, message).hint(hint) }
             }
-            Error::OutcomeUnknown(Repeat::Read | Repeat::SameId) => Fault::outcome_unknown().into(),
-            Error::OutcomeUnknown(Repeat::Once) => Failure::from(Fault::outcome_unknown())
+            Error::OutcomeUnknown(ResendPolicy::Read | ResendPolicy::SameId) => {
+                ApiError::outcome_unknown().into()
+            }
+            Error::OutcomeUnknown(ResendPolicy::Once) => Failure::from(ApiError::outcome_unknown())
                 .hint("check whether the request was applied before you repeat it"),
         }
     }

@@ -11,28 +11,28 @@ use std::time::{Duration, Instant};
 
 use clap::{Arg, CommandFactory as _};
 use clap_complete::Shell;
-use dtask_client::credentials::proof::Proof;
+use dtask_client::credentials::node::CredentialSource;
 use dtask_client::{ClientConfig, Services};
-use dtask_core::client::Repeat;
-use dtask_core::spec::text::quoted;
+use dtask_core::client::ResendPolicy;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1;
 use tokio::time::timeout;
 
-use super::args::Line;
+use super::args::CommandLine;
 use super::client::Client;
-use super::fail::Failure;
-use super::found::Found;
-use super::{identify, names_servers};
+use super::failure::Failure;
+use super::server_cache::ServerCache;
+use super::{add_credentials, has_explicit_servers};
 use crate::config;
 
 /// The hidden command that the scripts call. It is not part of [`CommandLine`], or they would offer
 /// it.
-pub(super) const ASK: &str = "__complete";
+pub(super) const COMPLETE_COMMAND: &str = "__complete";
 
 /// Together with process startup, this stays below the 300 ms that users would notice.
-const ANSWER_MAX: Duration = Duration::from_millis(250);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// The most tasks to fetch.
-const NAMES_MAX: u32 = 200;
+const MAX_NAMES: u32 = 200;
 /// Marks the end of the word being completed. It cannot be typed.
 const CURSOR: char = '\u{1}';
 
@@ -74,7 +74,7 @@ complete -c dtask -n __dtask_known -x -l worker -a '$__dtask_names'
 
 /// The kind of name being completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum NameKind {
     Task,
     Queue,
     Worker,
@@ -82,8 +82,8 @@ enum Kind {
 
 /// A completion request for the cluster.
 #[derive(Debug)]
-struct Question {
-    kind: Kind,
+struct CompletionQuery {
+    kind: NameKind,
     /// The part of the word that is already typed.
     prefix: String,
     servers: Vec<String>,
@@ -93,7 +93,7 @@ struct Question {
 /// Generates the completion script for a shell.
 pub(super) fn script(shell: Shell) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Line::command(), "dtask", &mut script);
+    clap_complete::generate(shell, &mut CommandLine::command(), "dtask", &mut script);
     let script = String::from_utf8_lossy(&script).into_owned();
     // Names from the cluster take precedence over the script's static completions.
     let ask_first = |ask: &str| {
@@ -111,27 +111,27 @@ pub(super) fn script(shell: Shell) -> String {
 /// Returns the cluster's completions for the last word of `line`, one per line.
 pub(super) fn names(line: &str) -> String {
     let begun = Instant::now();
-    let Some(question) = question(line) else { return String::new() };
+    let Some(question) = parse_query(line) else { return String::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let Ok(runtime) = runtime else { return String::new() };
-    let servers = Found::of(&question.servers).first(&question.servers);
+    let servers = ServerCache::new(&question.servers).reorder(&question.servers);
     let client = Client::new(&servers, question.config.clone());
-    let left = ANSWER_MAX.saturating_sub(begun.elapsed());
-    let known = runtime.block_on(async { timeout(left, known(&client, &question)).await });
+    let left = REPLY_TIMEOUT.saturating_sub(begun.elapsed());
+    let known = runtime.block_on(async { timeout(left, fetch_names(&client, &question)).await });
     // Do not wait for a pending DNS lookup.
     runtime.shutdown_background();
     let mut names = known.ok().and_then(Result::ok).unwrap_or_default();
     // Drop names that the shell would split or interpret.
-    names.retain(|name| name.starts_with(&question.prefix) && quoted(name) == *name);
+    names.retain(|name| name.starts_with(&question.prefix) && shell_quote(name) == *name);
     Vec::from_iter(names).join("\n")
 }
 
 /// Works out what the last word of `line` names, and which cluster to query.
-fn question(line: &str) -> Option<Question> {
+fn parse_query(line: &str) -> Option<CompletionQuery> {
     let line = format!("dtask {line}{CURSOR}");
     let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-    let file = config::read(&words, &Line::command()).ok()?;
-    let mut root = config::under(Line::command(), &file).ignore_errors(true);
+    let file = config::read(&words, &CommandLine::command()).ok()?;
+    let mut root = config::with_file_defaults(CommandLine::command(), &file).ignore_errors(true);
     let all = root.try_get_matches_from_mut(words).ok()?;
     let noun = all.subcommand_name()?;
     let (mut command, mut matches) = (&root, &all);
@@ -147,54 +147,61 @@ fn question(line: &str) -> Option<Question> {
     let path = |name| matches.try_get_one::<PathBuf>(name).ok().flatten().map(PathBuf::as_path);
     let namespace = matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it);
     let config = ClientConfig::default().with_namespace(namespace).ok()?;
-    let named = (&*servers, names_servers(matches, &file));
+    let named = (&*servers, has_explicit_servers(matches, &file));
     // With --socket, offer nothing rather than the names of a different cluster.
     if path("socket").is_some() {
         return None;
     }
-    let proof = Proof::of(path("cluster_key"), ["node_cert", "node_key", "node_ca"].map(path));
-    let (servers, config) = identify(config, named, path("access"), proof.ok()?.as_ref()).ok()?;
-    Some(Question { kind: kind(noun, arg)?, prefix, servers, config })
+    let proof = CredentialSource::from_options(
+        path("cluster_key"),
+        ["node_cert", "node_key", "node_ca"].map(path),
+    );
+    let (servers, config) =
+        add_credentials(config, named, path("access"), proof.ok()?.as_ref()).ok()?;
+    Some(CompletionQuery { kind: kind(noun, arg)?, prefix, servers, config })
 }
 
 /// Infers the kind of an argument from its long name or value name.
-fn kind(noun: &str, arg: &Arg) -> Option<Kind> {
+fn kind(noun: &str, arg: &Arg) -> Option<NameKind> {
     let value = arg.get_value_names().and_then(|names| names.first()).map(|name| name.as_str());
     match (arg.get_long(), value, noun) {
-        (None, Some("ID"), _) => Some(Kind::Task),
-        (Some("queue"), _, _) | (None, Some("NAME"), "queue") => Some(Kind::Queue),
-        (Some("worker"), _, _) | (None, Some("NAME"), "worker") => Some(Kind::Worker),
+        (None, Some("ID"), _) => Some(NameKind::Task),
+        (Some("queue"), _, _) | (None, Some("NAME"), "queue") => Some(NameKind::Queue),
+        (Some("worker"), _, _) | (None, Some("NAME"), "worker") => Some(NameKind::Worker),
         _ => None,
     }
 }
 
-async fn known(client: &Client, question: &Question) -> Result<BTreeSet<String>, Failure> {
+async fn fetch_names(
+    client: &Client,
+    question: &CompletionQuery,
+) -> Result<BTreeSet<String>, Failure> {
     // For queue names, fetch the latest tasks regardless of their ids.
     let prefix = match question.kind {
-        Kind::Task => question.prefix.clone(),
-        Kind::Queue | Kind::Worker => String::new(),
+        NameKind::Task => question.prefix.clone(),
+        NameKind::Queue | NameKind::Worker => String::new(),
     };
-    let (page_size, stale, view) = (Some(NAMES_MAX), true, v1::View::Brief.into());
+    let (page_size, stale, view) = (Some(MAX_NAMES), true, v1::View::Brief.into());
     let latest = v1::ListTasksRequest { page_size, stale, prefix, view, ..Default::default() };
     let tasks = async || {
         let list = async |mut to: Services| to.tasks.list_tasks(latest.clone()).await;
-        Ok::<_, Failure>(client.call(Repeat::Read, list).await?.tasks.into_iter())
+        Ok::<_, Failure>(client.call(ResendPolicy::Read, list).await?.tasks.into_iter())
     };
     Ok(match question.kind {
-        Kind::Task => tasks().await?.map(|task| task.id).collect(),
-        Kind::Queue => {
+        NameKind::Task => tasks().await?.map(|task| task.id).collect(),
+        NameKind::Queue => {
             let list = async |mut to: Services| {
                 to.queues.list_queues(v1::ListQueuesRequest { stale }).await
             };
             // An idle queue is not listed, so its name is known only from its tasks.
-            let (queues, tasks) = tokio::try_join!(client.call(Repeat::Read, list), tasks())?;
+            let (queues, tasks) = tokio::try_join!(client.call(ResendPolicy::Read, list), tasks())?;
             let waiting = queues.queues.into_iter().map(|queue| queue.name);
             waiting.chain(tasks.map(|task| task.queue)).collect()
         }
-        Kind::Worker => {
+        NameKind::Worker => {
             let list =
                 async |mut to: Services| to.workers.list_workers(v1::ListWorkersRequest {}).await;
-            let workers = client.call(Repeat::Read, list).await?.workers;
+            let workers = client.call(ResendPolicy::Read, list).await?.workers;
             workers.into_iter().map(|worker| worker.name).collect()
         }
     })
@@ -207,15 +214,15 @@ mod tests {
     #[test]
     fn last_word_determines_the_query() {
         for (line, asked) in [
-            ("task get re", Some((Kind::Task, "re"))),
-            ("task get ", Some((Kind::Task, ""))),
-            ("task cancel a b", Some((Kind::Task, "b"))),
-            ("task runs --page-size 3 a:b", Some((Kind::Task, "a:b"))),
-            ("task list --queue=ma", Some((Kind::Queue, "ma"))),
-            ("submit --queue ", Some((Kind::Queue, ""))),
-            ("queue pause m", Some((Kind::Queue, "m"))),
-            ("worker drain w", Some((Kind::Worker, "w"))),
-            ("executions --worker w", Some((Kind::Worker, "w"))),
+            ("task get re", Some((NameKind::Task, "re"))),
+            ("task get ", Some((NameKind::Task, ""))),
+            ("task cancel a b", Some((NameKind::Task, "b"))),
+            ("task runs --page-size 3 a:b", Some((NameKind::Task, "a:b"))),
+            ("task list --queue=ma", Some((NameKind::Queue, "ma"))),
+            ("submit --queue ", Some((NameKind::Queue, ""))),
+            ("queue pause m", Some((NameKind::Queue, "m"))),
+            ("worker drain w", Some((NameKind::Worker, "w"))),
+            ("executions --worker w", Some((NameKind::Worker, "w"))),
             ("task get a ", None),
             ("task get --st", None),
             ("task ge", None),
@@ -224,10 +231,10 @@ mod tests {
             ("nothing of ours", None),
             ("", None),
         ] {
-            let found = question(line).map(|question| (question.kind, question.prefix));
+            let found = parse_query(line).map(|question| (question.kind, question.prefix));
             assert_eq!(found, asked.map(|(kind, prefix)| (kind, prefix.to_owned())), "{line:?}");
         }
-        let asked = question("--server b:1,c:2 task get ").expect("an id");
+        let asked = parse_query("--server b:1,c:2 task get ").expect("an id");
         assert_eq!(asked.servers, ["b:1", "c:2"]);
     }
 

@@ -1,18 +1,18 @@
 //! The `dtask cron` commands, which evaluate and explain cron expressions without a cluster.
 
 use clap::{Args, Subcommand};
-use dtask_core::spec::cron::{self, Calendars, explain};
+use dtask_core::spec::cron::{self, CronUnion, explain};
 use dtask_core::spec::text::{format_time_in, parse_time};
 use dtask_core::spec::{DstFold, DstGap, zone};
 use dtask_core::time::Timestamp;
 use serde::Serialize;
 
-use super::fail::Failure;
-use super::show::out::{self, Out};
+use super::failure::Failure;
+use super::show::out::{self, Printer};
 use super::show::pitfalls;
 
 /// The longest expression whose error is underlined. A longer one would wrap in a terminal.
-const LINE: usize = 100;
+const MAX_UNDERLINED_LEN: usize = 100;
 
 /// `dtask cron …`
 #[derive(Debug, Subcommand)]
@@ -64,27 +64,27 @@ pub(crate) struct NextArgs {
 
 /// The machine-readable output of `dtask cron next`.
 #[derive(Debug, Serialize)]
-struct Next<'a> {
+struct NextOutput<'a> {
     cron_expr: &'a str,
     timezone: &'a str,
     fire_times: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Explained<'a> {
+struct ExplainOutput<'a> {
     cron_expr: &'a str,
     explanation: String,
 }
 
 impl CronCommand {
-    pub(crate) fn run(&self, out: &Out) -> Result<(), Failure> {
+    pub(crate) fn run(&self, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::Next(args) => args.run(out),
             Self::Explain { expr } => {
                 check(expr)?;
                 let explanation = explain(expr).map_err(dtask_core::spec::FieldError::from)?;
                 warn(pitfalls::of_cron(expr, zone::UTC));
-                let explained = Explained { cron_expr: expr, explanation };
+                let explained = ExplainOutput { cron_expr: expr, explanation };
                 out.show(&explained, |explained| explained.explanation.clone())
             }
         }
@@ -92,24 +92,24 @@ impl CronCommand {
 }
 
 impl NextArgs {
-    fn run(&self, out: &Out) -> Result<(), Failure> {
-        use dtask_core::spec::draft::{parse_word, words};
+    fn run(&self, out: &Printer) -> Result<(), Failure> {
+        use dtask_core::spec::draft::{keywords, parse_keyword};
         let gap = self.dst_gap.as_deref().unwrap_or("auto");
-        let gap: DstGap = parse_word("dst_gap", gap, &words::DST_GAP)?;
+        let gap: DstGap = parse_keyword("dst_gap", gap, &keywords::DST_GAP)?;
         let fold = self.dst_fold.as_deref().unwrap_or("auto");
-        let fold: DstFold = parse_word("dst_fold", fold, &words::DST_FOLD)?;
+        let fold: DstFold = parse_keyword("dst_fold", fold, &keywords::DST_FOLD)?;
         check(&self.expr)?;
-        let calendar = Calendars::parse(&self.expr, &self.timezone, gap, fold)?;
+        let calendar = CronUnion::parse(&self.expr, &self.timezone, gap, fold)?;
         let after: Timestamp = match &self.after {
             Some(after) => parse_time("after", after, Some(&self.timezone))?,
             None => super::now(),
         };
         warn(pitfalls::fixed_offset(&self.timezone));
-        let moments = calendar.after(after).take(self.count as usize);
-        let next = Next {
+        let times = calendar.after(after).take(self.count as usize);
+        let next = NextOutput {
             cron_expr: &self.expr,
             timezone: &self.timezone,
-            fire_times: moments.map(|at| format_time_in(at, calendar.zone())).collect(),
+            fire_times: times.map(|at| format_time_in(at, calendar.zone())).collect(),
         };
         if next.fire_times.is_empty() {
             out::note("note: the expression has no further fire times");
@@ -127,7 +127,7 @@ fn warn(notes: impl IntoIterator<Item = String>) {
 /// Validates a cron expression. The error underlines the invalid part.
 pub(super) fn check(expr: &str) -> Result<(), Failure> {
     let Err(error) = cron::check(expr) else { return Ok(()) };
-    if expr.len() > LINE {
+    if expr.len() > MAX_UNDERLINED_LEN {
         return Err(dtask_core::spec::FieldError::from(error).into());
     }
     let before = expr.get(..error.span.start).unwrap_or_default().chars().count();

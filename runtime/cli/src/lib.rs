@@ -10,14 +10,14 @@ mod cluster;
 mod complete;
 pub mod config;
 mod cron;
-mod fail;
+mod failure;
 mod files;
-mod found;
 mod git;
 mod help;
 mod import;
 mod overview;
 mod process;
+mod server_cache;
 mod show;
 mod signals;
 mod socket;
@@ -31,17 +31,17 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use dtask_client::api::when::now;
-use dtask_client::credentials::access::Access;
-use dtask_client::credentials::proof::Proof;
+use dtask_client::credentials::access::AccessFile;
+use dtask_client::credentials::node::CredentialSource;
 use dtask_client::{ClientConfig, this_thread};
-use dtask_server::serve::config::GRPC;
+use dtask_server::serve::config::DEFAULT_GRPC_PORT;
 
-use args::{Command, ConfigCommand, Line, Shared};
+use args::{Command, CommandLine, ConfigCommand, GlobalOptions};
 use client::Client;
 use config::File;
-use fail::{Failure, code};
-use found::Found;
-use show::out::Out;
+use failure::{Failure, code};
+use server_cache::ServerCache;
+use show::out::Printer;
 
 /// The binary that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Program {
 
 /// The clap definition of every command, without the defaults of a configuration file.
 pub fn command() -> clap::Command {
-    Line::command()
+    CommandLine::command()
 }
 
 /// Runs the program with the process's arguments. `--version` prints `version` after its name.
@@ -75,12 +75,12 @@ pub fn main(program: Program, version: String) -> ExitCode {
     if let Some(code) = dtask_worker::watchdog::intercept() {
         return code;
     }
-    let mut words: Vec<OsString> = std::env::args_os().collect();
+    let mut argv: Vec<OsString> = std::env::args_os().collect();
     if let Some((_, verb)) = program.alias() {
-        words.insert(words.len().min(1), verb.into());
+        argv.insert(argv.len().min(1), verb.into());
     }
-    match run(program, &words, version) {
-        Ok(()) => ExitCode::from(code::DONE),
+    match run(program, &argv, version) {
+        Ok(()) => ExitCode::from(code::SUCCESS),
         Err(failure) => {
             if !failure.message.is_empty() {
                 show::out::note(&failure.to_string());
@@ -90,44 +90,47 @@ pub fn main(program: Program, version: String) -> ExitCode {
     }
 }
 
-fn run(program: Program, words: &[OsString], version: String) -> Result<(), Failure> {
-    if let [_, ask, line] = words
-        && ask == complete::ASK
+fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failure> {
+    if let [_, ask, line] = argv
+        && ask == complete::COMPLETE_COMMAND
     {
         return show::out::text(&complete::names(&line.to_string_lossy()));
     }
-    let file = config::read(words, &Line::command())?;
-    let mut command = config::under(Line::command().long_version(version), &file);
-    let matches = match command.try_get_matches_from_mut(words) {
+    let file = config::read(argv, &CommandLine::command())?;
+    let mut command =
+        config::with_file_defaults(CommandLine::command().long_version(version), &file);
+    let matches = match command.try_get_matches_from_mut(argv) {
         Ok(matches) => matches,
-        Err(error) => return usage::explain(program, &error, &file, words),
+        Err(error) => return usage::explain(program, &error, &file, argv),
     };
-    let line = Line::from_arg_matches(&matches).map_err(|error| usage::failure(&error))?;
-    let out = Out::new(line.shared.output);
-    let named = names_servers(&matches, &file);
-    let mut shared = line.shared;
+    let line = CommandLine::from_arg_matches(&matches).map_err(|error| usage::failure(&error))?;
+    let out = Printer::new(line.shared.output);
+    let named = has_explicit_servers(&matches, &file);
+    let mut options = line.shared;
     let flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
     // `token refresh` needs the new CA, which the old access file lacks. Also, a key given as a
     // flag overrides an access file from the environment or the configuration.
     let refreshes =
         matches!(line.command, Command::Token(cluster::token::TokenCommand::Refresh { .. }));
     if refreshes || (flag("cluster_key") || flag("node_cert")) && !flag("access") {
-        shared.access = None;
+        options.access = None;
     }
-    let own = [&shared.node_cert, &shared.node_key, &shared.node_ca].map(Option::as_deref);
-    let proof = Proof::of(shared.cluster_key.as_deref(), own).map_err(Failure::usage)?;
-    let socket = socket::meant(&shared, named, &flag);
-    let to = &To { shared, named, proof, socket };
+    let own = [&options.node_cert, &options.node_key, &options.node_ca].map(Option::as_deref);
+    let credentials = CredentialSource::from_options(options.cluster_key.as_deref(), own)
+        .map_err(Failure::usage)?;
+    let socket = socket::selected_address(&options, named, &flag);
+    let to = &ClusterTarget { options, has_explicit_servers: named, credentials, socket };
     if matches!(line.command, Command::Work(_) | Command::Dev(_)) {
         // SAFETY: nothing above starts a thread.
-        unsafe { dtask_worker::watchdog::fork_if_pid_1() }.map_err(process::serve::not_started)?;
+        unsafe { dtask_worker::watchdog::fork_if_pid_1() }
+            .map_err(process::serve::startup_failure)?;
     }
     match line.command {
-        Command::Serve(args) => args.run(to.proof.clone()),
+        Command::Serve(args) => args.run(to.credentials.clone()),
         Command::Work(args) => {
-            args.check_user(socket::within_reach(&to.shared, &file))?;
+            args.check_user(socket::find_admin_access(&to.options, &file))?;
             let (servers, config) = to.servers()?;
-            args.run(&servers, config, to.shared.access.clone())
+            args.run(&servers, config, to.options.access.clone())
         }
         Command::Dev(args) => args.run(matches.subcommand_matches("dev")),
         Command::Config(ConfigCommand::Print) => {
@@ -137,55 +140,62 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
         Command::Completions { shell } => show::out::raw(complete::script(shell).as_bytes()),
         Command::Man { directory } => help::man::write(&directory),
         Command::Cron(cron) => cron.run(&out),
-        Command::Run(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Submit(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Task(task) => call(to, async |client| task.run(client, &out).await),
-        Command::Apply(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Export(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Run(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Submit(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Task(task) => with_client(to, async |client| task.run(client, &out).await),
+        Command::Apply(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Export(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Import(import) => import.run(),
-        Command::Executions(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Troubles(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Fires(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Runs(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Errors(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Audit(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Stats(args) => call(to, async |client| args.run(client, &out).await),
-        Command::Queue(queue) => call(to, async |client| queue.run(client, &out).await),
-        Command::Worker(worker) => call(to, async |client| worker.run(client, &out).await),
-        Command::Token(token) => call(to, async |client| token.run(client, &out).await),
-        Command::Cluster(cluster::ClusterCommand::Key { file }) => cluster::make_key(&file),
-        Command::Cluster(cluster) => call(to, async |client| cluster.run(client, &out).await),
+        Command::Executions(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Troubles(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Fires(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Runs(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Errors(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Audit(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Stats(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Queue(queue) => with_client(to, async |client| queue.run(client, &out).await),
+        Command::Worker(worker) => with_client(to, async |client| worker.run(client, &out).await),
+        Command::Token(token) => with_client(to, async |client| token.run(client, &out).await),
+        Command::Cluster(cluster::ClusterCommand::Key { file }) => cluster::create_key(&file),
+        Command::Cluster(cluster) => {
+            with_client(to, async |client| cluster.run(client, &out).await)
+        }
         // A local benchmark starts its own cluster, so the configured credentials do not apply.
         Command::Bench(args) if args.is_local() => {
-            let open = Shared { access: None, ..to.shared.clone() };
-            call(
-                &To { shared: open, named: false, proof: None, socket: Ok(None) },
+            let open = GlobalOptions { access: None, ..to.options.clone() };
+            with_client(
+                &ClusterTarget {
+                    options: open,
+                    has_explicit_servers: false,
+                    credentials: None,
+                    socket: Ok(None),
+                },
                 async |client| args.run(&[], client.config(), &out).await,
             )
         }
         Command::Bench(args) => {
-            call(to, async |client| args.run(&to.servers()?.0, client.config(), &out).await)
+            with_client(to, async |client| args.run(&to.servers()?.0, client.config(), &out).await)
         }
     }
 }
 
 /// Whether the user set `--server`. clap reports a value from the configuration file as a default.
-fn names_servers(matches: &ArgMatches, file: &File) -> bool {
+fn has_explicit_servers(matches: &ArgMatches, file: &File) -> bool {
     matches.value_source("server") != Some(ValueSource::DefaultValue)
         || file.values.contains_key(&(String::new(), "server".to_owned()))
 }
 
 /// The cluster that a command connects to, and the credentials for it.
-struct To {
-    shared: Shared,
+struct ClusterTarget {
+    options: GlobalOptions,
     /// Whether the user set `--server`.
-    named: bool,
-    proof: Option<Proof>,
+    has_explicit_servers: bool,
+    credentials: Option<CredentialSource>,
     /// The admin socket's address, if it was selected. A conflict fails only commands that connect.
     socket: Result<Option<String>, Failure>,
 }
 
-impl To {
+impl ClusterTarget {
     /// Like `addresses`, but refuses the admin socket. For commands that must follow the leader.
     fn servers(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
         if self.socket.clone()?.is_some() {
@@ -197,14 +207,18 @@ impl To {
 
     /// Returns the addresses of the nodes, and the credentials and namespace for them.
     fn addresses(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
-        let Shared { server, access, namespace, .. } = &self.shared;
+        let GlobalOptions { server, access, namespace, .. } = &self.options;
         let config =
             ClientConfig::default().with_namespace(namespace.as_deref().unwrap_or_default())?;
         if let Some(socket) = self.socket.clone()? {
             return Ok((vec![socket], config));
         }
-        let (servers, config) =
-            identify(config, (server, self.named), access.as_deref(), self.proof.as_ref())?;
+        let (servers, config) = add_credentials(
+            config,
+            (server, self.has_explicit_servers),
+            access.as_deref(),
+            self.credentials.as_ref(),
+        )?;
         check_servers(&servers)?;
         Ok((servers, config))
     }
@@ -212,15 +226,15 @@ impl To {
 
 /// Adds the credentials to `config`. The addresses are those of the access file, unless the user has
 /// named others.
-fn identify(
+fn add_credentials(
     mut config: ClientConfig,
     (servers, named): (&[String], bool),
     access: Option<&Path>,
-    proof: Option<&Proof>,
+    proof: Option<&CredentialSource>,
 ) -> Result<(Vec<String>, ClientConfig), Failure> {
     let wrong = |option, why: String| Failure::usage(format!("{option}: {why}"));
     if let Some(path) = access {
-        let access = Access::read(path).map_err(|why| wrong("--access", why))?;
+        let access = AccessFile::read(path).map_err(|why| wrong("--access", why))?;
         let config = config.with_access(&access);
         let config =
             config.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?;
@@ -233,10 +247,13 @@ fn identify(
 }
 
 /// Runs a client command on a single-threaded runtime.
-fn call(to: &To, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
+fn with_client(
+    to: &ClusterTarget,
+    work: impl AsyncFnOnce(&Client) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let (servers, config) = to.addresses()?;
-    let found = Found::of(&servers);
-    let client = Client::new(&found.first(&servers), config);
+    let found = ServerCache::new(&servers);
+    let client = Client::new(&found.reorder(&servers), config);
     let done = this_thread::run(work(&client)).map_err(|error| {
         Failure::new(code::REFUSED, format!("cannot start the async runtime: {error}"))
     })?;
@@ -246,7 +263,9 @@ fn call(to: &To, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Resu
 
 /// Checks that every address has the form `HOST:PORT`.
 fn check_servers(servers: &[String]) -> Result<(), Failure> {
-    servers.iter().try_for_each(|server| process::serve::check_address("--server", server, GRPC))
+    servers
+        .iter()
+        .try_for_each(|server| process::serve::check_address("--server", server, DEFAULT_GRPC_PORT))
 }
 
 fn config_table(settings: &[config::Setting]) -> String {
@@ -267,7 +286,7 @@ mod tests {
 
     #[test]
     fn clap_definition_is_valid() {
-        Line::command().debug_assert();
+        CommandLine::command().debug_assert();
     }
 
     #[test]
@@ -288,9 +307,9 @@ mod tests {
             .filter(|(at, _)| !prose(&text[..*at]) && !text[..*at].ends_with('.'))
             .map(|(at, found)| {
                 let line = text[at + found.len()..].split('`').next().unwrap_or_default();
-                let mut words = line.split(' ');
+                let mut argv = line.split(' ');
                 let mut next = || {
-                    let word = words.next().unwrap_or_default();
+                    let word = argv.next().unwrap_or_default();
                     let in_name = |(at, c): &(usize, char)| {
                         c.is_ascii_lowercase() || (*at > 0 && c.is_ascii_digit())
                     };
@@ -304,7 +323,7 @@ mod tests {
 
     #[test]
     fn every_mentioned_command_exists() {
-        let mut line = Line::command();
+        let mut line = CommandLine::command();
         // Building adds the `help` subcommand.
         line.build();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 ///
 /// # Errors
 /// A signal handler cannot be installed.
-pub(crate) async fn asked() -> io::Result<u8> {
+pub(crate) async fn next_stop_signal() -> io::Result<u8> {
     Ok(Signals::new()?.next().await)
 }
 

@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use dtask_core::spec::text::quoted;
+use dtask_core::spec::text::shell_quote;
 
-use super::fail::Failure;
+use super::failure::Failure;
 use super::show::out;
 use crate::config::File;
 use crate::{Program, help};
@@ -22,9 +22,13 @@ pub(crate) fn explain(
         let page = (error.kind() == ErrorKind::DisplayHelp).then(|| help::page(program, words));
         return out::text(page.flatten().unwrap_or_else(|| error.render().to_string()).trim_end());
     }
-    let failure = nested(error).or_else(|| meant(error, words)).unwrap_or_else(|| failure(error));
-    match blamed(&failure.message, file, words) {
-        Some(place) => Err(Failure { hint: format!("this value is set in {place}"), ..failure }),
+    let failure = suggest_nested_command(error)
+        .or_else(|| suggest_correction(error, words))
+        .unwrap_or_else(|| failure(error));
+    match config_location(&failure.message, file, words) {
+        Some(location) => {
+            Err(Failure { hint: format!("this value is set in {location}"), ..failure })
+        }
         None => Err(failure),
     }
 }
@@ -51,11 +55,11 @@ pub(crate) fn failure(error: &clap::Error) -> Failure {
 }
 
 /// Suggests the full form of a nested command, such as `logs`, that was typed without its group.
-fn nested(error: &clap::Error) -> Option<Failure> {
+fn suggest_nested_command(error: &clap::Error) -> Option<Failure> {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
         return None;
     };
-    let root = <crate::args::Line as clap::CommandFactory>::command();
+    let root = <crate::args::CommandLine as clap::CommandFactory>::command();
     let groups = root.get_subcommands().filter(|group| group.find_subcommand(name).is_some());
     let lines: Vec<_> =
         groups.map(|group| format!("`dtask {} {name}`", group.get_name())).collect();
@@ -66,7 +70,7 @@ fn nested(error: &clap::Error) -> Option<Failure> {
 
 /// Gives better hints for two mistakes that clap misreads: a negative value, which it takes for an
 /// option, and a command without `--`, which it takes for extra arguments.
-fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
+fn suggest_correction(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
     let (ErrorKind::UnknownArgument, Some(ContextValue::String(unexpected))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
     else {
@@ -105,7 +109,7 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
         false => {
             let texts = before[1..].iter().map(String::as_str).chain(["--"]);
             let line: Vec<_> =
-                texts.chain(command.iter().map(String::as_str)).map(quoted).collect();
+                texts.chain(command.iter().map(String::as_str)).map(shell_quote).collect();
             format!("put the command after --: dtask {}", line.join(" "))
         }
     };
@@ -125,7 +129,7 @@ fn command(text: &str) -> String {
 }
 
 /// The `file:line` of the configuration value that a message refers to.
-fn blamed(message: &str, file: &File, words: &[OsString]) -> Option<String> {
+fn config_location(message: &str, file: &File, words: &[OsString]) -> Option<String> {
     let path = file.path.as_ref()?.display();
     file.values.iter().find_map(|((_, key), value)| {
         let flag = format!("--{}", key.replace('_', "-"));
@@ -146,8 +150,8 @@ mod tests {
     fn nested_command_without_its_group_gets_a_suggestion() {
         let hint = |line: &str| {
             let words = ["dtask"].into_iter().chain(line.split(' '));
-            let error = crate::args::Line::try_parse_from(words).expect_err(line);
-            nested(&error).map(|failure| failure.hint)
+            let error = crate::args::CommandLine::try_parse_from(words).expect_err(line);
+            suggest_nested_command(&error).map(|failure| failure.hint)
         };
         assert_eq!(hint("logs x").as_deref(), Some("did you mean `dtask task logs`?"));
         assert_eq!(hint("status").as_deref(), Some("did you mean `dtask cluster status`?"));

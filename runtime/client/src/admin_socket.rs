@@ -28,7 +28,7 @@ pub fn bind(data: &Path) -> io::Result<UnixListener> {
 
 /// Whether the peer is the node's user or root. The file's mode is not enough, as it can be
 /// changed.
-pub fn is_own(stream: &tokio::net::UnixStream) -> bool {
+pub fn is_trusted_peer(stream: &tokio::net::UnixStream) -> bool {
     stream
         .peer_cred()
         .is_ok_and(|peer| [0, rustix::process::geteuid().as_raw()].contains(&peer.uid()))
@@ -40,7 +40,7 @@ pub(crate) async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
 }
 
 /// Whether this process can connect to the socket, or could once the node is running again.
-pub fn opens(path: &Path) -> bool {
+pub fn is_accessible(path: &Path) -> bool {
     let tried = socket_path(path).and_then(|(short, _folder)| UnixStream::connect(short));
     tried.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
 }

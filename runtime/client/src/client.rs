@@ -7,7 +7,9 @@ use std::future::pending;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dtask_core::client::{CallConfig, Client, Effect, Input, Outcome, Repeat, TryId, Verdict};
+use dtask_core::client::{
+    CallConfig, CallOutcome, Client, Effect, Input, ResendPolicy, TryId, TryResult,
+};
 use dtask_core::machine::Driver;
 use dtask_core::time::{Instant, Now};
 use dtask_proto::v1;
@@ -57,7 +59,7 @@ struct ServerList {
 /// Sends a request to one node and stores the response for the caller. It is not generic, so that
 /// the retry loop is compiled once instead of once for each RPC.
 type SendFn<'a> = dyn Fn(Services) -> BoxFuture<'a, Result<(), Status>> + Sync + 'a;
-type SendResult = (Verdict, Result<(), SendError>);
+type SendResult = (TryResult, Result<(), SendError>);
 
 impl ClusterClient {
     /// Creates a client for the nodes at these addresses: `host:port`, or an admin socket.
@@ -97,7 +99,7 @@ impl ClusterClient {
     pub async fn call<T: Send, F>(
         &self,
         wait: Duration,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         request: impl Fn(Services) -> F + Sync,
     ) -> Result<T, Error>
     where
@@ -121,7 +123,7 @@ impl ClusterClient {
         let (verdict, cause) = classify(status);
         self.pool.clear();
         lock(&self.servers).addresses.rotate_left(1);
-        if verdict == Verdict::Answered {
+        if verdict == TryResult::Replied {
             return Err(Error::Refused(cause));
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -132,7 +134,7 @@ impl ClusterClient {
     fn retry_boxed<'a>(
         &'a self,
         wait: Duration,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         send: &'a SendFn<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.retry(wait, repeat, send))
@@ -141,14 +143,14 @@ impl ClusterClient {
     async fn retry<'a>(
         &'a self,
         wait: Duration,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         send: &'a SendFn<'a>,
     ) -> Result<(), Error> {
         self.probe_once().await;
         let mut driver = Driver::new(Client::new(CallConfig {
             servers: self.servers(),
             repeat,
-            patience: REQUEST_TIMEOUT + wait,
+            timeout: REQUEST_TIMEOUT + wait,
             try_timeout: SEND_TIMEOUT + wait,
             rounds_max: ROUNDS_MAX,
             seed: net::retry_seed(),
@@ -161,23 +163,25 @@ impl ClusterClient {
             driver.flush(self.now());
             for effect in driver.effects() {
                 match effect {
-                    Effect::Send { attempt, server, again } => {
-                        in_flight = Some((attempt, Box::pin(self.send_to(server, again, send))));
+                    Effect::Send { attempt, server, resend } => {
+                        in_flight = Some((attempt, Box::pin(self.send_to(server, resend, send))));
                     }
                     Effect::Abandon { attempt: _ } => {
                         (in_flight, latest) = (None, Err(SendError::TimedOut));
                     }
-                    Effect::Done(Outcome::Answered { attempt: _, server }) => {
+                    Effect::Done(CallOutcome::Replied { attempt: _, server }) => {
                         self.prefer(&server);
                         return latest.map_err(Error::Refused);
                     }
-                    Effect::Done(Outcome::Busy) => {
+                    Effect::Done(CallOutcome::Busy) => {
                         return latest.map_err(|cause| Error::Busy { cause, refusal });
                     }
-                    Effect::Done(Outcome::Unreachable) => {
+                    Effect::Done(CallOutcome::Unreachable) => {
                         return latest.map_err(Error::Unreachable);
                     }
-                    Effect::Done(Outcome::Unknown) => return Err(Error::OutcomeUnknown(repeat)),
+                    Effect::Done(CallOutcome::Unknown) => {
+                        return Err(Error::OutcomeUnknown(repeat));
+                    }
                 }
             }
             let sleep = driver.sleep(self.now());
@@ -193,10 +197,10 @@ impl ClusterClient {
                     (in_flight, latest) = (None, result);
                     if let Err(SendError::Api(fault)) = &latest {
                         refusal = Some(Box::new(fault.clone()));
-                    } else if verdict != Verdict::Unreachable {
+                    } else if verdict != TryResult::Unreachable {
                         refusal = None;
                     }
-                    if let (Verdict::NotLeader { .. } | Verdict::Busy { .. }, Err(cause)) =
+                    if let (TryResult::NotLeader { .. } | TryResult::Busy { .. }, Err(cause)) =
                         (&verdict, &latest)
                         && started.elapsed() > SLOW_AFTER
                         && !std::mem::replace(&mut was_reported, true)
@@ -204,23 +208,30 @@ impl ClusterClient {
                         let left = (REQUEST_TIMEOUT + wait).saturating_sub(started.elapsed());
                         (self.on_slow_request)(cause, left);
                     }
-                    driver.feed(self.now(), Input::Ended { attempt, verdict });
+                    driver.feed(self.now(), Input::Finished { attempt, result: verdict });
                 }
                 () = tokio::time::sleep(sleep.unwrap_or_default()) => driver.wake(self.now()),
             }
         }
     }
 
-    async fn send_to<'a>(&self, server: Box<str>, again: bool, send: &'a SendFn<'a>) -> SendResult {
+    async fn send_to<'a>(
+        &self,
+        server: Box<str>,
+        is_resend: bool,
+        send: &'a SendFn<'a>,
+    ) -> SendResult {
         let services = match self.pool.get(&server).await {
             Ok(services) => services,
-            Err(cause) => return (Verdict::Unreachable, Err(SendError::Connect { server, cause })),
+            Err(cause) => {
+                return (TryResult::Unreachable, Err(SendError::Connect { server, cause }));
+            }
         };
-        let Err(status) = send(Services { again, ..services }).await else {
-            return (Verdict::Answered, Ok(()));
+        let Err(status) = send(Services { is_resend, ..services }).await else {
+            return (TryResult::Replied, Ok(()));
         };
         let (verdict, cause) = classify(&status);
-        if verdict == Verdict::Unknown {
+        if verdict == TryResult::Unknown {
             self.pool.remove(&server);
         }
         match cause {

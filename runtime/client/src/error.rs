@@ -1,9 +1,9 @@
 //! The errors of a [`ClusterClient`](crate::ClusterClient), and which of them allow a retry.
 
-use dtask_core::client::{Repeat, Verdict};
+use dtask_core::client::{ResendPolicy, TryResult};
 use tonic::{Code, Status};
 
-use crate::api::{Fault, Reason};
+use crate::api::{ApiError, Reason};
 use crate::net;
 
 /// Why a request failed after all of its retries.
@@ -17,14 +17,14 @@ pub enum Error {
     Busy {
         cause: SendError,
         /// The API error in the last response. `cause` may be a later failure to get a response.
-        refusal: Option<Box<Fault>>,
+        refusal: Option<Box<ApiError>>,
     },
     /// No node responded, or none knew a leader. The request had no effect.
     #[error("{0}")]
     Unreachable(SendError),
     /// The request may have been applied. The value says whether it is safe to repeat.
-    #[error("{}", Fault::outcome_unknown().0.detail)]
-    OutcomeUnknown(Repeat),
+    #[error("{}", ApiError::outcome_unknown().0.detail)]
+    OutcomeUnknown(ResendPolicy),
 }
 
 /// Why sending a request to one node failed.
@@ -39,10 +39,10 @@ pub enum SendError {
     #[error("connection lost: {0}")]
     ConnectionLost(String),
     #[error("{}", .0.message())]
-    Api(Fault),
+    Api(ApiError),
     /// The address is a node's HTTP port.
     #[error("--server {server}: {}", fault.message())]
-    WrongPort { server: Box<str>, fault: Box<Fault> },
+    WrongPort { server: Box<str>, fault: Box<ApiError> },
     /// The node is secured, and the client has no credentials.
     #[error("this cluster requires authentication")]
     AuthenticationRequired,
@@ -71,22 +71,22 @@ impl SendError {
 }
 
 /// Converts a status into the input for the retry state machine and the error for the caller.
-pub(crate) fn classify(status: &Status) -> (Verdict, SendError) {
-    if let Some(fault) = Fault::from_status(status) {
+pub(crate) fn classify(status: &Status) -> (TryResult, SendError) {
+    if let Some(fault) = ApiError::from_status(status) {
         let retry_after = fault.0.retry_after.unwrap_or_default();
         let verdict = match fault.reason() {
-            Some(Reason::NoLeader) => Verdict::NotLeader { leader: None },
+            Some(Reason::NoLeader) => TryResult::NotLeader { leader: None },
             // Without `retry_after` it is final: the cluster may have forgotten the request's id.
-            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => Verdict::Unknown,
+            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => TryResult::Unknown,
             Some(Reason::Unavailable | Reason::QueueFull) => {
-                Verdict::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
+                TryResult::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
             }
-            _ => Verdict::Answered,
+            _ => TryResult::Replied,
         };
         return (verdict, SendError::Api(fault));
     }
-    if net::is_closed(status) {
-        return (Verdict::Answered, SendError::AuthenticationRequired);
+    if net::requires_authentication(status) {
+        return (TryResult::Replied, SendError::AuthenticationRequired);
     }
     let (code, message) = (status.code(), status.message().to_owned());
     match code {
@@ -97,7 +97,7 @@ pub(crate) fn classify(status: &Status) -> (Verdict, SendError) {
         | Code::DeadlineExceeded
         | Code::Internal
         | Code::Aborted
-        | Code::DataLoss => (Verdict::Unknown, SendError::ConnectionLost(message)),
+        | Code::DataLoss => (TryResult::Unknown, SendError::ConnectionLost(message)),
         Code::Ok
         | Code::InvalidArgument
         | Code::NotFound
@@ -107,7 +107,7 @@ pub(crate) fn classify(status: &Status) -> (Verdict, SendError) {
         | Code::FailedPrecondition
         | Code::OutOfRange
         | Code::Unimplemented
-        | Code::Unauthenticated => (Verdict::Answered, SendError::Unexpected { code, message }),
+        | Code::Unauthenticated => (TryResult::Replied, SendError::Unexpected { code, message }),
     }
 }
 
@@ -115,22 +115,22 @@ pub(crate) fn classify(status: &Status) -> (Verdict, SendError) {
 mod tests {
     use super::*;
 
-    fn verdict(fault: Fault) -> Verdict {
+    fn verdict(fault: ApiError) -> TryResult {
         classify(&fault.into_status()).0
     }
 
     #[test]
     fn refusals_are_final_and_a_missing_leader_is_not() {
-        assert_eq!(verdict(Fault::not_found("task", "a")), Verdict::Answered);
-        assert_eq!(verdict(Fault::invalid("queue", "too long", "")), Verdict::Answered);
-        assert_eq!(verdict(Fault::no_leader()), Verdict::NotLeader { leader: None });
-        assert_eq!(verdict(Fault::outcome_unknown()), Verdict::Unknown);
-        assert!(matches!(verdict(Fault::stopping()), Verdict::Busy { .. }));
+        assert_eq!(verdict(ApiError::not_found("task", "a")), TryResult::Replied);
+        assert_eq!(verdict(ApiError::invalid("queue", "too long", "")), TryResult::Replied);
+        assert_eq!(verdict(ApiError::no_leader()), TryResult::NotLeader { leader: None });
+        assert_eq!(verdict(ApiError::outcome_unknown()), TryResult::Unknown);
+        assert!(matches!(verdict(ApiError::stopping()), TryResult::Busy { .. }));
     }
 
     #[test]
     fn broken_connection_leaves_the_outcome_unknown() {
-        assert_eq!(classify(&Status::unknown("error reading a body")).0, Verdict::Unknown);
-        assert_eq!(classify(&Status::unimplemented("no such service")).0, Verdict::Answered);
+        assert_eq!(classify(&Status::unknown("error reading a body")).0, TryResult::Unknown);
+        assert_eq!(classify(&Status::unimplemented("no such service")).0, TryResult::Replied);
     }
 }

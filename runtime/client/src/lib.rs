@@ -14,9 +14,9 @@ pub mod clock;
 #[cfg(not(madsim))]
 pub mod credentials;
 mod error;
-#[cfg(not(madsim))]
-pub mod files;
 pub mod net;
+#[cfg(not(madsim))]
+pub mod open_files;
 #[cfg(not(madsim))]
 pub mod platform;
 mod pool;

@@ -14,7 +14,7 @@ use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use tonic::transport::Endpoint;
 
 use crate::cause::cause;
-use crate::net::{Channel, ClientConfig, socket_of};
+use crate::net::{Channel, ClientConfig, socket_path_of};
 
 /// A connection that is idle this long is pinged, and closed after as long without a reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub struct Services {
     pub cluster: ClusterServiceClient<Channel>,
     pub access: AccessServiceClient<Channel>,
     /// The request was sent before and may have been applied (P8.2).
-    pub again: bool,
+    pub is_resend: bool,
 }
 
 /// One connection for each node, which the tokio runtime that opened it drives.
@@ -63,7 +63,7 @@ impl ConnectionPool {
     }
 
     async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let socket = socket_of(address);
+        let socket = socket_path_of(address);
         let host = if socket.is_some() { "localhost" } else { address };
         let endpoint = Endpoint::from_shared(format!("http://{host}"))
             .map_err(|_| "invalid address; use HOST:PORT".to_owned())?
@@ -89,7 +89,7 @@ impl Services {
             workers: WorkerAdminServiceClient::new(channel.clone()).max_decoding_message_size(max),
             cluster: ClusterServiceClient::new(channel.clone()).max_decoding_message_size(max),
             access: AccessServiceClient::new(channel).max_decoding_message_size(max),
-            again: false,
+            is_resend: false,
         }
     }
 }

@@ -5,14 +5,14 @@
 //! runs, then summarizes EXPLAIN (ANALYZE, BUFFERS) for each query. A database that already has
 //! tasks is only queried.
 
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::id::{ClusterId, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
-use dtask_server::history::postgres::Page;
-use dtask_server::history::{PostgresReader, PostgresUrl, PostgresWriter, Writer as _};
-use dtask_server::ports::{BadRunQuery, ExecutionQuery, HourQuery, RunQuery, TaskQuery};
+use dtask_server::history::postgres::ExplainQuery;
+use dtask_server::history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter};
+use dtask_server::ports::{BadRunQuery, ExecutionQuery, RunQuery, StatsQuery, TaskQuery};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
 /// The first task's creation time, 2026-01-01. Tasks are 10 ms apart.
@@ -100,10 +100,10 @@ fn fill(rows: i64) -> Vec<String> {
     vec![tasks, executions, runs, hours.to_owned(), "VACUUM ANALYZE".to_owned()]
 }
 
-fn pages(rows: i64) -> Vec<(&'static str, Page)> {
+fn pages(rows: i64) -> Vec<(&'static str, ExplainQuery)> {
     let all = TaskFilter::default();
     let tasks = |filter: TaskFilter, after| {
-        Page::Tasks(TaskQuery { filter, newest_first: true, after, limit: 51 })
+        ExplainQuery::Tasks(TaskQuery { filter, newest_first: true, after, limit: 51 })
     };
     let middle = || Some((Timestamp::from_seconds(START + rows / 200), "x".into()));
     let kind = |kind: &str| TaskFilter { kind: Some(kind.into()), ..TaskFilter::default() };
@@ -113,7 +113,7 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
         |statuses: &[TaskStatus]| TaskFilter { statuses: statuses.to_vec(), ..all.clone() };
     let pending = [TaskStatus::Waiting, TaskStatus::Ready];
     let bad = [TaskStatus::Failed, TaskStatus::Cancelled];
-    let oldest = Page::Tasks(TaskQuery { limit: 51, ..TaskQuery::default() });
+    let oldest = ExplainQuery::Tasks(TaskQuery { limit: 51, ..TaskQuery::default() });
     let id = format!("{:012x}", rows / 2);
     let between = TaskFilter {
         created_after: Some(Timestamp::from_seconds(START + rows / 400)),
@@ -129,7 +129,7 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
         ..BadRunQuery::default()
     };
     let base = ExecutionQuery { limit: 51, ..ExecutionQuery::default() };
-    let execution = |query: ExecutionQuery| Page::Executions(query);
+    let execution = |query: ExecutionQuery| ExplainQuery::Executions(query);
     let half = Some(Token(rows as u64 / 2));
     let lost = vec![Some(AttemptOutcome::Lost)];
     let ended_badly = vec![Some(AttemptOutcome::Failed), Some(AttemptOutcome::TimedOut)];
@@ -137,7 +137,7 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
     let outcomes = failed.map(Some).to_vec();
     let errors = ExecutionQuery { outcomes, newest_first: true, limit: 1_001, ..base.clone() };
     let (from, to) = (Timestamp::from_seconds(START), Timestamp::from_seconds(START + 86_400));
-    let day = HourQuery { from, to, by_status: true, limit: 10_001, ..HourQuery::default() };
+    let day = StatsQuery { from, to, by_status: true, limit: 10_001, ..StatsQuery::default() };
     vec![
         ("tasks, newest first", tasks(all.clone(), None)),
         ("tasks, oldest first", oldest),
@@ -157,16 +157,19 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
         ("created_after, created_before", tasks(between, None)),
         ("status=failed and type (none match)", tasks(failed_resize, None)),
         ("status=failed and queue (10 rows)", tasks(failed_rare, None)),
-        ("one task", Page::Task(id.clone().into())),
-        ("id or name begins with `report`", Page::Found("report".into())),
+        ("one task", ExplainQuery::Task(id.clone().into())),
+        ("id or name begins with `report`", ExplainQuery::Found("report".into())),
         (
             "the latest 20 runs of 50 tasks",
-            Page::LatestRuns((0..50).map(|task| format!("nightly{task}").into()).collect(), 20),
+            ExplainQuery::LatestRuns(
+                (0..50).map(|task| format!("nightly{task}").into()).collect(),
+                20,
+            ),
         ),
-        ("runs, status=skipped,failed, middle", Page::BadRuns(bad_runs)),
+        ("runs, status=skipped,failed, middle", ExplainQuery::BadRuns(bad_runs)),
         (
             "runs of a task, a page in the middle",
-            Page::Runs(RunQuery {
+            ExplainQuery::Runs(RunQuery {
                 newest_first: false,
                 task_id: "nightly7".into(),
                 after: Some((1, dtask_core::id::RunNumber(5_000))),
@@ -212,10 +215,13 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
             "executions, queue (the newest 1,000)",
             execution(ExecutionQuery { queue: Some("rare".into()), ..base }),
         ),
-        ("one execution", Page::Execution(Token(rows as u64 / 3))),
-        ("executions, from or to: one of some 25 steps", Page::Opened(Token(rows as u64 / 5))),
+        ("one execution", ExplainQuery::Execution(Token(rows as u64 / 3))),
+        (
+            "executions, from or to: one of some 25 steps",
+            ExplainQuery::Opened(Token(rows as u64 / 5)),
+        ),
         ("errors: the newest 1,000 failures", execution(errors)),
-        ("stats: a day of 500 queues, by status", Page::Hours(day)),
+        ("stats: a day of 500 queues, by status", ExplainQuery::Hours(day)),
     ]
 }
 

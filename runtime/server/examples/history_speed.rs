@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::spec::{About, AttemptOutcome, Backoff, Profile, Retry};
+use dtask_core::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy, TaskMetadata};
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, TaskRow};
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
-use dtask_server::history::{SqliteWriter, Writer as _};
+use dtask_server::history::{HistoryWriter as _, SqliteWriter};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -37,7 +37,7 @@ async fn main() {
                 tasks: (first..last).map(|number| task(number, ordered)).collect(),
                 runs: Vec::new(),
                 attempts: (first..last).map(|number| attempt(number, ordered)).collect(),
-                acts: Vec::new(),
+                audit_entries: Vec::new(),
             };
             let (start, cpu_start) = (Instant::now(), cpu_time());
             writer.store(&batch).await.expect("stored");
@@ -85,7 +85,7 @@ fn task(number: u64, ordered: bool) -> TaskRow {
         started_at: None,
         finished_at: None,
     };
-    let retry = Retry {
+    let retry = RetryPolicy {
         max_retries: 3,
         backoff: Backoff::Exponential,
         backoff_base_ms: 1_000,
@@ -106,7 +106,7 @@ fn task(number: u64, ordered: bool) -> TaskRow {
                 run_timeout_ms: 86_400_000,
                 key: "".into(),
                 debounce: None,
-                about: About::default(),
+                about: TaskMetadata::default(),
                 conditions: None,
             }
             .into(),
@@ -130,7 +130,7 @@ fn task(number: u64, ordered: bool) -> TaskRow {
             finished_at: Some(at),
             paused: None,
             backfill: None,
-            trace: dtask_core::spec::Trace::default(),
+            trace: dtask_core::spec::TraceContext::default(),
         },
     }
 }

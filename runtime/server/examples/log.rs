@@ -14,9 +14,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     println!("{:>9} {:>9} {:>12} {:>12}", "bytes", "under way", "writes/s", "us a write");
     for size in [1 << 10, 16 << 10, 64 << 10] {
-        for under_way in [1, 64] {
-            let path = directory.path().join(format!("{size}-{under_way}"));
-            measure(&path, size, under_way)?;
+        for in_flight in [1, 64] {
+            let path = directory.path().join(format!("{size}-{in_flight}"));
+            measure(&path, size, in_flight)?;
         }
     }
     Ok(())
@@ -26,7 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn measure(
     path: &std::path::Path,
     size: usize,
-    under_way: u64,
+    in_flight: u64,
 ) -> Result<(), Box<dyn std::error::Error>> {
     use std::time::{Duration, Instant};
 
@@ -34,22 +34,22 @@ fn measure(
     use dtask_core::id::NodeId;
     use dtask_core::log::Persist;
     use dtask_server::ports::Disk as _;
-    use dtask_server::storage::{Options, open};
+    use dtask_server::storage::{LogOptions, open};
 
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let mut log = open(path, &Options::new(NodeId(1), Vec::new()), |_| ())?;
+    let mut log = open(path, &LogOptions::new(NodeId(1), Vec::new()), |_| ())?;
     let data = bytes::Bytes::from(vec![7; size]);
     let began = Instant::now();
     let (mut sent, mut durable) = (0, 0);
     while began.elapsed() < Duration::from_secs(2) {
-        while sent < durable + under_way {
+        while sent < durable + in_flight {
             sent += 1;
             let entry = LogEntry { index: sent, term: 1, conf_change: false, data: data.clone() };
             log.store.persist(Persist {
                 n: sent,
                 hard_state: HardState { term: 1, vote: 1, commit: sent - 1 },
                 entries: vec![entry],
-                fact: None,
+                metadata: None,
             });
         }
         runtime.block_on(log.durable.changed())?;
@@ -57,7 +57,7 @@ fn measure(
     }
     let seconds = began.elapsed().as_secs_f64();
     let rate = durable as f64 / seconds;
-    println!("{size:>9} {under_way:>9} {rate:>12.0} {:>12.1}", 1e6 / rate);
+    println!("{size:>9} {in_flight:>9} {rate:>12.0} {:>12.1}", 1e6 / rate);
     drop(log);
     std::fs::remove_dir_all(path)?;
     Ok(())

@@ -22,13 +22,13 @@ mod crowd {
     use std::time::{Duration, Instant};
 
     use anyhow::{Context as _, Result, bail, ensure};
-    use dtask_client::credentials::access::Access;
+    use dtask_client::credentials::access::AccessFile;
     use dtask_client::credentials::keys;
-    use dtask_client::credentials::proof::Proof;
+    use dtask_client::credentials::node::CredentialSource;
     use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
     use dtask_proto::v1::{self, leader_to_worker, worker_to_leader::Frame};
     use dtask_tests::cluster::Cluster;
-    use dtask_tests::process::say;
+    use dtask_tests::process::run_cli;
     use prost::Message as _;
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -42,12 +42,12 @@ mod crowd {
     use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
     /// The time limit for one phase.
-    const PATIENCE: Duration = Duration::from_secs(90);
+    const PHASE_TIMEOUT: Duration = Duration::from_secs(90);
     /// How long the leader is observed after each phase. It is longer than an election.
-    const AFTERMATH: Duration = Duration::from_secs(2);
+    const SETTLE_TIME: Duration = Duration::from_secs(2);
     const NODE: &str = "node.dtask.internal";
 
-    struct Crowd {
+    struct WorkerSwarm {
         workers: u64,
         leader: String,
         token: String,
@@ -63,15 +63,16 @@ mod crowd {
         let files = getrlimit(Resource::Nofile).maximum;
         ensure!(files.is_none_or(|it| it >= 2 * workers), "`ulimit -Hn` must be {}", 2 * workers);
         setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
-        let (cluster, access, admin) = closed_cluster()?;
+        let (cluster, access, admin) = secured_cluster()?;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(access.authority.as_bytes())?)?;
         let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let watcher = Builder::new_current_thread().enable_all().build()?;
-        let before = watcher
-            .block_on(async { look(&mut connect(&admin, &cluster.address(1)).await?).await })?;
-        let crowd = Arc::new(Crowd {
+        let before = watcher.block_on(async {
+            cluster_status(&mut connect(&admin, &cluster.address(1)).await?).await
+        })?;
+        let crowd = Arc::new(WorkerSwarm {
             leader: cluster.address(before.leader.context("nobody leads")? as usize),
             token: access.token,
             tls: Arc::new(tls),
@@ -81,12 +82,12 @@ mod crowd {
         });
         let mut leader = watcher.block_on(connect(&admin, &crowd.leader))?;
         let theirs = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let mut watch = |what: &str, part| {
+        let mut watch = |what: &str, phase| {
             println!("{workers} {what}");
-            watcher.block_on(watch(&mut leader, before.term, part))
+            watcher.block_on(watch(&mut leader, before.term, phase))
         };
-        watch("handshakes", theirs.spawn(crowd.clone().knock()))?;
-        let all = watch("sessions", theirs.spawn(crowd.clone().gather()))?;
+        watch("handshakes", theirs.spawn(crowd.clone().send_client_hellos()))?;
+        let all = watch("sessions", theirs.spawn(crowd.clone().connect_all()))?;
         let end = async {
             drop(all);
             Ok(JoinSet::new())
@@ -96,23 +97,23 @@ mod crowd {
         Ok(())
     }
 
-    fn closed_cluster() -> Result<(Cluster, Access, dtask_client::ClientConfig)> {
+    fn secured_cluster() -> Result<(Cluster, AccessFile, dtask_client::ClientConfig)> {
         let mut cluster = Cluster::new(3)?;
         let [key, out] =
             ["key", "access"].map(|it| cluster.folder().join(it).display().to_string());
-        keys::make(key.as_ref()).map_err(anyhow::Error::msg)?;
+        keys::create_file(key.as_ref()).map_err(anyhow::Error::msg)?;
         let admin = dtask_client::ClientConfig::default()
-            .with_credentials_from(&Proof::Key(key.clone().into()));
+            .with_credentials_from(&CredentialSource::Key(key.clone().into()));
         let admin = admin.map_err(anyhow::Error::msg)?;
         for id in cluster.ids() {
-            cluster.place(id).words = vec!["--cluster-key".to_owned(), key.clone()];
+            cluster.options(id).args = vec!["--cluster-key".to_owned(), key.clone()];
         }
         cluster.start_all()?;
         let make =
             ["token", "create", "w", "--role", "worker", "--out", &out, "--cluster-key", &key];
-        let (code, said) = say(&cluster.servers(), &make)?;
+        let (code, said) = run_cli(&cluster.servers(), &make)?;
         ensure!(code == 0, "{said}");
-        Ok((cluster, Access::read(out.as_ref()).map_err(anyhow::Error::msg)?, admin))
+        Ok((cluster, AccessFile::read(out.as_ref()).map_err(anyhow::Error::msg)?, admin))
     }
 
     type Node = ClusterServiceClient<dtask_client::net::Channel>;
@@ -123,46 +124,50 @@ mod crowd {
 
     /// Queries the cluster status, which takes the same path as a heartbeat: a connection, the
     /// inbox and an event-loop iteration.
-    async fn look(node: &mut Node) -> Result<v1::Cluster> {
+    async fn cluster_status(node: &mut Node) -> Result<v1::Cluster> {
         Ok(node.get_cluster(v1::GetClusterRequest {}).await?.into_inner())
     }
 
     /// The workers' connections. Dropping the set closes them.
-    type Lines = JoinSet<Result<()>>;
+    type WorkerConnections = JoinSet<Result<()>>;
 
-    async fn watch(leader: &mut Node, term: u64, part: JoinHandle<Result<Lines>>) -> Result<Lines> {
+    async fn watch(
+        leader: &mut Node,
+        term: u64,
+        phase: JoinHandle<Result<WorkerConnections>>,
+    ) -> Result<WorkerConnections> {
         let (begin, mut took, mut waits) = (Instant::now(), Duration::ZERO, Vec::new());
-        while begin.elapsed() < took + AFTERMATH {
+        while begin.elapsed() < took + SETTLE_TIME {
             let asked = Instant::now();
-            let told = look(leader).await.context("the leader is silent")?;
+            let status = cluster_status(leader).await.context("the leader is silent")?;
             waits.push(asked.elapsed());
-            let stays = told.term == term && told.leader == Some(told.node_id);
+            let stays = status.term == term && status.leader == Some(status.node_id);
             ensure!(stays, "the leader is deposed; it answered in up to {:?}", waits.iter().max());
-            ensure!(took < PATIENCE, "it does not end");
+            ensure!(took < PHASE_TIMEOUT, "it does not end");
             sleep(Duration::from_millis(10)).await;
-            took = if part.is_finished() { took } else { begin.elapsed() };
+            took = if phase.is_finished() { took } else { begin.elapsed() };
         }
         waits.sort_unstable();
         let (median, longest) = (waits[waits.len() / 2], waits[waits.len() - 1]);
         println!(
             "  took {took:.1?}; the leader answered in {median:.1?}, at most in {longest:.1?}"
         );
-        part.await?
+        phase.await?
     }
 
-    impl Crowd {
+    impl WorkerSwarm {
         /// Sends a ClientHello for each worker and waits for the first reply byte. This costs the
         /// node almost as much as a full handshake.
-        async fn knock(self: Arc<Self>) -> Result<Lines> {
+        async fn send_client_hellos(self: Arc<Self>) -> Result<WorkerConnections> {
             let mut words = Vec::new();
             ClientConnection::new(self.tls.clone(), NODE.try_into()?)?.write_tls(&mut words)?;
             let mut knocks = JoinSet::new();
             for _ in 0..self.workers {
                 let (leader, words) = (self.leader.clone(), words.clone());
                 knocks.spawn(timeout(Duration::from_secs(10), async move {
-                    let mut line = TcpStream::connect(leader).await?;
-                    line.write_all(&words).await?;
-                    line.read_u8().await
+                    let mut stream = TcpStream::connect(leader).await?;
+                    stream.write_all(&words).await?;
+                    stream.read_u8().await
                 }));
             }
             let answers = knocks.join_all().await;
@@ -171,8 +176,9 @@ mod crowd {
             Ok(JoinSet::new())
         }
 
-        async fn gather(self: Arc<Self>) -> Result<Lines> {
-            let mut all: Lines = (1..=self.workers).map(|it| self.clone().work(it)).collect();
+        async fn connect_all(self: Arc<Self>) -> Result<WorkerConnections> {
+            let mut all: WorkerConnections =
+                (1..=self.workers).map(|it| self.clone().run_worker(it)).collect();
             tokio::select! {
                 _ = self.welcomed.acquire_many(self.workers as u32) => Ok(all),
                 ended = all.join_next() => bail!("a worker was sent away: {ended:?}"),
@@ -180,28 +186,29 @@ mod crowd {
         }
 
         /// Runs one worker's connection until it fails.
-        async fn work(self: Arc<Self>, instance: u64) -> Result<()> {
+        async fn run_worker(self: Arc<Self>, instance: u64) -> Result<()> {
             let dials = self.dials.acquire().await?;
-            let line = TcpStream::connect(&self.leader).await?;
-            line.set_nodelay(true)?;
-            let mut line =
-                TlsConnector::from(self.tls.clone()).connect(NODE.try_into()?, line).await?;
+            let stream = TcpStream::connect(&self.leader).await?;
+            stream.set_nodelay(true)?;
+            let mut stream =
+                TlsConnector::from(self.tls.clone()).connect(NODE.try_into()?, stream).await?;
             let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-            line.write_all(&[preface, frame(SETTINGS, 0, &[]), self.hello(instance)].concat())
+            stream
+                .write_all(&[preface, frame(SETTINGS, 0, &[]), self.hello(instance)].concat())
                 .await?;
             drop(dials);
-            let (mut session, mut every, mut seq) = (0, PATIENCE, 0);
+            let (mut session, mut every, mut seq) = (0, PHASE_TIMEOUT, 0);
             loop {
                 let mut head = [0; 9];
-                let Ok(first) = timeout(every, line.read_u8()).await else {
+                let Ok(first) = timeout(every, stream.read_u8()).await else {
                     seq += 1;
                     let beat = Frame::Heartbeat(v1::WorkerHeartbeat { seq, ..Default::default() });
-                    line.write_all(&message(session, beat)).await?;
+                    stream.write_all(&message(session, beat)).await?;
                     continue;
                 };
-                line.read_exact(&mut head[1..]).await?;
+                stream.read_exact(&mut head[1..]).await?;
                 let mut body = vec![0; u32::from_be_bytes([0, first?, head[1], head[2]]) as usize];
-                line.read_exact(&mut body).await?;
+                stream.read_exact(&mut body).await?;
                 match (head[3], head[4]) {
                     (DATA, _) if session == 0 => {
                         let said = v1::LeaderToWorker::decode(body.get(5..).unwrap_or_default())?;
@@ -212,8 +219,8 @@ mod crowd {
                             (welcome.session, Duration::from_millis(welcome.heartbeat_ms));
                         self.welcomed.add_permits(1);
                     }
-                    (SETTINGS, 0) => line.write_all(&frame(SETTINGS, 1, &[])).await?,
-                    (PING, 0) => line.write_all(&frame(PING, 1, &body)).await?,
+                    (SETTINGS, 0) => stream.write_all(&frame(SETTINGS, 1, &[])).await?,
+                    (PING, 0) => stream.write_all(&frame(PING, 1, &body)).await?,
                     (HEADERS, flags) if flags & 1 == 1 => bail!("the session has ended"),
                     _ => {}
                 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::log::Persist;
 use dtask_core::spec::AttemptOutcome;
@@ -17,7 +17,7 @@ use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
 
-use crate::edge::quota::Share;
+use crate::edge::quota::TokenQuota;
 
 /// A node's log and snapshot files. The methods return immediately. Log records are written in
 /// order, and so are snapshot files, but independently of each other. A record may therefore refer
@@ -47,20 +47,20 @@ pub trait SnapshotRead: Send + 'static {
 
 /// The writer of the history database. The methods return immediately, and their results arrive as
 /// `Input::HistoryReady`, `HistoryStored` and `HistoryFailed`.
-pub trait History: Send + 'static {
+pub trait HistorySink: Send + 'static {
     /// Opens the database and claims its cursor row. It retries until it succeeds or is closed.
     fn open(&mut self, cluster: ClusterId);
     /// Stores a batch and moves the cursor in one transaction.
     fn store(&mut self, batch: Box<HistoryBatch>);
     fn close(&mut self);
     /// Sets the callback for problems that do not stop the writer.
-    fn report_to(&mut self, _report: Report) {}
+    fn report_to(&mut self, _report: TroubleCallback) {}
 }
 
 /// Shows a problem to the operator. It is called every few seconds while the problem lasts.
-pub type Report = Box<dyn Fn(&str) + Send + Sync>;
+pub type TroubleCallback = Box<dyn Fn(&str) + Send + Sync>;
 
-impl<H: History + ?Sized> History for Box<H> {
+impl<H: HistorySink + ?Sized> HistorySink for Box<H> {
     fn open(&mut self, cluster: ClusterId) {
         (**self).open(cluster);
     }
@@ -73,7 +73,7 @@ impl<H: History + ?Sized> History for Box<H> {
         (**self).close();
     }
 
-    fn report_to(&mut self, report: Report) {
+    fn report_to(&mut self, report: TroubleCallback) {
         (**self).report_to(report);
     }
 }
@@ -81,10 +81,10 @@ impl<H: History + ?Sized> History for Box<H> {
 /// The history database is unavailable for reading.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the history database: {0}")]
-pub struct HistoryAway(pub String);
+pub struct HistoryUnavailable(pub String);
 
 /// The future result of a history query.
-pub type Rows<'a, T> = BoxFuture<'a, Result<T, HistoryAway>>;
+pub type QueryFuture<'a, T> = BoxFuture<'a, Result<T, HistoryUnavailable>>;
 
 /// Selects a page of the table `tasks`, ordered by creation time and id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -99,9 +99,9 @@ pub struct TaskQuery {
 
 /// The position of a result in a prefix search over task ids and names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Found {
+pub struct SearchPosition {
     /// The id or name that matched.
-    pub word: Box<str>,
+    pub text: Box<str>,
     pub created_at: Timestamp,
     pub id: Box<str>,
 }
@@ -130,13 +130,13 @@ pub struct BadRunQuery {
     /// Only runs that were due before this time.
     pub to: Option<Timestamp>,
     /// The previous page's last run.
-    pub after: Option<Occasion>,
+    pub after: Option<RunPosition>,
     pub limit: u32,
 }
 
 /// The position of a run in the list of all tasks' runs, which is ordered by due time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Occasion {
+pub struct RunPosition {
     pub scheduled_for: Timestamp,
     pub task_id: Box<str>,
     pub incarnation: u64,
@@ -148,7 +148,7 @@ pub const MINUTES_KEPT: Duration = Duration::from_secs(48 * 3_600);
 
 /// Selects the statistics of a time range, by hour or by minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HourQuery {
+pub struct StatsQuery {
     /// Return a row for each minute instead of each hour.
     pub by_minute: bool,
     /// Only this queue, or the queues of this namespace.
@@ -166,7 +166,7 @@ pub struct HourQuery {
 
 /// The statistics of one hour or minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HourRow {
+pub struct StatsRow {
     /// The start of the hour or minute.
     pub at: Timestamp,
     /// An execution status or `skipped`, if the query groups by status.
@@ -205,7 +205,7 @@ pub struct ExecutionQuery {
 
 /// The columns of a task that lists of its runs and attempts show.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskLabel {
+pub struct TaskSummary {
     pub id: Box<str>,
     pub incarnation: u64,
     /// The display name, which defaults to the id.
@@ -214,7 +214,7 @@ pub struct TaskLabel {
     pub queue: Box<str>,
 }
 
-impl From<&TaskView> for TaskLabel {
+impl From<&TaskView> for TaskSummary {
     fn from(task: &TaskView) -> Self {
         Self {
             id: task.id.clone(),
@@ -228,7 +228,7 @@ impl From<&TaskView> for TaskLabel {
 
 /// Selects a page of the audit log, latest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ActQuery {
+pub struct AuditQuery {
     /// Only entries at or after this time.
     pub from: Option<Timestamp>,
     /// Only entries before this time.
@@ -236,7 +236,7 @@ pub struct ActQuery {
     pub actor: Option<Box<str>>,
     /// The task, queue or access token that was changed.
     pub target: Option<Box<str>>,
-    pub act: Option<Box<str>>,
+    pub action: Option<Box<str>>,
     /// The time and change number of the previous page's last entry.
     pub after: Option<(Timestamp, u64)>,
     pub limit: u32,
@@ -244,11 +244,11 @@ pub struct ActQuery {
 
 /// One entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ActedRow {
+pub struct AuditRow {
     pub at: Timestamp,
     pub change: u64,
     pub actor: Box<str>,
-    pub act: Box<str>,
+    pub action: Box<str>,
     /// The task, queue or access token that was changed.
     pub target: Box<str>,
     /// A description for people.
@@ -257,7 +257,7 @@ pub struct ActedRow {
 
 /// The events of one history transaction, which covers the change numbers `first..=last`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct ChangeEvents {
     pub first: u64,
     pub last: u64,
     /// An encoded `WatchEventsResponse`, with an event for each task and run.
@@ -266,7 +266,7 @@ pub struct Changes {
 
 /// Selects rows that the database rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LossQuery {
+pub enum RejectedQuery {
     /// Rows of `tasks`, of any task.
     Tasks,
     /// A task's own row, and the rows of its runs and executions.
@@ -282,15 +282,15 @@ pub enum LossQuery {
 /// A row that the database rejected and that no later row has replaced. The database has no
 /// version of it, or an outdated one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
+pub struct RejectedRow {
     pub task_id: Box<str>,
     pub incarnation: u64,
-    pub lost: Lost,
+    pub kind: RowKind,
 }
 
 /// What a rejected row describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum RowKind {
     Task {
         /// The row would have marked the task as deleted.
         deleted: bool,
@@ -304,8 +304,8 @@ pub enum Lost {
 
 /// What the history database has of one task.
 #[derive(Debug)]
-pub struct StoredTask {
-    pub losses: Vec<Loss>,
+pub struct HistoryTask {
+    pub rejected: Vec<RejectedRow>,
     /// The newest incarnation, unless it was deleted.
     pub task: Option<TaskView>,
     /// The latest execution, if it was requested.
@@ -317,66 +317,71 @@ pub struct StoredTask {
 pub trait HistoryRead: Send + Sync + 'static {
     /// A reader of the same database whose concurrent queries count against an access token's
     /// quota. `None` if this reader has no connections to ration.
-    fn with_quota(&self, _quota: &Arc<Share>) -> Option<Arc<dyn HistoryRead>> {
+    fn with_quota(&self, _quota: &Arc<TokenQuota>) -> Option<Arc<dyn HistoryRead>> {
         None
     }
     /// Waits until the cursor covers change `number`. Returns false after `within` (P8.7).
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool>;
     /// Returns the cluster that owns the database, and the epoch that distinguishes its databases.
-    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>>;
+    fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>>;
     /// The newest incarnation of a task that was not deleted.
-    fn task<'a>(&'a self, id: &'a str) -> Rows<'a, Option<TaskView>>;
+    fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>>;
     /// Whether the database records a gap after the task's row (P9.5). Call it after reading the
     /// row, so that a gap that was recorded in between counts.
-    fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool>;
+    fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool>;
     /// Up to 1,000 rejected rows: those of `tasks` first, then the newest first.
-    fn losses(&self, _query: LossQuery) -> Rows<'_, Vec<Loss>> {
+    fn rejected_rows(&self, _query: RejectedQuery) -> QueryFuture<'_, Vec<RejectedRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     /// Reads a task's rejected rows, the task and optionally its latest execution, in this order. A
     /// row that replaces a rejected one in between is then seen by the later read.
-    fn stored_task<'a>(&'a self, id: &'a str, with_execution: bool) -> Rows<'a, StoredTask> {
+    fn stored_task<'a>(
+        &'a self,
+        id: &'a str,
+        with_execution: bool,
+    ) -> QueryFuture<'a, HistoryTask> {
         Box::pin(async move {
-            let losses = self.losses(LossQuery::OfTask { id: id.into(), run: None }).await?;
+            let rejected =
+                self.rejected_rows(RejectedQuery::OfTask { id: id.into(), run: None }).await?;
             let task = self.task(id).await?;
             let execution =
                 if with_execution { self.latest_execution(id, None).await? } else { None };
-            Ok(StoredTask { losses, task, execution })
+            Ok(HistoryTask { rejected, task, execution })
         })
     }
     /// A page of tasks, without payloads.
-    fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>>;
+    fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>>;
     /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are
     /// ordered by the matching text. A task appears twice if both match.
-    fn found<'a>(
+    fn search<'a>(
         &'a self,
         prefix: &'a str,
-        after: Option<Found>,
+        after: Option<SearchPosition>,
         limit: u32,
-    ) -> Rows<'a, Vec<(Box<str>, TaskView)>>;
-    fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>>;
+    ) -> QueryFuture<'a, Vec<(Box<str>, TaskView)>>;
+    fn runs(&self, query: RunQuery) -> QueryFuture<'_, Vec<RunRow>>;
     /// One run, with its own payload.
     fn run<'a>(
         &'a self,
         task_id: &'a str,
         incarnation: u64,
         run: RunNumber,
-    ) -> Rows<'a, Option<RunRow>>;
+    ) -> QueryFuture<'a, Option<RunRow>>;
     /// Up to `latest` of the newest runs of each task, in any order.
-    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>>;
-    fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>>;
+    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>>;
+    fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>>;
     /// The labels of the newest tasks with these ids, including deleted ones.
-    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>>;
+    fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>>;
     /// A page of the audit log. It is empty if the database keeps none.
-    fn acts(&self, _query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
+    fn audit(&self, _query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     /// Statistics by hour or by minute.
-    fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>>;
+    fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>>;
     /// A page of executions, without their results and output.
-    fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>>;
+    fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>>;
     /// The last execution of a page, or `None` if the page has fewer than `query.limit` rows.
-    fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
+    fn page_end(&self, query: ExecutionQuery) -> QueryFuture<'_, Option<Token>> {
         let last = (query.limit as usize).saturating_sub(1);
         let page = self.executions(query);
         Box::pin(async move { Ok(page.await?.get(last).map(|row| row.view.token)) })
@@ -386,13 +391,13 @@ pub trait HistoryRead: Send + Sync + 'static {
         &'a self,
         task_id: &'a str,
         run: Option<RunNumber>,
-    ) -> Rows<'a, Option<AttemptRow>>;
+    ) -> QueryFuture<'a, Option<AttemptRow>>;
     /// The first execution with at least this fencing token, and its dispatch time. Tokens increase
     /// with time, so a binary search finds a time without an index.
-    fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>>;
-    fn execution(&self, token: Token) -> Rows<'_, Option<AttemptRow>>;
+    fn opened(&self, from: Token) -> QueryFuture<'_, Option<(Token, Timestamp)>>;
+    fn execution(&self, token: Token) -> QueryFuture<'_, Option<AttemptRow>>;
     /// The oldest retained transaction with changes after `after`, if the database keeps any.
-    fn changes(&self, _after: u64) -> Rows<'_, Option<Changes>> {
+    fn changes(&self, _after: u64) -> QueryFuture<'_, Option<ChangeEvents>> {
         Box::pin(async { Ok(None) })
     }
 }

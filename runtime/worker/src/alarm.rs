@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use dtask_core::id::Token;
 use dtask_core::time::Instant;
 
-type Set = dyn FnMut(Option<Instant>) + Send + Sync;
+type SetTimerFn = dyn FnMut(Option<Instant>) + Send + Sync;
 
 /// Keeps a caller's timer set to the earliest lease expiry of any handler that may still be
 /// running.
-pub(super) struct Alarm {
-    set: Box<Set>,
+pub(super) struct LeaseAlarm {
+    set: Box<SetTimerFn>,
     at: Option<Instant>,
     /// The latest deadline from the state machine. It does not cover attempts that were already
     /// killed.
@@ -21,15 +21,15 @@ pub(super) struct Alarm {
     killed: BTreeMap<Token, Instant>,
 }
 
-impl Alarm {
-    pub(super) fn new(set: Box<Set>) -> Self {
+impl LeaseAlarm {
+    pub(super) fn new(set: Box<SetTimerFn>) -> Self {
         Self { set, at: None, guard: None, killed: BTreeMap::new() }
     }
 
     /// Moves the deadline. The timer is set before a function that it covers starts (S11).
     pub(super) fn guard(&mut self, until: Instant) {
         self.guard = Some(until);
-        self.adjust();
+        self.update_timer();
     }
 
     pub(super) fn killed(&mut self, token: Token) {
@@ -37,13 +37,13 @@ impl Alarm {
     }
 
     /// Updates the timer at the end of an event-loop iteration.
-    pub(super) fn turned<T>(&mut self, running: &BTreeMap<Token, T>) {
+    pub(super) fn on_turn_end<T>(&mut self, running: &BTreeMap<Token, T>) {
         self.killed.retain(|token, _| running.contains_key(token));
         self.guard.take_if(|_| running.is_empty());
-        self.adjust();
+        self.update_timer();
     }
 
-    fn adjust(&mut self) {
+    fn update_timer(&mut self) {
         let at = self.killed.values().copied().chain(self.guard).min();
         if std::mem::replace(&mut self.at, at) != at {
             (self.set)(at);
@@ -58,14 +58,15 @@ mod tests {
     #[test]
     fn renewals_of_others_do_not_cover_a_function_that_outlives_its_kill() {
         let (tell, told) = std::sync::mpsc::channel();
-        let mut alarm = Alarm::new(Box::new(move |at| tell.send(at).expect("the test listens")));
+        let mut alarm =
+            LeaseAlarm::new(Box::new(move |at| tell.send(at).expect("the test listens")));
         let [early, late] = [13, 16].map(Instant::from_micros);
         let mut running = BTreeMap::from([(Token(1), ()), (Token(2), ())]);
         alarm.guard(early);
         alarm.killed(Token(1));
         alarm.guard(late);
         for expected in [Some(early), Some(late), None] {
-            alarm.turned(&running);
+            alarm.on_turn_end(&running);
             assert_eq!(told.try_iter().collect::<Vec<_>>(), [expected]);
             running.pop_first();
         }

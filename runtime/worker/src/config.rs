@@ -59,12 +59,12 @@ pub fn random_instance() -> InstanceId {
 }
 
 pub(crate) fn check(config: &WorkConfig) -> Result<(), WorkError> {
-    let fault = |text: String| Err(WorkError::Config(text));
+    let invalid = |text: String| Err(WorkError::Config(text));
     if config.servers.is_empty() {
-        return fault("a worker needs at least one server (--server HOST:PORT)".into());
+        return invalid("a worker needs at least one server (--server HOST:PORT)".into());
     }
     if config.slots == 0 || config.slots > limits::WORKER_SLOTS_MAX {
-        return fault(format!(
+        return invalid(format!(
             "--slots is {}, but must be 1 to {}",
             config.slots,
             limits::WORKER_SLOTS_MAX
@@ -73,12 +73,12 @@ pub(crate) fn check(config: &WorkConfig) -> Result<(), WorkError> {
     let fits = limits::LEASE_TTL_MIN..=limits::LEASE_TTL_MAX;
     if !fits.contains(&config.lease) {
         let (given, low, high) = (config.lease, fits.start(), fits.end());
-        return fault(format!("--lease is {given:?}, but must be {low:?} to {high:?}"));
+        return invalid(format!("--lease is {given:?}, but must be {low:?} to {high:?}"));
     }
     let grace = config.handlers.grace;
     if grace.lease_min() > config.lease {
         let (given, lease) = (grace.kill, config.lease);
-        return fault(format!(
+        return invalid(format!(
             "--kill-grace is {given:?}, but may be at most 80% of --lease ({lease:?}); lower it to \
              {:?}, or raise --lease",
             lease * 4 / 5
@@ -86,7 +86,7 @@ pub(crate) fn check(config: &WorkConfig) -> Result<(), WorkError> {
     }
     let kinds = config.handlers.kinds();
     if kinds.is_empty() {
-        return fault(
+        return invalid(
             "the worker has no handlers; pass --handler TYPE=COMMAND, --allow-exec or --allow-http \
              URL-PREFIX"
                 .into(),
@@ -94,35 +94,35 @@ pub(crate) fn check(config: &WorkConfig) -> Result<(), WorkError> {
     }
     // The leader would end the session of a worker above these limits, and the worker would
     // reconnect forever.
-    for (what, count, most) in [
+    for (what, count, limit) in [
         ("types", kinds.len(), limits::WORKER_KINDS_MAX),
         ("queues", config.queues.len(), limits::WORKER_KINDS_MAX),
         ("labels", config.labels.len(), limits::WORKER_LABELS_MAX),
     ] {
-        if count > most {
-            return fault(format!("the worker has {count} {what}, but the limit is {most}"));
+        if count > limit {
+            return invalid(format!("the worker has {count} {what}, but the limit is {limit}"));
         }
     }
     let names = std::iter::once(&config.name).chain(&config.queues).chain(&config.labels);
     let names = names.map(String::as_str).chain(kinds.iter().map(|kind| &**kind));
     let bytes: usize = names.clone().map(str::len).sum();
     if bytes > limits::WORKER_NAMES_BYTES_MAX {
-        let most = limits::WORKER_NAMES_BYTES_MAX;
-        return fault(format!(
+        let limit = limits::WORKER_NAMES_BYTES_MAX;
+        return invalid(format!(
             "the worker's name, types, queues and labels total {bytes} bytes, but the limit is \
-             {most}"
+             {limit}"
         ));
     }
     for name in names {
         if name.contains(char::is_control) {
-            return fault(format!(
+            return invalid(format!(
                 "{name:?} contains a control character, which is not allowed in a worker name, \
                  type, queue or label"
             ));
         }
         let chars = name.chars().count();
         if chars == 0 || chars > limits::NAME_CHARS_MAX {
-            return fault(format!(
+            return invalid(format!(
                 "{name:?} has {chars} characters, but a worker name, type, queue or label must \
                  have 1 to {}",
                 limits::NAME_CHARS_MAX

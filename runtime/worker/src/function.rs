@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Progress};
-use dtask_core::worker::{Ending, Signal};
+use dtask_core::worker::{HandlerExit, HandlerSignal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
+use super::runner::{
+    AttemptControl, AttemptEvents, AttemptLog, RERUN_REQUESTED, Runner, RunnerStart,
+};
 
 /// The argument of a function handler, through which it reads its attempt and reports on it.
 #[derive(Clone, Debug)]
 pub struct TaskHandle {
     pub assignment: Arc<Assignment>,
     stop: CancellationToken,
-    log: Log,
+    log: AttemptLog,
 }
 
 impl TaskHandle {
@@ -68,7 +70,7 @@ impl TaskError {
 
     /// Requests another attempt after `wait`, without using up a retry.
     pub fn again_after(wait: Duration) -> Self {
-        Self { again_after: Some(wait), ..Self::retry(ASKED_AGAIN) }
+        Self { again_after: Some(wait), ..Self::retry(RERUN_REQUESTED) }
     }
 }
 
@@ -87,36 +89,36 @@ where
     F: Fn(TaskHandle) -> R + Send + Sync + 'static,
     R: Future<Output = Result<Bytes, TaskError>> + Send + 'static,
 {
-    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let stop = CancellationToken::new();
-        let asks = stop.clone();
+        let cancel_token = stop.clone();
         let log = events.log().clone();
         let handle = TaskHandle { assignment: Arc::from(assignment), stop, log };
         let function = self.function.clone();
         let task = tokio::spawn(async move {
             events.started().await;
             let ending = match function(handle).await {
-                Ok(output) => Ending::success(output),
+                Ok(output) => HandlerExit::success(output),
                 Err(TaskError { message, retryable, again_after }) => {
-                    Ending { again_after, ..Ending::failure(message, retryable) }
+                    HandlerExit { again_after, ..HandlerExit::failure(message, retryable) }
                 }
             };
             events.ended(ending).await;
         });
-        Begun::Running(Box::new(FunctionControl { asks, task }))
+        RunnerStart::Running(Box::new(FunctionControl { cancel_token, task }))
     }
 }
 
 struct FunctionControl {
-    asks: CancellationToken,
+    cancel_token: CancellationToken,
     task: JoinHandle<()>,
 }
 
-impl Control for FunctionControl {
-    fn signal(&mut self, signal: Signal) {
+impl AttemptControl for FunctionControl {
+    fn signal(&mut self, signal: HandlerSignal) {
         // A kill may come without a preceding `Term`, and blocking code can see only the token.
-        self.asks.cancel();
-        if signal == Signal::Kill {
+        self.cancel_token.cancel();
+        if signal == HandlerSignal::Kill {
             self.task.abort();
         }
     }
@@ -125,7 +127,7 @@ impl Control for FunctionControl {
 impl Drop for FunctionControl {
     /// Runs when the attempt has finished or the worker has stopped.
     fn drop(&mut self) {
-        self.asks.cancel();
+        self.cancel_token.cancel();
         self.task.abort();
     }
 }

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::time::Instant;
-use dtask_core::worker::Ending;
+use dtask_core::worker::HandlerExit;
 
 use super::Grace;
-use super::alarm::Alarm;
+use super::alarm::LeaseAlarm;
 use super::builtin::BuiltinSettings;
 use super::function::{FunctionRunner, TaskError, TaskHandle};
-use crate::runner::{Begun, Events, Runner};
+use crate::runner::{AttemptEvents, Runner, RunnerStart};
 
 /// The error of registering a handler.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
     #[error("more than one handler is registered for task type {0:?}")]
-    Twice(String),
+    Duplicate(String),
     #[error("invalid handler {0:?}; use TYPE=COMMAND, such as resize=./resize.sh")]
     Malformed(String),
 }
@@ -29,7 +29,7 @@ pub enum HandlerError {
 pub struct Handlers {
     runners: BTreeMap<Box<str>, Arc<dyn Runner>>,
     /// Kills this process if a function outlives its lease.
-    pub(super) alarm: Option<Alarm>,
+    pub(super) alarm: Option<LeaseAlarm>,
     pub(super) grace: Grace,
     pub(super) builtin: BuiltinSettings,
 }
@@ -48,7 +48,7 @@ impl Handlers {
     ) -> Result<Self, HandlerError> {
         let kind = kind.into();
         if self.runners.contains_key(&kind) {
-            return Err(HandlerError::Twice(kind.into()));
+            return Err(HandlerError::Duplicate(kind.into()));
         }
         self.runners.insert(kind, Arc::new(runner));
         Ok(self)
@@ -73,7 +73,7 @@ impl Handlers {
     /// function would otherwise outlive its lease. The time is on the monotonic clock, or `None`
     /// while nothing runs.
     pub fn alarm(self, set: impl FnMut(Option<Instant>) + Send + Sync + 'static) -> Self {
-        Self { alarm: Some(Alarm::new(Box::new(set))), ..self }
+        Self { alarm: Some(LeaseAlarm::new(Box::new(set))), ..self }
     }
 
     /// Sets the grace periods. Call it before you register commands.
@@ -83,21 +83,21 @@ impl Handlers {
 
     /// Registers a type whose attempts succeed immediately, without a tokio task (`dtask bench`).
     pub fn noop(self, kind: impl Into<Box<str>>) -> Result<Self, HandlerError> {
-        self.runner(kind, Noop)
+        self.runner(kind, NoopRunner)
     }
 
     pub fn kinds(&self) -> Vec<Box<str>> {
         self.runners.keys().cloned().collect()
     }
 
-    pub(super) fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+    pub(super) fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         match self.runners.get(&assignment.kind) {
             Some(runner) => runner.begin(assignment, events),
             None => {
-                events.unused();
+                events.discard();
                 let text =
                     format!("this worker has no handler for task type {:?}", assignment.kind);
-                Begun::Ended(Ending::failure(text, true))
+                RunnerStart::Ended(HandlerExit::failure(text, true))
             }
         }
     }
@@ -109,11 +109,11 @@ impl fmt::Debug for Handlers {
     }
 }
 
-struct Noop;
+struct NoopRunner;
 
-impl Runner for Noop {
-    fn begin(&self, _: Box<Assignment>, events: Events) -> Begun {
-        events.unused();
-        Begun::Ended(Ending::success(Bytes::new()))
+impl Runner for NoopRunner {
+    fn begin(&self, _: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
+        events.discard();
+        RunnerStart::Ended(HandlerExit::success(Bytes::new()))
     }
 }

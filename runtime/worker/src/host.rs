@@ -13,16 +13,17 @@ use dtask_core::machine::Driver;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::Now;
 use dtask_core::worker::{
-    AttemptProblem, Effect, Farewell, Input, Note, Signal, Worker, WorkerConfig as MachineConfig,
+    AttemptProblem, Effect, HandlerSignal, Input, Worker, WorkerConfig as MachineConfig,
+    WorkerEvent, WorkerExit,
 };
 use tokio::sync::mpsc;
 use tracing::subscriber::NoSubscriber;
 use tracing::{info, warn};
 
 use super::handlers::Handlers;
-use super::runner::{Begun, Control, Events};
-use super::search::Search;
-use super::session::Session;
+use super::runner::{AttemptControl, AttemptEvents, RunnerStart};
+use super::search::LeaderSearch;
+use super::session::NodeConnection;
 use super::{Drained, WorkConfig, WorkError};
 
 /// The capacity of the input queue. A full queue slows handlers' output and the reading of frames,
@@ -40,7 +41,7 @@ pub(super) async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<Drained, WorkError> {
     let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
-    let mut host = Host::new(config, heir, sender);
+    let mut host = WorkerHost::new(config, heir, sender);
     let mut shutdown = pin!(shutdown);
     let mut draining = false;
     loop {
@@ -50,14 +51,14 @@ pub(super) async fn run(
         host.driver.flush(now);
         host.perform(now);
         if let Some(alarm) = &mut host.handlers.alarm {
-            alarm.turned(&host.running);
+            alarm.on_turn_end(&host.running);
         }
         if let Some(farewell) = host.farewell.take() {
-            return host.leave(farewell);
+            return host.finish(farewell);
         }
         let now = host.clock.now();
         let sleep = host.driver.sleep(now).unwrap_or(limits::LEASE_HEARTBEAT);
-        let sleep = host.search.look().map_or(sleep, |look| look.min(sleep));
+        let sleep = host.search.warn_if_due().map_or(sleep, |look| look.min(sleep));
         tokio::select! {
             biased;
             () = &mut shutdown, if !draining => {
@@ -74,10 +75,10 @@ pub(super) async fn run(
                 // turn.
                 tokio::task::yield_now().await;
                 let now = host.clock.now();
-                host.take(now, input);
+                host.on_input(now, input);
                 for _ in 1..TURN_INPUTS_MAX {
                     let Ok(input) = inbox.try_recv() else { break };
-                    host.take(now, Some(input));
+                    host.on_input(now, Some(input));
                 }
             }
             () = tokio::time::sleep(sleep) => {}
@@ -86,23 +87,23 @@ pub(super) async fn run(
 }
 
 /// The state machine, and the resources that its effects act on.
-struct Host {
+struct WorkerHost {
     client: ClientConfig,
     clock: SystemClock,
     driver: Driver<Worker>,
     drain_timeout: std::time::Duration,
     handlers: Handlers,
-    /// The running attempts, each removed by its `Input::Ended`. Dropping an entry kills the
+    /// The running attempts, each removed by its `Input::Finished`. Dropping an entry kills the
     /// attempt.
-    running: BTreeMap<Token, Box<dyn Control>>,
-    session: Option<Session>,
-    search: Search,
+    running: BTreeMap<Token, Box<dyn AttemptControl>>,
+    session: Option<NodeConnection>,
+    search: LeaderSearch,
     inbox: mpsc::Sender<Input>,
-    farewell: Option<Farewell>,
+    farewell: Option<WorkerExit>,
 }
 
-impl Host {
-    fn new(config: WorkConfig, heir: bool, inbox: mpsc::Sender<Input>) -> Self {
+impl WorkerHost {
+    fn new(config: WorkConfig, failure_report: bool, inbox: mpsc::Sender<Input>) -> Self {
         let boxed = |list: Vec<String>| list.into_iter().map(Into::into).collect();
         let machine = Worker::new(MachineConfig {
             name: config.name.into(),
@@ -113,7 +114,7 @@ impl Host {
             labels: boxed(config.labels),
             servers: boxed(config.servers),
             lease: config.lease,
-            heir,
+            failure_report,
         })
         .with_kill_grace(config.handlers.grace.kill);
         Self {
@@ -124,15 +125,15 @@ impl Host {
             handlers: config.handlers,
             running: BTreeMap::new(),
             session: None,
-            search: Search::begin(),
+            search: LeaderSearch::new(),
             inbox,
             farewell: None,
         }
     }
 
-    fn take(&mut self, now: Now, input: Option<Input>) {
+    fn on_input(&mut self, now: Now, input: Option<Input>) {
         let Some(input) = input else { return };
-        if let Input::Ended { token, .. } = &input {
+        if let Input::Finished { token, .. } = &input {
             self.running.remove(token);
         }
         self.driver.feed(now, input);
@@ -156,9 +157,14 @@ impl Host {
     fn perform_one(&mut self, now: Now, effect: Effect) {
         match effect {
             Effect::Connect { connection, server } => {
-                let (client, findings) = (self.client.clone(), self.search.findings.clone());
-                self.session =
-                    Some(Session::open(connection, client, server, findings, self.inbox.clone()));
+                let (client, findings) = (self.client.clone(), self.search.results.clone());
+                self.session = Some(NodeConnection::open(
+                    connection,
+                    client,
+                    server,
+                    findings,
+                    self.inbox.clone(),
+                ));
             }
             Effect::Disconnect { connection } => {
                 self.session.take_if(|session| session.connection() == connection);
@@ -174,7 +180,7 @@ impl Host {
                     self.driver.feed(now, Input::Disconnected { connection });
                 }
             }
-            Effect::Guard { until } => {
+            Effect::ArmWatchdog { until } => {
                 self.handlers.builtin.set_kill_deadline(until);
                 if let Some(alarm) = &mut self.handlers.alarm {
                     alarm.guard(until);
@@ -182,44 +188,44 @@ impl Host {
             }
             Effect::StartHandler(assignment) => {
                 let token = assignment.token;
-                let events = Events::new(token, self.inbox.clone());
+                let events = AttemptEvents::new(token, self.inbox.clone());
                 match self.handlers.begin(assignment, events) {
-                    Begun::Ended(ending) => {
-                        self.driver.feed(now, Input::Ended { token, ending });
+                    RunnerStart::Ended(exit) => {
+                        self.driver.feed(now, Input::Finished { token, exit });
                     }
-                    Begun::Running(control) => {
+                    RunnerStart::Running(control) => {
                         self.running.insert(token, control);
                     }
                 }
             }
             Effect::SignalHandler { token, signal } => {
-                if let (Signal::Kill, Some(alarm)) = (signal, &mut self.handlers.alarm) {
+                if let (HandlerSignal::Kill, Some(alarm)) = (signal, &mut self.handlers.alarm) {
                     alarm.killed(token);
                 }
                 if let Some(control) = self.running.get_mut(&token) {
                     control.signal(signal);
                 }
             }
-            Effect::Allow { token, weight } => {
+            Effect::AllowOutput { token, cost_limit } => {
                 if let Some(control) = self.running.get_mut(&token) {
-                    control.allow(weight);
+                    control.allow(cost_limit);
                 }
             }
-            Effect::Note(note) => {
-                self.search.follow(&note);
+            Effect::Log(note) => {
+                self.search.on_event(&note);
                 log(&note);
             }
             Effect::Done(farewell) => self.farewell = Some(farewell),
         }
     }
 
-    fn leave(self, farewell: Farewell) -> Result<Drained, WorkError> {
+    fn finish(self, farewell: WorkerExit) -> Result<Drained, WorkError> {
         match farewell {
-            Farewell::Drained => {
+            WorkerExit::Drained => {
                 self.handlers.builtin.mark_drained();
                 Ok(Drained { unacknowledged: 0 })
             }
-            Farewell::Unacknowledged { results } => {
+            WorkerExit::Unacknowledged { results } => {
                 warn!(
                     results,
                     "exiting with results that no leader acknowledged; those attempts will count \
@@ -227,28 +233,32 @@ impl Host {
                 );
                 Ok(Drained { unacknowledged: results })
             }
-            Farewell::Refused { reason } => Err(WorkError::Refused { reason: reason.into() }),
+            WorkerExit::Refused { reason } => Err(WorkError::Refused { reason: reason.into() }),
         }
     }
 }
 
-fn log(note: &Note) {
+fn log(note: &WorkerEvent) {
     match note {
-        Note::Joined { server, session } => info!(%server, %session, "connected to the leader"),
-        Note::Parted { server, why } => warn!(%server, why, "disconnected from the leader"),
-        Note::Fenced { token } => warn!(%token, "lease expired; stopping the handler"),
-        Note::Aborted { token } => warn!(
+        WorkerEvent::SessionStarted { server, session } => {
+            info!(%server, %session, "connected to the leader")
+        }
+        WorkerEvent::SessionEnded { server, why } => {
+            warn!(%server, why, "disconnected from the leader")
+        }
+        WorkerEvent::Fenced { token } => warn!(%token, "lease expired; stopping the handler"),
+        WorkerEvent::Aborted { token } => warn!(
             %token,
             "the attempt is no longer assigned to this worker; stopping the handler"
         ),
-        Note::Dismissed => info!(
+        WorkerEvent::Dismissed => info!(
             "the leader asked this worker to drain; finishing running attempts before exiting"
         ),
-        Note::Declined { token, why } => info!(
+        WorkerEvent::Declined { token, why } => info!(
             %token, why,
             "declined an attempt and returned it to the leader"
         ),
-        Note::Problem(problem) => log_problem(problem),
+        WorkerEvent::Problem(problem) => log_problem(problem),
     }
 }
 

@@ -22,12 +22,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 #[cfg(feature = "builtin")]
-pub use builtin::{Requests, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
+pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use function::{TaskError, TaskHandle};
 pub use grace::Grace;
 pub use handlers::{HandlerError, Handlers};
-pub use runner::{Begun, Control, Events, Log, Runner};
+pub use runner::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart};
 
 /// Runs a worker until `shutdown` resolves, and then drains it. Dropping the future kills every
 /// handler.
@@ -42,18 +42,18 @@ pub async fn run(
 ) -> Result<Drained, WorkError> {
     config::check(&config)?;
     let (stop, stopping) = oneshot::channel();
-    let mut life = live(config, stopping);
+    let mut worker = run_boxed(config, stopping);
     tokio::select! {
         biased;
         () = shutdown => drop(stop),
-        ended = &mut life => return ended,
+        ended = &mut worker => return ended,
     }
-    life.await
+    worker.await
 }
 
 /// Boxed, so that the event loop is compiled in this crate, which is optimized for speed, and not
 /// in each crate that awaits it.
-fn live(
+fn run_boxed(
     config: WorkConfig,
     stopping: oneshot::Receiver<()>,
 ) -> BoxFuture<'static, Result<Drained, WorkError>> {

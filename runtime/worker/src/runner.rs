@@ -4,30 +4,30 @@
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Pipe, Progress};
 use dtask_core::id::Token;
-use dtask_core::worker::{Ending, Input, Signal};
+use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
 use tokio::sync::mpsc;
 
 /// The error text of an attempt whose handler has requested a later one.
-pub(super) const ASKED_AGAIN: &str = "the handler asked to be run again later";
+pub(super) const RERUN_REQUESTED: &str = "the handler asked to be run again later";
 
 /// Starts the attempts of one task type.
 pub trait Runner: Send + Sync + 'static {
     /// Starts an attempt. Unless it finishes immediately, it must report its end to `events` and
     /// obey the returned control.
-    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun;
+    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart;
 }
 
 /// The result of [`Runner::begin`].
-pub enum Begun {
+pub enum RunnerStart {
     /// The attempt finished immediately, and did not use `events`.
-    Ended(Ending),
-    Running(Box<dyn Control>),
+    Ended(HandlerExit),
+    Running(Box<dyn AttemptControl>),
 }
 
 /// The event loop's handle to a running attempt.
-pub trait Control: Send + 'static {
+pub trait AttemptControl: Send + 'static {
     /// Asks the attempt to stop, or kills it.
-    fn signal(&mut self, signal: Signal);
+    fn signal(&mut self, signal: HandlerSignal);
 
     /// Lets the attempt write output up to this total size, as [`dtask_core::worker::weight`]
     /// measures it. An attempt that ignores the limit loses the output that an attached reader does
@@ -37,22 +37,22 @@ pub trait Control: Send + 'static {
     }
 }
 
-/// Reports the start and end of an attempt. If it is dropped without [`Events::ended`], it reports
+/// Reports the start and end of an attempt. If it is dropped without [`AttemptEvents::ended`], it reports
 /// a failure, so that an attempt is not forgotten when its handler panics.
 #[derive(Debug)]
-pub struct Events {
-    log: Log,
-    told: bool,
+pub struct AttemptEvents {
+    log: AttemptLog,
+    has_reported: bool,
 }
 
 /// Reports an attempt's live output, progress and checkpoints. Anything after its end is dropped.
 #[derive(Clone, Debug)]
-pub struct Log {
+pub struct AttemptLog {
     token: Token,
     inbox: mpsc::Sender<Input>,
 }
 
-impl Log {
+impl AttemptLog {
     /// Appends to the attempt's log. It waits while the event loop is behind, which slows a handler
     /// that writes too fast.
     pub async fn write(&self, data: Bytes) {
@@ -68,7 +68,7 @@ impl Log {
         let _ = self.inbox.send(Input::Saved { token: self.token, data }).await;
     }
 
-    /// Like [`Log::write`], for output from a particular pipe.
+    /// Like [`AttemptLog::write`], for output from a particular pipe.
     pub(super) async fn write_to(&self, pipe: Pipe, data: Bytes) {
         if !data.is_empty() {
             // An error means that the worker has stopped.
@@ -77,14 +77,14 @@ impl Log {
     }
 }
 
-impl Events {
+impl AttemptEvents {
     pub(super) const fn new(token: Token, inbox: mpsc::Sender<Input>) -> Self {
-        Self { log: Log { token, inbox }, told: false }
+        Self { log: AttemptLog { token, inbox }, has_reported: false }
     }
 
     /// Discards this value without a report, for an attempt that finishes within [`Runner::begin`].
-    pub fn unused(mut self) {
-        self.told = true;
+    pub fn discard(mut self) {
+        self.has_reported = true;
     }
 
     /// Reports that a client reads the output live, so none may be dropped. Call it before
@@ -97,31 +97,31 @@ impl Events {
         let _ = self.log.inbox.send(Input::Started { token: self.log.token }).await;
     }
 
-    pub const fn log(&self) -> &Log {
+    pub const fn log(&self) -> &AttemptLog {
         &self.log
     }
 
     /// Reports the result. The handler and all of its processes must have stopped.
-    pub async fn ended(mut self, ending: Ending) {
+    pub async fn ended(mut self, exit: HandlerExit) {
         // `has_reported` is set after the wait, so that a task that is aborted during it still reports a
         // failure.
         if let Ok(permit) = self.log.inbox.reserve().await {
-            permit.send(Input::Ended { token: self.log.token, ending });
+            permit.send(Input::Finished { token: self.log.token, exit });
         }
-        self.told = true;
+        self.has_reported = true;
     }
 }
 
-impl Drop for Events {
+impl Drop for AttemptEvents {
     fn drop(&mut self) {
-        if self.told {
+        if self.has_reported {
             return;
         }
-        let ending = Ending::failure(
+        let exit = HandlerExit::failure(
             "the handler exited without a result (it panicked or was killed)",
             true,
         );
-        let input = Input::Ended { token: self.log.token, ending };
+        let input = Input::Finished { token: self.log.token, exit };
         if let Err(mpsc::error::TrySendError::Full(input)) = self.log.inbox.try_send(input) {
             let inbox = self.log.inbox.clone();
             tokio::spawn(async move {

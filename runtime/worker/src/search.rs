@@ -5,21 +5,21 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use dtask_core::worker::Note;
+use dtask_core::worker::WorkerEvent;
 use tokio::time::Instant;
 
 /// The delay before the first warning, which is longer than an election.
-const SAY_AFTER: Duration = Duration::from_secs(2);
+const WARN_AFTER: Duration = Duration::from_secs(2);
 /// The interval between further warnings.
-const SAY_EVERY: Duration = Duration::from_secs(300);
+const WARN_EVERY: Duration = Duration::from_secs(300);
 
 /// The last result of connecting to each server since the worker lost its session. Sessions write
 /// it, and the event loop reads it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Findings(Arc<Mutex<BTreeMap<Box<str>, String>>>);
+pub(super) struct ConnectResults(Arc<Mutex<BTreeMap<Box<str>, String>>>);
 
-impl Findings {
-    pub(super) fn note(&self, server: &str, what: impl Into<String>) {
+impl ConnectResults {
+    pub(super) fn record(&self, server: &str, what: impl Into<String>) {
         let mut found = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         found.insert(server.into(), what.into());
     }
@@ -32,8 +32,8 @@ impl Findings {
         let found = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut text = String::new();
         for (server, what) in &*found {
-            let apart = if text.is_empty() { "" } else { "; " };
-            let _ = write!(text, "{apart}{server}: {what}");
+            let separator = if text.is_empty() { "" } else { "; " };
+            let _ = write!(text, "{separator}{server}: {what}");
         }
         text
     }
@@ -41,43 +41,43 @@ impl Findings {
 
 /// Tracks how long the worker has been without a leader.
 #[derive(Debug)]
-pub(super) struct Search {
-    pub(super) findings: Findings,
+pub(super) struct LeaderSearch {
+    pub(super) results: ConnectResults,
     /// When the worker started or lost its last session. `None` while it has a session.
     since: Option<Instant>,
-    said: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
-impl Search {
-    pub(super) fn begin() -> Self {
-        Self { findings: Findings::default(), since: Some(Instant::now()), said: None }
+impl LeaderSearch {
+    pub(super) fn new() -> Self {
+        Self { results: ConnectResults::default(), since: Some(Instant::now()), warned_at: None }
     }
 
-    pub(super) fn follow(&mut self, note: &Note) {
+    pub(super) fn on_event(&mut self, note: &WorkerEvent) {
         match note {
-            Note::Joined { .. } => (self.since, self.said) = (None, None),
-            Note::Parted { .. } => {
-                self.findings.clear();
+            WorkerEvent::SessionStarted { .. } => (self.since, self.warned_at) = (None, None),
+            WorkerEvent::SessionEnded { .. } => {
+                self.results.clear();
                 self.since = Some(Instant::now());
             }
-            Note::Fenced { .. }
-            | Note::Aborted { .. }
-            | Note::Dismissed
-            | Note::Problem(_)
-            | Note::Declined { .. } => {}
+            WorkerEvent::Fenced { .. }
+            | WorkerEvent::Aborted { .. }
+            | WorkerEvent::Dismissed
+            | WorkerEvent::Problem(_)
+            | WorkerEvent::Declined { .. } => {}
         }
     }
 
     /// Logs the warning if it is due. Returns the time until the next one, or `None` during a
     /// session.
-    pub(super) fn look(&mut self) -> Option<Duration> {
+    pub(super) fn warn_if_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
-        let due = self.said.map_or(self.since? + SAY_AFTER, |said| said + SAY_EVERY);
+        let due = self.warned_at.map_or(self.since? + WARN_AFTER, |said| said + WARN_EVERY);
         if due > now {
             return Some(due - now);
         }
-        self.said = Some(now);
-        tracing::warn!("cannot connect to a leader; still trying: {}", self.findings.list());
-        Some(SAY_EVERY)
+        self.warned_at = Some(now);
+        tracing::warn!("cannot connect to a leader; still trying: {}", self.results.list());
+        Some(WARN_EVERY)
     }
 }

@@ -14,39 +14,39 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 use tracing::debug;
 
-use self::outgoing::Outgoing;
-use super::search::Findings;
+use self::outgoing::FrameQueue;
+use super::search::ConnectResults;
 
 /// A connection and the task that drives it. Dropping it closes the connection.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct NodeConnection {
     connection: ConnectionId,
-    outgoing: Outgoing,
+    outgoing: FrameQueue,
     task: JoinHandle<()>,
 }
 
-impl Session {
+impl NodeConnection {
     /// Starts connecting. `inbox` receives `Connected`, then the frames, and finally
     /// `Disconnected`.
     pub(super) fn open(
         connection: ConnectionId,
         client: ClientConfig,
         server: Box<str>,
-        findings: Findings,
+        findings: ConnectResults,
         inbox: mpsc::Sender<Input>,
     ) -> Self {
-        let outgoing = Outgoing::default();
+        let outgoing = FrameQueue::default();
         let queue = outgoing.clone();
         let task = tokio::spawn(async move {
-            findings.note(&server, "no response");
+            findings.record(&server, "no response");
             let activity = net::Activity::ignoring_unblocked_writes();
             let ended = tokio::select! {
                 biased;
-                ended = converse(connection, &client, &server, queue, &activity, &findings, &inbox) => ended,
+                ended = exchange_frames(connection, &client, &server, queue, &activity, &findings, &inbox) => ended,
                 () = report_transfers(connection, &activity, &inbox) => Ok(()),
             };
             if let Err(status) = ended {
-                findings.note(&server, net::said(&status));
+                findings.record(&server, net::status_text(&status));
                 debug!(%server, code = ?status.code(), "connection ended: {}", status.message());
             }
             let _ = inbox.send(Input::Disconnected { connection }).await;
@@ -65,7 +65,7 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for NodeConnection {
     fn drop(&mut self) {
         self.outgoing.close();
         self.task.abort();
@@ -86,13 +86,13 @@ async fn report_transfers(
     }
 }
 
-async fn converse(
+async fn exchange_frames(
     connection: ConnectionId,
     client: &ClientConfig,
     server: &str,
-    queue: Outgoing,
+    queue: FrameQueue,
     activity: &net::Activity,
-    findings: &Findings,
+    findings: &ConnectResults,
     inbox: &mpsc::Sender<Input>,
 ) -> Result<(), Status> {
     let channel = client.connect_with(server, activity.clone()).await?;
@@ -111,7 +111,7 @@ async fn converse(
         let frame = decode_leader_frame(message)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         if let LeaderFrame::NotLeader { leader } = &frame {
-            findings.note(
+            findings.record(
                 server,
                 match leader {
                     Some((leader, address)) => {

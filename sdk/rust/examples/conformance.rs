@@ -9,11 +9,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-const BEAT: Duration = Duration::from_millis(50);
+const MARK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Told {
+struct Instructions {
     error: String,
     file: String,
     lines: Vec<String>,
@@ -24,35 +24,39 @@ struct Told {
     again_ms: u64,
 }
 
-impl Told {
+impl Instructions {
     fn mark(&self, sign: &[u8]) -> io::Result<()> {
         File::options().create(true).append(true).open(&self.file)?.write_all(sign)
     }
 
-    async fn live(&self, blocks: bool) -> Result<&'static str, Failure> {
+    async fn keep_running(&self, blocks: bool) -> Result<&'static str, Failure> {
         self.mark(b"s")?;
         let begun = Instant::now();
         while begun.elapsed().as_secs_f64() < self.seconds {
             self.mark(b".")?;
-            if blocks { std::thread::sleep(BEAT) } else { tokio::time::sleep(BEAT).await }
+            if blocks {
+                std::thread::sleep(MARK_INTERVAL)
+            } else {
+                tokio::time::sleep(MARK_INTERVAL).await
+            }
         }
         Ok("slept")
     }
 }
 
-async fn sleep(told: Told, context: Context) -> Result<&'static str, Failure> {
-    let slept = context.cancellation().run_until_cancelled(told.live(false)).await;
+async fn sleep(instructions: Instructions, context: Context) -> Result<&'static str, Failure> {
+    let slept = context.cancellation().run_until_cancelled(instructions.keep_running(false)).await;
     slept.unwrap_or_else(|| {
-        told.mark(b"c")?;
+        instructions.mark(b"c")?;
         Err("woken".into())
     })
 }
 
-async fn print(told: Told, context: Context) -> Result<(), Failure> {
-    for line in told.lines {
+async fn print(instructions: Instructions, context: Context) -> Result<(), Failure> {
+    for line in instructions.lines {
         context.log(line).await;
     }
-    tokio::time::sleep(Duration::from_secs_f64(told.seconds)).await;
+    tokio::time::sleep(Duration::from_secs_f64(instructions.seconds)).await;
     Ok(())
 }
 
@@ -61,13 +65,13 @@ async fn given((): (), context: Context) -> Result<Value, Failure> {
     Ok(json!({"step": step, "saved": saved, "upstreams": context.upstreams()}))
 }
 
-async fn tell(told: Told, context: Context) -> Result<(), Failure> {
-    context.progress(told.progress, &told.note).await;
-    for value in &told.saves {
+async fn tell(instructions: Instructions, context: Context) -> Result<(), Failure> {
+    context.progress(instructions.progress, &instructions.note).await;
+    for value in &instructions.saves {
         context.save(value).await?;
-        tokio::time::sleep(Duration::from_secs_f64(told.seconds)).await;
+        tokio::time::sleep(Duration::from_secs_f64(instructions.seconds)).await;
     }
-    Err(Failure::again_after(Duration::from_millis(told.again_ms)))
+    Err(Failure::again_after(Duration::from_millis(instructions.again_ms)))
 }
 
 // A single thread, so that the `block` handler also blocks the connection to the leader.
@@ -75,11 +79,13 @@ async fn tell(told: Told, context: Context) -> Result<(), Failure> {
 async fn main() -> Result<(), dtask::Error> {
     Worker::new()
         .handle(Task::new("echo"), async |payload: Value, _| Ok(payload))
-        .handle(Task::<Told>::new("fail"), async |it, _| Err(it.error.into()))
-        .handle(Task::<Told>::new("fail_for_good"), async |it, _| Err(Failure::for_good(it.error)))
+        .handle(Task::<Instructions>::new("fail"), async |it, _| Err(it.error.into()))
+        .handle(Task::<Instructions>::new("fail_for_good"), async |it, _| {
+            Err(Failure::for_good(it.error))
+        })
         .handle(Task::new("sleep"), sleep)
-        .handle(Task::new("stubborn"), async |it: Told, _| it.live(false).await)
-        .handle(Task::new("block"), async |it: Told, _| it.live(true).await)
+        .handle(Task::new("stubborn"), async |it: Instructions, _| it.keep_running(false).await)
+        .handle(Task::new("block"), async |it: Instructions, _| it.keep_running(true).await)
         .handle(Task::new("print"), print)
         .handle(Task::new("given"), given)
         .handle(Task::new("tell"), tell)

@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use dtask_client::api::when;
 use dtask_client::{ClientConfig, ClusterClient, Services};
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::time::Timestamp;
 #[cfg(feature = "testing")]
-use dtask_server::serve::skipping::Calendar;
+use dtask_server::serve::manual_clock::ManualClock;
 use tonic::{Response, Status};
 
 pub use self::list::Filter;
 pub use self::submit::Submitted;
 use crate::accepted::Accepted;
 use crate::error::Error;
-use crate::middleware::submit::Layer;
+use crate::middleware::submit::SubmitLayer;
 use crate::middleware::{NextSubmit, Submission};
 use crate::runtime::BackgroundRuntime;
 use crate::target::Target;
@@ -44,9 +44,9 @@ pub struct Client {
     runtime: BackgroundRuntime,
     /// The test kit's simulated clock, which replaces the system clock.
     #[cfg(feature = "testing")]
-    pub(crate) calendar: Option<Calendar>,
+    pub(crate) calendar: Option<ManualClock>,
     /// Ordered from outermost to innermost.
-    pub(crate) middleware: Arc<AssertUnwindSafe<Vec<Layer>>>,
+    pub(crate) middleware: Arc<AssertUnwindSafe<Vec<SubmitLayer>>>,
 }
 
 impl Client {
@@ -120,14 +120,15 @@ impl Client {
     where
         F: Future<Output = Result<Vec<Accepted>, Error>> + Send + 'static,
     {
-        let layers = self.middleware.iter().cloned().chain([Layer::new(middleware)]).collect();
+        let layers =
+            self.middleware.iter().cloned().chain([SubmitLayer::new(middleware)]).collect();
         Self { middleware: Arc::new(AssertUnwindSafe(layers)), ..self }
     }
 
     /// Sends a request, and resends it as far as `repeat` allows.
     pub(crate) async fn call<T: Send, F>(
         &self,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         request: impl Fn(Services) -> F + Sync,
     ) -> Result<T, Error>
     where
@@ -140,7 +141,7 @@ impl Client {
     async fn call_with_wait<T: Send, F>(
         &self,
         wait: Duration,
-        repeat: Repeat,
+        repeat: ResendPolicy,
         request: impl Fn(Services) -> F + Sync,
     ) -> Result<T, Error>
     where

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtask_client::SendError;
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_worker::TaskError;
 
 use crate::{Accepted, time};
@@ -83,7 +83,7 @@ impl Error {
         Self::new("SETUP", message)
     }
 
-    pub(crate) fn refused(Fault(error): Fault) -> Self {
+    pub(crate) fn refused(ApiError(error): ApiError) -> Self {
         let hints = error.errors.iter().map(|field| &*field.hint).filter(|hint| !hint.is_empty());
         let words: Vec<&str> = [&*error.detail].into_iter().chain(hints).collect();
         let plain = Self::new(&error.reason, words.join("; "));
@@ -113,7 +113,7 @@ impl Error {
     }
 
     pub(crate) fn field(wrong: dtask_core::spec::FieldError) -> Self {
-        let error = Self::refused(Fault::invalid(&wrong.field, wrong.detail, wrong.hint));
+        let error = Self::refused(ApiError::invalid(&wrong.field, wrong.detail, wrong.hint));
         Self { reason: Reason::from(wrong.reason).word().to_owned(), ..error }
     }
 

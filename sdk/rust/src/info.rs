@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1;
 use serde::de::DeserializeOwned;
 
@@ -137,7 +137,7 @@ impl TaskInfo {
     pub fn payload<P: DeserializeOwned>(&self) -> Result<P, Error> {
         let payload = self.payload.as_ref().ok_or_else(|| {
             let hint = format!("read task {} with `Client::get`", self.id);
-            Error::refused(Fault::invalid("payload", "is not included in lists", hint))
+            Error::refused(ApiError::invalid("payload", "is not included in lists", hint))
         })?;
         json::parse(payload, format_args!("the payload of task {}", self.id))
     }

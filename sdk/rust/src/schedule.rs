@@ -5,7 +5,7 @@
 //! a task that ended more than an hour ago. An update that changes nothing creates no revision, so
 //! any number of processes can declare the same schedule at once.
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, TaskStatus};
 
 use crate::{Client, Error};
@@ -53,7 +53,7 @@ async fn update(client: &Client, spec: &v1::TaskSpec) -> Result<bool, Error> {
     let edit =
         v1::UpdateTaskRequest { task: Some(spec.clone()), replace: true, ..Default::default() };
     let updated =
-        client.call(Repeat::SameId, async |mut to| to.tasks.update_task(edit.clone()).await);
+        client.call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(edit.clone()).await);
     let (task, refused) = match updated.await {
         Ok(task) => (task, false),
         Err(error) if error.reason() == "TERMINAL" => (client.fetch(&spec.id).await?, true),

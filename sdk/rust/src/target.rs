@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use dtask_client::ClientConfig;
-use dtask_client::credentials::access::Access;
+use dtask_client::credentials::access::AccessFile;
 
 use crate::environment;
 use crate::error::Error;
@@ -28,7 +28,7 @@ impl Target {
         let source = if self.access_file.is_some() { "access_file" } else { "DTASK_ACCESS" };
         if let Some(path) = self.access_file.or(environment::text("DTASK_ACCESS").map(Into::into)) {
             let invalid = |why| Error::setup(format!("{source}: {why}"));
-            let access = Access::read(&path).map_err(invalid)?;
+            let access = AccessFile::read(&path).map_err(invalid)?;
             config = config.with_access(&access).map_err(invalid)?;
             from_file = access.servers;
         }

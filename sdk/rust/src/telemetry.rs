@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use dtask_core::limits::TRACESTATE_BYTES_MAX;
-use dtask_core::spec::Trace;
+use dtask_core::spec::TraceContext;
 use opentelemetry::context::FutureExt as _;
 use opentelemetry::global::{BoxedTracer, ObjectSafeTracerProvider};
 use opentelemetry::trace::{
@@ -76,7 +76,8 @@ async fn send(
         let parent = format!("00-{}-{}-{flags:02x}", own.trace_id(), own.span_id());
         let header = own.trace_state().header();
         // A trace state that the cluster would reject must not fail the submit.
-        let state = Some(truncate(&header)).filter(|state| Trace::parse(&parent, state).is_ok());
+        let state =
+            Some(truncate(&header)).filter(|state| TraceContext::parse(&parent, state).is_ok());
         for task in submission.tasks_mut().filter(|task| task.traceparent().is_none()) {
             task.set_option("traceparent", &*parent);
             task.set_option("tracestate", state.unwrap_or_default());

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use dtask_client::ClientConfig;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::spec::text::parse_time;
 use dtask_proto::v1;
-use dtask_server::serve::node::{self, Running};
-use dtask_server::serve::skipping::Calendar;
+use dtask_server::serve::manual_clock::ManualClock;
+use dtask_server::serve::node::{self, RunningNode};
 use dtask_server::serve::{HistoryChoice, Listen, ServeConfig};
 use dtask_worker::{self, Drained, WorkError};
 use tokio::task::JoinSet;
@@ -19,7 +19,7 @@ use crate::time::system_time;
 use crate::{Client, Error, Worker};
 
 /// How often a new scheduler is polled until its worker has connected.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An in-process scheduler node and worker for tests. Dropping it stops both and deletes their
 /// data.
@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Scheduler {
     client: Client,
-    calendar: Calendar,
+    calendar: ManualClock,
     worker: JoinSet<Result<Drained, WorkError>>,
     node: TempNode,
 }
@@ -38,7 +38,7 @@ pub struct Scheduler {
 /// A node and its temporary directory. Dropping it stops the node and then removes the directory.
 #[derive(Debug)]
 pub(crate) struct TempNode {
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Option<RunningNode>,
     pub(crate) folder: PathBuf,
 }
 
@@ -57,7 +57,8 @@ impl Scheduler {
         let moment = parse_time("moment", moment, None).map_err(Error::field)?;
         let node = TempNode::new();
         let config = node.config().map_err(Error::setup)?;
-        let (running, calendar) = node::start_skipping(config, moment).map_err(Error::setup)?;
+        let (running, calendar) =
+            node::start_with_manual_clock(config, moment).map_err(Error::setup)?;
         let servers = vec![running.grpc.to_string()];
         let mut client = Client::with_config(&servers, ClientConfig::default())?;
         client.calendar = Some(calendar.clone());
@@ -69,7 +70,7 @@ impl Scheduler {
             if let Some(Ok(Err(error))) = kit.worker.try_join_next() {
                 return Err(Error::setup(error));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(kit)
     }
@@ -94,7 +95,7 @@ impl Scheduler {
     /// # Errors
     /// `INTERNAL` if the scheduler has stopped.
     pub async fn advance(&self, span: Duration) -> Result<(), Error> {
-        let there = self.calendar.go_to(self.calendar.now() + span).await;
+        let there = self.calendar.advance_to(self.calendar.now() + span).await;
         there.map_err(|_| Error::new("INTERNAL", "the test scheduler has stopped"))
     }
 
@@ -104,7 +105,7 @@ impl Scheduler {
     }
 
     async fn has_worker(&self) -> Result<bool, Error> {
-        let listed = self.client.call(Repeat::Read, async |mut to| {
+        let listed = self.client.call(ResendPolicy::Read, async |mut to| {
             to.workers.list_workers(v1::ListWorkersRequest {}).await
         });
         Ok(!listed.await?.workers.is_empty())
@@ -135,7 +136,7 @@ impl TempNode {
             history: HistoryChoice::Sqlite(self.folder.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
             max_level: None,
-            proof: None,
+            credentials: None,
             own_certificate: None,
             insecure: false,
             snapshot_log_bytes_min: None,

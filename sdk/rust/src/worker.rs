@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::middleware::attempt::{Handler, Layer};
+use crate::middleware::attempt::{AttemptLayer, ErasedHandler};
 use crate::middleware::{NextAttempt, Output};
 use crate::target::Target;
 use crate::{Context, Error, Failure, Task, environment};
@@ -34,8 +34,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 #[must_use = "a worker does nothing until you call `run` or `run_until`"]
 pub struct Worker {
-    handlers: Vec<(&'static str, Handler)>,
-    middleware: Vec<Layer>,
+    handlers: Vec<(&'static str, ErasedHandler)>,
+    middleware: Vec<AttemptLayer>,
     /// Each attempt also holds the timer, because a blocking attempt can outlive a dropped worker.
     kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
     target: Target,
@@ -73,7 +73,7 @@ impl Worker {
         R: Serialize,
         F: Future<Output = Result<R, Failure>> + Send,
     {
-        self.handlers.push((task.name, Handler::new(function)));
+        self.handlers.push((task.name, ErasedHandler::new(function)));
         self
     }
 
@@ -99,7 +99,7 @@ impl Worker {
     where
         F: Future<Output = Result<Output, Failure>> + Send + 'static,
     {
-        self.middleware.push(Layer::new(middleware));
+        self.middleware.push(AttemptLayer::new(middleware));
         self
     }
 
@@ -147,13 +147,13 @@ impl Worker {
     pub async fn run(self) -> Result<(), Error> {
         let mut terminate = signal(SignalKind::terminate()).map_err(Error::setup)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::setup)?;
-        let asked = async {
+        let signalled = async {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
         };
-        self.run_until(asked).await
+        self.run_until(signalled).await
     }
 
     /// Runs the worker until `shutdown` resolves or `dtask worker drain` drains it.

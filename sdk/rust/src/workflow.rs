@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1::{self, OnUpstreamFailure};
 
 use crate::middleware::NewTask;
@@ -66,7 +66,11 @@ impl Workflow {
     pub(crate) fn into_steps(self) -> Result<Vec<v1::Step>, Error> {
         if self.steps.is_empty() {
             let hint = "add one with `Workflow::step`";
-            return Err(Error::refused(Fault::invalid("steps", "the workflow has no steps", hint)));
+            return Err(Error::refused(ApiError::invalid(
+                "steps",
+                "the workflow has no steps",
+                hint,
+            )));
         }
         let convert = |Step { name, after, task }| match to_step(task) {
             Ok(step) => Ok(v1::Step { name, after, ..step }),
@@ -79,13 +83,13 @@ impl Workflow {
 fn to_step(task: NewTask) -> Result<v1::Step, Error> {
     if task.workflow.is_some() {
         let hint = "add its steps to the outer workflow";
-        return Err(Error::refused(Fault::invalid("steps", "workflows cannot be nested", hint)));
+        return Err(Error::refused(ApiError::invalid("steps", "workflows cannot be nested", hint)));
     }
     // A step has its own `name` and `after`, so reading the fields would not reject these.
     let overridden = ["name", "after"].into_iter().find(|field| task.option(field).is_some());
     if let Some(field) = overridden.or(task.delay.map(|_| "delay")) {
         let hint = "remove it, or set it on the workflow";
-        return Err(Error::refused(Fault::invalid(field, "is not an option of a step", hint)));
+        return Err(Error::refused(ApiError::invalid(field, "is not an option of a step", hint)));
     }
     Ok(v1::Step { payload: task.payload?, ..read_fields(task.fields)? })
 }

@@ -2,7 +2,7 @@
 //! periods, and one time a day in UTC or in Paris, where a simulation starts just before a daylight
 //! saving change of 2026.
 
-use dtask_core::spec::Rule;
+use dtask_core::spec::RecurrenceRule;
 use dtask_core::time::Timestamp;
 
 const SECOND: i64 = 1_000_000;
@@ -14,7 +14,7 @@ pub const AUTUMN: i64 = 1_792_890_000 * SECOND;
 
 /// One rule that yields fire times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Calendar {
+pub enum ReferenceCalendar {
     /// `start + k * period`, in microseconds.
     Every { start: i64, period: i64 },
     /// The same time every day.
@@ -26,16 +26,18 @@ pub enum Calendar {
     },
 }
 
-impl Calendar {
+impl ReferenceCalendar {
     /// Returns `None` for a rule that the workload does not generate. A period without an origin
     /// counts from `first`, its first fire time.
-    pub fn of(rule: &Rule, first: Timestamp) -> Option<Self> {
+    pub fn of(rule: &RecurrenceRule, first: Timestamp) -> Option<Self> {
         match rule {
-            Rule::Every { period_ms, start } => Some(Self::Every {
+            RecurrenceRule::Every { period_ms, start } => Some(Self::Every {
                 start: start.unwrap_or(first).as_micros(),
                 period: *period_ms as i64 * 1_000,
             }),
-            Rule::Cron { expr, zone, .. } => Self::of_cron(expr, &**zone == "Europe/Paris"),
+            RecurrenceRule::Cron { expr, zone, .. } => {
+                Self::of_cron(expr, &**zone == "Europe/Paris")
+            }
         }
     }
 
@@ -76,7 +78,7 @@ impl Calendar {
     }
 
     /// Whether `moment` is a fire time.
-    pub fn names(self, moment: Timestamp) -> bool {
+    pub fn is_fire_time(self, moment: Timestamp) -> bool {
         self.next_after(moment.plus_micros(-1)) == moment
     }
 
@@ -138,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_time_in_the_gap_fires_at_its_end() {
-        let daily = Calendar::Daily { hour: 2, minute: 30, paris: true };
+        let daily = ReferenceCalendar::Daily { hour: 2, minute: 30, paris: true };
         let before = Timestamp::from_micros(SPRING - DAY / 2);
         assert_eq!(daily.next_after(before), Timestamp::from_micros(SPRING));
         let next = SPRING + DAY - 1_800 * SECOND;
@@ -147,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_time_in_the_fold_fires_on_the_first_pass_only() {
-        let daily = Calendar::Daily { hour: 2, minute: 30, paris: true };
+        let daily = ReferenceCalendar::Daily { hour: 2, minute: 30, paris: true };
         let first = AUTUMN - 1_800 * SECOND;
         assert_eq!(daily.next_after(Timestamp::from_micros(AUTUMN - DAY / 2)).as_micros(), first);
         let next = daily.next_after(Timestamp::from_micros(first)).as_micros();
@@ -156,7 +158,7 @@ mod tests {
 
     #[test]
     fn steps_are_counted_strictly_between() {
-        let every = Calendar::Every { start: 0, period: 10 };
+        let every = ReferenceCalendar::Every { start: 0, period: 10 };
         let count =
             |low, high| every.between(Timestamp::from_micros(low), Timestamp::from_micros(high));
         assert_eq!([count(0, 10), count(0, 11), count(0, 30), count(5, 31)], [0, 1, 2, 3]);

@@ -7,39 +7,39 @@ mod replicas;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use dtask_core::ask::RecentFailures;
+use dtask_core::api::RecentFailures;
 use dtask_core::id::{Incarnation, IndexKey, NodeId, Token};
 use dtask_core::limits;
-use dtask_core::log::{LogFact, Persist};
-use dtask_core::member::{FIRST, Levels};
+use dtask_core::log::{LogMetadata, Persist};
+use dtask_core::member::{FeatureLevels, LEVEL_1};
 use dtask_core::node::index_key;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::view::TaskStatus;
-use dtask_core::state::{Act, Changes, Command, State};
+use dtask_core::state::{AuditEntry, Changes, Command, State};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::gaps::Departed;
+use super::gaps::RowChanges;
 use super::intents::Intents;
-use super::ledger::{Kind, Ledger, Meaning};
-use super::levels::Level;
-use super::members::Members;
-use super::promises::Promises;
+use super::ledger::{Ledger, LedgerEvent, RecordKind};
+use super::levels::LevelModel;
+use super::members::MembershipModel;
+use super::promises::ClientRecord;
+use super::queued::RunCursor;
 use super::reports::WorkerMessages;
-use super::standing::Round;
-use super::times::Times;
+use super::times::TaskTimes;
 use super::{Verdict, Violation, hold};
 
 /// The log entries that one node has written, taken from its `Persist` effects.
 #[derive(Clone, Debug, Default)]
-pub struct Said {
+pub struct WrittenEntries {
     first: u64,
     entries: VecDeque<(u64, bool, Bytes)>,
 }
 
-impl Said {
-    pub fn take(&mut self, persist: &Persist) {
-        if let Some(LogFact::Reset(meta)) = &persist.fact {
+impl WrittenEntries {
+    pub fn on_persist(&mut self, persist: &Persist) {
+        if let Some(LogMetadata::Reset(meta)) = &persist.metadata {
             self.entries.clear();
             self.first = meta.index + 1;
         }
@@ -99,30 +99,30 @@ impl Said {
     }
 }
 
-pub type Meanings = Vec<Meaning>;
+pub type LedgerEvents = Vec<LedgerEvent>;
 
 /// The committed log, replayed from index 1 into a reference state and the ledger.
-pub struct Chain {
+pub struct CommittedLog {
     /// The term and hash of each entry, from index 1.
-    marks: Vec<(u64, u64)>,
+    entry_hashes: Vec<(u64, u64)>,
     digests: Vec<u128>,
     state: State,
     ended_ids_max: u64,
     formed: bool,
     changes: Changes,
     failures: RecentFailures,
-    times: Times,
+    times: TaskTimes,
     ledger: Ledger,
     /// The index of the entry that created each task, by serial.
     created: BTreeMap<u64, u64>,
-    departed: Departed,
-    level: Level,
-    members: Members,
-    round: Round,
+    departed: RowChanges,
+    level: LevelModel,
+    members: MembershipModel,
+    round: RunCursor,
     /// The serial of the run whose wait reason was checked last.
-    asked: u64,
+    reason_cursor: u64,
     /// Audit entries by change number.
-    acts: BTreeMap<u64, Act>,
+    audit_entries: BTreeMap<u64, AuditEntry>,
     /// The requests that nodes received. A host that records none skips S65.
     pub intents: Intents,
     /// The frames that nodes received from workers.
@@ -130,44 +130,46 @@ pub struct Chain {
 }
 
 /// The reference state supports every feature level.
-const ANY: Levels = Levels { from: FIRST, to: u32::MAX };
+const ANY: FeatureLevels = FeatureLevels { min: LEVEL_1, max: u32::MAX };
 
-impl std::fmt::Debug for Chain {
+impl std::fmt::Debug for CommittedLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Chain").field("len", &self.marks.len()).finish_non_exhaustive()
+        f.debug_struct("Chain").field("len", &self.entry_hashes.len()).finish_non_exhaustive()
     }
 }
 
-impl Default for Chain {
+impl Default for CommittedLog {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Chain {
+impl CommittedLog {
     pub fn new() -> Self {
-        Self::keeping_ended_ids(limits::DEDUP_IDS_MAX as u64)
+        Self::with_dedup_capacity(limits::DEDUP_IDS_MAX as u64)
     }
 
     /// An empty log for a cluster whose deduplication table holds `ended_ids_max` ids (P8.2).
-    pub fn keeping_ended_ids(ended_ids_max: u64) -> Self {
+    pub fn with_dedup_capacity(ended_ids_max: u64) -> Self {
         Self {
             ended_ids_max,
-            marks: Vec::new(),
+            entry_hashes: Vec::new(),
             digests: Vec::new(),
-            state: State::new(IndexKey::default()).knowing(ANY).keeping_ended_ids(ended_ids_max),
+            state: State::new(IndexKey::default())
+                .with_levels(ANY)
+                .with_dedup_capacity(ended_ids_max),
             formed: false,
             changes: Changes::default(),
             failures: RecentFailures::default(),
-            times: Times::default(),
-            ledger: Ledger::keeping_ended_ids(ended_ids_max),
+            times: TaskTimes::default(),
+            ledger: Ledger::with_dedup_capacity(ended_ids_max),
             created: BTreeMap::new(),
-            departed: Departed::default(),
-            level: Level::default(),
-            members: Members::default(),
-            round: Round::default(),
-            asked: 0,
-            acts: BTreeMap::new(),
+            departed: RowChanges::default(),
+            level: LevelModel::default(),
+            members: MembershipModel::default(),
+            round: RunCursor::default(),
+            reason_cursor: 0,
+            audit_entries: BTreeMap::new(),
             intents: Intents::default(),
             worker_messages: WorkerMessages::default(),
         }
@@ -176,14 +178,14 @@ impl Chain {
     /// Returns a copy that continues from `state`, which a restore derived from the current state.
     /// The entries that the restore itself applied get no term or digest.
     pub fn fork(&self, state: State) -> Self {
-        let (mut marks, mut digests) = (self.marks.clone(), self.digests.clone());
-        marks.resize(state.applied_index() as usize, (0, 0));
-        digests.resize(marks.len(), 0);
+        let (mut entry_hashes, mut digests) = (self.entry_hashes.clone(), self.digests.clone());
+        entry_hashes.resize(state.applied_index() as usize, (0, 0));
+        digests.resize(entry_hashes.len(), 0);
         // Like a restarted node, the copy knows no recent failures.
         let mut ledger = self.ledger.clone();
         ledger.forget_results();
         Self {
-            marks,
+            entry_hashes,
             digests,
             state,
             ledger,
@@ -193,16 +195,16 @@ impl Chain {
             departed: self.departed.clone(),
             level: self.level.clone(),
             members: self.members.clone(),
-            acts: self.acts.clone(),
-            ..Self::keeping_ended_ids(self.ended_ids_max)
+            audit_entries: self.audit_entries.clone(),
+            ..Self::with_dedup_capacity(self.ended_ids_max)
         }
     }
 
     /// Records the founding voters, which determine the state's hash key.
     pub fn formed(&mut self, voters: &[(NodeId, Incarnation)]) {
         if !std::mem::replace(&mut self.formed, true) {
-            let state = State::new(index_key(voters)).knowing(ANY);
-            self.state = state.keeping_ended_ids(self.ended_ids_max);
+            let state = State::new(index_key(voters)).with_levels(ANY);
+            self.state = state.with_dedup_capacity(self.ended_ids_max);
             self.members.formed(voters);
         }
     }
@@ -212,11 +214,11 @@ impl Chain {
     pub fn applied(
         &mut self,
         who: usize,
-        said: &Said,
+        said: &WrittenEntries,
         from: u64,
         through: u64,
-        promises: &Promises,
-    ) -> Result<Meanings, Violation> {
+        promises: &ClientRecord,
+    ) -> Result<LedgerEvents, Violation> {
         let mut meanings = Vec::new();
         for index in from + 1..=through {
             let Some((term, conf_change, data)) = said.entry(index) else {
@@ -231,10 +233,10 @@ impl Chain {
             };
             let mark = (*term, xxh3_64(data));
             if index <= self.len() {
-                self.s5_an_index_keeps_its_bytes(who, index, mark)?;
+                self.s5_entry_never_changes(who, index, mark)?;
             } else {
                 hold!("S5", index == self.len() + 1, "entry {index} follows {}", self.len());
-                self.marks.push(mark);
+                self.entry_hashes.push(mark);
                 if *conf_change {
                     self.members.take(index, data);
                 }
@@ -246,8 +248,8 @@ impl Chain {
     }
 
     /// S5: once any node applies an index, that entry never changes.
-    fn s5_an_index_keeps_its_bytes(&self, who: usize, index: u64, mark: (u64, u64)) -> Verdict {
-        let known = self.marks[index as usize - 1];
+    fn s5_entry_never_changes(&self, who: usize, index: u64, mark: (u64, u64)) -> Verdict {
+        let known = self.entry_hashes[index as usize - 1];
         hold!(
             "S5",
             known == mark,
@@ -273,21 +275,21 @@ impl Chain {
     }
 
     /// The audit entries with their change numbers.
-    pub fn acts(&self) -> impl Iterator<Item = (u64, &Act)> {
-        self.acts.iter().map(|(number, act)| (*number, act))
+    pub fn audit_entries(&self) -> impl Iterator<Item = (u64, &AuditEntry)> {
+        self.audit_entries.iter().map(|(number, act)| (*number, act))
     }
 
     /// The index of the last entry.
     pub fn len(&self) -> u64 {
-        self.marks.len() as u64
+        self.entry_hashes.len() as u64
     }
 
     pub fn is_empty(&self) -> bool {
-        self.marks.is_empty()
+        self.entry_hashes.is_empty()
     }
 
     pub fn term(&self, index: u64) -> Option<u64> {
-        self.marks.get((index as usize).checked_sub(1)?).map(|mark| mark.0)
+        self.entry_hashes.get((index as usize).checked_sub(1)?).map(|mark| mark.0)
     }
 
     /// The index of the entry that created a task.
@@ -295,11 +297,11 @@ impl Chain {
         self.created.get(&serial).copied()
     }
 
-    pub const fn level(&self) -> &Level {
+    pub const fn level(&self) -> &LevelModel {
         &self.level
     }
 
-    pub const fn members(&self) -> &Members {
+    pub const fn members(&self) -> &MembershipModel {
         &self.members
     }
 
@@ -307,7 +309,7 @@ impl Chain {
         &self.ledger
     }
 
-    pub const fn departed(&self) -> &Departed {
+    pub const fn departed(&self) -> &RowChanges {
         &self.departed
     }
 
@@ -325,7 +327,7 @@ impl Chain {
     /// there is one.
     pub fn overdue(&self, healed: Timestamp) -> Option<String> {
         self.ledger.records().find_map(|(serial, record)| {
-            let runs = matches!(record.kind, Kind::OneShot | Kind::Run { .. });
+            let runs = matches!(record.kind, RecordKind::OneOff | RecordKind::Run { .. });
             let due = runs
                 && record.done.is_none()
                 && record.not_before <= healed

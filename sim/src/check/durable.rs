@@ -6,15 +6,15 @@ use std::collections::VecDeque;
 
 use dtask_core::consensus::{HardState, RaftMessage};
 use dtask_core::id::NodeId;
-use dtask_core::log::{LogFact, Persist, Recovered};
+use dtask_core::log::{LogMetadata, Persist, Recovered};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::wire::{is_leaders_word, kind};
+use super::wire::{is_leader_message, kind};
 use super::{Verdict, Violation, hold};
 
 /// A Raft log in which each entry is reduced to its term and hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Marks {
+struct LogSummary {
     /// The index and term of the snapshot that the log continues.
     snapshot: (u64, u64),
     first: u64,
@@ -25,7 +25,7 @@ struct Marks {
     formed: bool,
 }
 
-impl Marks {
+impl LogSummary {
     fn last(&self) -> u64 {
         (self.first + self.entries.len() as u64).saturating_sub(1).max(self.snapshot.0)
     }
@@ -38,23 +38,23 @@ impl Marks {
         self.entries.get(place).map(|entry| entry.0)
     }
 
-    fn apply(&mut self, persist: &Mark) {
+    fn apply(&mut self, persist: &PendingWrite) {
         self.hard = persist.hard;
         match persist.fact {
-            Some(Fact::Reset(index, term)) => {
+            Some(FactSummary::Reset(index, term)) => {
                 self.snapshot = (index, term);
                 self.entries.clear();
                 self.first = index + 1;
                 self.raise(term);
             }
-            Some(Fact::Compacted(index, term)) => {
+            Some(FactSummary::Compacted(index, term)) => {
                 while self.first <= index && self.entries.pop_front().is_some() {
                     self.first += 1;
                 }
                 self.snapshot = (index, term);
                 self.first = self.first.max(index + 1);
             }
-            Some(Fact::Formed) => self.formed = true,
+            Some(FactSummary::Formed) => self.formed = true,
             None => {}
         }
         for &(index, term, hash) in &persist.entries {
@@ -108,15 +108,15 @@ impl Marks {
 
 /// A `Persist` effect with hashes in place of the entries' data.
 #[derive(Clone, Debug)]
-struct Mark {
+struct PendingWrite {
     n: u64,
     hard: HardState,
     entries: Vec<(u64, u64, u64)>,
-    fact: Option<Fact>,
+    fact: Option<FactSummary>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Fact {
+enum FactSummary {
     Formed,
     Compacted(u64, u64),
     Reset(u64, u64),
@@ -124,30 +124,35 @@ enum Fact {
 
 /// The durable and pending writes of one node's disk.
 #[derive(Clone, Debug, Default)]
-pub struct Image {
-    durable: Marks,
+pub struct DiskModel {
+    durable: LogSummary,
     /// Writes that are not yet synced.
-    pending: VecDeque<Mark>,
+    pending: VecDeque<PendingWrite>,
 }
 
-impl Image {
+impl DiskModel {
     pub fn written(&mut self, persist: &Persist) {
-        let fact = persist.fact.as_ref().map(|fact| match fact {
-            LogFact::Formed { .. } => Fact::Formed,
-            LogFact::Compacted(meta) => Fact::Compacted(meta.index, meta.term),
-            LogFact::Reset(meta) => Fact::Reset(meta.index, meta.term),
+        let fact = persist.metadata.as_ref().map(|fact| match fact {
+            LogMetadata::Formed { .. } => FactSummary::Formed,
+            LogMetadata::Compacted(meta) => FactSummary::Compacted(meta.index, meta.term),
+            LogMetadata::Reset(meta) => FactSummary::Reset(meta.index, meta.term),
         });
         let entries = persist
             .entries
             .iter()
             .map(|entry| (entry.index, entry.term, xxh3_64(&entry.data)))
             .collect();
-        self.pending.push_back(Mark { n: persist.n, hard: persist.hard_state, entries, fact });
+        self.pending.push_back(PendingWrite {
+            n: persist.n,
+            hard: persist.hard_state,
+            entries,
+            fact,
+        });
     }
 
     /// The disk of a node that joined, which records the founding voters from the start.
     pub fn joined() -> Self {
-        let durable = Marks { formed: true, ..Marks::default() };
+        let durable = LogSummary { formed: true, ..LogSummary::default() };
         Self { durable, pending: VecDeque::new() }
     }
 
@@ -168,7 +173,7 @@ impl Image {
     /// S25: crash recovery yields the durable records and then zero or more pending ones, never
     /// fewer and never a mixture. The result counts as durable, because opening the log syncs it.
     pub fn s25_recovery_yields_a_written_prefix(&mut self, recovered: &Recovered) -> Verdict {
-        let found = Marks::from_recovered(recovered);
+        let found = LogSummary::from_recovered(recovered);
         let mut marks = std::mem::take(&mut self.durable);
         let pending = std::mem::take(&mut self.pending);
         let least = marks.last();
@@ -212,7 +217,7 @@ impl Image {
         let claims_vote = match message.kind {
             kind::VOTE => Some(from),
             kind::VOTE_RESPONSE if !message.reject => Some(to),
-            kind if is_leaders_word(kind) => Some(from),
+            kind if is_leader_message(kind) => Some(from),
             _ => None,
         };
         let claims_term = claims_vote.is_some()
@@ -274,13 +279,13 @@ mod tests {
             n,
             hard_state: HardState { term, vote, commit: 0 },
             entries: entries.collect(),
-            fact: None,
+            metadata: None,
         }
     }
 
     #[test]
     fn acknowledgment_before_sync_is_caught() {
-        let mut image = Image::default();
+        let mut image = DiskModel::default();
         image.written(&persist(1, 2, 1, 1..4));
         let message = RaftMessage {
             kind: kind::APPEND_RESPONSE,
@@ -296,7 +301,7 @@ mod tests {
 
     #[test]
     fn vote_that_is_not_durable_is_caught() {
-        let mut image = Image::default();
+        let mut image = DiskModel::default();
         image.written(&persist(1, 2, 3, 1..1));
         image.synced(1);
         let message = RaftMessage { kind: kind::VOTE_RESPONSE, term: 2, ..RaftMessage::default() };
@@ -306,7 +311,7 @@ mod tests {
 
     #[test]
     fn recovery_may_keep_pending_records_but_loses_no_durable_one() {
-        let mut image = Image::default();
+        let mut image = DiskModel::default();
         image.written(&persist(1, 1, 1, 1..3));
         image.written(&persist(2, 1, 1, 3..4));
         image.synced(1);

@@ -7,18 +7,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::effect::{Effect, Note};
+use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::WorkerFrame;
 use dtask_core::id::{InstanceId, NodeId, RecordRef, Serial, SessionId, Token};
 use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{Command, Fault, FaultKind, State};
+use dtask_core::state::{ClusterFault, Command, FaultKind, State};
 use dtask_core::time::{Instant, Timestamp};
 
-use super::chain::Chain;
-use super::leases::{Leases, PAUSE_TOLERANCE, Span};
-use super::ledger::Record;
-use super::members::Part;
-use super::offers::Offers;
+use super::chain::CommittedLog;
+use super::leases::{LeaseTracker, PAUSE_TOLERANCE, TimeRange};
+use super::ledger::LedgerRecord;
+use super::members::MemberRole;
+use super::offers::WorkerOffers;
 use super::{Verdict, hold};
 
 /// How often an idle leader's duties are listed.
@@ -61,8 +61,8 @@ pub struct LeaderTurn<'a> {
     pub effects: &'a [Effect],
     /// The node's own state, which can be behind the chain's.
     pub state: &'a State,
-    pub chain: &'a Chain,
-    pub offers: &'a Offers,
+    pub chain: &'a CommittedLog,
+    pub offers: &'a WorkerOffers,
     pub backlog_limit: u64,
     /// The last change in the history database, or 0 unless the leader has long been able to reach it.
     pub history_through: u64,
@@ -78,8 +78,8 @@ pub struct Duties {
 #[derive(Clone, Debug, Default)]
 struct Leadership {
     term: u64,
-    began: Span,
-    leases: Leases,
+    began: TimeRange,
+    leases: LeaseTracker,
     /// Whether the history backlog has come close to its limit.
     was_backlog_full: bool,
     /// The smallest `node_fault_after` that was in effect.
@@ -111,11 +111,11 @@ impl Duties {
     /// S68: nothing that the leader does in this turn is early.
     pub fn s68_nothing_is_early(&mut self, turn: &LeaderTurn<'_>) -> Verdict {
         let earliest = std::mem::replace(&mut self.last_turn, turn.now).min(turn.now);
-        let now = Span { earliest, latest: turn.now };
+        let now = TimeRange { earliest, latest: turn.now };
         let (mut is_new, mut has_applied) = (false, false);
         for effect in turn.effects {
             match effect {
-                Effect::Note(Note::Leading { term }) => {
+                Effect::Note(LogEvent::Leading { term }) => {
                     let (term, fault_delay_min) = (*term, Duration::MAX);
                     self.leadership = Some(Leadership {
                         term,
@@ -125,7 +125,7 @@ impl Duties {
                     });
                     is_new = true;
                 }
-                Effect::Note(Note::Applied { .. }) => has_applied = true,
+                Effect::Note(LogEvent::Applied { .. }) => has_applied = true,
                 _ => {}
             }
         }
@@ -164,9 +164,9 @@ impl Duties {
         let mut duties = leadership.timer_duties(turn, time);
         leadership.add_dispatch_duties(turn, &mut duties);
         let (ledger, members) = (turn.chain.ledger(), turn.chain.members().now());
-        for place in members.all(Part::Votes).chain(members.all(Part::Learns)) {
+        for place in members.all(MemberRole::Voter).chain(members.all(MemberRole::Learner)) {
             let node = NodeId(place as u64 + 1);
-            let reported = ledger.is_reported(Fault { kind: FaultKind::Unreachable, node });
+            let reported = ledger.is_reported(ClusterFault { kind: FaultKind::Unreachable, node });
             let is_down = is_down(place).filter(|is_down| reported == Some(!is_down));
             duties.extend(is_down.map(|is_down| Duty::ReportNode { node, is_down }));
         }
@@ -197,12 +197,12 @@ impl Duties {
 }
 
 impl Leadership {
-    fn on_effect(&mut self, now: Span, effect: &Effect, turn: &LeaderTurn<'_>) -> Verdict {
+    fn on_effect(&mut self, now: TimeRange, effect: &Effect, turn: &LeaderTurn<'_>) -> Verdict {
         match effect {
             Effect::ToWorker { session, frame } => {
                 self.leases.on_leader_frame(now, *session, frame)
             }
-            Effect::Note(Note::LeaseExpired { token, .. }) => {
+            Effect::Note(LogEvent::LeaseExpired { token, .. }) => {
                 self.leases.s68_lease_has_expired(turn.now, *token)
             }
             Effect::Persist(persist) => {
@@ -259,7 +259,7 @@ impl Leadership {
         }
         // A cluster that a restore has replaced is paused, and no longer owns the database.
         let stored = turn.state.stored();
-        if stored < turn.history_through && ledger.valve("").is_none() {
+        if stored < turn.history_through && ledger.queue_paused_at("").is_none() {
             duties.push(Duty::Evict { stored });
         }
         duties.extend(ledger.first_alarm().filter(|alarm| *alarm <= time).map(Duty::Alarm));
@@ -273,10 +273,10 @@ impl Leadership {
         // A worker keeps slots free for a run that needs several.
         let free = workers.iter().filter(|offer| {
             ledger.slots_of(offer.hello.instance) < offer.hello.slots
-                && !ledger.large().any(|run| offer.fits(&run.profile))
+                && !ledger.multi_slot_runs().any(|run| offer.fits(&run.profile))
         });
         let free: Vec<_> = free.collect();
-        let may_start = |(serial, run): &(u64, &Record)| {
+        let may_start = |(serial, run): &(u64, &LedgerRecord)| {
             turn.state.is_ready(RecordRef { slot: run.slot, serial: Serial(*serial) })
                 && ledger.has_room(&run.profile.queue)
                 && !ledger.is_key_full(run)

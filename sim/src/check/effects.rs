@@ -13,7 +13,7 @@ use super::{Verdict, Violation, hold};
 pub type RunKey = (Box<str>, u32);
 
 #[derive(Clone, Copy, Debug)]
-struct Live {
+struct LiveHandler {
     token: Token,
     instance: InstanceId,
     /// The run's serial. A deleted task's id can name another task while its handler is still
@@ -23,8 +23,8 @@ struct Live {
 
 /// The handlers on all workers, and the external store that they write to.
 #[derive(Debug, Default)]
-pub struct Outside {
-    live: BTreeMap<RunKey, Vec<Live>>,
+pub struct HandlerTracker {
+    live: BTreeMap<RunKey, Vec<LiveHandler>>,
     /// The newest fencing token that the store accepted, by run and serial (0 if the serial is
     /// unknown).
     newest: BTreeMap<(RunKey, u64), Token>,
@@ -34,7 +34,7 @@ pub struct Outside {
     cancelled: BTreeSet<u64>,
 }
 
-impl Outside {
+impl HandlerTracker {
     /// Checks the start of a handler, whose attempt must already be committed (P7.2). `frozen`
     /// tells which worker instances are paused: their handlers do nothing, and the pause can
     /// outlast the lease.
@@ -62,7 +62,7 @@ impl Outside {
             self.started.insert((instance, token)),
             "instance {instance} started token {token} twice"
         );
-        let repeated = ledger.record(attempt.serial).filter(|run| run.repeats);
+        let repeated = ledger.record(attempt.serial).filter(|run| run.is_retry);
         let fire_time = repeated.and_then(|run| run.fire_time);
         hold!(
             "S60",
@@ -85,7 +85,7 @@ impl Outside {
                 other.instance
             );
         }
-        live.push(Live { token, instance, serial: attempt.serial });
+        live.push(LiveHandler { token, instance, serial: attempt.serial });
         self.runs.insert(token, attempt.serial);
         Ok(())
     }
@@ -101,9 +101,9 @@ impl Outside {
     }
 
     /// S11: a closed attempt has no live handler, because the next attempt can begin.
-    pub fn s11_what_is_over_does_not_run(&self, token: Token) -> Verdict {
+    pub fn s11_closed_attempt_has_no_handler(&self, token: Token) -> Verdict {
         let live = self.live.values().flatten().find(|live| live.token == token);
-        if let Some(Live { instance, .. }) = live {
+        if let Some(LiveHandler { instance, .. }) = live {
             let detail = format!("token {token} is closed while its handler runs at {instance}");
             return Err(Violation::new("S11", detail));
         }

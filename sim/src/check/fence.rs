@@ -11,7 +11,7 @@ use super::{Verdict, hold};
 
 /// The lease of one worker instance, by that worker's clock.
 #[derive(Clone, Debug, Default)]
-pub struct Fence {
+pub struct WorkerLease {
     hello: Instant,
     heartbeats: BTreeMap<u64, Instant>,
     /// When the worker sent the newest message that a leader has answered.
@@ -20,8 +20,8 @@ pub struct Fence {
     lease: Duration,
 }
 
-impl Fence {
-    pub fn says(&mut self, now: Instant, frame: &WorkerFrame) {
+impl WorkerLease {
+    pub fn on_sent(&mut self, now: Instant, frame: &WorkerFrame) {
         match frame {
             WorkerFrame::Hello(_) => {
                 self.hello = now;
@@ -34,7 +34,7 @@ impl Fence {
         }
     }
 
-    pub fn hears(&mut self, frame: &LeaderFrame) {
+    pub fn on_received(&mut self, frame: &LeaderFrame) {
         let sent = match frame {
             LeaderFrame::Welcome { lease_ttl_ms, .. } => {
                 self.lease = Duration::from_millis(*lease_ttl_ms);
@@ -48,7 +48,7 @@ impl Fence {
 
     /// S11: handlers are killed before their lease ends, counted from when the newest answered
     /// message was sent and allowing for clocks that differ by 10% (P7.4).
-    pub fn s11_the_watchdog_is_told_of_the_lease(&self, until: Instant) -> Verdict {
+    pub fn s11_watchdog_deadline_is_within_lease(&self, until: Instant) -> Verdict {
         let most = self.answered + self.lease * 9 / 10;
         hold!(
             "S11",

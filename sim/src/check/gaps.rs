@@ -16,7 +16,7 @@ const ROWS: usize = 1_000;
 
 /// The last change number of each row, and the changes that were dropped.
 #[derive(Clone, Debug, Default)]
-pub struct Departed {
+pub struct RowChanges {
     attempts: BTreeMap<Token, u64>,
     tasks: BTreeMap<u64, u64>,
     /// By the task's serial and the fire time.
@@ -25,7 +25,7 @@ pub struct Departed {
     dropped: Vec<(u64, u64)>,
 }
 
-impl Departed {
+impl RowChanges {
     /// Notes the rows that an entry changed.
     pub(super) fn on_rows(&mut self, batch: &HistoryBatch) {
         self.attempts.extend(batch.attempts.iter().map(|row| (row.view.token, row.number)));
@@ -43,19 +43,19 @@ impl Departed {
 
 /// Decides which rows can be missing or outdated because of the gaps that a database records.
 #[derive(Debug)]
-pub struct Excuses<'a> {
+pub struct GapCoverage<'a> {
     gaps: Vec<(u64, u64)>,
-    departed: &'a Departed,
+    departed: &'a RowChanges,
     state: &'a State,
     /// Rows that are still in the history backlog, which no gap excuses.
     held: Vec<HistoryBatch>,
 }
 
-impl<'a> Excuses<'a> {
+impl<'a> GapCoverage<'a> {
     /// `gaps` has the first and last change of each gap.
     pub fn new(
         gaps: impl Iterator<Item = (u64, u64)>,
-        departed: &'a Departed,
+        departed: &'a RowChanges,
         state: &'a State,
     ) -> Self {
         let gaps: Vec<_> = gaps.collect();
@@ -110,9 +110,9 @@ impl<'a> Excuses<'a> {
 
 /// The ranges of changes that the database lost when it was restored from an older backup.
 #[derive(Clone, Debug, Default)]
-pub struct Undone(Vec<(u64, u64)>);
+pub struct RolledBack(Vec<(u64, u64)>);
 
-impl Undone {
+impl RolledBack {
     /// Records that the database went back from change `was` to change `is`.
     pub fn restored(&mut self, was: u64, is: u64) {
         if is < was {
@@ -123,9 +123,9 @@ impl Undone {
 
 /// S18: a gap starts right after the cursor, moves the cursor to its end, and contains only lost
 /// changes.
-pub fn s18_a_gap_is_what_was_lost(
-    departed: &Departed,
-    undone: &Undone,
+pub fn s18_batch_gap_was_lost(
+    departed: &RowChanges,
+    undone: &RolledBack,
     state: &State,
     batch: &HistoryBatch,
 ) -> Verdict {
@@ -143,8 +143,8 @@ pub fn s18_a_gap_is_what_was_lost(
 /// S18: every change in the inclusive range was dropped from memory or lost in a restore of the
 /// database.
 pub fn s18_a_named_gap_was_lost(
-    departed: &Departed,
-    undone: &Undone,
+    departed: &RowChanges,
+    undone: &RolledBack,
     state: &State,
     (from, to): (u64, u64),
 ) -> Verdict {

@@ -8,14 +8,14 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::state::view::TaskStatus;
 
-use super::chain::Chain;
-use super::gaps::Excuses;
-use super::ledger::{End, Kind, Ledger};
+use super::chain::CommittedLog;
+use super::gaps::GapCoverage;
+use super::ledger::{FinalStatus, Ledger, RecordKind};
 use super::{Verdict, Violation, hold};
 use crate::world::history::HistoryDb;
 
 /// S18: rows describe only committed tasks and attempts, with their real outcomes.
-pub fn s18_rows_are_committed(chain: &Chain, batch: &HistoryBatch) -> Verdict {
+pub fn s18_rows_are_committed(chain: &CommittedLog, batch: &HistoryBatch) -> Verdict {
     let ledger = chain.ledger();
     for row in &batch.attempts {
         let token = row.view.token;
@@ -54,7 +54,7 @@ pub fn s18_rows_are_committed(chain: &Chain, batch: &HistoryBatch) -> Verdict {
 }
 
 /// S18: a run number identifies one run, so no row replaces that of another run.
-pub fn s18_a_run_is_one_occasion(history: &HistoryDb, batch: &HistoryBatch) -> Verdict {
+pub fn s18_run_number_is_unique(history: &HistoryDb, batch: &HistoryBatch) -> Verdict {
     for row in &batch.runs {
         let key = (&*row.task_id, row.incarnation, row.view.run);
         let Some(held) = history.run(key) else { continue };
@@ -71,14 +71,14 @@ pub fn s18_a_run_is_one_occasion(history: &HistoryDb, batch: &HistoryBatch) -> V
 
 /// S18 with an empty backlog: history matches the log. Only rows in a recorded gap can be missing
 /// or outdated.
-pub fn s18_history_is_exact(chain: &Chain, history: &HistoryDb) -> Verdict {
+pub fn s18_history_is_exact(chain: &CommittedLog, history: &HistoryDb) -> Verdict {
     if history.through() < chain.changes() {
         return Ok(());
     }
     let ledger = chain.ledger();
     let gaps = history.gaps().map(|gap| (gap.from, gap.to));
-    let excuses = Excuses::new(gaps, chain.departed(), chain.state());
-    for (number, act) in chain.acts() {
+    let excuses = GapCoverage::new(gaps, chain.departed(), chain.state());
+    for (number, act) in chain.audit_entries() {
         let row = history.act(number);
         hold!(
             "S31",
@@ -91,14 +91,18 @@ pub fn s18_history_is_exact(chain: &Chain, history: &HistoryDb) -> Verdict {
     s18_rows_are_current(ledger, history, &excuses)?;
     let line = |id: &str, serial| {
         let row = history.incarnation(id, serial)?;
-        Some(TaskLine { status: row.view.status, deleted: row.deleted })
+        Some(TaskRowSummary { status: row.view.status, deleted: row.deleted })
     };
     s18_each_task_is_one_row(ledger, line, |id, serial| excuses.task(id, serial))
 }
 
 /// S18 with an empty backlog: each row shows the latest state in every field, so no change went
 /// unrecorded. Without gaps, each run also has its row.
-fn s18_rows_are_current(ledger: &Ledger, history: &HistoryDb, excuses: &Excuses<'_>) -> Verdict {
+fn s18_rows_are_current(
+    ledger: &Ledger,
+    history: &HistoryDb,
+    excuses: &GapCoverage<'_>,
+) -> Verdict {
     let mut tasks = history.tasks().filter(|row| !excuses.task(&row.view.id, row.view.serial));
     tasks.try_for_each(|row| ledger.s66_task_row_matches(row))?;
     let mut attempts = history.attempts().filter(|row| !excuses.attempt(row.view.token));
@@ -121,7 +125,7 @@ fn s18_rows_are_current(ledger: &Ledger, history: &HistoryDb, excuses: &Excuses<
 
 /// The fields of a task's row that every kind of test can read.
 #[derive(Clone, Copy, Debug)]
-pub struct TaskLine {
+pub struct TaskRowSummary {
     pub status: TaskStatus,
     pub deleted: bool,
 }
@@ -157,23 +161,25 @@ pub fn s18_each_attempt_is_one_row(
 /// serial. An `excused` row can be missing or outdated.
 pub fn s18_each_task_is_one_row(
     ledger: &Ledger,
-    row: impl Fn(&str, u64) -> Option<TaskLine>,
+    row: impl Fn(&str, u64) -> Option<TaskRowSummary>,
     excused: impl Fn(&str, u64) -> bool,
 ) -> Verdict {
     for (serial, record) in ledger.records() {
-        if matches!(record.kind, Kind::Run { .. }) || excused(&record.id, serial) {
+        if matches!(record.kind, RecordKind::Run { .. }) || excused(&record.id, serial) {
             continue;
         }
-        let Some(TaskLine { status, deleted }) = row(&record.id, serial) else {
+        let Some(TaskRowSummary { status, deleted }) = row(&record.id, serial) else {
             let detail = format!("history lacks {} (serial {serial})", record.id);
             return Err(Violation::new("S18", detail));
         };
         let fits = match record.done {
-            Some(End::Succeeded) => status == TaskStatus::Succeeded,
-            Some(End::Failed) => status == TaskStatus::Failed,
-            Some(End::Cancelled) => status == TaskStatus::Cancelled,
-            Some(End::Replaced) => status == TaskStatus::Skipped,
-            Some(End::Exhausted) => !matches!(status, TaskStatus::Waiting | TaskStatus::Ready),
+            Some(FinalStatus::Succeeded) => status == TaskStatus::Succeeded,
+            Some(FinalStatus::Failed) => status == TaskStatus::Failed,
+            Some(FinalStatus::Cancelled) => status == TaskStatus::Cancelled,
+            Some(FinalStatus::Skipped) => status == TaskStatus::Skipped,
+            Some(FinalStatus::Exhausted) => {
+                !matches!(status, TaskStatus::Waiting | TaskStatus::Ready)
+            }
             None => status != TaskStatus::Cancelled,
         };
         hold!(

@@ -5,18 +5,18 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use dtask_core::ask::{Mutation, Reply, Request, Seen, Stretch};
+use dtask_core::api::{BackfillRange, ExpectedVersion, Mutation, Reply, Request};
+use dtask_core::grant::{Principal, TokenGrant};
 use dtask_core::id::Ticket;
-use dtask_core::member::SECOND;
-use dtask_core::pass::{Asker, Pass};
-use dtask_core::spec::{NewTask, Profile, Rule, Schedule};
+use dtask_core::member::LEVEL_2;
+use dtask_core::spec::{NewTask, Profile, RecurrenceRule, Schedule};
 use dtask_core::state::{
-    Applied, Backfill, By, Command, Create, Missed, RequestId, Rerun, Start, Update,
+    Applied, Backfill, Command, Create, MissedFires, PrincipalRef, RequestId, Rerun, Start, Update,
 };
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ledger::{Entry, Kind, Ledger};
+use super::ledger::{EntryContext, Ledger, RecordKind};
 use super::{Verdict, hold};
 
 /// A request id, and whether the request is marked as a resend.
@@ -60,7 +60,7 @@ pub struct Intents {
     requested: BTreeMap<u64, u64>,
     /// The applied index of the node at which each unanswered change arrived.
     pending: BTreeMap<Ticket, u64>,
-    backfill_ranges: BTreeMap<Box<str>, Vec<Stretch>>,
+    backfill_ranges: BTreeMap<Box<str>, Vec<BackfillRange>>,
 }
 
 impl Intents {
@@ -70,7 +70,7 @@ impl Intents {
         &mut self,
         ticket: Ticket,
         request: &Request,
-        by: Option<&Asker>,
+        by: Option<&Principal>,
         level: u32,
         applied: u64,
     ) {
@@ -89,7 +89,7 @@ impl Intents {
         &mut self,
         ticket: Ticket,
         request: &Request,
-        by: Option<&Asker>,
+        by: Option<&Principal>,
         reply: &Reply,
     ) -> Verdict {
         let Some(arrived) = self.pending.remove(&ticket) else { return Ok(()) };
@@ -106,14 +106,14 @@ impl Intents {
             )
         );
         // A pause without a note repeats the leader's own note, which no request is matched to.
-        let is_plain_pause = matches!(request, Request::Mutate(Mutation::Valve { queue, pause: Some(note) }) if queue.is_empty() && note.is_empty());
+        let is_plain_pause = matches!(request, Request::Mutate(Mutation::SetQueuePause { queue, pause: Some(note) }) if queue.is_empty() && note.is_empty());
         if is_success && !has_id && !is_plain_pause {
             let is_committed = |intent: &Intent<'_>| {
                 self.requested.get(&hash(by.map(as_by), intent)) > Some(&arrived)
             };
             hold!(
                 "S65",
-                intents_of_request(request, SECOND).iter().all(is_committed),
+                intents_of_request(request, LEVEL_2).iter().all(is_committed),
                 "{request:?} is acknowledged, but no entry after {arrived} carries it out"
             );
         }
@@ -124,7 +124,7 @@ impl Intents {
     /// command. Hosts that do not record requests skip this check.
     pub(super) fn s65_command_matches_a_request(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         command: &Command<'_>,
         answer: Applied,
         ledger: &Ledger,
@@ -166,20 +166,21 @@ impl Intents {
         ledger: &Ledger,
     ) -> Verdict {
         let task = ledger.record(backfill.target.serial.0);
-        let (Some(task), Some(cursor)) = (task, backfill.hand) else { return Ok(()) };
+        let (Some(task), Some(cursor)) = (task, backfill.cursor) else { return Ok(()) };
         // A schedule without a next fire time has no known phase.
-        let Kind::Recurring { timetable: Some(timetable), next: Some(_), .. } = &task.kind else {
+        let RecordKind::Recurring { timetable: Some(timetable), next: Some(_), .. } = &task.kind
+        else {
             return Ok(());
         };
-        let is_covered = |range: &Stretch| {
-            let is_cut = timetable.names(cursor.end) || cursor.end >= at;
+        let is_covered = |range: &BackfillRange| {
+            let is_cut = timetable.is_fire_time(cursor.end) || cursor.end >= at;
             timetable.next_after(range.from.plus_micros(-1)) == Some(cursor.next)
                 && (cursor.end == range.to || cursor.end < range.to && is_cut)
         };
         let ranges = self.backfill_ranges.get(&task.id).map_or(&[][..], Vec::as_slice);
         // A period with an origin has no fire times before it, which the timetable does not model.
         let starts_at_origin = task.recurrence().is_some_and(
-            |it| matches!(it.rule, Rule::Every { start: Some(at), .. } if at == cursor.next),
+            |it| matches!(it.rule, RecurrenceRule::Every { start: Some(at), .. } if at == cursor.next),
         );
         hold!(
             "S39",
@@ -191,11 +192,11 @@ impl Intents {
     }
 }
 
-fn as_by(caller: &Asker) -> By<'_> {
-    By { name: &caller.name, hash: caller.hash }
+fn as_by(caller: &Principal) -> PrincipalRef<'_> {
+    PrincipalRef { name: &caller.name, hash: caller.hash }
 }
 
-fn hash(by: Option<By<'_>>, intent: &Intent<'_>) -> u64 {
+fn hash(by: Option<PrincipalRef<'_>>, intent: &Intent<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
     (by.map(|by| (by.name, by.hash)), intent).hash(&mut hasher);
     hasher.finish()
@@ -213,39 +214,41 @@ fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
             for task in tasks {
                 let trace = task.trace.as_stored();
                 // Level 1 drops the trace context, and the level can rise while the submit waits.
-                let dropped = (level < SECOND && !trace.is_empty()).then_some("");
+                let dropped = (level < LEVEL_2 && !trace.is_empty()).then_some("");
                 intents.extend(dropped.into_iter().chain([trace]).map(|trace| Intent::Submit {
                     spec: Spec::of_task(task),
-                    recalled: format!("{:?}", task.recalled),
+                    recalled: format!("{:?}", task.archived_upstreams),
                     trace,
                     is_resend,
                 }));
             }
             return intents;
         }
-        Request::Mutate(Mutation::Update { task, seen: Seen { serial, revision } }) => {
-            Intent::Update {
-                spec: Spec::of_task(task),
-                serial: serial.map(|serial| serial.0),
-                revision: *revision,
-            }
-        }
+        Request::Mutate(Mutation::Update {
+            task,
+            expected: ExpectedVersion { serial, revision },
+        }) => Intent::Update {
+            spec: Spec::of_task(task),
+            serial: serial.map(|serial| serial.0),
+            revision: *revision,
+        },
         Request::Mutate(Mutation::Cancel { id, run, request, retry }) => {
             Intent::Cancel { id, run: run.map(|run| run.0), key: key(request, *retry) }
         }
         // S66 checks the fields that the leader takes from `past` and `stored_run`.
         Request::Mutate(Mutation::Trigger {
             id,
-            wish,
-            beside,
+            kind,
+            ignore_overlap,
             payload,
-            recalled,
+            upstreams,
             request,
             retry,
             past: _,
             stored_run: _,
         }) => {
-            let options = (wish, beside, payload.as_deref().map(xxh3_64), recalled.is_empty());
+            let options =
+                (kind, ignore_overlap, payload.as_deref().map(xxh3_64), upstreams.is_empty());
             Intent::Rerun { id, options: format!("{options:?}"), key: key(request, *retry) }
         }
         Request::Mutate(Mutation::Delete { id, cancel, past: _ }) => {
@@ -253,11 +256,11 @@ fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
         }
         Request::Mutate(Mutation::Pause { id, note }) => Intent::Pause { id, note },
         Request::Mutate(Mutation::Resume { id, missed, past: _ }) => {
-            Intent::Resume { id, skips_missed: *missed == Missed::Skip }
+            Intent::Resume { id, skips_missed: *missed == MissedFires::Skip }
         }
         // A dry run has a command only if its request id is already known.
         Request::Mutate(Mutation::Backfill {
-            range: Some(Stretch { dry_run: true, .. }),
+            range: Some(BackfillRange { dry_run: true, .. }),
             request: None,
             ..
         }) => {
@@ -273,14 +276,14 @@ fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
         Request::Mutate(Mutation::Claim { request, content }) => {
             Intent::Claim { request, content: *content }
         }
-        Request::Mutate(Mutation::Valve { queue, pause }) => {
+        Request::Mutate(Mutation::SetQueuePause { queue, pause }) => {
             Intent::PauseQueue { queue, note: pause.as_deref() }
         }
         Request::Mutate(Mutation::SkipAhead) => Intent::SkipAhead,
-        Request::Mutate(Mutation::Limit { queue, new }) => {
+        Request::Mutate(Mutation::SetQueueLimits { queue, new }) => {
             Intent::Limit { queue, limits: format!("{new:?}") }
         }
-        Request::Mutate(Mutation::Pass { name, pass }) => grant(name, pass.as_deref()),
+        Request::Mutate(Mutation::SetTokenGrant { name, pass }) => grant(name, pass.as_deref()),
         Request::Mutate(Mutation::UpdateSettings(update)) => {
             Intent::Settings(format!("{update:?}"))
         }
@@ -312,10 +315,18 @@ fn intents_of_command<'a>(
     ledger: &'a Ledger,
 ) -> Vec<Intent<'a>> {
     let id_of = |serial: u64| ledger.record(serial).map_or("", |record| &*record.id);
-    let key = |key: Option<RequestId<'a>>| key.map(|key| (key.request, key.retry));
+    let key = |key: Option<RequestId<'a>>| key.map(|key| (key.request, key.is_resend));
     let rerun = |id, rerun: &Rerun<'a>| {
-        let Rerun { wish, key: request, beside, payload, recalled, open: _, original: _ } = *rerun;
-        let options = (wish, beside, payload.map(xxh3_64), recalled.is_empty());
+        let Rerun {
+            kind,
+            key: request,
+            concurrent,
+            payload,
+            archived_upstreams,
+            open: _,
+            original: _,
+        } = *rerun;
+        let options = (kind, concurrent, payload.map(xxh3_64), archived_upstreams.is_empty());
         vec![Intent::Rerun { id, options: format!("{options:?}"), key: key(request) }]
     };
     let resume = |id, skips_missed| Intent::Resume { id, skips_missed };
@@ -326,23 +337,23 @@ fn intents_of_command<'a>(
                 name,
                 payload,
                 priority,
-                retry,
+                is_resend,
                 start,
-                recalled,
+                archived_upstreams,
                 trace,
                 profile: _,
                 open: _,
             } = create;
             let submit = |profile| Intent::Submit {
                 spec: Spec::of_command(id, name, payload, *priority, start, profile),
-                recalled: format!("{recalled:?}"),
+                recalled: format!("{archived_upstreams:?}"),
                 trace,
-                is_resend: *retry,
+                is_resend: *is_resend,
             };
             profile.map(submit).into_iter().collect()
         }
         Command::Update(update) => {
-            let Update { target, revision, name, payload, priority, start, profile: _, passed: _ } =
+            let Update { target, revision, name, payload, priority, start, profile: _, skipped: _ } =
                 &**update;
             let Some(profile) = profile else { return Vec::new() };
             let (serial, revision) = (target.serial.0, Some(*revision));
@@ -353,7 +364,9 @@ fn intents_of_command<'a>(
         }
         Command::Cancel { target, key: request } => {
             let runs = match ledger.record(target.serial.0) {
-                Some(run) if matches!(run.kind, Kind::Run { .. }) => vec![Some(run.run_number())],
+                Some(run) if matches!(run.kind, RecordKind::Run { .. }) => {
+                    vec![Some(run.run_number())]
+                }
                 // A one-off task is its own first run.
                 Some(task) if task.recurrence().is_none() => vec![None, Some(1)],
                 Some(_) | None => vec![None],
@@ -362,12 +375,12 @@ fn intents_of_command<'a>(
             runs.into_iter().map(|run| Intent::Cancel { id, run, key }).collect()
         }
         Command::Trigger { target, rerun: options } => rerun(id_of(target.serial.0), options),
-        Command::Again { past, rerun: options } => rerun(past.id, options),
+        Command::Rerun { archived, rerun: options } => rerun(archived.id, options),
         Command::Delete { target, cancel } => {
             vec![Intent::Delete { id: id_of(target.serial.0), cancel: *cancel }]
         }
-        Command::DeletePast { past, cancel } => {
-            vec![Intent::Delete { id: past.id, cancel: *cancel }]
+        Command::DeleteArchived { archived, cancel } => {
+            vec![Intent::Delete { id: archived.id, cancel: *cancel }]
         }
         // A pause without a note keeps the note of an earlier pause.
         Command::Pause { target, note } => {
@@ -376,32 +389,36 @@ fn intents_of_command<'a>(
             notes.map(|note| Intent::Pause { id: id_of(target.serial.0), note }).collect()
         }
         // The leader itself pauses a cluster whose history database a restore has claimed (S30).
-        Command::Valve { queue: "", pause: Some(note) } if note.contains("was restored") => {
+        Command::SetQueuePause { queue: "", pause: Some(note) }
+            if note.contains("was restored") =>
+        {
             Vec::new()
         }
-        Command::Valve { queue, pause } => {
-            let empty = pause.filter(|_| ledger.was_valve_closed(queue)).map(|_| Some(""));
+        Command::SetQueuePause { queue, pause } => {
+            let empty = pause.filter(|_| ledger.was_queue_paused(queue)).map(|_| Some(""));
             let notes = empty.into_iter().chain([*pause]);
             notes.map(|note| Intent::PauseQueue { queue, note }).collect()
         }
-        Command::Resume { target, onward } => {
+        Command::Resume { target, resume_point } => {
             let id = id_of(target.serial.0);
             let task = ledger.record(target.serial.0);
-            match onward {
+            match resume_point {
                 Some(_) => vec![resume(id, true)],
                 None if task.is_some_and(|task| task.was_surely_due(at)) => vec![resume(id, false)],
                 None => vec![resume(id, true), resume(id, false)],
             }
         }
-        Command::Revive { past, next: _ } => vec![resume(past.id, true), resume(past.id, false)],
-        Command::Backfill(Backfill { target, hand, key: request, revision: _ }) => {
+        Command::Revive { archived, next: _ } => {
+            vec![resume(archived.id, true), resume(archived.id, false)]
+        }
+        Command::Backfill(Backfill { target, cursor: hand, key: request, revision: _ }) => {
             let parallel = hand.map(|cursor| cursor.parallel);
             vec![Intent::Backfill { id: id_of(target.serial.0), parallel, key: key(*request) }]
         }
         Command::Claim { request, content } => vec![Intent::Claim { request, content: *content }],
         Command::SkipAhead => vec![Intent::SkipAhead],
         Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: format!("{new:?}") }],
-        Command::Pass { name, pass } => vec![grant(name, pass.as_deref())],
+        Command::SetGrant { name, grant: pass } => vec![grant(name, pass.as_deref())],
         Command::Settings(update) => vec![Intent::Settings(format!("{update:?}"))],
         Command::Open(_)
         | Command::Close(_)
@@ -414,23 +431,31 @@ fn intents_of_command<'a>(
         | Command::HistoryDropped { .. }
         | Command::SetAddresses { .. }
         | Command::Fault { .. }
-        | Command::By(_)
+        | Command::OnBehalfOf(_)
         | Command::RaiseLevel(_)
         | Command::Begin { .. }
         | Command::Save { .. } => Vec::new(),
     }
 }
 
-/// The leader sets `made_at`.
-fn grant<'a>(name: &'a str, grant: Option<&Pass>) -> Intent<'a> {
-    let grant = grant.map(|grant| Pass { made_at: Timestamp::default(), ..grant.clone() });
+/// The leader sets `created_at`.
+fn grant<'a>(name: &'a str, grant: Option<&TokenGrant>) -> Intent<'a> {
+    let grant = grant.map(|grant| TokenGrant { created_at: Timestamp::default(), ..grant.clone() });
     Intent::Grant { name, grant: format!("{grant:?}") }
 }
 
 impl<'a> Spec<'a> {
     fn of_task(task: &'a NewTask) -> Self {
-        let NewTask { id, name, payload, priority, schedule, profile, recalled: _, trace: _ } =
-            task;
+        let NewTask {
+            id,
+            name,
+            payload,
+            priority,
+            schedule,
+            profile,
+            archived_upstreams: _,
+            trace: _,
+        } = task;
         let (at, recurrence) = match schedule {
             Schedule::Now => (None, None),
             Schedule::At(at) => (Some(*at), None),

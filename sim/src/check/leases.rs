@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId, Token};
-use dtask_core::spec::StopWhy;
+use dtask_core::spec::StopReason;
 use dtask_core::state::State;
 use dtask_core::time::Instant;
 
@@ -23,20 +23,20 @@ pub(super) const PAUSE_TOLERANCE: Duration = Duration::from_millis(500);
 /// The times of the previous and the current turn (event-loop iteration). Whatever the current
 /// turn emits happened between them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Span {
+pub(super) struct TimeRange {
     pub earliest: Instant,
     pub latest: Instant,
 }
 
 #[derive(Clone, Debug)]
-struct Lease {
+struct LeaseModel {
     instance: InstanceId,
     ttl: Duration,
     /// The range in which the lease expires unless it is renewed.
-    expires: Span,
-    times_out: Span,
+    expires: TimeRange,
+    times_out: TimeRange,
     /// When the first stop was applied.
-    stopped: Option<Span>,
+    stopped: Option<TimeRange>,
     /// When the attempt was ordered to be killed.
     terminated: Option<Instant>,
     /// The session on which the worker was last told to stop.
@@ -45,21 +45,21 @@ struct Lease {
 
 /// The leases of one leadership.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leases {
-    open: BTreeMap<Token, Lease>,
+pub(super) struct LeaseTracker {
+    open: BTreeMap<Token, LeaseModel>,
     /// The number and the tokens of each session's latest heartbeat.
     heartbeats: BTreeMap<SessionId, (u64, Vec<Token>)>,
     /// When each worker last sent a frame.
     heard: BTreeMap<InstanceId, Instant>,
 }
 
-impl Span {
+impl TimeRange {
     fn plus(self, duration: Duration) -> Self {
         Self { earliest: self.earliest + duration, latest: self.latest + duration }
     }
 }
 
-impl Leases {
+impl LeaseTracker {
     pub(super) fn on_worker_frame(
         &mut self,
         now: Instant,
@@ -88,7 +88,13 @@ impl Leases {
 
     /// Follows the attempts that are open in the leader's `state`. A new leader grants each a full
     /// lease, and continues its run timeout from replicated time (P7.3, P6.4).
-    pub(super) fn on_applied(&mut self, now: Span, is_new: bool, state: &State, ledger: &Ledger) {
+    pub(super) fn on_applied(
+        &mut self,
+        now: TimeRange,
+        is_new: bool,
+        state: &State,
+        ledger: &Ledger,
+    ) {
         self.open.retain(|token, _| state.open_attempt(*token).is_some());
         for open in state.open_attempts().filter(|it| it.instance != InstanceId::SCHEDULER) {
             let Some(attempt) = ledger.attempt(open.token) else { continue };
@@ -97,11 +103,11 @@ impl Leases {
                 let timeout = Duration::from_millis(timeout.unwrap_or(0));
                 let left = timeout.saturating_sub(state.at().since(attempt.opened_at));
                 let ttl = ledger.lease_of(attempt.instance);
-                let times_out = Span {
+                let times_out = TimeRange {
                     earliest: now.earliest + left,
                     latest: now.latest + if is_new { left } else { timeout },
                 };
-                Lease {
+                LeaseModel {
                     instance: attempt.instance,
                     ttl,
                     expires: now.plus(ttl),
@@ -112,7 +118,7 @@ impl Leases {
                 }
             });
             lease.stopped = lease.stopped.or(open.stop.map(|_| now));
-            if open.stop == Some(StopWhy::Terminated) {
+            if open.stop == Some(StopReason::Terminated) {
                 lease.terminated.get_or_insert(now.latest);
             }
         }
@@ -122,7 +128,7 @@ impl Leases {
     /// attempt is told so, and its lease is not renewed forever.
     pub(super) fn on_leader_frame(
         &mut self,
-        now: Span,
+        now: TimeRange,
         session: SessionId,
         frame: &LeaderFrame,
     ) -> Verdict {
@@ -173,7 +179,7 @@ impl Leases {
         Ok(())
     }
 
-    fn l16_stopped_leases_are_not_renewed(&mut self, now: Span, renewed: &[Token]) -> Verdict {
+    fn l16_stopped_leases_are_not_renewed(&mut self, now: TimeRange, renewed: &[Token]) -> Verdict {
         for token in renewed {
             let Some(lease) = self.open.get(token) else { continue };
             let stop_by = lease.stopped.map(|at| at.latest + STOP_PATIENCE);
@@ -184,7 +190,7 @@ impl Leases {
         Ok(())
     }
 
-    fn renew(&mut self, now: Span, token: Token) {
+    fn renew(&mut self, now: TimeRange, token: Token) {
         if let Some(lease) = self.open.get_mut(&token) {
             lease.expires.earliest = lease.expires.earliest.max(now.earliest + lease.ttl);
             lease.expires.latest = lease.expires.latest.max(now.latest + lease.ttl);
@@ -212,7 +218,7 @@ impl Leases {
     pub(super) fn expired(&self, now: Instant) -> impl Iterator<Item = Token> {
         // A renewal is invisible if its session ends in the same turn.
         let is_silent =
-            move |it: &Lease| self.last_heard(it.instance).is_none_or(|at| at + it.ttl < now);
+            move |it: &LeaseModel| self.last_heard(it.instance).is_none_or(|at| at + it.ttl < now);
         let expired =
             self.open.iter().filter(move |(_, it)| it.expires.latest < now && is_silent(it));
         expired.map(|(token, _)| *token)
@@ -220,7 +226,8 @@ impl Leases {
 
     /// The attempts that must have been stopped for their run timeout by `now`.
     pub(super) fn timed_out(&self, now: Instant) -> impl Iterator<Item = Token> {
-        let is_due = move |lease: &Lease| lease.stopped.is_none() && lease.times_out.latest < now;
+        let is_due =
+            move |lease: &LeaseModel| lease.stopped.is_none() && lease.times_out.latest < now;
         self.open.iter().filter(move |(_, lease)| is_due(lease)).map(|(token, _)| *token)
     }
 }

@@ -5,35 +5,35 @@ use std::collections::BTreeMap;
 
 use dtask_core::id::NodeId;
 use dtask_core::log::Persist;
-use dtask_core::member::{FIRST, Levels};
-use dtask_core::state::command::entry::{EntryRef, Head};
+use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::state::command::entry::{EntryHeader, EntryRef};
 use dtask_core::state::{Applied, Command, RaiseLevel};
 
-use super::chain::Said;
-use super::members::{Members, Part, Table};
+use super::chain::WrittenEntries;
+use super::members::{MemberRole, MemberTable, MembershipModel};
 use super::{Verdict, hold};
 
 /// The cluster's feature level and the levels that nodes have announced, according to the log.
 #[derive(Clone, Debug)]
-pub struct Level {
+pub struct LevelModel {
     now: u32,
-    announced: BTreeMap<NodeId, Levels>,
+    announced: BTreeMap<NodeId, FeatureLevels>,
 }
 
-impl Default for Level {
+impl Default for LevelModel {
     fn default() -> Self {
-        Self { now: FIRST, announced: BTreeMap::new() }
+        Self { now: LEVEL_1, announced: BTreeMap::new() }
     }
 }
 
-impl Level {
+impl LevelModel {
     /// Checks and applies a committed command.
-    pub fn take(
+    pub fn apply(
         &mut self,
         index: u64,
         command: &Command<'_>,
         answer: Applied,
-        members: &Members,
+        members: &MembershipModel,
     ) -> Verdict {
         match command {
             Command::SetAddresses { node, levels, .. } if answer == Applied::Done => {
@@ -42,8 +42,8 @@ impl Level {
             Command::RaiseLevel(RaiseLevel { to, .. }) if answer == Applied::Done => {
                 // A learner that has just joined may have arrived too late to be considered.
                 let id = |place: usize| NodeId(place as u64 + 1);
-                let knows = |id: &NodeId| self.announced.get(id).is_some_and(|it| it.know(*to));
-                let other = members.now().all(Part::Votes).map(id).find(|id| !knows(id));
+                let knows = |id: &NodeId| self.announced.get(id).is_some_and(|it| it.supports(*to));
+                let other = members.now().all(MemberRole::Voter).map(id).find(|id| !knows(id));
                 hold!(
                     "S24",
                     other.is_none() && *to == self.now + 1,
@@ -60,7 +60,7 @@ impl Level {
     /// S24: no entry that a node writes needs a higher level than the cluster's.
     pub fn s24_nothing_is_written_above_the_level(&self, who: usize, persist: &Persist) -> Verdict {
         for entry in persist.entries.iter().filter(|entry| !entry.conf_change) {
-            let Some(Head { level, .. }) = Head::of(&entry.data) else { continue };
+            let Some(EntryHeader { level, .. }) = EntryHeader::of(&entry.data) else { continue };
             hold!(
                 "S24",
                 level <= self.now,
@@ -74,10 +74,10 @@ impl Level {
     }
 
     /// Whether every member has announced the next level, so that the leader must raise it.
-    pub fn may_rise(&self, members: &Table) -> bool {
+    pub fn may_rise(&self, members: &MemberTable) -> bool {
         let announced = |place: usize| self.announced.get(&NodeId(place as u64 + 1));
-        let mut all = members.all(Part::Votes).chain(members.all(Part::Learns));
-        all.all(|place| announced(place).is_some_and(|levels| levels.know(self.now + 1)))
+        let mut all = members.all(MemberRole::Voter).chain(members.all(MemberRole::Learner));
+        all.all(|place| announced(place).is_some_and(|levels| levels.supports(self.now + 1)))
     }
 
     pub const fn now(&self) -> u32 {
@@ -86,7 +86,7 @@ impl Level {
 }
 
 /// Whether a node has an unapplied entry that raises the cluster above the level `known`.
-pub fn raises_above(known: u32, said: &Said, applied: u64) -> bool {
+pub fn raises_above(known: u32, said: &WrittenEntries, applied: u64) -> bool {
     said.after(applied).any(|data| {
         let entry = EntryRef::parse(data).ok();
         let first = entry.and_then(|entry| entry.commands().next());

@@ -3,41 +3,42 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::consensus::{Amendment, Membership, Step};
+use dtask_core::consensus::{ConfChangeEntry, Membership, MembershipChange};
 use dtask_core::id::{Incarnation, NodeId};
 
-use super::durable::Image;
+use super::durable::DiskModel;
 use super::{Verdict, hold};
 
 /// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    Learns,
-    Votes,
-    Gone,
+pub enum MemberRole {
+    Learner,
+    Voter,
+    Removed,
 }
 
 /// Every node that has ever been a member, as of one log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Table {
+pub struct MemberTable {
     /// The index of the entry that produced this table.
     pub since: u64,
     changes: u64,
     confirmed: u64,
     /// The desired number of voters.
     pub seats: u32,
-    nodes: BTreeMap<NodeId, (Incarnation, Part)>,
+    nodes: BTreeMap<NodeId, (Incarnation, MemberRole)>,
 }
 
-impl Table {
+impl MemberTable {
     /// The indexes (node id minus 1) of the nodes with this role.
-    pub fn all(&self, part: Part) -> impl Iterator<Item = usize> + '_ {
-        let of = move |(id, (_, is)): (&NodeId, &(_, Part))| (*is == part).then_some(place(*id));
+    pub fn all(&self, part: MemberRole) -> impl Iterator<Item = usize> + '_ {
+        let of =
+            move |(id, (_, is)): (&NodeId, &(_, MemberRole))| (*is == part).then_some(place(*id));
         self.nodes.iter().filter_map(of)
     }
 
     /// The role of the node with this index, or `None` if it was never a member.
-    pub fn part(&self, place: usize) -> Option<Part> {
+    pub fn role(&self, place: usize) -> Option<MemberRole> {
         self.nodes.get(&NodeId(place as u64 + 1)).map(|(_, part)| *part)
     }
 
@@ -47,45 +48,49 @@ impl Table {
     }
 
     /// The number of node ids that have been assigned.
-    pub fn given(&self) -> usize {
+    pub fn assigned_ids(&self) -> usize {
         self.nodes.keys().next_back().map_or(0, |id| id.0 as usize)
     }
 
     fn is(&self, other: &Membership) -> bool {
-        let living = self.nodes.iter().filter(|(_, (_, part))| *part != Part::Gone);
+        let living = self.nodes.iter().filter(|(_, (_, part))| *part != MemberRole::Removed);
         let counts = (other.changes, other.confirmed, other.seats);
         counts == (self.changes, self.confirmed, self.seats)
-            && other.highest.0 as usize == self.given()
+            && other.highest.0 as usize == self.assigned_ids()
             && living
-                .map(|(id, (life, part))| (*id, *life, *part == Part::Votes))
+                .map(|(id, (life, part))| (*id, *life, *part == MemberRole::Voter))
                 .eq(other.nodes.iter().map(|node| (node.id, node.incarnation, node.votes)))
     }
 
-    fn take(&mut self, change: Amendment) {
-        let part = |nodes: &BTreeMap<_, (_, Part)>, id| nodes.get(&id).map(|(_, part)| *part);
+    fn take(&mut self, change: MembershipChange) {
+        let part = |nodes: &BTreeMap<_, (_, MemberRole)>, id| nodes.get(&id).map(|(_, part)| *part);
         match change {
-            Amendment::Admit(life) => {
-                let known =
-                    self.nodes.values().any(|(is, part)| *is == life && *part != Part::Gone);
+            MembershipChange::AddLearner(life) => {
+                let known = self
+                    .nodes
+                    .values()
+                    .any(|(is, part)| *is == life && *part != MemberRole::Removed);
                 if known {
                     return;
                 }
-                let id = NodeId(self.given() as u64 + 1);
-                self.nodes.insert(id, (life, Part::Learns));
+                let id = NodeId(self.assigned_ids() as u64 + 1);
+                self.nodes.insert(id, (life, MemberRole::Learner));
             }
-            Amendment::Promote(id) if part(&self.nodes, id) == Some(Part::Learns) => {
-                self.nodes.entry(id).and_modify(|(_, part)| *part = Part::Votes);
+            MembershipChange::Promote(id) if part(&self.nodes, id) == Some(MemberRole::Learner) => {
+                self.nodes.entry(id).and_modify(|(_, part)| *part = MemberRole::Voter);
             }
-            Amendment::Remove(id)
-                if part(&self.nodes, id).is_some_and(|part| part != Part::Gone)
-                    && self.all(Part::Votes).any(|voter| voter != place(id)) =>
+            MembershipChange::Remove(id)
+                if part(&self.nodes, id).is_some_and(|part| part != MemberRole::Removed)
+                    && self.all(MemberRole::Voter).any(|voter| voter != place(id)) =>
             {
-                self.nodes.entry(id).and_modify(|(_, part)| *part = Part::Gone);
+                self.nodes.entry(id).and_modify(|(_, part)| *part = MemberRole::Removed);
             }
-            Amendment::Seats(count) if count != self.seats && (1..=7).contains(&count) => {
+            MembershipChange::SetSeats(count)
+                if count != self.seats && (1..=7).contains(&count) =>
+            {
                 self.seats = count;
             }
-            Amendment::Confirm => {
+            MembershipChange::Confirm => {
                 self.confirmed = self.changes;
                 return;
             }
@@ -101,26 +106,28 @@ fn place(id: NodeId) -> usize {
 
 /// Every membership table of the cluster, oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct Members {
-    tables: Vec<Table>,
+pub struct MembershipModel {
+    tables: Vec<MemberTable>,
 }
 
-impl Members {
+impl MembershipModel {
     pub fn formed(&mut self, founders: &[(NodeId, Incarnation)]) {
-        let nodes = founders.iter().map(|(id, life)| (*id, (*life, Part::Votes))).collect();
+        let nodes = founders.iter().map(|(id, life)| (*id, (*life, MemberRole::Voter))).collect();
         let seats = (founders.len() as u32 | 1).max(3);
-        self.tables.push(Table { seats, nodes, ..Table::default() });
+        self.tables.push(MemberTable { seats, nodes, ..MemberTable::default() });
     }
 
-    pub fn now(&self) -> Table {
+    pub fn now(&self) -> MemberTable {
         self.tables.last().cloned().unwrap_or_default()
     }
 
     /// Applies a committed membership change.
     pub fn take(&mut self, index: u64, data: &[u8]) {
-        let Some(Step { on, change }) = Step::decode(data) else { return };
+        let Some(ConfChangeEntry { base_version, change }) = ConfChangeEntry::decode(data) else {
+            return;
+        };
         let mut next = self.now();
-        if on == next.changes {
+        if base_version == next.changes {
             next.take(change);
             next.since = index;
             self.tables.push(next);
@@ -128,8 +135,10 @@ impl Members {
     }
 
     /// Whether a quorum of the remaining nodes has confirmed this node's removal.
-    pub fn may_go(&self, place: usize) -> bool {
-        self.tables.iter().any(|it| it.is_confirmed() && it.part(place) == Some(Part::Gone))
+    pub fn is_removal_confirmed(&self, place: usize) -> bool {
+        self.tables
+            .iter()
+            .any(|it| it.is_confirmed() && it.role(place) == Some(MemberRole::Removed))
     }
 
     /// S23: node `who`, which has applied the log through `index`, has the table that the log
@@ -149,8 +158,14 @@ impl Members {
 
     /// S23: a leader proposes to promote a learner only once that learner's disk holds its own
     /// admission.
-    pub fn s23_who_votes_has_caught_up(&self, images: &[&Image], step: &[u8]) -> Verdict {
-        let Some(Step { change: Amendment::Promote(id), .. }) = Step::decode(step) else {
+    pub fn s23_promoted_learner_has_caught_up(
+        &self,
+        images: &[&DiskModel],
+        step: &[u8],
+    ) -> Verdict {
+        let Some(ConfChangeEntry { change: MembershipChange::Promote(id), .. }) =
+            ConfChangeEntry::decode(step)
+        else {
             return Ok(());
         };
         let admitted =
@@ -166,11 +181,11 @@ impl Members {
 
     /// Whether a quorum has an entry on disk. A membership change takes effect when it is applied,
     /// which can be after later entries are committed, so the previous table also counts.
-    pub fn is_held(&self, images: &[&Image], index: u64, term: u64) -> bool {
+    pub fn is_held(&self, images: &[&DiskModel], index: u64, term: u64) -> bool {
         let before = self.tables.iter().rev().skip_while(|table| table.since >= index.max(1));
         before.take(2).any(|table| {
-            let voters: Vec<&&Image> =
-                table.all(Part::Votes).filter_map(|place| images.get(place)).collect();
+            let voters: Vec<&&DiskModel> =
+                table.all(MemberRole::Voter).filter_map(|place| images.get(place)).collect();
             let holding = voters.iter().filter(|image| image.holds(index, term)).count();
             holding > voters.len() / 2
         })

@@ -1,17 +1,16 @@
 //! The checkers for the invariants in `docs/internals/invariants.md`. They observe from outside:
 //! the messages that leave a state machine, its disk, and the committed log.
 
-pub mod age;
-pub mod answers;
 pub mod calendar;
 pub mod chain;
 pub mod counted;
 pub mod durable;
 pub mod duties;
 pub mod effects;
+pub mod fairness;
 pub mod fence;
+pub mod finality;
 pub mod gaps;
-pub mod heritage;
 pub mod history;
 pub mod intents;
 mod leases;
@@ -20,12 +19,13 @@ pub mod levels;
 pub mod members;
 pub mod offers;
 pub mod promises;
+pub mod queued;
+pub mod replies;
 pub mod reports;
-pub mod settled;
-pub mod standing;
+pub mod restore;
 pub mod times;
 pub mod timetable;
-pub mod told;
+pub mod visibility;
 pub mod wire;
 
 use std::fmt;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dtask_core::ask::WorkerView;
+use dtask_core::api::WorkerView;
 use dtask_core::frame::{Assignment, Hello, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId};
 use dtask_core::spec::Profile;
@@ -21,7 +21,7 @@ const HEARD_MICROS: u64 = 4_000_000;
 
 /// What one worker has told one node. Times are in simulated microseconds.
 #[derive(Clone, Debug)]
-pub struct Offer {
+pub struct WorkerOffer {
     pub hello: Hello,
     pub drains_since: Option<u64>,
     /// When its first frame after `Hello` arrived, which shows that it was welcomed.
@@ -33,14 +33,14 @@ pub struct Offer {
 
 /// What all workers have told one node since that node started.
 #[derive(Clone, Debug, Default)]
-pub struct Offers {
-    by_instance: BTreeMap<InstanceId, Offer>,
+pub struct WorkerOffers {
+    by_instance: BTreeMap<InstanceId, WorkerOffer>,
     sessions: BTreeMap<SessionId, InstanceId>,
     /// The sessions whose connections the node knows to be backlogged.
-    pub behind: BTreeSet<SessionId>,
+    pub backlogged: BTreeSet<SessionId>,
 }
 
-impl Offer {
+impl WorkerOffer {
     /// Whether the worker serves the profile's type and queue and has its required labels.
     pub fn fits(&self, profile: &Profile) -> bool {
         let has = |label| {
@@ -52,7 +52,7 @@ impl Offer {
 
     /// Whether the worker fits the profile and has enough slots for it.
     pub fn can_run(&self, profile: &Profile) -> bool {
-        self.fits(profile) && profile.conditions().needs.more_slots < self.hello.slots
+        self.fits(profile) && profile.conditions().needs.extra_slots < self.hello.slots
     }
 
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
@@ -63,11 +63,11 @@ impl Offer {
     }
 }
 
-impl Offers {
-    pub fn hears(&mut self, at: u64, session: SessionId, frame: &WorkerFrame) {
+impl WorkerOffers {
+    pub fn on_frame(&mut self, at: u64, session: SessionId, frame: &WorkerFrame) {
         if let WorkerFrame::Hello(hello) = frame {
             let drains_since = hello.draining.then_some(at);
-            let offer = Offer {
+            let offer = WorkerOffer {
                 hello: hello.clone(),
                 drains_since,
                 welcomed_at: None,
@@ -90,7 +90,7 @@ impl Offers {
     }
 
     /// Restarts the tolerances after a pause of the node, which also delayed its plans.
-    pub fn thaws(&mut self, at: u64) {
+    pub fn on_resume(&mut self, at: u64) {
         for offer in self.by_instance.values_mut() {
             offer.drains_since = offer.drains_since.map(|_| at);
             offer.welcomed_at = None;
@@ -98,28 +98,29 @@ impl Offers {
     }
 
     /// Records a request to drain the workers with this name.
-    pub fn dismisses(&mut self, name: &str) {
+    pub fn on_dismiss(&mut self, name: &str) {
         for offer in self.by_instance.values_mut() {
             offer.dismissed |= *offer.hello.name == *name;
         }
     }
 
-    pub fn is_behind(&mut self, session: SessionId, behind: bool) {
-        self.behind.remove(&session);
-        self.behind.extend(behind.then_some(session));
+    pub fn set_backlogged(&mut self, session: SessionId, behind: bool) {
+        self.backlogged.remove(&session);
+        self.backlogged.extend(behind.then_some(session));
     }
 
-    pub fn ends(&mut self, session: SessionId) {
+    pub fn on_disconnect(&mut self, session: SessionId) {
         self.sessions.remove(&session);
     }
 
-    pub fn connected(&self) -> impl Iterator<Item = (InstanceId, &Offer)> {
+    pub fn connected(&self) -> impl Iterator<Item = (InstanceId, &WorkerOffer)> {
         self.sessions.values().filter_map(|&instance| Some((instance, self.of(instance)?)))
     }
 
     /// The workers that the leader must treat as able to take attempts at the time `at`.
-    pub fn available(&self, at: u64) -> impl Iterator<Item = &Offer> {
-        let sessions = self.sessions.iter().filter(|(session, _)| !self.behind.contains(session));
+    pub fn available(&self, at: u64) -> impl Iterator<Item = &WorkerOffer> {
+        let sessions =
+            self.sessions.iter().filter(|(session, _)| !self.backlogged.contains(session));
         sessions.filter_map(|(_, instance)| self.of(*instance)).filter(move |offer| {
             offer.drains_since.is_none()
                 && !offer.dismissed
@@ -134,11 +135,11 @@ impl Offers {
     }
 
     /// Every worker that has ever connected.
-    pub fn all(&self) -> impl Iterator<Item = &Offer> {
+    pub fn all(&self) -> impl Iterator<Item = &WorkerOffer> {
         self.by_instance.values()
     }
 
-    pub fn of(&self, instance: InstanceId) -> Option<&Offer> {
+    pub fn of(&self, instance: InstanceId) -> Option<&WorkerOffer> {
         self.by_instance.get(&instance)
     }
 
@@ -154,7 +155,7 @@ impl Offers {
         let of = |serial: u64, instance: InstanceId| {
             let record = ledger.record(serial)?;
             let fits = |profile: &&Profile| self.of(instance).is_some_and(|it| it.fits(profile));
-            Some(record.former.iter().find(fits).unwrap_or(&record.profile).clone())
+            Some(record.former_profiles.iter().find(fits).unwrap_or(&record.profile).clone())
         };
         let by = |serial: u64, open: Option<InstanceId>| {
             (open, open.and_then(|instance| of(serial, instance)))
@@ -168,9 +169,10 @@ impl Offers {
                 Ok(Command::Open(open)) => by(open.target.serial.0, Some(open.instance)),
                 Ok(Command::Fire(fire)) => by(fire.target.serial.0, fire.open),
                 Ok(Command::Trigger { target, rerun }) => by(target.serial.0, rerun.open),
-                Ok(Command::Again { past, rerun }) => by(past.serial.0, rerun.open),
+                Ok(Command::Rerun { archived, rerun }) => by(archived.serial.0, rerun.open),
                 Ok(Command::Begin { target, workers }) => {
-                    let run = ledger.record(target.serial.0).filter(|run| run.former.is_empty());
+                    let run =
+                        ledger.record(target.serial.0).filter(|run| run.former_profiles.is_empty());
                     run.map_or(Ok(()), |run| {
                         self.s43_broadcast_names_its_workers(at, &run.profile, &workers)
                     })?;
@@ -186,7 +188,7 @@ impl Offers {
 
     /// S43: a worker receives only attempts of a type and queue that it serves, even if the task
     /// was edited after the plan.
-    pub fn s43_what_is_given_fits(&self, ledger: &Ledger, given: &Assignment) -> Verdict {
+    pub fn s43_assignment_fits_worker(&self, ledger: &Ledger, given: &Assignment) -> Verdict {
         let Some(attempt) = ledger.attempt(given.token) else { return Ok(()) };
         let run = ledger.record(attempt.serial);
         let (Some(run), Some(offer)) = (run, self.of(attempt.instance)) else { return Ok(()) };
@@ -212,8 +214,8 @@ impl Offers {
         named: &[&str],
     ) -> Verdict {
         let is_able =
-            |offer: &&Offer| profile.conditions().needs.broadcast && offer.can_run(profile);
-        let name = |offer: &Offer| offer.hello.name.to_string();
+            |offer: &&WorkerOffer| profile.conditions().needs.broadcast && offer.can_run(profile);
+        let name = |offer: &WorkerOffer| offer.hello.name.to_string();
         let least: BTreeSet<_> = self.available(at).filter(is_able).map(name).collect();
         let most: BTreeSet<_> = self.all().filter(is_able).map(name).collect();
         let named: BTreeSet<_> = named.iter().map(|name| name.to_string()).collect();
@@ -254,7 +256,7 @@ impl Offers {
 
     /// S43: the leader's list of workers matches their messages. If it has applied the whole log,
     /// `log` is given, and the numbers of attempts must also match.
-    pub fn s43_workers_are_shown_as_they_are(
+    pub fn s43_worker_listing_matches(
         &self,
         views: &[WorkerView],
         log: Option<&Ledger>,

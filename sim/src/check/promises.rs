@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::ask::Accepted;
+use dtask_core::api::Accepted;
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
 use xxhash_rust::xxh3::xxh3_64;
@@ -11,7 +11,7 @@ use super::ledger::Ledger;
 use super::{Verdict, hold};
 
 #[derive(Clone, Copy, Debug)]
-pub struct Acknowledged {
+pub struct Acknowledgment {
     pub serial: u64,
     /// The index of the node that first acknowledged it.
     pub leader: usize,
@@ -24,16 +24,16 @@ pub struct Acknowledged {
 
 /// The submits that clients sent, and the acknowledgments that they received.
 #[derive(Debug, Default)]
-pub struct Promises {
+pub struct ClientRecord {
     invoked: BTreeMap<Box<str>, Vec<u64>>,
-    acknowledged: BTreeMap<Box<str>, Acknowledged>,
+    acknowledged: BTreeMap<Box<str>, Acknowledgment>,
     /// When each request id was first acknowledged.
     requests: BTreeMap<Box<str>, u64>,
     /// When each deletion was committed, by serial.
     deleted: BTreeMap<u64, u64>,
 }
 
-impl Promises {
+impl ClientRecord {
     /// Records a spec that a client is about to send.
     pub fn invoked(&mut self, task: &NewTask) {
         self.asked_for(&task.id, &task.payload);
@@ -62,7 +62,7 @@ impl Promises {
     }
 
     /// S7: a submit is not acknowledged for a task that was deleted before the client sent it.
-    pub fn s7_what_is_accepted_can_be_read(
+    pub fn s7_accepted_task_is_not_deleted(
         &self,
         asked_at: u64,
         id: &str,
@@ -85,7 +85,7 @@ impl Promises {
         id: &str,
         accepted: &Accepted,
         ledger: &Ledger,
-    ) -> Result<Option<Acknowledged>, super::Violation> {
+    ) -> Result<Option<Acknowledgment>, super::Violation> {
         let serial = accepted.serial;
         if !accepted.new && serial == 0 {
             // A repeat for a task that has left memory, of which only the id is known.
@@ -122,8 +122,8 @@ impl Promises {
         // A new task under an expired id counts from its own acknowledgment.
         let same = before.filter(|before| before.serial == serial);
         let new = accepted.new || same.is_some_and(|before| before.new);
-        let first = same.unwrap_or(Acknowledged { serial, leader, at, new });
-        let first = Acknowledged { new, ..first };
+        let first = same.unwrap_or(Acknowledgment { serial, leader, at, new });
+        let first = Acknowledgment { new, ..first };
         self.acknowledged.insert(id.into(), first);
         Ok(before)
     }
@@ -160,7 +160,7 @@ impl Promises {
     /// S19: a linearizable read that begins after a submit was acknowledged finds the task while it
     /// is unfinished. The node has applied the log through `applied`, so it may not know of a later
     /// rerun.
-    pub fn s19_a_read_sees_what_was_acknowledged(
+    pub fn s19_read_sees_acknowledged_task(
         &self,
         id: &str,
         (asked_at, applied): (u64, u64),
@@ -171,13 +171,13 @@ impl Promises {
         };
         let ended = ledger
             .record(promise.serial)
-            .is_none_or(|it| it.done.is_some() || it.deleted || it.back_at > applied);
+            .is_none_or(|it| it.done.is_some() || it.deleted || it.rerun_index > applied);
         hold!("S19", ended, "{id}, acknowledged at {} us, is missed at {asked_at} us", promise.at);
         Ok(())
     }
 
     /// S29: a backup has every unfinished task that was acknowledged before it was requested.
-    pub fn s29_a_backup_has_what_was_accepted(
+    pub fn s29_backup_has_accepted_tasks(
         &self,
         asked_at: u64,
         ledger: &Ledger,
@@ -187,7 +187,7 @@ impl Promises {
         for (id, promise) in before {
             let over = ledger
                 .record(promise.serial)
-                .is_none_or(|it| it.done.is_some() || it.deleted || it.back_at > 0);
+                .is_none_or(|it| it.done.is_some() || it.deleted || it.rerun_index > 0);
             hold!("S29", over || holds(id), "{id} is missing in a backup that was asked for later");
         }
         Ok(())

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_core::frame::{Report, WorkerFrame};
+use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::member::SECOND;
+use dtask_core::member::LEVEL_2;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Applied, Close, Command};
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,7 +18,7 @@ pub struct WorkerMessages {
     /// The name of each instance, and its lease in milliseconds.
     hellos: BTreeMap<InstanceId, (Box<str>, u128)>,
     /// Each report, with the feature level of the node that received it.
-    reports: BTreeMap<Token, Vec<(Report, u32)>>,
+    reports: BTreeMap<Token, Vec<(AttemptReport, u32)>>,
     /// The hashes of the checkpoints that were sent.
     checkpoints: BTreeSet<(Token, u64)>,
     /// The hash of the latest `Save` command of each open attempt.
@@ -78,7 +78,7 @@ impl WorkerMessages {
                 let saved = self.last_saved.remove(&close.token);
                 // S68 checks the attempts that the leader closes itself.
                 let is_expiry = close.outcome == AttemptOutcome::Lost && close.retryable;
-                let matches = |(report, level): &(Report, u32)| {
+                let matches = |(report, level): &(AttemptReport, u32)| {
                     is_close_of(report, *level, close, ledger)
                         && report.saved.as_ref().is_none_or(|data| Some(xxh3_64(data)) == saved)
                 };
@@ -94,8 +94,8 @@ impl WorkerMessages {
     }
 }
 
-fn is_close_of(report: &Report, level: u32, close: &Close<'_>, ledger: &Ledger) -> bool {
-    let Report {
+fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &Ledger) -> bool {
+    let AttemptReport {
         token,
         outcome,
         started_at,
@@ -118,7 +118,7 @@ fn is_close_of(report: &Report, level: u32, close: &Close<'_>, ledger: &Ledger) 
             && run.is_some_and(|run| run.profile.conditions().at_most_once)
     });
     // Level 1 drops `retry_after_ms`.
-    let is_dropped = level < SECOND && close.again_after_ms.is_none();
+    let is_dropped = level < LEVEL_2 && close.again_after_ms.is_none();
     let expected = Close {
         slot: close.slot,
         token: *token,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::member::SECOND;
+use dtask_core::member::LEVEL_2;
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 
@@ -10,17 +10,17 @@ use super::{Verdict, hold};
 
 /// How each task looked after the last entry that changed it, by serial.
 #[derive(Clone, Debug, Default)]
-pub struct Times(BTreeMap<u64, Seen>);
+pub struct TaskTimes(BTreeMap<u64, ShownTimes>);
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct ShownTimes {
     failures: u32,
     failing_since: Option<Timestamp>,
     revision: u32,
     spec_changed_at: Option<Timestamp>,
 }
 
-impl Times {
+impl TaskTimes {
     /// Forgets a task that may return from the history database, which does not restore these times.
     pub fn forget(&mut self, serial: u64) {
         self.0.remove(&serial);
@@ -29,13 +29,8 @@ impl Times {
     /// S64: `failing_since` is the time of the first failure after the latest success, and
     /// `spec_changed_at` is the time of the latest edit. `task` was read after an entry with the time
     /// `at`, which was applied at the feature level `level`.
-    pub fn s64_times_are_the_task_s_own(
-        &mut self,
-        task: &TaskView,
-        at: Timestamp,
-        level: u32,
-    ) -> Verdict {
-        let now = Seen {
+    pub fn s64_task_times_match(&mut self, task: &TaskView, at: Timestamp, level: u32) -> Verdict {
+        let now = ShownTimes {
             failures: task.consecutive_failures,
             failing_since: task.failing_since(),
             revision: task.revision,
@@ -45,13 +40,13 @@ impl Times {
         let is_new_streak = before.failures == 0 || task.last_success_at == Some(at);
         let failing_since = match now.failures {
             0 => None,
-            2.. if level < SECOND => None,
+            2.. if level < LEVEL_2 => None,
             _ if is_new_streak => Some(at),
             _ => before.failing_since,
         };
         let spec_changed_at = match now.revision == before.revision {
             true => before.spec_changed_at,
-            false => (level >= SECOND).then_some(at),
+            false => (level >= LEVEL_2).then_some(at),
         };
         hold!(
             "S64",

@@ -1,10 +1,10 @@
 //! Computes all fire times of a schedule, independently of `core`: several calendars, a start, an
 //! end and excluded dates.
 
-use dtask_core::spec::{Day, Recurrence, Rule};
+use dtask_core::spec::{ExcludedDate, Recurrence, RecurrenceRule};
 use dtask_core::time::Timestamp;
 
-use super::calendar::{AUTUMN, Calendar, SPRING};
+use super::calendar::{AUTUMN, ReferenceCalendar, SPRING};
 
 const DAY: i64 = 86_400_000_000;
 const HOUR: i64 = 3_600_000_000;
@@ -12,10 +12,10 @@ const HOUR: i64 = 3_600_000_000;
 /// The fire times of one schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timetable {
-    calendars: Vec<Calendar>,
+    calendars: Vec<ReferenceCalendar>,
     since: Timestamp,
     until: Timestamp,
-    except: Vec<Day>,
+    except: Vec<ExcludedDate>,
     paris: bool,
 }
 
@@ -25,13 +25,18 @@ impl Timetable {
     pub fn of(recurrence: &Recurrence, first: Timestamp) -> Option<Self> {
         let details = &recurrence.details;
         let (calendars, paris) = match &recurrence.rule {
-            Rule::Every { .. } => (vec![Calendar::of(&recurrence.rule, first)?], false),
-            Rule::Cron { expr, zone, gap, fold } => {
+            RecurrenceRule::Every { .. } => {
+                (vec![ReferenceCalendar::of(&recurrence.rule, first)?], false)
+            }
+            RecurrenceRule::Cron { expr, zone, gap, fold } => {
                 let one = |expr: &str| {
                     let (expr, zone) = (expr.trim().into(), zone.clone());
-                    Calendar::of(&Rule::Cron { expr, zone, gap: *gap, fold: *fold }, first)
+                    ReferenceCalendar::of(
+                        &RecurrenceRule::Cron { expr, zone, gap: *gap, fold: *fold },
+                        first,
+                    )
                 };
-                let all: Option<Vec<Calendar>> = expr.split(';').map(one).collect();
+                let all: Option<Vec<ReferenceCalendar>> = expr.split(';').map(one).collect();
                 (all?, &**zone == "Europe/Paris")
             }
         };
@@ -58,7 +63,7 @@ impl Timetable {
     }
 
     /// Whether `moment` is a fire time.
-    pub fn names(&self, moment: Timestamp) -> bool {
+    pub fn is_fire_time(&self, moment: Timestamp) -> bool {
         self.next_after(moment.plus_micros(-1)) == Some(moment)
     }
 
@@ -85,7 +90,7 @@ impl Timetable {
 
     /// The only calendar, if nothing restricts it. Its fire times can be counted by division, which
     /// matters after a long outage.
-    fn plain(&self) -> Option<Calendar> {
+    fn plain(&self) -> Option<ReferenceCalendar> {
         let plain = self.except.is_empty() && self.since < Timestamp::default();
         match self.calendars.as_slice() {
             [calendar] if plain => Some(*calendar),

@@ -25,30 +25,30 @@ pub mod kind {
 }
 
 /// Whether only a leader sends this type of message.
-pub const fn is_leaders_word(kind: u8) -> bool {
+pub const fn is_leader_message(kind: u8) -> bool {
     matches!(kind, kind::APPEND | kind::SNAPSHOT | kind::HEARTBEAT | kind::TIMEOUT_NOW)
 }
 
 /// The leaders, votes and terms seen in messages, across restarts.
 #[derive(Debug, Default)]
-pub struct Wire {
+pub struct RaftTraffic {
     leaders: BTreeMap<u64, NodeId>,
     votes: BTreeMap<(NodeId, u64), NodeId>,
     terms: BTreeMap<(NodeId, NodeId), u64>,
 }
 
-impl Wire {
+impl RaftTraffic {
     pub fn sent(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
-        self.s3_terms_never_fall(from, to, message)?;
-        self.s2_one_vote_a_term(from, to, message)?;
-        if is_leaders_word(message.kind) {
-            self.s1_one_leader_a_term(message.term, from)?;
+        self.s3_terms_never_decrease(from, to, message)?;
+        self.s2_one_vote_per_term(from, to, message)?;
+        if is_leader_message(message.kind) {
+            self.s1_one_leader_per_term(message.term, from)?;
         }
         Ok(())
     }
 
     /// S1: at most one node leads in a term.
-    pub fn s1_one_leader_a_term(&mut self, term: u64, leader: NodeId) -> Verdict {
+    pub fn s1_one_leader_per_term(&mut self, term: u64, leader: NodeId) -> Verdict {
         let known = *self.leaders.entry(term).or_insert(leader);
         hold!("S1", known == leader, "term {term} is led by node {known} and by node {leader}");
         Ok(())
@@ -59,7 +59,7 @@ impl Wire {
     }
 
     /// S2: a node votes for at most one candidate per term, across restarts.
-    fn s2_one_vote_a_term(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
+    fn s2_one_vote_per_term(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
         let grants = match message.kind {
             // A vote request implies that the candidate voted for itself.
             kind::VOTE => Some(from),
@@ -80,7 +80,12 @@ impl Wire {
     /// S3: the term that a node sends to a peer never decreases, across restarts. A turn's messages
     /// are sorted by recipient, so the order holds only per peer. Pre-votes carry terms that no
     /// node has entered.
-    fn s3_terms_never_fall(&mut self, from: NodeId, to: NodeId, message: &RaftMessage) -> Verdict {
+    fn s3_terms_never_decrease(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        message: &RaftMessage,
+    ) -> Verdict {
         if matches!(message.kind, kind::PRE_VOTE | kind::PRE_VOTE_RESPONSE) || message.term == 0 {
             return Ok(());
         }
@@ -107,7 +112,7 @@ mod tests {
 
     #[test]
     fn two_leaders_in_one_term_are_caught() {
-        let mut wire = Wire::default();
+        let mut wire = RaftTraffic::default();
         assert!(wire.sent(NodeId(1), NodeId(2), &message(kind::HEARTBEAT, 3)).is_ok());
         let verdict = wire.sent(NodeId(2), NodeId(1), &message(kind::APPEND, 3));
         assert_eq!(verdict.map_err(|violation| violation.id), Err("S1"));
@@ -115,7 +120,7 @@ mod tests {
 
     #[test]
     fn two_votes_in_one_term_are_caught() {
-        let mut wire = Wire::default();
+        let mut wire = RaftTraffic::default();
         assert!(wire.sent(NodeId(3), NodeId(1), &message(kind::VOTE_RESPONSE, 3)).is_ok());
         let verdict = wire.sent(NodeId(3), NodeId(2), &message(kind::VOTE_RESPONSE, 3));
         assert_eq!(verdict.map_err(|violation| violation.id), Err("S2"));
@@ -123,7 +128,7 @@ mod tests {
 
     #[test]
     fn decreasing_term_is_caught() {
-        let mut wire = Wire::default();
+        let mut wire = RaftTraffic::default();
         assert!(wire.sent(NodeId(3), NodeId(1), &message(kind::APPEND_RESPONSE, 3)).is_ok());
         let verdict = wire.sent(NodeId(3), NodeId(1), &message(kind::HEARTBEAT_RESPONSE, 2));
         assert_eq!(verdict.map_err(|violation| violation.id), Err("S3"));

@@ -4,7 +4,7 @@ use dtask_client::clock::Clock;
 use dtask_core::rng::Rng;
 use dtask_core::time::{Instant, Now, Timestamp};
 
-use super::draw::Draw;
+use super::params::RunParams;
 
 /// Simulated time since the run began, in microseconds.
 pub fn at() -> u64 {
@@ -13,28 +13,28 @@ pub fn at() -> u64 {
 }
 
 /// The true wall-clock time, without any node's skew.
-pub fn wall(draw: &Draw) -> Timestamp {
+pub fn wall(draw: &RunParams) -> Timestamp {
     Timestamp::from_micros(draw.epoch + at() as i64)
 }
 
 /// The clocks of one node. `offset` is in microseconds, and `ppm` is the drift in parts per
 /// million.
 #[derive(Clone, Copy, Debug)]
-pub struct Skewed {
+pub struct SkewedClock {
     epoch: i64,
     offset: i64,
     ppm: i64,
 }
 
-impl Skewed {
-    pub fn of(draw: &Draw, place: usize) -> Self {
+impl SkewedClock {
+    pub fn of(draw: &RunParams, place: usize) -> Self {
         let mut rng = Rng::new(draw.seed).fork(&format!("clock {place}"));
         let mut signed = |most: u64| rng.below(2 * most + 1) as i64 - most as i64;
         Self { epoch: draw.epoch, offset: signed(draw.skew), ppm: signed(draw.drift_ppm) }
     }
 }
 
-impl Clock for Skewed {
+impl Clock for SkewedClock {
     fn now(&self) -> Now {
         let at = at() as i64;
         let drifted = at + at * self.ppm / 1_000_000;

@@ -12,25 +12,25 @@ use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Machine;
 use tokio::sync::watch;
 
-use super::books::Witness;
-use super::database::Database;
-use super::disk::Platters;
-use super::draw::Draw;
-use super::relay::Streams;
+use super::database::SimDatabase;
+use super::disk::DiskContents;
+use super::monitor::MonitorHandle;
+use super::params::RunParams;
+use super::relay::OpenStreams;
 use super::run::Sabotage;
-use super::{scheduler, seen, worker};
+use super::{coverage, scheduler, worker};
 
 /// The machines of a simulation run, and the state that its parts share.
-pub struct Cluster {
-    pub draw: Arc<Draw>,
-    pub witness: Witness,
+pub struct SimCluster {
+    pub draw: Arc<RunParams>,
+    pub monitor: MonitorHandle,
     /// The bug that this run plants in the runtime, if any.
     pub sabotage: Sabotage,
     /// The disk of each node.
-    pub platters: Vec<Platters>,
-    pub database: Database,
+    pub disks: Vec<DiskContents>,
+    pub database: SimDatabase,
     /// The open gRPC connections, which faults can cut.
-    pub streams: Streams,
+    pub streams: OpenStreams,
     /// The shutdown signal of each node and worker, by place. Each start replaces it.
     pub stops: Mutex<Vec<watch::Sender<bool>>>,
     /// The madsim node of each place.
@@ -44,7 +44,7 @@ pub fn grpc(place: usize) -> SocketAddr {
 }
 
 /// The address of a node's own gRPC server, behind the relay.
-pub fn inner(place: usize) -> SocketAddr {
+pub fn inner_grpc(place: usize) -> SocketAddr {
     SocketAddr::new(address(0, place), 7172)
 }
 
@@ -56,49 +56,49 @@ fn address(net: u8, place: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, net, u8::try_from(place + 1).unwrap_or(u8::MAX)))
 }
 
-impl Cluster {
+impl SimCluster {
     /// Creates all machines. The nodes and the regular workers start immediately.
-    pub fn start(witness: Witness, draw: Arc<Draw>, sabotage: Sabotage) -> Arc<Self> {
+    pub fn start(monitor: MonitorHandle, draw: Arc<RunParams>, sabotage: Sabotage) -> Arc<Self> {
         let handle = Handle::current();
         let base = handle.create_node().name("database").ip(address(3, 0)).build();
         let rng = Rng::new(draw.seed).fork("history");
         let history = draw.history.clone();
-        let places = draw.nodes + draw.workers_in_all();
+        let places = draw.nodes + draw.total_workers();
         let cluster = Arc::new(Self {
-            database: Database::new(witness.clone(), base, history, sabotage, rng),
-            platters: draw.node_places().map(|_| Platters::default()).collect(),
-            streams: Streams::default(),
+            database: SimDatabase::new(monitor.clone(), base, history, sabotage, rng),
+            disks: draw.node_places().map(|_| DiskContents::default()).collect(),
+            streams: OpenStreams::default(),
             stops: Mutex::new((0..places).map(|_| watch::channel(false).0).collect()),
             machines: Mutex::default(),
-            witness,
+            monitor,
             sabotage,
             handle,
             draw,
         });
         for place in cluster.draw.node_places() {
             let own = cluster.clone();
-            let life = move || scheduler::life(own.clone(), place);
+            let life = move || scheduler::run_scheduler(own.clone(), place);
             let node = cluster.handle.create_node().name(format!("n{}", place + 1));
-            cluster.made(node.ip(address(0, place)).init(life).build());
+            cluster.add_machine(node.ip(address(0, place)).init(life).build());
         }
-        for place in 0..cluster.draw.workers_in_all() {
+        for place in 0..cluster.draw.total_workers() {
             let own = cluster.clone();
             let spare = place >= cluster.draw.workers;
             let life = move || {
                 let own = own.clone();
                 async move {
-                    if !spare || own.witness.books().healed {
+                    if !spare || own.monitor.books().healed {
                         worker::life(own, place).await;
                     }
                 }
             };
             let node = cluster.handle.create_node().name(format!("w{}", place + 1));
-            cluster.made(node.ip(address(1, place)).init(life).build());
+            cluster.add_machine(node.ip(address(1, place)).init(life).build());
         }
         cluster
     }
 
-    fn made(&self, node: NodeHandle) {
+    fn add_machine(&self, node: NodeHandle) {
         self.machines.lock().unwrap_or_else(PoisonError::into_inner).push(node.id());
     }
 
@@ -108,7 +108,7 @@ impl Cluster {
         life: impl Fn() -> F + Send + Sync + 'static,
     ) {
         let node = self.handle.create_node().name("clients").ip(address(2, 0));
-        self.made(node.init(life).build());
+        self.add_machine(node.init(life).build());
     }
 
     pub fn machine(&self, place: usize) -> Machine {
@@ -129,49 +129,49 @@ impl Cluster {
 
     /// Kills a running node. With `power`, its disk may also lose unsynced writes.
     pub fn kill_node(&self, place: usize, power: bool, rng: &mut Rng) {
-        if !self.witness.books().nodes[place].up {
+        if !self.monitor.books().nodes[place].up {
             return;
         }
         self.handle.resume(self.machine(place));
         self.handle.kill(self.machine(place));
-        let lost = self.platters[place].crash(power, rng);
-        let mut books = self.witness.books();
-        books.seen.hit(seen::KILLED);
+        let lost = self.disks[place].crash(power, rng);
+        let mut books = self.monitor.books();
+        books.seen.hit(coverage::KILLED);
         if lost > 0 {
-            books.seen.hit(seen::POWER_LOST);
+            books.seen.hit(coverage::POWER_LOST);
         }
         books.node_ends(place, "is killed");
     }
 
     /// Restarts a node if it is down.
     pub fn start_node(&self, place: usize, rng: &mut Rng) {
-        if self.witness.books().nodes[place].up {
+        if self.monitor.books().nodes[place].up {
             return;
         }
         // This removes the tasks and sockets that the previous process has left behind.
         self.handle.kill(self.machine(place));
-        self.platters[place].crash(false, rng);
+        self.disks[place].crash(false, rng);
         self.handle.restart(self.machine(place));
     }
 
     /// Kills a running worker and its handlers.
     pub fn kill_worker(&self, place: usize) {
-        if !self.witness.books().workers[place].up {
+        if !self.monitor.books().workers[place].up {
             return;
         }
         let machine = self.machine(self.draw.nodes + place);
         self.handle.resume(machine);
         self.handle.kill(machine);
-        let mut books = self.witness.books();
+        let mut books = self.monitor.books();
         let worker = &mut books.workers[place];
         (worker.up, worker.paused) = (false, false);
-        books.seen.hit(seen::WORKER_VANISHED);
+        books.seen.hit(coverage::WORKER_VANISHED);
         books.note(101 + place as u32, "vanishes", [0, 0, 0]);
     }
 
     /// Restarts a worker if it is down.
     pub fn start_worker(&self, place: usize) {
-        if self.witness.books().workers[place].up {
+        if self.monitor.books().workers[place].up {
             return;
         }
         let machine = self.machine(self.draw.nodes + place);
@@ -190,16 +190,16 @@ impl Cluster {
     /// Pauses or resumes a worker, and records that in the monitor.
     pub fn pause_worker(&self, place: usize, paused: bool) {
         {
-            let mut books = self.witness.books();
+            let mut books = self.monitor.books();
             let worker = &mut books.workers[place];
             if worker.paused == paused || (paused && !worker.up) {
                 return;
             }
             worker.paused = paused;
             if paused {
-                books.seen.hit(seen::WORKER_PAUSED);
+                books.seen.hit(coverage::WORKER_PAUSED);
             } else {
-                worker.thawed_at = Some(super::clock::at());
+                worker.resumed_at = Some(super::clock::at());
             }
             books.note(101 + place as u32, "is paused", [u64::from(paused), 0, 0]);
         }
@@ -209,7 +209,7 @@ impl Cluster {
     pub fn ip(&self, place: usize) -> IpAddr {
         match place.checked_sub(self.draw.nodes) {
             None => address(0, place),
-            Some(worker) if worker < self.draw.workers_in_all() => address(1, worker),
+            Some(worker) if worker < self.draw.total_workers() => address(1, worker),
             Some(_) => address(2, 0),
         }
     }

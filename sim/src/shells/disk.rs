@@ -12,61 +12,64 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::id::{GroupId, Incarnation, NodeId};
 use dtask_core::limits;
-use dtask_core::log::{DiskOp, File, Found, Identity, Owner, Persist, Recovered, Writer, recover};
+use dtask_core::log::{
+    DataFile, DiskOp, ExpectedOwner, LogIdentity, LogWriter, Persist, Recovered, RecoveredLog,
+    recover,
+};
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
 use dtask_server::host::inbox::NodeHandle;
 use dtask_server::ports::{Disk, SnapshotRead};
 use tokio::sync::{mpsc, watch};
 
-use super::books::Witness;
-use super::draw::Draw;
+use super::coverage;
+use super::monitor::MonitorHandle;
+use super::params::RunParams;
 use super::run::Sabotage;
-use super::seen;
 use crate::check::Violation;
 use crate::world::config::{around, log_uniform};
 use crate::world::disk::Disk as Sectors;
-use crate::world::store::{finish_ops, perform, perform_some, snapshot_name};
+use crate::world::log_thread::{finish_ops, perform, perform_some, snapshot_name};
 
 /// The id of the only Raft group.
 const GROUP: GroupId = GroupId(1);
 
 /// The content of one machine's disk, which survives restarts. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Platters(Arc<Mutex<Content>>);
+pub struct DiskContents(Arc<Mutex<DiskState>>);
 
 #[derive(Debug, Default)]
-struct Content {
+struct DiskState {
     sectors: Sectors,
     /// The operations that the log task has in flight.
-    under_way: Vec<DiskOp>,
+    in_flight: Vec<DiskOp>,
     /// The index of the snapshot whose sync and rename are in flight.
     finishing: Option<u64>,
 }
 
-impl Platters {
-    fn lock(&self) -> MutexGuard<'_, Content> {
+impl DiskContents {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Simulates the death of the process, and with `power` also a power loss. Returns the number
     /// of lost sectors.
     pub fn crash(&self, power: bool, rng: &mut Rng) -> usize {
-        let Content { sectors, under_way, finishing } = &mut *self.lock();
-        perform_some(sectors, &mem::take(under_way), rng);
+        let DiskState { sectors, in_flight, finishing } = &mut *self.lock();
+        perform_some(sectors, &mem::take(in_flight), rng);
         if let Some(index) = finishing.take() {
             perform_some(sectors, &finish_ops(index), rng);
         }
         if power { sectors.lose_power(rng) } else { 0 }
     }
 
-    fn find(&self, owner: &Owner) -> Result<Option<Found>, Violation> {
+    fn find(&self, owner: &ExpectedOwner) -> Result<Option<RecoveredLog>, Violation> {
         let content = self.lock();
         let mut segments: BTreeMap<u64, &[u8]> = BTreeMap::new();
         let mut others = Vec::new();
         for name in content.sectors.names() {
-            match File::parse(name) {
-                Some(File::Segment(number)) => {
+            match DataFile::parse(name) {
+                Some(DataFile::Segment(number)) => {
                     segments.insert(number, content.sectors.read(name).unwrap_or_default());
                 }
                 Some(file) => others.push(file),
@@ -87,7 +90,7 @@ impl Platters {
 }
 
 /// A disk that a starting node has opened.
-pub struct Opened {
+pub struct OpenedDisk {
     pub disk: SimDisk,
     /// The number of the newest durable `Persist`. The channel closes if the disk fails.
     pub durable: watch::Receiver<u64>,
@@ -100,26 +103,26 @@ pub struct Opened {
 ///
 /// The log cannot be recovered, which violates S25.
 pub fn open(
-    platters: &Platters,
+    platters: &DiskContents,
     place: usize,
-    draw: &Draw,
+    draw: &RunParams,
     life: &mut Rng,
     sabotage: Sabotage,
-    (witness, handle): (Witness, NodeHandle),
-) -> Result<Opened, Violation> {
+    (monitor, handle): (MonitorHandle, NodeHandle),
+) -> Result<OpenedDisk, Violation> {
     let node = NodeId(place as u64 + 1);
-    let owner = Owner { group: GROUP, node, others: Vec::new() };
+    let owner = ExpectedOwner { group: GROUP, node, others: Vec::new() };
     let mut found = platters.find(&owner)?;
     if found.is_none() {
         let incarnation = Incarnation(life.next_u64() | 1);
-        let identity = Identity { group: GROUP, node, incarnation };
-        platters.perform(&Writer::create(identity, draw.segment_bytes));
+        let identity = LogIdentity { group: GROUP, node, incarnation };
+        platters.perform(&LogWriter::create(identity, draw.segment_bytes));
         found = platters.find(&owner)?;
     }
     let Some(found) = found else {
         return Err(Violation::new("S25", "a log that was just made is not found"));
     };
-    let (mut writer, ops) = Writer::open(&found, draw.segment_bytes);
+    let (mut writer, ops) = LogWriter::open(&found, draw.segment_bytes);
     platters.perform(&ops);
     writer.synced();
     let mut recovered = found.recovered;
@@ -127,7 +130,7 @@ pub fn open(
         let content = platters.lock();
         let file = content.sectors.read(&snapshot_name(meta.index)).unwrap_or_default();
         recovered.snapshot =
-            file.chunks(limits::SNAPSHOT_PIECE_BYTES).map(Bytes::copy_from_slice).collect();
+            file.chunks(limits::SNAPSHOT_CHUNK_BYTES).map(Bytes::copy_from_slice).collect();
     }
     let (sender, durable) = watch::channel(0);
     let (log, jobs) = mpsc::unbounded_channel();
@@ -137,7 +140,7 @@ pub fn open(
         jobs,
         durable: sender,
         place,
-        witness,
+        monitor,
         faults: draw.disk.clone(),
         rng: life.fork("disk"),
         sabotage,
@@ -155,17 +158,17 @@ pub fn open(
     };
     tokio::spawn(thread.run());
     let disk = SimDisk { platters: platters.clone(), log, files };
-    Ok(Opened { disk, durable, recovered })
+    Ok(OpenedDisk { disk, durable, recovered })
 }
 
 struct LogTask {
-    platters: Platters,
-    writer: Writer,
+    platters: DiskContents,
+    writer: LogWriter,
     jobs: mpsc::UnboundedReceiver<Persist>,
     durable: watch::Sender<u64>,
     place: usize,
-    witness: Witness,
-    faults: super::draw::DiskDraw,
+    monitor: MonitorHandle,
+    faults: super::params::DiskParams,
     rng: Rng,
     sabotage: Sabotage,
 }
@@ -181,18 +184,18 @@ impl LogTask {
             let n = group.last().map_or(0, |persist| persist.n);
             let mut ops = Vec::new();
             self.writer.append(&group, &mut ops);
-            self.platters.lock().under_way = ops;
+            self.platters.lock().in_flight = ops;
             if self.sabotage == Sabotage::PersistedBeforeSync {
                 self.durable.send_replace(n);
             }
-            tokio::time::sleep(self.long()).await;
-            let ops = mem::take(&mut self.platters.lock().under_way);
+            tokio::time::sleep(self.sync_time()).await;
+            let ops = mem::take(&mut self.platters.lock().in_flight);
             if self.fails() {
                 return self.s26_failed_sync_is_death(&ops);
             }
             self.platters.perform(&ops);
             self.writer.synced();
-            let mut books = self.witness.books();
+            let mut books = self.monitor.books();
             books.nodes[self.place].image.synced(n);
             books.note(self.place as u32 + 1, "synced", [n, 0, 0]);
             drop(books);
@@ -200,10 +203,10 @@ impl LogTask {
         }
     }
 
-    fn long(&mut self) -> Duration {
+    fn sync_time(&mut self) -> Duration {
         let usual = self.faults.sync;
         let slow =
-            !self.witness.books().healed && self.rng.chance(self.faults.slow_per_10k, 10_000);
+            !self.monitor.books().healed && self.rng.chance(self.faults.slow_per_10k, 10_000);
         Duration::from_micros(if slow {
             log_uniform(&mut self.rng, 50_000, 4_000_000)
         } else {
@@ -213,7 +216,7 @@ impl LogTask {
 
     fn fails(&mut self) -> bool {
         let fails = self.rng.chance(self.faults.fail_per_10k, 10_000);
-        fails && !self.witness.books().healed
+        fails && !self.monitor.books().healed
     }
 
     /// Fails an fsync, after which the kernel treats the sectors as clean. The process must then
@@ -227,8 +230,8 @@ impl LogTask {
             }
             perform(sectors, op);
         }
-        let mut books = self.witness.books();
-        books.seen.hit(seen::DISK_FAILED);
+        let mut books = self.monitor.books();
+        books.seen.hit(coverage::DISK_FAILED);
         books.note(self.place as u32 + 1, "fsync fails", [0, 0, 0]);
     }
 }
@@ -241,7 +244,7 @@ enum FileJob {
 }
 
 struct FileTask {
-    platters: Platters,
+    platters: DiskContents,
     jobs: mpsc::UnboundedReceiver<FileJob>,
     handle: NodeHandle,
     sync: u64,
@@ -258,7 +261,7 @@ impl FileTask {
                 FileJob::Write { index, data } => {
                     let size = data.len() as u64;
                     tokio::time::sleep(Duration::from_millis(size / self.bytes_per_milli)).await;
-                    let name = File::SnapshotTemp(index).name();
+                    let name = DataFile::SnapshotTemp(index).name();
                     self.platters.lock().sectors.append(&name, &data);
                     bytes += size;
                     Input::SnapshotWritten { bytes }
@@ -268,11 +271,11 @@ impl FileTask {
                     Input::SnapshotSaved { index }
                 }
                 FileJob::Abort { index } => {
-                    self.platters.lock().sectors.remove(&File::SnapshotTemp(index).name());
+                    self.platters.lock().sectors.remove(&DataFile::SnapshotTemp(index).name());
                     continue;
                 }
             };
-            if self.handle.tell(answer).await.is_err() {
+            if self.handle.send(answer).await.is_err() {
                 return;
             }
         }
@@ -281,7 +284,7 @@ impl FileTask {
     async fn finish(&mut self, index: u64) {
         self.platters.lock().finishing = Some(index);
         tokio::time::sleep(Duration::from_micros(around(&mut self.rng, self.sync))).await;
-        let Content { sectors, finishing, .. } = &mut *self.platters.lock();
+        let DiskState { sectors, finishing, .. } = &mut *self.platters.lock();
         *finishing = None;
         for op in finish_ops(index) {
             perform(sectors, &op);
@@ -291,7 +294,7 @@ impl FileTask {
 
 /// The `Disk` of one node process, which passes its work to the log and snapshot tasks.
 pub struct SimDisk {
-    platters: Platters,
+    platters: DiskContents,
     log: mpsc::UnboundedSender<Persist>,
     files: mpsc::UnboundedSender<FileJob>,
 }
@@ -318,13 +321,13 @@ impl Disk for SimDisk {
     fn snapshot_read(&self, index: u64) -> Option<Box<dyn SnapshotRead>> {
         let content = self.platters.lock();
         let file = content.sectors.read(&snapshot_name(index))?;
-        Some(Box::new(Reading(Bytes::copy_from_slice(file))))
+        Some(Box::new(SnapshotBytes(Bytes::copy_from_slice(file))))
     }
 }
 
-struct Reading(Bytes);
+struct SnapshotBytes(Bytes);
 
-impl SnapshotRead for Reading {
+impl SnapshotRead for SnapshotBytes {
     fn next(&mut self, max: usize) -> std::io::Result<Bytes> {
         let len = self.0.len().min(max);
         Ok(self.0.split_to(len))

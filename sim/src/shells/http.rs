@@ -13,17 +13,17 @@ use tokio::net::TcpStream;
 /// # Errors
 ///
 /// The connection failed, so the outcome is unknown.
-pub async fn ask(
+pub async fn send(
     server: SocketAddr,
     method: &str,
     path: &str,
     body: Option<String>,
 ) -> Result<(u16, Bytes), String> {
-    let told = |error: &dyn std::fmt::Display| error.to_string();
-    let stream = TcpStream::connect(server).await.map_err(|error| told(&error))?;
+    let describe = |error: &dyn std::fmt::Display| error.to_string();
+    let stream = TcpStream::connect(server).await.map_err(|error| describe(&error))?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| told(&error))?;
+        .map_err(|error| describe(&error))?;
     let driver = tokio::spawn(async move { drop(connection.await) });
     let request = Request::builder()
         .method(method)
@@ -31,14 +31,14 @@ pub async fn ask(
         .header("host", server.to_string())
         .header("content-type", "application/json")
         .body(Full::new(Bytes::from(body.unwrap_or_default())))
-        .map_err(|error| told(&error))?;
+        .map_err(|error| describe(&error))?;
     let answered = async {
         let response = sender.send_request(request).await?;
         let status = response.status().as_u16();
         let body = response.into_body().collect().await?.to_bytes();
         Ok::<_, hyper::Error>((status, body))
     };
-    let result = answered.await.map_err(|error| told(&error));
+    let result = answered.await.map_err(|error| describe(&error));
     driver.abort();
     result
 }

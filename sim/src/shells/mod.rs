@@ -6,24 +6,24 @@
 //! effect of a node and every reply to a client is checked against the invariants. A run depends
 //! only on its seed.
 
-pub mod answers;
-pub mod ask;
-pub mod books;
+pub mod client_checks;
 pub mod clock;
 pub mod cluster;
+pub mod coverage;
 pub mod database;
 pub mod disk;
-pub mod draw;
-pub mod edge;
+pub mod faults;
 pub mod http;
-pub mod live;
 pub mod load;
+pub mod monitor;
 pub mod observed;
-pub mod operator;
+pub mod params;
+pub mod phases;
 pub mod reader;
 pub mod relay;
+pub mod replies;
+pub mod request;
 pub mod run;
 pub mod scheduler;
-pub mod seen;
 pub mod specs;
 pub mod worker;

@@ -6,42 +6,42 @@ use dtask_core::machine::{Deadline, Machine, Outbox};
 use dtask_core::node::{Input, Node};
 use dtask_core::time::Now;
 
-use super::books::{Asked, Witness};
 use super::clock::at;
+use super::monitor::{MonitorHandle, PendingRequests};
 
 /// A `Node` that reports each of its steps to the monitor.
-pub struct Observed {
+pub struct ObservedNode {
     node: Node,
     place: usize,
-    witness: Witness,
-    asked: Asked,
-    own: Outbox<Effect>,
+    monitor: MonitorHandle,
+    pending: PendingRequests,
+    effects: Outbox<Effect>,
 }
 
-impl Observed {
-    pub fn new(node: Node, place: usize, witness: Witness) -> Self {
-        Self { node, place, witness, asked: Asked::new(), own: Outbox::new() }
+impl ObservedNode {
+    pub fn new(node: Node, place: usize, monitor: MonitorHandle) -> Self {
+        Self { node, place, monitor, pending: PendingRequests::new(), effects: Outbox::new() }
     }
 }
 
-impl Machine for Observed {
+impl Machine for ObservedNode {
     type Input = Input;
     type Effect = Effect;
 
     fn step(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
         let name = name(&input);
         match &input {
-            Input::Ask { ticket, request, .. } => {
-                self.asked.insert(*ticket, (request.clone(), at()));
+            Input::Request { ticket, request, .. } => {
+                self.pending.insert(*ticket, (request.clone(), at()));
             }
             Input::Abandon { ticket } => {
-                self.asked.remove(ticket);
+                self.pending.remove(ticket);
             }
             _ => {}
         }
-        self.node.step(now, input, &mut self.own);
-        let effects: Vec<Effect> = self.own.drain().collect();
-        self.witness.books().stepped(self.place, name, &self.node, &effects, &mut self.asked);
+        self.node.step(now, input, &mut self.effects);
+        let effects: Vec<Effect> = self.effects.drain().collect();
+        self.monitor.books().on_step(self.place, name, &self.node, &effects, &mut self.pending);
         for effect in effects {
             out.push(effect);
         }
@@ -70,12 +70,12 @@ const fn name(input: &Input) -> &'static str {
         Input::SnapshotSent { .. } => "snapshot sent",
         Input::SnapshotWritten { .. } => "snapshot written",
         Input::SnapshotSaved { .. } => "snapshot saved",
-        Input::Ask { .. } => "is asked",
+        Input::Request { .. } => "is asked",
         Input::Abandon { .. } => "abandoned",
-        Input::Taken { .. } => "output taken",
+        Input::OutputConsumed { .. } => "output taken",
         Input::Worker { .. } => "worker frame",
         Input::WorkerBehind { .. } => "session behind",
-        Input::WorkerGone { .. } => "session gone",
+        Input::WorkerDisconnected { .. } => "session gone",
         Input::HistoryReady { .. } => "history ready",
         Input::HistoryStored { .. } => "history stored",
         Input::HistoryFailed { .. } | Input::HistoryForeign { .. } => "history failed",

@@ -7,29 +7,29 @@ use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_server::ports::{
-    BadRunQuery, ExecutionQuery, Found, HistoryAway, HistoryRead, HourQuery, HourRow, Occasion,
-    Rows, RunQuery, TaskLabel, TaskQuery,
+    BadRunQuery, ExecutionQuery, HistoryRead, HistoryUnavailable, QueryFuture, RunPosition,
+    RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 
-use super::database::Database;
+use super::database::SimDatabase;
 use crate::world::history::HistoryDb;
 
 /// How often a wait for the history cursor polls it.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A node's read connection to the simulated database.
 #[derive(Clone)]
-pub struct SimReader(pub Database);
+pub struct SimReader(pub SimDatabase);
 
 impl SimReader {
     fn read<'a, T: Send + 'a>(
         &'a self,
         pick: impl FnOnce(&HistoryDb) -> T + Send + 'a,
-    ) -> Rows<'a, T> {
+    ) -> QueryFuture<'a, T> {
         async move {
-            self.0.reach().await.map_err(HistoryAway)?;
-            Ok(pick(&self.0.witness().books().history))
+            self.0.round_trip().await.map_err(HistoryUnavailable)?;
+            Ok(pick(&self.0.monitor().books().history))
         }
         .boxed()
     }
@@ -40,32 +40,32 @@ impl HistoryRead for SimReader {
         async move {
             let until = tokio::time::Instant::now() + within;
             loop {
-                let near = self.0.reach().await.is_ok();
-                if near && self.0.witness().books().history.through() >= number {
+                let near = self.0.round_trip().await.is_ok();
+                if near && self.0.monitor().books().history.through() >= number {
                     return true;
                 }
                 if tokio::time::Instant::now() >= until {
                     return false;
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         .boxed()
     }
 
-    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>> {
+    fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
         self.read(HistoryDb::claim)
     }
 
-    fn task<'a>(&'a self, id: &'a str) -> Rows<'a, Option<TaskView>> {
+    fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
         self.read(move |db| db.task(id).filter(|row| !row.deleted).map(|row| row.view.clone()))
     }
 
-    fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool> {
+    fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool> {
         self.read(move |db| db.task(id).is_some_and(|row| db.gaps().any(|gap| gap.to > row.number)))
     }
 
-    fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>> {
+    fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
         self.read(move |db| {
             let key = |row: &TaskRow| (row.view.created_at, row.view.id.clone());
             let newest = |row: &&TaskRow| {
@@ -73,7 +73,7 @@ impl HistoryRead for SimReader {
             };
             let mut rows: Vec<&TaskRow> = db
                 .tasks()
-                .filter(|row| !row.deleted && query.filter.matches(&row.view.glance()))
+                .filter(|row| !row.deleted && query.filter.matches(&row.view.summary()))
                 .filter(newest)
                 .filter(|row| match &query.after {
                     Some(after) if query.newest_first => key(row) < *after,
@@ -89,40 +89,40 @@ impl HistoryRead for SimReader {
         })
     }
 
-    fn found<'a>(
+    fn search<'a>(
         &'a self,
         prefix: &'a str,
-        after: Option<Found>,
+        after: Option<SearchPosition>,
         limit: u32,
-    ) -> Rows<'a, Vec<(Box<str>, TaskView)>> {
+    ) -> QueryFuture<'a, Vec<(Box<str>, TaskView)>> {
         self.read(move |db| {
-            let mut found: Vec<(Found, &TaskRow)> = db
+            let mut found: Vec<(SearchPosition, &TaskRow)> = db
                 .tasks()
                 .filter(|row| !row.deleted)
                 .flat_map(|row| {
                     let (id, name) = (&row.view.id, &row.view.name);
                     let words = [Some(id), Some(name).filter(|name| *name != id)];
-                    words.into_iter().flatten().map(move |word| {
-                        let (word, created_at) = (word.clone(), row.view.created_at);
-                        (Found { word, created_at, id: id.clone() }, row)
+                    words.into_iter().flatten().map(move |text| {
+                        let (text, created_at) = (text.clone(), row.view.created_at);
+                        (SearchPosition { text, created_at, id: id.clone() }, row)
                     })
                 })
-                .filter(|(found, _)| found.word.starts_with(prefix))
+                .filter(|(found, _)| found.text.starts_with(prefix))
                 .filter(|(found, _)| after.as_ref().is_none_or(|after| found > after))
                 .collect();
             found.sort_by(|one, other| one.0.cmp(&other.0));
             let found = found.into_iter().take(limit as usize);
-            found.map(|(found, row)| (found.word, row.view.clone())).collect()
+            found.map(|(found, row)| (found.text, row.view.clone())).collect()
         })
     }
 
-    fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>> {
+    fn runs(&self, query: RunQuery) -> QueryFuture<'_, Vec<RunRow>> {
         self.read(move |db| {
             let beyond = |key, it| if query.newest_first { key < it } else { key > it };
             let rows = db.runs().filter(|row| row.task_id == query.task_id).filter(|row| {
                 query.after.is_none_or(|it| beyond((row.incarnation, row.view.run), it))
             });
-            first(rows, query.newest_first, query.limit)
+            page(rows, query.newest_first, query.limit)
         })
     }
 
@@ -131,24 +131,24 @@ impl HistoryRead for SimReader {
         task_id: &'a str,
         incarnation: u64,
         run: RunNumber,
-    ) -> Rows<'a, Option<RunRow>> {
+    ) -> QueryFuture<'a, Option<RunRow>> {
         let task_id: Box<str> = task_id.into();
         self.read(move |db| db.run((&task_id, incarnation, run)).cloned())
     }
 
-    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>> {
+    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>> {
         self.read(move |db| {
             let of = |id: Box<str>| {
                 let rows = db.runs().filter(move |row| row.task_id == id);
-                first(rows, true, latest)
+                page(rows, true, latest)
             };
             task_ids.into_iter().flat_map(of).collect()
         })
     }
 
-    fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>> {
+    fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>> {
         self.read(move |db| {
-            let place = |row: &RunRow| Occasion {
+            let place = |row: &RunRow| RunPosition {
                 scheduled_for: row.view.scheduled_for,
                 task_id: row.task_id.clone(),
                 incarnation: row.incarnation,
@@ -162,23 +162,23 @@ impl HistoryRead for SimReader {
                 .filter(|row| query.after.as_ref().is_none_or(|after| place(row) < *after))
                 .collect();
             rows.sort_by_key(|row| place(row));
-            first(rows.into_iter(), true, query.limit)
+            page(rows.into_iter(), true, query.limit)
         })
     }
 
-    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>> {
+    fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>> {
         self.read(move |db| {
-            let of = |id: Box<str>| db.task(&id).map(|row| TaskLabel::from(&row.view));
+            let of = |id: Box<str>| db.task(&id).map(|row| TaskSummary::from(&row.view));
             task_ids.into_iter().filter_map(of).collect()
         })
     }
 
     /// The simulator never requests statistics. They are tested on the real databases.
-    fn hours(&self, _: HourQuery) -> Rows<'_, Vec<HourRow>> {
-        async { Err(HistoryAway("it keeps no sums".to_owned())) }.boxed()
+    fn stats(&self, _: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>> {
+        async { Err(HistoryUnavailable("it keeps no sums".to_owned())) }.boxed()
     }
 
-    fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>> {
+    fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>> {
         self.read(move |db| {
             let queue_of = |row: &AttemptRow| {
                 db.incarnation(&row.task_id, row.incarnation)
@@ -195,11 +195,11 @@ impl HistoryRead for SimReader {
                 .filter(|row| query.run.is_none_or(|run| run == row.run))
                 .filter(|row| query.after.is_none_or(|after| row.view.token > after))
                 .filter(|row| query.before.is_none_or(|before| row.view.token < before));
-            first(rows, query.newest_first, query.limit)
+            page(rows, query.newest_first, query.limit)
         })
     }
 
-    fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>> {
+    fn opened(&self, from: Token) -> QueryFuture<'_, Option<(Token, Timestamp)>> {
         self.read(move |db| {
             let row = db.attempts().find(|row| row.view.token >= from)?;
             Some((row.view.token, row.view.opened_at))
@@ -210,7 +210,7 @@ impl HistoryRead for SimReader {
         &'a self,
         task_id: &'a str,
         run: Option<RunNumber>,
-    ) -> Rows<'a, Option<AttemptRow>> {
+    ) -> QueryFuture<'a, Option<AttemptRow>> {
         self.read(move |db| {
             let own = db.attempts().filter(|row| *row.task_id == *task_id);
             let own = own.filter(|row| run.is_none_or(|run| run == row.run));
@@ -218,13 +218,13 @@ impl HistoryRead for SimReader {
         })
     }
 
-    fn execution(&self, token: Token) -> Rows<'_, Option<AttemptRow>> {
+    fn execution(&self, token: Token) -> QueryFuture<'_, Option<AttemptRow>> {
         self.read(move |db| db.attempts().find(|row| row.view.token == token).cloned())
     }
 }
 
 /// Returns one page of `rows`, which are ordered from oldest to newest.
-fn first<'db, R: Clone + 'db>(
+fn page<'db, R: Clone + 'db>(
     rows: impl Iterator<Item = &'db R>,
     newest_first: bool,
     limit: u32,

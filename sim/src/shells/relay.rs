@@ -16,25 +16,25 @@ use tokio::sync::Notify;
 use tonic::codegen::BoxMessage;
 use tonic::codegen::http::uri::PathAndQuery;
 
-use super::books::Witness;
+use super::coverage;
+use super::monitor::MonitorHandle;
 use super::run::Sabotage;
-use super::seen;
 
 /// A message of any type on a madsim connection.
-type Payload = Box<dyn std::any::Any + Send + Sync>;
+type AnyMessage = Box<dyn std::any::Any + Send + Sync>;
 
 /// The open connections of all relays. Clones share them.
 #[derive(Clone, Default)]
-pub struct Streams(Arc<Mutex<Open>>);
+pub struct OpenStreams(Arc<Mutex<StreamTable>>);
 
 #[derive(Default)]
-struct Open {
+struct StreamTable {
     next: u64,
-    streams: BTreeMap<u64, Stream>,
+    streams: BTreeMap<u64, RelayedStream>,
 }
 
 /// An open connection, which carries one gRPC call.
-struct Stream {
+struct RelayedStream {
     from: SocketAddr,
     to: SocketAddr,
     path: Box<str>,
@@ -42,26 +42,26 @@ struct Stream {
 }
 
 /// Removes a connection from the list when it is dropped.
-struct Entry {
-    streams: Streams,
+struct StreamGuard {
+    streams: OpenStreams,
     number: u64,
 }
 
-impl Streams {
-    fn lock(&self) -> MutexGuard<'_, Open> {
+impl OpenStreams {
+    fn lock(&self) -> MutexGuard<'_, StreamTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn open(&self, stream: Stream) -> Entry {
+    fn open(&self, stream: RelayedStream) -> StreamGuard {
         let mut open = self.lock();
         open.next += 1;
         let number = open.next;
         open.streams.insert(number, stream);
-        Entry { streams: self.clone(), number }
+        StreamGuard { streams: self.clone(), number }
     }
 
     /// Cuts one open connection, chosen at random.
-    pub fn cut_one(&self, witness: &Witness, rng: &mut Rng) {
+    pub fn cut_one(&self, witness: &MonitorHandle, rng: &mut Rng) {
         let open = self.lock();
         let place = rng.below(open.streams.len() as u64) as usize;
         let Some((number, stream)) = open.streams.iter().nth(place) else { return };
@@ -82,19 +82,19 @@ impl Streams {
     }
 }
 
-impl Stream {
+impl RelayedStream {
     fn kind(&self) -> &'static str {
         if self.path.contains("PeerService") {
-            seen::PEER_STREAM_CUT
+            coverage::PEER_STREAM_CUT
         } else if self.path.contains("WorkerService/") {
-            seen::SESSION_CUT
+            coverage::SESSION_CUT
         } else {
-            seen::CALL_CUT
+            coverage::CALL_CUT
         }
     }
 }
 
-impl Drop for Entry {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         self.streams.lock().streams.remove(&self.number);
     }
@@ -104,7 +104,7 @@ impl Drop for Entry {
 pub async fn serve(
     public: SocketAddr,
     inner: SocketAddr,
-    streams: Streams,
+    streams: OpenStreams,
     sabotage: Sabotage,
 ) -> std::io::Result<()> {
     let listener = Endpoint::bind(public).await?;
@@ -114,21 +114,21 @@ pub async fn serve(
         tokio::spawn(async move {
             let ends = (from, public, inner);
             // A connection that closes before its first message was only madsim-tonic's handshake.
-            drop(carry(ends, sender, receiver, &streams, sabotage).await);
+            drop(relay_connection(ends, sender, receiver, &streams, sabotage).await);
         });
     }
 }
 
-async fn carry(
+async fn relay_connection(
     (from, to, inner): (SocketAddr, SocketAddr, SocketAddr),
     sender: Sender,
     mut receiver: Receiver,
-    streams: &Streams,
+    streams: &OpenStreams,
     sabotage: Sabotage,
 ) -> std::io::Result<()> {
     let first = receiver.recv().await?;
     let cut = Arc::new(Notify::new());
-    let stream = Stream { from, to, path: path_of(&first), cut: cut.clone() };
+    let stream = RelayedStream { from, to, path: path_of(&first), cut: cut.clone() };
     let _entry = streams.open(stream);
     let server = Endpoint::connect(inner).await?;
     let (onward, back) = server.connect1(inner).await?;
@@ -148,7 +148,7 @@ async fn carry(
 }
 
 /// Forwards the messages that `passes` accepts, until either end closes.
-async fn pump(mut from: Receiver, to: Sender, passes: impl Fn(&Payload) -> bool) {
+async fn pump(mut from: Receiver, to: Sender, passes: impl Fn(&AnyMessage) -> bool) {
     loop {
         let message = tokio::select! {
             biased;
@@ -162,12 +162,12 @@ async fn pump(mut from: Receiver, to: Sender, passes: impl Fn(&Payload) -> bool)
     }
 }
 
-fn path_of(first: &Payload) -> Box<str> {
+fn path_of(first: &AnyMessage) -> Box<str> {
     let head = first.downcast_ref::<(PathAndQuery, bool, tonic::Request<BoxMessage>)>();
     head.map_or_else(|| "".into(), |(path, _, _)| path.as_str().into())
 }
 
-fn is_report(message: &Payload) -> bool {
+fn is_report(message: &AnyMessage) -> bool {
     use v1::worker_to_leader::Frame;
     let frame = message.downcast_ref::<v1::WorkerToLeader>().and_then(|it| it.frame.as_ref());
     matches!(frame, Some(Frame::Reports(_)))

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use madsim::runtime::Runtime;
 
-use super::books::Witness;
-use super::draw::Draw;
-use super::live;
-use super::seen::Seen;
+use super::coverage::EventCounts;
+use super::monitor::MonitorHandle;
+use super::params::RunParams;
+use super::phases;
 use crate::check::Violation;
 
 /// A bug that is planted in the simulated runtime, to show that the checkers catch it.
@@ -26,7 +26,7 @@ pub enum Sabotage {
 
 /// The result of running one seed.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct SeedOutcome {
     pub seed: u64,
     /// The violated invariant, if any.
     pub failure: Option<Violation>,
@@ -38,7 +38,7 @@ pub struct Outcome {
     pub simulated: u64,
     /// The number of acknowledged submits.
     pub acknowledged: usize,
-    pub seen: Seen,
+    pub seen: EventCounts,
     /// The end of the trace, the parameters and the command that reproduces the run.
     pub report: String,
 }
@@ -47,9 +47,9 @@ pub struct Outcome {
 const TIME_MAX: Duration = Duration::from_secs(1_000);
 
 /// Runs a seed on a new thread, because the seed also determines the thread's hash map keys.
-pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> Outcome {
-    let draw = Arc::new(Draw::of(seed));
-    let witness = Witness::new(draw.clone(), verbose);
+pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> SeedOutcome {
+    let draw = Arc::new(RunParams::from_seed(seed));
+    let witness = MonitorHandle::new(draw.clone(), verbose);
     let own = witness.clone();
     let drawn = draw.clone();
     let thread = std::thread::Builder::new().name(format!("seed-{seed}")).spawn(move || {
@@ -59,7 +59,7 @@ pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> Outcome {
         config.net.packet_loss_rate = drawn.net.loss_permille as f64 / 1_000.0;
         let mut runtime = Runtime::with_seed_and_config(seed, config);
         runtime.set_time_limit(TIME_MAX);
-        runtime.block_on(live::run(own, drawn, sabotage))
+        runtime.block_on(phases::run(own, drawn, sabotage))
     });
     let ended = thread.map(std::thread::JoinHandle::join);
     let mut books = witness.books();
@@ -71,9 +71,9 @@ pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> Outcome {
                 .downcast_ref::<String>()
                 .cloned()
                 .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            books.judge(Err(Violation::new("PANIC", text.unwrap_or_default())));
+            books.record_verdict(Err(Violation::new("PANIC", text.unwrap_or_default())));
         }
-        Err(error) => books.judge(Err(Violation::new("PANIC", error.to_string()))),
+        Err(error) => books.record_verdict(Err(Violation::new("PANIC", error.to_string()))),
     }
     let violation = books.failure.as_ref().map_or_else(String::new, ToString::to_string);
     let report = format!(
@@ -81,7 +81,7 @@ pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> Outcome {
          cluster -- --nocapture\n",
         books.trace.report(),
     );
-    Outcome {
+    SeedOutcome {
         seed,
         failure: books.failure.clone(),
         hash: books.trace.hash(),

@@ -6,26 +6,26 @@ use dtask_core::id::NodeId;
 use dtask_core::node::{Addresses, Node, NodeConfig};
 use dtask_core::rng::Rng;
 use dtask_server::history::HistoryHandle;
+use dtask_server::host::event_loop::StopReason;
 use dtask_server::host::inbox::inbox;
-use dtask_server::host::turns::Ended;
-use dtask_server::http::origin::Names;
-use dtask_server::serve::life::{Life, live};
+use dtask_server::http::origin::AllowedHosts;
+use dtask_server::serve::lifecycle::{NodeParts, run_node};
 
-use super::clock::Skewed;
-use super::cluster::Cluster;
-use super::observed::Observed;
+use super::clock::SkewedClock;
+use super::cluster::SimCluster;
+use super::observed::ObservedNode;
 use super::reader::SimReader;
-use super::{cluster, disk, relay, seen};
+use super::{cluster, coverage, disk, relay};
 use crate::check::Violation;
 
 /// Runs the node at `place` until it shuts down, halts or its disk fails.
-pub async fn life(cluster: Arc<Cluster>, place: usize) {
-    let witness = cluster.witness.clone();
-    let number = witness.books().nodes[place].life;
+pub async fn run_scheduler(cluster: Arc<SimCluster>, place: usize) {
+    let witness = cluster.monitor.clone();
+    let number = witness.books().nodes[place].starts;
     let mut rng = Rng::new(cluster.draw.seed).fork(&format!("node {place} life {number}"));
     let (handle, inbox) = inbox();
     let opened = disk::open(
-        &cluster.platters[place],
+        &cluster.disks[place],
         place,
         &cluster.draw,
         &mut rng,
@@ -34,48 +34,50 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
     );
     let opened = match opened {
         Ok(opened) => opened,
-        Err(violation) => return witness.books().judge(Err(violation)),
+        Err(violation) => return witness.books().record_verdict(Err(violation)),
     };
     witness.books().node_starts(place, &opened.recovered);
     let config = config(&cluster, place, &mut rng, opened.recovered.incarnation);
     let streams = cluster.streams.clone();
-    let (public, own) = (cluster::grpc(place), cluster::inner(place));
+    let (public, own) = (cluster::grpc(place), cluster::inner_grpc(place));
     tokio::spawn(relay::serve(public, own, streams, cluster.sabotage));
     let history = match HistoryHandle::start(cluster.database.writer(), handle.clone()) {
         Ok(history) => history,
-        Err(error) => return witness.books().judge(Err(Violation::new("L7", error.to_string()))),
+        Err(error) => {
+            return witness.books().record_verdict(Err(Violation::new("L7", error.to_string())));
+        }
     };
-    let ended = live(
-        Life {
+    let ended = run_node(
+        NodeParts {
             id: NodeId(place as u64 + 1),
-            machine: Observed::new(Node::new(config, opened.recovered), place, witness.clone()),
-            clock: Skewed::of(&cluster.draw, place),
+            machine: ObservedNode::new(Node::new(config, opened.recovered), place, witness.clone()),
+            clock: SkewedClock::of(&cluster.draw, place),
             disk: opened.disk,
             durable: opened.durable,
             history,
             read: Some(Arc::new(SimReader(cluster.database.clone()))),
-            history_unsaid: false,
+            history_unspecified: false,
             handle,
             inbox,
             grpc: own,
             http: cluster::http(place),
-            names: Names::default(),
+            names: AllowedHosts::default(),
         },
         cluster.stopping(place),
     )
     .await;
     let mut books = witness.books();
     match ended {
-        Ok(Ended::ShutDown) => books.seen.hit(seen::STOPPED),
-        Ok(Ended::DiskFailed) => {}
-        Ok(Ended::Halted(reason)) => books.judge(Err(Violation::new("L7", reason))),
-        Err(error) => books.judge(Err(Violation::new("L7", error.to_string()))),
+        Ok(StopReason::ShutDown) => books.seen.hit(coverage::STOPPED),
+        Ok(StopReason::DiskFailed) => {}
+        Ok(StopReason::Halted(reason)) => books.record_verdict(Err(Violation::new("L7", reason))),
+        Err(error) => books.record_verdict(Err(Violation::new("L7", error.to_string()))),
     }
     books.node_ends(place, "ends");
 }
 
 fn config(
-    cluster: &Cluster,
+    cluster: &SimCluster,
     place: usize,
     rng: &mut Rng,
     incarnation: dtask_core::id::Incarnation,

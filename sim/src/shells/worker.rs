@@ -10,9 +10,9 @@ use dtask_core::limits;
 use dtask_core::rng::Rng;
 use dtask_worker::{self, Handlers, TaskError, TaskHandle, WorkConfig};
 
-use super::books::Witness;
-use super::cluster::{self, Cluster};
-use super::seen;
+use super::cluster::{self, SimCluster};
+use super::coverage;
+use super::monitor::MonitorHandle;
 use super::specs::KINDS;
 use crate::check::Violation;
 use crate::check::effects::RunKey;
@@ -22,14 +22,14 @@ use crate::world::config::{around, log_uniform};
 const DRAIN: Duration = Duration::from_secs(2);
 
 /// Lives until it has drained or was refused.
-pub async fn life(cluster: Arc<Cluster>, place: usize) {
-    let witness = cluster.witness.clone();
+pub async fn life(cluster: Arc<SimCluster>, place: usize) {
+    let witness = cluster.monitor.clone();
     let number = {
         let mut books = witness.books();
         let worker = &mut books.workers[place];
-        worker.life += 1;
+        worker.starts += 1;
         worker.up = true;
-        worker.life
+        worker.starts
     };
     let draw = cluster.draw.clone();
     let mut rng = Rng::new(draw.seed).fork(&format!("worker {place}"));
@@ -53,7 +53,9 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
         handlers = match made {
             Ok(handlers) => handlers,
             Err(error) => {
-                return witness.books().judge(Err(Violation::new("L7", error.to_string())));
+                return witness
+                    .books()
+                    .record_verdict(Err(Violation::new("L7", error.to_string())));
             }
         };
     }
@@ -78,8 +80,10 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
     .await;
     let mut books = witness.books();
     match ended {
-        Ok(_) => books.seen.hit(seen::WORKER_DRAINED),
-        Err(error) => books.judge(Err(Violation::new("L6", format!("w{}: {error}", place + 1)))),
+        Ok(_) => books.seen.hit(coverage::WORKER_DRAINED),
+        Err(error) => {
+            books.record_verdict(Err(Violation::new("L6", format!("w{}: {error}", place + 1))))
+        }
     }
     books.workers[place].up = false;
     books.note(101 + place as u32, "ends", [0, 0, 0]);
@@ -88,14 +92,14 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
 /// What handlers of one instance do.
 #[derive(Clone)]
 struct Script {
-    cluster: Arc<Cluster>,
+    cluster: Arc<SimCluster>,
     instance: InstanceId,
     rng: Rng,
 }
 
 /// A handler that runs; dropped, nothing of it is left.
 struct Live {
-    witness: Witness,
+    witness: MonitorHandle,
     key: RunKey,
     token: Token,
 }
@@ -113,7 +117,7 @@ impl Script {
         let assignment = handle.assignment.clone();
         let token = assignment.token;
         let key = (assignment.task_id.clone(), assignment.run.0);
-        let witness = &self.cluster.witness;
+        let witness = &self.cluster.monitor;
         let draw = &self.cluster.draw.worker;
         let healed = {
             let mut books = witness.books();

@@ -3,49 +3,49 @@
 
 use std::time::Duration;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::id::{ClusterId, Ticket};
-use dtask_core::log::BackupHead;
+use dtask_core::log::BackupHeader;
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::{Applied, Changes, Command, Create, Refusal, Start, State};
 
 use super::World;
-use super::heir::files::decode_snapshot;
-use super::store::snapshot_name;
+use super::log_thread::snapshot_name;
+use super::restored::files::decode_snapshot;
 use super::trace::Probe;
-use crate::check::members::Part;
+use crate::check::members::MemberRole;
 use crate::check::{Verdict, Violation, hold};
 
 /// The id of the restored cluster that claims the history database.
-pub(super) const HEIR: ClusterId = ClusterId(0x4e12);
+pub(super) const RESTORED_CLUSTER: ClusterId = ClusterId(0x4e12);
 /// The time within which the old cluster must pause (S30).
 const PAUSE_WITHIN_MICROS: u64 = 10_000_000;
 
 impl World {
     /// Requests a backup from a random node.
-    pub(super) fn backup_is_wanted(&mut self) {
+    pub(super) fn request_backup(&mut self) {
         let node = self.rng.operator.below(self.nodes.len() as u64) as usize;
-        self.aside(node, Request::Backup);
+        self.send_probe(node, Request::Backup);
     }
 
     /// Checks a backup that a node sends, and completes the client's request. `file` is the index of
     /// the snapshot and the encoded header.
-    pub(super) fn backup_leaves(&mut self, who: usize, ticket: Ticket, file: (u64, &[u8])) {
-        let asked_at = self.calls.get_mut(ticket).map(|call| call.asked_at);
+    pub(super) fn on_backup_sent(&mut self, who: usize, ticket: Ticket, file: (u64, &[u8])) {
+        let asked_at = self.calls.get_mut(ticket).map(|call| call.sent_at);
         if let Err(violation) = self.s29_backup_can_be_restored(who, asked_at, file) {
             return self.violate(violation);
         }
-        self.answer_leaves(who, ticket, Reply::Copy { data: Default::default(), end: true });
+        self.send_reply(who, ticket, Reply::BackupChunk { data: Default::default(), end: true });
     }
 
     /// S30, at the end of some seeds: a restore claims the database while the old cluster is still
     /// running, or before it regains its quorum.
-    pub(super) fn s30_it_gives_place_to_its_heir(&mut self) -> Verdict {
+    pub(super) fn s30_superseded_cluster_pauses(&mut self) -> Verdict {
         if !self.rng.history.chance(1, 4) || self.is_split() {
             return Ok(());
         }
         let lost = self.lose_majority()?;
-        self.history.hand_to(HEIR);
+        self.history.hand_to(RESTORED_CLUSTER);
         lost.into_iter().for_each(|who| self.node_start(who));
         self.history_reset();
         let until = self.at + PAUSE_WITHIN_MICROS;
@@ -57,12 +57,12 @@ impl World {
             "the cluster keeps running after a restore claimed its database"
         );
         self.probes.hit(Probe::GavePlace);
-        if self.odd.is_none() { self.doctor_watches() } else { Ok(()) }
+        if self.degradation.is_none() { self.wait_for_doctor() } else { Ok(()) }
     }
 
     /// Whether a restored cluster has claimed the history database.
-    pub(super) fn has_heir(&self) -> bool {
-        self.history.claim().is_some_and(|(owner, _)| owner == HEIR)
+    pub(super) fn is_superseded(&self) -> bool {
+        self.history.claim().is_some_and(|(owner, _)| owner == RESTORED_CLUSTER)
     }
 
     /// Cuts the power of all nodes but one, if they are a majority, and recovers the remaining node.
@@ -72,14 +72,14 @@ impl World {
         let mut lost: Vec<usize> =
             self.core.iter().copied().filter(|&who| self.nodes[who].is_up()).collect();
         let left = lost.remove(self.recovery.rng.below(lost.len() as u64) as usize);
-        let voting = table.all(Part::Votes).filter(|who| lost.contains(who)).count();
-        if 2 * voting <= table.all(Part::Votes).count()
-            || self.odd.is_some_and(|it| it.mistaken > 0)
+        let voting = table.all(MemberRole::Voter).filter(|who| lost.contains(who)).count();
+        if 2 * voting <= table.all(MemberRole::Voter).count()
+            || self.degradation.is_some_and(|it| it.last_corrupted > 0)
         {
             return Ok(Vec::new());
         }
         lost.iter().for_each(|&who| self.node_crash(who, true));
-        self.doctor_watches()?;
+        self.wait_for_doctor()?;
         self.node_crash(left, false);
         self.recover(left)?;
         self.probes.hit(Probe::MajorityBack);
@@ -97,10 +97,10 @@ impl World {
             payload: b"",
             profile,
             priority: 5,
-            retry: true,
+            is_resend: true,
             start: Start::Ready,
             open: None,
-            recalled: Vec::new(),
+            archived_upstreams: Vec::new(),
             trace: "",
         }));
         state.apply(state.applied_index() + 1, &entry.finish(), &mut changes).ok()?;
@@ -116,7 +116,7 @@ impl World {
         (index, head): (u64, &[u8]),
     ) -> Verdict {
         let broken = |why: String| Violation::new("S29", format!("node {}: {why}", who + 1));
-        let (head, _) = BackupHead::decode(head).map_err(|error| broken(error.to_string()))?;
+        let (head, _) = BackupHeader::decode(head).map_err(|error| broken(error.to_string()))?;
         let Some(file) = self.nodes[who].disk.read(&snapshot_name(index)) else { return Ok(()) };
         let mut state = decode_snapshot(file).map_err(|violation| broken(violation.detail))?;
         hold!("S29", state.applied_index() == head.meta.index, "the header is of another state");
@@ -124,11 +124,11 @@ impl World {
         if let Some(asked_at) = asked_at {
             let ledger = self.chain.ledger();
             let holds = |id: &str| state.find(id).is_some();
-            self.promises.s29_a_backup_has_what_was_accepted(asked_at, ledger, holds)?;
+            self.promises.s29_backup_has_accepted_tasks(asked_at, ledger, holds)?;
         }
         let now = state.at() + Duration::from_secs(60);
-        state.begin_again(now, "restored").map_err(|error| broken(error.to_string()))?;
-        state.audit().map_err(|error| broken(error.to_string()))?;
+        state.restore(now, "restored").map_err(|error| broken(error.to_string()))?;
+        state.check_consistency().map_err(|error| broken(error.to_string()))?;
         let given = |state: &State| state.attempts_opened();
         hold!(
             "S29",

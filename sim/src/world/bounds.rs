@@ -3,11 +3,11 @@
 use dtask_core::limits;
 
 use super::World;
-use super::event::Event;
+use super::event::SimEvent;
 use crate::check::{Verdict, hold};
 
 /// The interval of the checks that are too expensive to run after every event.
-const LOOK_MICROS: u64 = 3_000_000;
+const SAMPLE_MICROS: u64 = 3_000_000;
 /// The most writes that may wait for a log thread. A correct node stays far below it.
 const LOG_QUEUE_MAX: usize = 20_000;
 
@@ -20,13 +20,13 @@ impl World {
     /// Runs the periodic checks of the current phase.
     pub(super) fn sample(&mut self) -> Verdict {
         if self.healed {
-            return self.liveness_look();
+            return self.check_liveness();
         }
-        self.agenda.push(self.at + LOOK_MICROS, Event::Sample);
-        self.l15_who_is_asked_answers()?;
+        self.agenda.push(self.at + SAMPLE_MICROS, SimEvent::Sample);
+        self.l15_requests_get_replies()?;
         self.b1_within_bounds()?;
-        self.the_worst_may_happen()?;
-        self.s6_derived_structures_fit((self.at / LOOK_MICROS) as usize % self.nodes.len())?;
+        self.maybe_restore()?;
+        self.s6_derived_structures_fit((self.at / SAMPLE_MICROS) as usize % self.nodes.len())?;
         self.chain.s10_everything_unfinished_is_awaited()
     }
 
@@ -34,25 +34,25 @@ impl World {
     /// match that state.
     pub(super) fn s6_derived_structures_fit(&self, node: usize) -> Verdict {
         let Some(driver) = &self.nodes[node].driver else { return Ok(()) };
-        let audit = driver.machine().state().audit();
+        let audit = driver.machine().state().check_consistency();
         hold!("S6", audit.is_ok(), "node {}: {}", node + 1, audit.err().unwrap_or_default());
         Ok(())
     }
 
-    pub(super) fn samples_begin(&mut self) {
-        self.agenda.push(LOOK_MICROS, Event::Sample);
+    pub(super) fn start_sampling(&mut self) {
+        self.agenda.push(SAMPLE_MICROS, SimEvent::Sample);
     }
 
     /// B1: the history backlog exceeds its limit only for as long as it takes to drop its oldest
     /// changes. Checked whenever the log grows.
     pub(super) fn b1_history_is_bounded(&mut self) -> Verdict {
         let (bytes, len) = (self.chain.state().outbox_bytes(), self.chain.len());
-        let max = self.config.history.outbox_bound();
+        let max = self.config.history.backlog_limit();
         if bytes <= max {
-            self.over_bound = None;
+            self.backlog_exceeded = None;
             return Ok(());
         }
-        let (since, at) = *self.over_bound.get_or_insert((len, self.at));
+        let (since, at) = *self.backlog_exceeded.get_or_insert((len, self.at));
         hold!(
             "B1",
             len - since <= OVER_ENTRIES_MAX || self.at - at <= OVER_MICROS_MAX,

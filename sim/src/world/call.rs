@@ -4,40 +4,40 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtask_core::ask::{Mutation, Rejection, Reply, Request};
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::grant::Principal;
 use dtask_core::id::Ticket;
 use dtask_core::node::Input;
-use dtask_core::pass::Asker;
 
 use super::World;
 use super::client::Purpose;
-use super::event::{Event, Life};
+use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
 
 /// The timeout of a request that only tests how one node responds.
-const ASIDE_PATIENCE_MICROS: u64 = 5_000_000;
+const PROBE_TIMEOUT_MICROS: u64 = 5_000_000;
 
 /// A request in flight.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct ClientCall {
     pub client: usize,
     pub purpose: Purpose,
     pub request: Request,
     /// The node that the client sent it to.
     pub node: usize,
     /// The node process that forwarded it to the leader.
-    pub via: Option<Life>,
+    pub via: Option<ProcessRef>,
     /// How many earlier tries there were.
     pub tries: u32,
     /// How often its node has read the history database for it.
-    pub looks: u32,
+    pub history_reads: u32,
     /// The principal that sends it, or `None` as in an unauthenticated cluster.
-    pub by: Option<Arc<Asker>>,
+    pub by: Option<Arc<Principal>>,
     /// When the client sent it, in true time.
-    pub asked_at: u64,
+    pub sent_at: u64,
 }
 
-impl Call {
+impl ClientCall {
     /// The first try of a call, without a principal.
     pub fn new(client: usize, purpose: Purpose, request: Request, node: usize, now: u64) -> Self {
         Self {
@@ -47,29 +47,29 @@ impl Call {
             node,
             via: None,
             tries: 0,
-            looks: 0,
+            history_reads: 0,
             by: None,
-            asked_at: now,
+            sent_at: now,
         }
     }
 }
 
 /// The requests in flight, by ticket.
 #[derive(Debug, Default)]
-pub struct Calls {
+pub struct PendingCalls {
     next: u64,
-    open: BTreeMap<Ticket, Call>,
+    open: BTreeMap<Ticket, ClientCall>,
 }
 
-impl Calls {
-    fn add(&mut self, call: Call) -> Ticket {
+impl PendingCalls {
+    fn add(&mut self, call: ClientCall) -> Ticket {
         self.next += 1;
         let ticket = Ticket(self.next);
         self.open.insert(ticket, call);
         ticket
     }
 
-    pub(super) fn get_mut(&mut self, ticket: Ticket) -> Option<&mut Call> {
+    pub(super) fn get_mut(&mut self, ticket: Ticket) -> Option<&mut ClientCall> {
         self.open.get_mut(&ticket)
     }
 
@@ -87,9 +87,9 @@ impl Calls {
     }
 
     /// Whether a request with the same request id is in flight.
-    pub fn has_one_like(&self, request: &Request) -> bool {
-        let id = id_of(request);
-        id.is_some() && self.open.values().any(|call| id_of(&call.request) == id)
+    pub fn has_request_id_of(&self, request: &Request) -> bool {
+        let id = request_id_of(request);
+        id.is_some() && self.open.values().any(|call| request_id_of(&call.request) == id)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -100,18 +100,18 @@ impl Calls {
 impl World {
     /// Sends a request. Its reply or its timeout comes back to the client. Without `patience` there
     /// is no timeout.
-    pub(super) fn call(&mut self, call: Call, patience: Option<u64>) {
+    pub(super) fn call(&mut self, call: ClientCall, patience: Option<u64>) {
         self.record_specs(&call.request);
         self.mirror_call(&call);
         let (node, request) = (call.node, call.request.clone());
         let place = self.nodes.len() + self.workers.len();
         let ticket = self.calls.add(call);
         if let Some(patience) = patience {
-            self.agenda.push(self.at + patience, Event::CallTimeout(ticket));
+            self.agenda.push(self.at + patience, SimEvent::CallTimeout(ticket));
         }
-        if self.net.passes(self.at, place, node) {
+        if self.net.is_reachable(self.at, place, node) {
             let at = self.at + self.net.delay();
-            self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), false));
+            self.agenda.push(at, SimEvent::Request(node, ticket, Box::new(request), false));
         }
     }
 
@@ -129,12 +129,12 @@ impl World {
     }
 
     /// Sends a request to `node` only so that the checkers see the reply. It is not retried.
-    pub(super) fn aside(&mut self, node: usize, request: Request) {
-        let call = Call::new(0, Purpose::Aside, request, node, self.at);
-        self.call(call, Some(ASIDE_PATIENCE_MICROS));
+    pub(super) fn send_probe(&mut self, node: usize, request: Request) {
+        let call = ClientCall::new(0, Purpose::Probe, request, node, self.at);
+        self.call(call, Some(PROBE_TIMEOUT_MICROS));
     }
 
-    pub(super) fn ask_arrives(
+    pub(super) fn on_request(
         &mut self,
         node: usize,
         ticket: Ticket,
@@ -145,11 +145,11 @@ impl World {
             let reason = "connection refused".into();
             let reply = Reply::Rejected(Rejection::Unavailable { reason });
             let at = self.at + self.net.delay();
-            self.agenda.push(at, Event::Answer(ticket, Box::new(reply)));
+            self.agenda.push(at, SimEvent::Reply(ticket, Box::new(reply)));
             return;
         }
         if self.nodes[node].paused_until > self.at {
-            self.nodes[node].backlog.push(Event::Ask(node, ticket, request, forwarded));
+            self.nodes[node].backlog.push(SimEvent::Request(node, ticket, request, forwarded));
             return;
         }
         if !self.calls.open.contains_key(&ticket) {
@@ -159,42 +159,43 @@ impl World {
         if let Request::Wait { id, .. } = &*request {
             self.settled.caller_waits(ticket, id, self.chain.ledger());
         }
-        self.patience.asked(self.at, node, ticket, &request);
+        self.response_times.on_request(self.at, node, ticket, &request);
         let by = self.calls.open.get(&ticket).and_then(|call| call.by.clone());
-        self.node_feed(node, Input::Ask { ticket, request: *request, by });
+        self.node_feed(node, Input::Request { ticket, request: *request, by });
     }
 
     /// Handles a node's reply as the runtime does: it forwards the request once if the node is not
     /// the leader, or reads history if the task has left memory. Other replies are checked and
     /// sent.
-    pub(super) fn answer_leaves(&mut self, node: usize, ticket: Ticket, reply: Reply) {
+    pub(super) fn send_reply(&mut self, node: usize, ticket: Ticket, reply: Reply) {
         if self.outputs.awaits(ticket) {
-            return self.piece_leaves(node, ticket, reply);
+            return self.send_output(node, ticket, reply);
         }
-        self.patience.over(node, ticket);
+        self.response_times.on_done(node, ticket);
         let Some(call) = self.calls.open.get_mut(&ticket) else { return };
         if let Reply::Rejected(Rejection::NotLeader { leader: Some((leader, _)) }) = &reply
             && call.via.is_none()
         {
             let to = (leader.0 as usize).wrapping_sub(1);
-            if to < self.nodes.len() && self.net.passes(self.at, node, to) {
-                call.via = Some(Life { who: node, life: self.nodes[node].life });
+            if to < self.nodes.len() && self.net.is_reachable(self.at, node, to) {
+                call.via =
+                    Some(ProcessRef { who: node, incarnation: self.nodes[node].incarnation });
                 let request = Box::new(call.request.clone());
                 self.probes.hit(Probe::Forwarded);
                 let at = self.at + self.net.delay();
-                self.agenda.push(at, Event::Ask(to, ticket, request, true));
+                self.agenda.push(at, SimEvent::Request(to, ticket, request, true));
                 return;
             }
         }
         let reply = match reply {
             Reply::NotLive { stored, ended } => {
-                match self.edge_looks(node, ticket, (stored, ended)) {
+                match self.retry_with_history(node, ticket, (stored, ended)) {
                     Some(reply) => reply,
                     None => return,
                 }
             }
             Reply::Rejected(Rejection::RunInputUnknown { .. })
-                if self.edge_looks_for_run(node, ticket) =>
+                if self.retry_with_stored_run(node, ticket) =>
             {
                 return;
             }
@@ -202,53 +203,54 @@ impl World {
         };
         let Some(call) = self.calls.open.get(&ticket) else { return };
         let call = call.clone();
-        if let Err(violation) = self.judge_answer(node, (ticket, &call), &reply) {
+        if let Err(violation) = self.check_reply(node, (ticket, &call), &reply) {
             self.violate(violation);
             return;
         }
-        if call.purpose == Purpose::Aside {
-            self.flood_answered(&reply);
+        if call.purpose == Purpose::Probe {
+            self.flood_on_reply(&reply);
         }
         let client = self.nodes.len() + self.workers.len();
         let passes = match call.via {
             Some(via) => {
-                self.net.passes(self.at, node, via.who) && self.net.passes(self.at, via.who, client)
+                self.net.is_reachable(self.at, node, via.who)
+                    && self.net.is_reachable(self.at, via.who, client)
             }
-            None => self.net.passes(self.at, node, client),
+            None => self.net.is_reachable(self.at, node, client),
         };
         if passes {
             let hops = if call.via.is_some() { self.net.delay() } else { 0 };
             let at = self.at + self.net.delay() + hops;
-            self.agenda.push(at, Event::Answer(ticket, Box::new(reply)));
+            self.agenda.push(at, SimEvent::Reply(ticket, Box::new(reply)));
         }
     }
 
     /// Delivers a reply to the client, unless the node that forwarded the request has died.
-    pub(super) fn answer_arrives(&mut self, ticket: Ticket, reply: Reply) {
+    pub(super) fn on_reply(&mut self, ticket: Ticket, reply: Reply) {
         let Some(call) = self.calls.open.get(&ticket) else { return };
         if let Some(via) = call.via
-            && (self.nodes[via.who].life != via.life || !self.nodes[via.who].is_up())
+            && (self.nodes[via.who].incarnation != via.incarnation || !self.nodes[via.who].is_up())
         {
             return;
         }
         let Some(call) = self.calls.open.remove(&ticket) else { return };
         self.note(201 + call.client as u32, reply_name(&reply), [ticket.0, 0, 0]);
-        self.client_answered(call, reply);
+        self.on_client_reply(call, reply);
     }
 
     /// Times out a request. The client does not know its outcome.
-    pub(super) fn call_times_out(&mut self, ticket: Ticket) {
+    pub(super) fn on_call_timeout(&mut self, ticket: Ticket) {
         let Some(call) = self.calls.open.remove(&ticket) else { return };
         self.note(201 + call.client as u32, "times out", [ticket.0, 0, 0]);
-        self.patience.over(call.node, ticket);
-        let node = Life { who: call.node, life: self.nodes[call.node].life };
-        self.caller_says(node, Box::new(Input::Abandon { ticket }));
-        self.client_gives_up(call);
+        self.response_times.on_done(call.node, ticket);
+        let node = ProcessRef { who: call.node, incarnation: self.nodes[call.node].incarnation };
+        self.on_stream_input(node, Box::new(Input::Abandon { ticket }));
+        self.on_client_timeout(call);
     }
 }
 
 /// The request id (idempotency key) of a request.
-pub(super) fn id_of(request: &Request) -> Option<&str> {
+pub(super) fn request_id_of(request: &Request) -> Option<&str> {
     match request {
         Request::Mutate(
             Mutation::Trigger { request, .. }
@@ -277,9 +279,11 @@ fn request_name(request: &Request) -> &'static str {
         Request::Mutate(Mutation::Pause { .. }) => "request pause",
         Request::Mutate(Mutation::Resume { .. }) => "request resume",
         Request::Mutate(Mutation::Backfill { .. }) => "request backfill",
-        Request::Mutate(Mutation::Valve { .. } | Mutation::SkipAhead) => "request queue pause",
-        Request::Mutate(Mutation::Limit { .. }) => "request limit",
-        Request::Mutate(Mutation::Pass { .. }) => "request token",
+        Request::Mutate(Mutation::SetQueuePause { .. } | Mutation::SkipAhead) => {
+            "request queue pause"
+        }
+        Request::Mutate(Mutation::SetQueueLimits { .. }) => "request limit",
+        Request::Mutate(Mutation::SetTokenGrant { .. }) => "request token",
         Request::Settings { .. } | Request::Mutate(Mutation::UpdateSettings(_)) => {
             "request settings"
         }
@@ -312,7 +316,7 @@ fn reply_name(reply: &Reply) -> &'static str {
         Reply::Troubles { .. } => "reply troubles",
         Reply::Settings(_) => "reply settings",
         Reply::Joined(_) => "reply joined",
-        Reply::Copy { .. } => "reply backup",
+        Reply::BackupChunk { .. } => "reply backup",
         Reply::Cluster(_) => "reply cluster",
         Reply::Applied { .. } => "reply applied",
         Reply::Rejected(_) => "reply rejected",

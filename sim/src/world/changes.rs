@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtask_core::ask::{Mutation, Rejection, Reply, Request, Seen};
+use dtask_core::api::{ExpectedVersion, Mutation, Rejection, Reply, Request};
+use dtask_core::grant::Principal;
 use dtask_core::id::Serial;
-use dtask_core::pass::Asker;
 use dtask_core::rng::Rng;
 use dtask_core::spec::{NewTask, Rate, Schedule};
-use dtask_core::state::{Becomes, Missed, NewLimits};
+use dtask_core::state::{LimitsPatch, MissedFires, Patch};
 
 use super::World;
-use super::call::Call;
+use super::call::ClientCall;
 use super::client::Purpose;
-use super::config::{Config, Profile, around, log_uniform};
-use super::event::Event;
+use super::config::{Config, FaultProfile, around, log_uniform};
+use super::event::SimEvent;
 use super::names::pick;
 use super::operations::Operation;
 
@@ -24,12 +24,12 @@ const TRIES_MAX: u32 = 30;
 /// How many pauses and limits are lifted at a time after the healing.
 const RESUMED_AT_ONCE: usize = 16;
 /// The limits of a queue that was never limited.
-const LIFTED: NewLimits =
-    NewLimits { concurrency: Becomes::Lifted, rate: Becomes::Lifted, per_key: Becomes::Is(1) };
+const LIFTED: LimitsPatch =
+    LimitsPatch { concurrency: Patch::Clear, rate: Patch::Clear, per_key: Patch::Set(1) };
 
 /// A kind of change that recurs at random times.
 #[derive(Clone, Copy, Debug)]
-pub enum Change {
+pub enum ChangeKind {
     Edit,
     Pause,
     PauseQueue,
@@ -44,38 +44,38 @@ pub enum Change {
 }
 
 /// Each [`Change`] in order, with the range of its mean interval in a dense seed, in milliseconds.
-const CHANGES: [(Change, u64, u64); 9] = [
-    (Change::Edit, 100, 2_000),
-    (Change::Pause, 300, 5_000),
-    (Change::PauseQueue, 4_000, 30_000),
-    (Change::Backfill, 700, 10_000),
-    (Change::Limit, 1_000, 15_000),
-    (Change::AccessToken, 400, 5_000),
-    (Change::Settings, 1_000, 10_000),
-    (Change::RetryWorkflow, 500, 4_000),
-    (Change::Burst, 4_000, 20_000),
+const CHANGES: [(ChangeKind, u64, u64); 9] = [
+    (ChangeKind::Edit, 100, 2_000),
+    (ChangeKind::Pause, 300, 5_000),
+    (ChangeKind::PauseQueue, 4_000, 30_000),
+    (ChangeKind::Backfill, 700, 10_000),
+    (ChangeKind::Limit, 1_000, 15_000),
+    (ChangeKind::AccessToken, 400, 5_000),
+    (ChangeKind::Settings, 1_000, 10_000),
+    (ChangeKind::RetryWorkflow, 500, 4_000),
+    (ChangeKind::Burst, 4_000, 20_000),
 ];
 
 /// The state of the clients that make changes.
 #[derive(Debug)]
-pub struct Editors {
+pub struct ChangeClients {
     pub(super) rng: Rng,
     /// The mean interval of each [`Change`], in microseconds. Zero disables it.
     intervals: [u64; CHANGES.len()],
     /// A principal for every access token that was ever requested, oldest first.
-    pub(super) holders: Vec<Arc<Asker>>,
+    pub(super) holders: Vec<Arc<Principal>>,
     /// The longest pause, in microseconds.
     pause_max: u64,
     /// Tasks that are paused at the healing stay paused, and must not count as overdue.
-    leaves_tasks: bool,
+    keeps_tasks_paused: bool,
     /// The spec of the latest update that was sent for each task.
-    asked: BTreeMap<Box<str>, NewTask>,
+    latest_specs: BTreeMap<Box<str>, NewTask>,
 }
 
-impl Editors {
+impl ChangeClients {
     pub fn draw(mut rng: Rng, config: &Config) -> Self {
         let (quarters, scale) = match config.profile {
-            Profile::Calm => (0, 0),
+            FaultProfile::Calm => (0, 0),
             _ if config.mix.is_dense => (3, 1_000),
             _ => (2, 2_000),
         };
@@ -86,68 +86,68 @@ impl Editors {
             intervals,
             holders: Vec::new(),
             pause_max: log_uniform(&mut rng, 1_000_000, 15_000_000),
-            leaves_tasks: rng.chance(1, 2),
+            keeps_tasks_paused: rng.chance(1, 2),
             rng,
-            asked: BTreeMap::new(),
+            latest_specs: BTreeMap::new(),
         }
     }
 
     /// The spec of the latest update of `task`, or `task` itself.
     pub(super) fn latest(&self, task: NewTask) -> NewTask {
-        self.asked.get(&task.id).cloned().unwrap_or(task)
+        self.latest_specs.get(&task.id).cloned().unwrap_or(task)
     }
 }
 
 impl World {
     /// Schedules the first change of each kind.
-    pub(super) fn editors_begin(&mut self) {
+    pub(super) fn start_changes(&mut self) {
         for (change, ..) in CHANGES {
-            self.change_later(change);
+            self.schedule_change(change);
         }
     }
 
-    fn change_later(&mut self, change: Change) {
+    fn schedule_change(&mut self, change: ChangeKind) {
         let interval = self.editors.intervals[change as usize];
         if interval > 0 {
             let at = self.at + 1 + around(&mut self.editors.rng, interval);
-            self.agenda.push(at, Event::Change(change));
+            self.agenda.push(at, SimEvent::Change(change));
         }
     }
 
-    pub(super) fn change(&mut self, change: Change) {
+    pub(super) fn change(&mut self, change: ChangeKind) {
         if self.healed {
             return;
         }
-        self.change_later(change);
+        self.schedule_change(change);
         let rng = &mut self.editors.rng;
         let who = rng.below(self.config.load.clients as u64) as usize;
         let (queue, heads) = (pick(rng, &self.config.names.queues), rng.chance(1, 2));
         let request = match change {
-            Change::Edit => return self.change_task(who, Operation::Edit, heads),
-            Change::Pause => return self.change_task(who, Operation::Pause, heads),
-            Change::Backfill => return self.change_task(who, Operation::Backfill, true),
-            Change::RetryWorkflow => {
+            ChangeKind::Edit => return self.change_task(who, Operation::Edit, heads),
+            ChangeKind::Pause => return self.change_task(who, Operation::Pause, heads),
+            ChangeKind::Backfill => return self.change_task(who, Operation::Backfill, true),
+            ChangeKind::RetryWorkflow => {
                 return self.change_newest(who, Operation::Trigger, |world, task| {
                     let view = task.profile.has_steps().then(|| world.lookup(&task.id)).flatten();
                     view.is_some_and(|view| world.steps_for_retry(&view).is_some())
                 });
             }
-            Change::Burst => {
+            ChangeKind::Burst => {
                 let is_debounced = |_: &Self, task: &NewTask| task.profile.debounce.is_some();
                 return self.change_newest(who, Operation::Sibling, is_debounced);
             }
-            Change::PauseQueue => self.draw_queue_pause(if heads { "" } else { queue }),
-            Change::Limit => self.draw_queue_limit(queue),
-            Change::AccessToken => self.draw_pass(),
-            Change::Settings => super::settings::draw_request(rng),
+            ChangeKind::PauseQueue => self.draw_queue_pause(if heads { "" } else { queue }),
+            ChangeKind::Limit => self.draw_queue_limit(queue),
+            ChangeKind::AccessToken => self.draw_token_request(),
+            ChangeKind::Settings => super::settings::draw_request(rng),
         };
-        self.ask(who, request, Purpose::Change, 0);
+        self.send_request(who, request, Purpose::Change, 0);
     }
 
     fn change_task(&mut self, who: usize, operation: Operation, wants_schedule: bool) {
         let task = self.draw_known(who, wants_schedule);
         if let Some(request) = task.and_then(|task| self.draw_operation(who, operation, task)) {
-            self.ask(who, request, operation.purpose(), 0);
+            self.send_request(who, request, operation.purpose(), 0);
         }
     }
 
@@ -160,7 +160,7 @@ impl World {
     ) {
         let task = self.clients[who].known.iter().rev().find(|task| fits(self, task)).cloned();
         if let Some(request) = task.and_then(|task| self.draw_operation(who, operation, task)) {
-            self.ask(who, request, operation.purpose(), 0);
+            self.send_request(who, request, operation.purpose(), 0);
         }
     }
 
@@ -177,21 +177,26 @@ impl World {
             _ => Some(newest),
         };
         let serial = Serial(serial + u64::from(rng.chance(1, 16)));
-        let seen = Seen { serial: rng.chance(1, 2).then_some(serial), revision };
+        let expected = ExpectedVersion { serial: rng.chance(1, 2).then_some(serial), revision };
         let (has_rival, fields) = (rng.chance(1, 4), pick(rng, &[0, 1, 1, 1, 2, 2, 3, 6]));
         let base = if rng.chance(2, 3) { self.editors.latest(task) } else { task };
         if has_rival {
             let task = Box::new(self.specs(who).edit(base.clone(), 2));
-            self.ask(who, Request::Mutate(Mutation::Update { task, seen }), Purpose::Change, 0);
+            self.send_request(
+                who,
+                Request::Mutate(Mutation::Update { task, expected }),
+                Purpose::Change,
+                0,
+            );
         }
         let task = self.specs(who).edit(base, fields);
-        self.editors.asked.insert(task.id.clone(), task.clone());
-        Request::Mutate(Mutation::Update { task: Box::new(task), seen })
+        self.editors.latest_specs.insert(task.id.clone(), task.clone());
+        Request::Mutate(Mutation::Update { task: Box::new(task), expected })
     }
 
     /// Draws a pause of a task, and schedules its resume.
     pub(super) fn draw_pause(&mut self, NewTask { id, schedule, .. }: NewTask) -> Request {
-        let missed = pick(&mut self.editors.rng, &[Missed::Skip, Missed::Run]);
+        let missed = pick(&mut self.editors.rng, &[MissedFires::Skip, MissedFires::Run]);
         self.undo_later(Request::Mutate(Mutation::Resume { id: id.clone(), missed, past: None }));
         // A resume also reactivates a schedule that was cancelled by mistake.
         match matches!(schedule, Schedule::Recurring(_)) && self.editors.rng.chance(1, 3) {
@@ -208,10 +213,10 @@ impl World {
     pub(super) fn draw_queue_pause(&mut self, queue: &str) -> Request {
         let resume = match queue.is_empty() && self.editors.rng.chance(1, 2) {
             true => Request::Mutate(Mutation::SkipAhead),
-            false => Request::Mutate(Mutation::Valve { queue: queue.into(), pause: None }),
+            false => Request::Mutate(Mutation::SetQueuePause { queue: queue.into(), pause: None }),
         };
         self.undo_later(resume);
-        Request::Mutate(Mutation::Valve {
+        Request::Mutate(Mutation::SetQueuePause {
             queue: queue.into(),
             pause: Some(draw_note(&mut self.editors.rng)),
         })
@@ -222,15 +227,18 @@ impl World {
         let rng = &mut self.editors.rng;
         let (starts, period_ms) = (log_uniform(rng, 1, 50) as u32, log_uniform(rng, 100, 10_000));
         let (concurrency, per_key) = (1 + rng.below(4) as u32, 1 + rng.below(3) as u32);
-        let new = NewLimits {
+        let new = LimitsPatch {
             concurrency: draw_limit(rng, concurrency),
             rate: draw_limit(rng, Rate { starts, period_ms }),
             per_key: draw_limit(rng, per_key),
         };
         if rng.chance(3, 4) {
-            self.undo_later(Request::Mutate(Mutation::Limit { queue: queue.into(), new: LIFTED }));
+            self.undo_later(Request::Mutate(Mutation::SetQueueLimits {
+                queue: queue.into(),
+                new: LIFTED,
+            }));
         }
-        Request::Mutate(Mutation::Limit { queue: queue.into(), new })
+        Request::Mutate(Mutation::SetQueueLimits { queue: queue.into(), new })
     }
 
     /// Schedules the request that ends a pause or a limit, and sometimes a read before it.
@@ -240,13 +248,13 @@ impl World {
         let read = Request::Queues { stale: rng.chance(1, 4) };
         let read = rng.chance(1, 4).then(|| (1 + rng.below(length), read));
         for (delay, request) in read.into_iter().chain([(length, undo)]) {
-            let call = Call::new(0, Purpose::Change, request, 0, self.at);
-            self.agenda.push(self.at + delay, Event::Again(Box::new(call)));
+            let call = ClientCall::new(0, Purpose::Change, request, 0, self.at);
+            self.agenda.push(self.at + delay, SimEvent::Retry(Box::new(call)));
         }
     }
 
     /// Handles a reply, or `None` after a timeout. A change that may not have happened is retried.
-    pub(super) fn change_answered(&mut self, call: Call, reply: Option<&Reply>) {
+    pub(super) fn on_change_reply(&mut self, call: ClientCall, reply: Option<&Reply>) {
         let again = match reply {
             None => true,
             Some(Reply::Rejected(rejection)) => matches!(
@@ -261,40 +269,42 @@ impl World {
         };
         if again && call.tries < TRIES_MAX {
             let at = self.at + 1 + self.editors.rng.below(500_000);
-            self.agenda.push(at, Event::Again(Box::new(call)));
+            self.agenda.push(at, SimEvent::Retry(Box::new(call)));
         }
     }
 
     /// After the healing, lifts the pauses and limits that the log shows, a few at a time. Some
     /// seeds leave tasks paused.
-    pub(super) fn everybody_goes_on(&mut self) {
+    pub(super) fn resume_all(&mut self) {
         let Some(leader) = self.nodes.iter().position(|node| node.leads_since.is_some()) else {
             return;
         };
         let ledger = self.chain.ledger();
-        let valves = ledger
-            .valves()
-            .map(|queue| Request::Mutate(Mutation::Valve { queue: queue.into(), pause: None }));
-        let tasks = ledger.paused().filter(|task| !self.editors.leaves_tasks && !task.deleted);
-        let missed = if self.core.len() == 1 { Missed::Run } else { Missed::Skip };
+        let valves = ledger.paused_queues().map(|queue| {
+            Request::Mutate(Mutation::SetQueuePause { queue: queue.into(), pause: None })
+        });
+        let tasks =
+            ledger.paused().filter(|task| !self.editors.keeps_tasks_paused && !task.deleted);
+        let missed = if self.core.len() == 1 { MissedFires::Run } else { MissedFires::Skip };
         let tasks = tasks.map(|task| {
             Request::Mutate(Mutation::Resume { id: task.id.clone(), missed, past: None })
         });
-        let limits = ledger.limited();
-        let limits = limits
-            .map(|queue| Request::Mutate(Mutation::Limit { queue: queue.into(), new: LIFTED }));
+        let limits = ledger.limited_queues();
+        let limits = limits.map(|queue| {
+            Request::Mutate(Mutation::SetQueueLimits { queue: queue.into(), new: LIFTED })
+        });
         let requests: Vec<Request> =
             valves.chain(limits).chain(tasks).take(RESUMED_AT_ONCE).collect();
         for request in requests {
-            self.aside(leader, request);
+            self.send_probe(leader, request);
         }
     }
 
     /// Whether every pause and limit that the healing should lift is gone.
-    pub(super) fn everybody_has_gone_on(&self) -> bool {
+    pub(super) fn is_all_resumed(&self) -> bool {
         let ledger = self.chain.ledger();
-        let tasks = self.editors.leaves_tasks || ledger.paused().all(|task| task.deleted);
-        tasks && ledger.valves().next().is_none() && ledger.limited().next().is_none()
+        let tasks = self.editors.keeps_tasks_paused || ledger.paused().all(|task| task.deleted);
+        tasks && ledger.paused_queues().next().is_none() && ledger.limited_queues().next().is_none()
     }
 }
 
@@ -302,7 +312,7 @@ fn draw_note(rng: &mut Rng) -> Box<str> {
     pick(rng, &["", "maintenance", "incident"]).into()
 }
 
-fn draw_limit<T: Copy>(rng: &mut Rng, value: T) -> Becomes<T> {
-    let (same, set) = (Becomes::Same, Becomes::Is(value));
-    pick(rng, &[same, same, Becomes::Lifted, set, set, set])
+fn draw_limit<T: Copy>(rng: &mut Rng, value: T) -> Patch<T> {
+    let (same, set) = (Patch::Keep, Patch::Set(value));
+    pick(rng, &[same, same, Patch::Clear, set, set, set])
 }

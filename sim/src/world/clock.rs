@@ -16,7 +16,7 @@ pub const EPOCHS: [i64; 2] = [calendar::SPRING - 60_000_000, calendar::AUTUMN - 
 
 /// The monotonic clock and the wall clock of one machine.
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub struct MachineClock {
     /// The monotonic reading at true time 0. It changes with every restart.
     mono_base: u64,
     /// How much faster the monotonic clock runs than true time, in parts per million.
@@ -29,13 +29,13 @@ pub struct Clock {
     wall_ppm: i64,
 }
 
-impl Clock {
+impl MachineClock {
     pub const fn exact(epoch: i64) -> Self {
         Self { mono_base: 1_000_000, mono_ppm: 0, epoch, wall_offset: 0, wall_ppm: 0 }
     }
 
     /// A clock with random errors within the limits of `faults`.
-    pub fn drawn(rng: &mut Rng, epoch: i64, faults: &ClockFaults) -> Self {
+    pub fn draw(rng: &mut Rng, epoch: i64, faults: &ClockFaults) -> Self {
         let ClockFaults { mono_ppm, skew_ms, drift_ppm, .. } = *faults;
         Self {
             epoch,

@@ -9,8 +9,8 @@ use super::faults::{
     ClockFaults, DiskFaults, HistoryFaults, MemberFaults, NetFaults, ProcessFaults, WorkerFaults,
 };
 use super::mix::Mix;
-use super::names::Names;
-pub use super::profile::Profile;
+use super::names::NameSet;
+pub use super::profile::FaultProfile;
 
 /// The shortest and the usual lease, in microseconds.
 const LEASE_MICROS: (u64, u64) =
@@ -20,7 +20,7 @@ const LEASE_MICROS: (u64, u64) =
 #[derive(Clone, Debug)]
 pub struct Config {
     pub seed: u64,
-    pub profile: Profile,
+    pub profile: FaultProfile,
     /// The number of founding nodes: 1, 3 or 5.
     pub nodes: usize,
     pub workers: usize,
@@ -37,9 +37,9 @@ pub struct Config {
     pub clock: ClockFaults,
     pub worker: WorkerFaults,
     pub history: HistoryFaults,
-    pub load: Load,
+    pub load: ClientLoad,
     pub mix: Mix,
-    pub names: Names,
+    pub names: NameSet,
     /// The log is compacted beyond this many bytes.
     pub snapshot_log_bytes: u64,
     /// Snapshot bytes that may wait for a disk.
@@ -51,7 +51,7 @@ pub struct Config {
     /// The limit on the attempts that a leader sends in one event-loop iteration, in bytes.
     pub handout_bytes: usize,
     /// Whether workers' connections sometimes become backlogged.
-    pub clogs: bool,
+    pub has_backlogs: bool,
     pub segment_bytes: u64,
     /// True wall time at the beginning, in microseconds since 1970.
     pub epoch: i64,
@@ -65,7 +65,7 @@ pub struct Config {
 
 /// The clients' request rate and the size of their tasks.
 #[derive(Clone, Debug, Default)]
-pub struct Load {
+pub struct ClientLoad {
     pub clients: usize,
     /// Mean time between a client's operations, in microseconds.
     pub think_micros: u64,
@@ -79,7 +79,7 @@ pub struct Load {
 }
 
 impl Config {
-    pub fn draw(seed: u64, profile: Profile) -> Self {
+    pub fn draw(seed: u64, profile: FaultProfile) -> Self {
         let rng = &mut Rng::new(seed).fork("config");
         let mut config = Self {
             seed,
@@ -98,14 +98,14 @@ impl Config {
             history: history(rng),
             load: load(rng),
             mix: Mix::draw(&mut Rng::new(seed).fork("mix"), profile),
-            names: Names::draw(&mut Rng::new(seed).fork("names")),
+            names: NameSet::draw(&mut Rng::new(seed).fork("names")),
             snapshot_log_bytes: log_uniform(rng, 2_000, 400_000),
             snapshot_ahead_bytes: limits::SNAPSHOT_AHEAD_BYTES_MAX as u64,
             digest_every: limits::DIGEST_EVERY,
             inflight_bytes: limits::INFLIGHT_BYTES_MAX,
             // In every fifth seed, nearly every attempt is sent in an iteration of its own.
-            handout_bytes: if seed % 5 == 4 { 0 } else { limits::HANDOUT_BYTES_MAX },
-            clogs: seed % 7 == 3,
+            handout_bytes: if seed % 5 == 4 { 0 } else { limits::ASSIGNMENT_BYTES_PER_TURN_MAX },
+            has_backlogs: seed % 7 == 3,
             segment_bytes: log_uniform(rng, 8_192, 131_072),
             epoch: EPOCHS[rng.below(2) as usize],
             piece_bytes: log_uniform(rng, 256, 65_536),
@@ -118,14 +118,14 @@ impl Config {
         };
         config.bias(rng);
         config.densify(&mut Rng::new(seed).fork("dense"));
-        config.later(&mut Rng::new(seed).fork("later"));
+        config.draw_limits(&mut Rng::new(seed).fork("later"));
         let rng = &mut Rng::new(seed).fork("backups");
         config.backup_every =
             if rng.chance(1, 6) { log_uniform(rng, 2_000_000, 20_000_000) } else { 0 };
         config.members = members(&mut Rng::new(seed).fork("members"), profile);
-        config.files(&mut rng.fork("snapshot files"));
+        config.draw_snapshot_io(&mut rng.fork("snapshot files"));
         // Separate generators keep a new draw from changing the other values of a seed.
-        config.history.bounds(&mut rng.fork("history bounds"), profile);
+        config.history.draw_limits(&mut rng.fork("history bounds"), profile);
         config
     }
 
@@ -152,26 +152,26 @@ impl Config {
     }
 
     /// Draws the proposal limit, the digest interval and the workers' lease settings.
-    fn later(&mut self, rng: &mut Rng) {
-        if self.profile != Profile::Calm && rng.chance(1, 2) {
+    fn draw_limits(&mut self, rng: &mut Rng) {
+        if self.profile != FaultProfile::Calm && rng.chance(1, 2) {
             self.inflight_bytes = log_uniform(rng, 4_000, 400_000) as usize;
         }
-        if self.profile != Profile::Calm {
+        if self.profile != FaultProfile::Calm {
             self.digest_every = log_uniform(rng, 4, 64);
         }
         // Usually the shortest lease, so that more leases expire during a run.
         self.worker.lease_micros = LEASE_MICROS.0;
-        if self.profile != Profile::Calm && rng.chance(1, 4) {
+        if self.profile != FaultProfile::Calm && rng.chance(1, 4) {
             self.worker.lease_micros = rng.range(LEASE_MICROS.0, LEASE_MICROS.1);
         }
-        if self.profile != Profile::Calm {
-            self.worker.heirs_percent = maybe(rng, 10, 100);
+        if self.profile != FaultProfile::Calm {
+            self.worker.failure_report_percent = maybe(rng, 10, 100);
         }
     }
 
     /// Draws the disk's speed for snapshots, and how far a snapshot may run ahead of the disk.
-    fn files(&mut self, rng: &mut Rng) {
-        if self.profile != Profile::Calm {
+    fn draw_snapshot_io(&mut self, rng: &mut Rng) {
+        if self.profile != FaultProfile::Calm {
             self.disk.file_bytes_per_second = maybe(rng, 50_000, 50_000_000);
             self.snapshot_ahead_bytes = log_uniform(rng, 2_000, 500_000);
         }
@@ -179,8 +179,8 @@ impl Config {
 
     fn bias(&mut self, rng: &mut Rng) {
         match self.profile {
-            Profile::Swarm => {}
-            Profile::Elections => {
+            FaultProfile::Swarm => {}
+            FaultProfile::Elections => {
                 self.nodes = if rng.chance(1, 2) { 3 } else { 5 };
                 self.net.partition_every = log_uniform(rng, 1_000_000, 8_000_000);
                 self.net.partition_max = 4_000_000;
@@ -189,7 +189,7 @@ impl Config {
                 self.process.down_max = 1_500_000;
                 self.disk.lossy = true;
             }
-            Profile::Disk => {
+            FaultProfile::Disk => {
                 self.process.crash_every = log_uniform(rng, 1_000_000, 10_000_000);
                 self.process.between_effects = true;
                 self.process.power_loss = true;
@@ -198,7 +198,7 @@ impl Config {
                 self.disk.full_per_10k = rng.below(30);
                 self.disk.slow_per_10k = rng.below(30);
             }
-            Profile::Snapshot => {
+            FaultProfile::Snapshot => {
                 self.nodes = if rng.chance(1, 2) { 3 } else { 5 };
                 self.snapshot_log_bytes = log_uniform(rng, 1_000, 20_000);
                 self.process.crash_every = log_uniform(rng, 4_000_000, 15_000_000);
@@ -207,7 +207,7 @@ impl Config {
                 self.net.partition_max = 15_000_000;
                 self.load.think_micros = log_uniform(rng, 20_000, 200_000);
             }
-            Profile::Leases => {
+            FaultProfile::Leases => {
                 self.workers = 1 + rng.below(6) as usize;
                 self.worker.death_every = log_uniform(rng, 3_000_000, 30_000_000);
                 self.worker.reset_every = log_uniform(rng, 2_000_000, 20_000_000);
@@ -216,7 +216,7 @@ impl Config {
                 self.load.handler_max = 40_000_000;
                 self.safety_micros = self.safety_micros.max(90_000_000);
             }
-            Profile::History => {
+            FaultProfile::History => {
                 self.history.outage_every = log_uniform(rng, 2_000_000, 20_000_000);
                 self.history.outage_max = 20_000_000;
                 self.history.ack_lost_permille = rng.below(300);
@@ -228,18 +228,18 @@ impl Config {
                 self.net.partition_every = log_uniform(rng, 2_000_000, 20_000_000);
                 self.net.partition_max = 6_000_000;
             }
-            Profile::Cron => {
+            FaultProfile::Cron => {
                 self.load.weights[2] = 60;
                 self.load.weights[9] = 20;
             }
-            Profile::Clock => {
+            FaultProfile::Clock => {
                 self.clock.skew_ms = log_uniform(rng, 10, 600_000);
                 self.clock.drift_ppm = 500;
                 self.clock.step_every = log_uniform(rng, 2_000_000, 30_000_000);
                 self.clock.step_max = log_uniform(rng, 10_000, 86_400_000_000);
                 self.load.weights[2] = 30;
             }
-            Profile::Calm => self.calm(),
+            FaultProfile::Calm => self.calm(),
         }
     }
 
@@ -266,9 +266,9 @@ impl Config {
 }
 
 /// Most seeds have no membership changes.
-fn members(rng: &mut Rng, profile: Profile) -> MemberFaults {
-    let odds = if profile == Profile::Elections { 2 } else { 5 };
-    if profile == Profile::Calm || !rng.chance(1, odds) {
+fn members(rng: &mut Rng, profile: FaultProfile) -> MemberFaults {
+    let odds = if profile == FaultProfile::Elections { 2 } else { 5 };
+    if profile == FaultProfile::Calm || !rng.chance(1, odds) {
         return MemberFaults::default();
     }
     let change_every = log_uniform(rng, 1_500_000, 12_000_000);
@@ -307,7 +307,7 @@ fn disk(rng: &mut Rng) -> DiskFaults {
         full_per_10k: maybe(rng, 1, 20),
         lossy: rng.chance(1, 2),
         file_bytes_per_second: 0,
-        rot_percent: maybe(rng, 1, 40),
+        bit_flip_percent: maybe(rng, 1, 40),
     }
 }
 
@@ -345,9 +345,9 @@ fn history(rng: &mut Rng) -> HistoryFaults {
     }
 }
 
-fn load(rng: &mut Rng) -> Load {
+fn load(rng: &mut Rng) -> ClientLoad {
     let weights = weights(rng, 40);
-    Load {
+    ClientLoad {
         clients: 1 + rng.below(6) as usize,
         think_micros: log_uniform(rng, 20_000, 2_000_000),
         weights,
@@ -356,7 +356,7 @@ fn load(rng: &mut Rng) -> Load {
     }
 }
 
-/// Draws the weights of [`Load`]. Each is 0 in half of the seeds, except that of plain submits,
+/// Draws the weights of [`ClientLoad`]. Each is 0 in half of the seeds, except that of plain submits,
 /// which is 20 plus up to `more`.
 pub(crate) fn weights(rng: &mut Rng, more: u64) -> [u64; 12] {
     let mut weights = [0; 12];

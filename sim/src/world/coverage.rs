@@ -7,18 +7,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::ask::{MemberWish, Mutation, Request, Seen, StoredTask, Stretch, TaskFilter};
+use dtask_core::api::{
+    ArchivedTask, BackfillRange, ExpectedVersion, MembershipRequest, Mutation, Request, TaskFilter,
+};
+use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
-use dtask_core::member::Member;
-use dtask_core::pass::{Pass, Role};
-use dtask_core::spec::steps::{self, Step, Work};
+use dtask_core::member::NodeInfo;
+use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
-    About, Backoff, Conditions, Day, Debounce, Details, DstFold, DstGap, Event, Handed, Misfire,
-    Needs, NewTask, OnFailure, Overlap, Profile, Rate, Recurrence, Retry, Rule, Schedule,
-    SettingsUpdate, Targets, Trace,
+    Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Misfire, NewTask, NotifyEvent,
+    NotifyTargets, OnFailure, Overlap, Profile, Rate, Recurrence, RecurrenceRule, RetryPolicy,
+    Schedule, ScheduleDetails, SettingsUpdate, TaskMetadata, TraceContext, UpstreamResult,
+    WorkerRequirements,
 };
 use dtask_core::state::view::TaskStatus;
-use dtask_core::state::{Becomes, Command, Missed, NewLimits, RunInput, Wish};
+use dtask_core::state::{Command, LimitsPatch, MissedFires, Patch, RerunKind, RunInput};
 use dtask_core::time::Timestamp;
 
 /// How often each variant occurred, and each field had a non-default value. A name is added with a
@@ -88,7 +91,7 @@ cover! {
         Request::Task { id, stale } => [id, stale],
         Request::Tasks { ids, filter, cursor, limit, stale } => [ids, filter, cursor, limit, stale],
         Request::Upcoming { filter, after, limit, stale } => [filter, after, limit, stale],
-        Request::Attempts { id, whole, stale } => [id, whole, stale],
+        Request::Attempts { id, with_output: whole, stale } => [id, whole, stale],
         Request::Wait { id, run } => [id, run],
         Request::Settings { stale } => [stale],
         Request::Queues { stale } => [stale],
@@ -106,25 +109,25 @@ cover! {
     Mutation {
         Mutation::Cancel { id, run, request, retry } => [id, run, request, retry],
         Mutation::Claim { request, content } => [request, content],
-        Mutation::Trigger { id, wish, beside, payload, recalled, request, retry, past, stored_run }
+        Mutation::Trigger { id, kind: wish, ignore_overlap: beside, payload, upstreams: recalled, request, retry, past, stored_run }
             => [id, wish, beside, payload, recalled, request, retry, past, stored_run],
         Mutation::Delete { id, cancel, past } => [id, cancel, past],
-        Mutation::Update { task, seen } => [task, seen],
+        Mutation::Update { task, expected: seen } => [task, seen],
         Mutation::Pause { id, note } => [id, note],
         Mutation::Resume { id, missed, past } => [id, missed, past],
         Mutation::Backfill { id, range, request, retry } => [id, range, request, retry],
-        Mutation::Valve { queue, pause } => [queue, pause],
+        Mutation::SetQueuePause { queue, pause } => [queue, pause],
         Mutation::SkipAhead,
-        Mutation::Limit { queue, new } => [queue, new],
-        Mutation::Pass { name, pass } => [name, pass],
+        Mutation::SetQueueLimits { queue, new } => [queue, new],
+        Mutation::SetTokenGrant { name, pass } => [name, pass],
         Mutation::UpdateSettings(update) => [update],
     }
-    MemberWish {
+    MembershipRequest {
         // `was` is exempt: only a node that already has an id sets it, and such a node never asks
         // to join here.
-        MemberWish::Join { incarnation, was: _, member } => [incarnation, member],
-        MemberWish::Remove { node } => [node],
-        MemberWish::Seats { count } => [count],
+        MembershipRequest::Join { incarnation, previous_id: _, member } => [incarnation, member],
+        MembershipRequest::Remove { node } => [node],
+        MembershipRequest::Seats { count } => [count],
     }
     TaskFilter {
         TaskFilter {
@@ -135,19 +138,19 @@ cover! {
             failing, unplanned, prefix
         ],
     }
-    Stretch { Stretch { from, to, parallel, dry_run } => [from, to, parallel, dry_run], }
-    Seen { Seen { serial, revision } => [serial, revision], }
+    BackfillRange { BackfillRange { from, to, parallel, dry_run } => [from, to, parallel, dry_run], }
+    ExpectedVersion { ExpectedVersion { serial, revision } => [serial, revision], }
     // `view` is exempt: the cluster writes it, not the workload.
-    StoredTask { StoredTask { view: _, as_of, before_gap } => [as_of, before_gap], }
-    Wish { Wish::Trigger, Wish::RetryLatest, Wish::Retry(run) => [run], }
-    Missed { Missed::Skip, Missed::Run, }
-    NewLimits { NewLimits { concurrency, rate, per_key } => [concurrency, rate, per_key], }
-    Becomes<u32> { Becomes::<u32>::Same, Becomes::<u32>::Lifted, Becomes::<u32>::Is(n) => [n], }
-    Becomes<Rate> { Becomes::Same, Becomes::Lifted, Becomes::Is(rate) => [rate], }
+    ArchivedTask { ArchivedTask { view: _, as_of, before_gap } => [as_of, before_gap], }
+    RerunKind { RerunKind::Trigger, RerunKind::RetryLatest, RerunKind::Retry(run) => [run], }
+    MissedFires { MissedFires::Skip, MissedFires::Run, }
+    LimitsPatch { LimitsPatch { concurrency, rate, per_key } => [concurrency, rate, per_key], }
+    Patch<u32> { Patch::<u32>::Keep, Patch::<u32>::Clear, Patch::<u32>::Set(n) => [n], }
+    Patch<Rate> { Patch::Keep, Patch::Clear, Patch::Set(rate) => [rate], }
     Rate { Rate { starts, period_ms } => [starts, period_ms], }
-    Pass {
-        // `hash` is exempt because it is random, and `made_at` because the leader overwrites it.
-        Pass { hash: _, role, kinds, queues, inside, made_at: _, until }
+    TokenGrant {
+        // `hash` is exempt because it is random, and `created_at` because the leader overwrites it.
+        TokenGrant { hash: _, role, kinds, queues, namespaced: inside, created_at: _, expires_at: until }
             => [role, kinds, queues, inside, until],
     }
     Role { Role::Worker, Role::Read, Role::Submit, Role::Operate, Role::Admin, Role::Metrics, }
@@ -156,18 +159,18 @@ cover! {
             notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing,
         } => [notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing],
     }
-    Targets { Targets { tasks, node } => [tasks, node], }
+    NotifyTargets { NotifyTargets { tasks, node } => [tasks, node], }
 
     NewTask {
-        NewTask { id, name, payload, priority, schedule, profile, recalled, trace }
+        NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: recalled, trace }
             => [id, name, payload, priority, schedule, profile, recalled, trace],
     }
     Profile {
         Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions }
             => [kind, queue, retry, run_timeout_ms, key, debounce, about, conditions],
     }
-    Retry {
-        Retry { max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit }
+    RetryPolicy {
+        RetryPolicy { max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit }
             => [max_retries, backoff, backoff_base_ms, backoff_max_ms, no_retry_exit],
     }
     Backoff { Backoff::Fixed, Backoff::Exponential, }
@@ -175,7 +178,7 @@ cover! {
         Debounce::BufferOne,
         Debounce::BufferLatest { postpone_max_ms } => [postpone_max_ms],
     }
-    About { About { owner, tags } => [owner, tags], }
+    TaskMetadata { TaskMetadata { owner, tags } => [owner, tags], }
     Conditions {
         Conditions {
             queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
@@ -185,26 +188,26 @@ cover! {
             late_after_ms, retain_ms, no_default_notify
         ],
     }
-    Needs {
-        Needs { require, prefer, more_slots, broadcast }
+    WorkerRequirements {
+        WorkerRequirements { require, prefer, extra_slots: more_slots, broadcast }
             => [require, prefer, more_slots, broadcast],
     }
     OnFailure { OnFailure::Skip, OnFailure::Run, OnFailure::Fail, OnFailure::Only, }
-    Event { Event::Failure, Event::Recovered, Event::Late, Event::Missed, Event::Overlap, }
-    Step { Step { name, after, on_failure, work } => [name, after, on_failure, work], }
-    Work {
-        Work { priority, profile, payload, taken_over } => [priority, profile, payload, taken_over],
+    NotifyEvent { NotifyEvent::Failure, NotifyEvent::Recovered, NotifyEvent::Late, NotifyEvent::Missed, NotifyEvent::Overlap, }
+    WorkflowStep { WorkflowStep { name, after, on_failure, work } => [name, after, on_failure, work], }
+    StepTask {
+        StepTask { priority, profile, payload, reused_result: taken_over } => [priority, profile, payload, taken_over],
     }
     // `fate` is exempt: it is read from history, not drawn.
-    Handed { Handed { fate: _, execution, output } => [execution, output], }
+    UpstreamResult { UpstreamResult { outcome: _, execution, output } => [execution, output], }
     Schedule { Schedule::Now, Schedule::At(at) => [at], Schedule::Recurring(rule) => [rule], }
     Recurrence {
         Recurrence { rule, misfire, catch_up_ms, overlap, details }
             => [rule, misfire, catch_up_ms, overlap, details],
     }
-    Rule {
-        Rule::Every { period_ms, start } => [period_ms, start],
-        Rule::Cron { expr, zone, gap, fold } => [expr, zone, gap, fold],
+    RecurrenceRule {
+        RecurrenceRule::Every { period_ms, start } => [period_ms, start],
+        RecurrenceRule::Cron { expr, zone, gap, fold } => [expr, zone, gap, fold],
     }
     DstGap { DstGap::Auto, DstGap::Skip, DstGap::Next, }
     DstFold { DstFold::Auto, DstFold::First, DstFold::Second, DstFold::Both, }
@@ -213,24 +216,24 @@ cover! {
         Overlap::Allow, Overlap::Skip, Overlap::BufferOne, Overlap::BufferLatest,
         Overlap::BufferAll, Overlap::CancelRunning, Overlap::TerminateRunning,
     }
-    Details {
-        Details {
+    ScheduleDetails {
+        ScheduleDetails {
             starts_at, ends_at, except, max_runs, pause_after_failures, jitter_ms, from_finish,
         } => [starts_at, ends_at, except, max_runs, pause_after_failures, jitter_ms, from_finish],
     }
-    Day { Day { year, month, day } => [year, month, day], }
+    ExcludedDate { ExcludedDate { year, month, day } => [year, month, day], }
 
     // The leader derives the fields of commands, so only the variants are counted.
     Command<'_> {
         Command::Create(_), Command::Open(_), Command::Close(_), Command::Fire(_),
         Command::Backfill(_), Command::Cancel { .. }, Command::Claim { .. },
         Command::TimeOut { .. },
-        Command::Trigger { .. }, Command::Again { .. }, Command::DeletePast { .. },
+        Command::Trigger { .. }, Command::Rerun { .. }, Command::DeleteArchived { .. },
         Command::Revive { .. }, Command::Update(_), Command::Pause { .. }, Command::Resume { .. },
-        Command::Valve { .. }, Command::SkipAhead, Command::Limit { .. }, Command::Delete { .. },
+        Command::SetQueuePause { .. }, Command::SkipAhead, Command::Limit { .. }, Command::Delete { .. },
         Command::RegisterInstance { .. }, Command::RetireInstance { .. },
         Command::HistoryStored { .. }, Command::HistoryDropped { .. }, Command::SetAddresses { .. },
-        Command::Pass { .. }, Command::Settings(_), Command::Fault { .. }, Command::By(_),
+        Command::SetGrant { .. }, Command::Settings(_), Command::Fault { .. }, Command::OnBehalfOf(_),
         Command::RaiseLevel(_), Command::Begin { .. }, Command::Save { .. },
     } - {
         Command::Reschedule(_) => "a reschedule, which needs nodes with different time zone tables",
@@ -250,9 +253,9 @@ macro_rules! cover_leaves {
 }
 
 cover_leaves! {
-    bool, u8, u16, u32, u64, i32, Timestamp, Token, Serial, RunNumber, NodeId, Incarnation, Trace,
+    bool, u8, u16, u32, u64, i32, Timestamp, Token, Serial, RunNumber, NodeId, Incarnation, TraceContext,
     Box<str>, std::sync::Arc<str> => |value| *value != Self::default();
-    TaskStatus, Member, RunInput => |_| true;
+    TaskStatus, NodeInfo, RunInput => |_| true;
 }
 
 /// A payload may be the step table of a workflow.

@@ -8,26 +8,26 @@ use dtask_core::rng::Rng;
 use dtask_core::state::outbox::HistoryBatch;
 
 use super::World;
-use super::backup::HEIR;
-use super::config::{Profile, around, log_uniform};
-use super::event::{Event, Life};
+use super::backup::RESTORED_CLUSTER;
+use super::config::{FaultProfile, around, log_uniform};
+use super::event::{ProcessRef, SimEvent};
 use super::faults::HistoryFaults;
 use super::history::Aborted;
 use super::trace::Probe;
-use crate::check::gaps::s18_a_gap_is_what_was_lost;
-use crate::check::history::{s18_a_run_is_one_occasion, s18_rows_are_committed};
+use crate::check::gaps::s18_batch_gap_was_lost;
+use crate::check::history::{s18_rows_are_committed, s18_run_number_is_unique};
 
 /// The wait before a host tries to connect again.
 const RETRY_MICROS: u64 = 500_000;
 /// The error that a host reports for an unavailable database.
-const AWAY: &str = "the database is unavailable";
+const UNAVAILABLE: &str = "the database is unavailable";
 
 impl HistoryFaults {
     /// Draws restores, replacements and a backlog limit that is small enough to be reached.
-    pub(super) fn bounds(&mut self, rng: &mut Rng, profile: Profile) {
+    pub(super) fn draw_limits(&mut self, rng: &mut Rng, profile: FaultProfile) {
         let odds = match profile {
-            Profile::Calm => return,
-            Profile::History => 2,
+            FaultProfile::Calm => return,
+            FaultProfile::History => 2,
             _ => 8,
         };
         if rng.chance(1, odds) {
@@ -39,7 +39,7 @@ impl HistoryFaults {
             self.outage_max = 60_000_000;
             // Longer than L3's time limit.
             if rng.chance(1, 4) {
-                self.stays_away = log_uniform(rng, 420_000_000, 600_000_000);
+                self.outage_after_heal = log_uniform(rng, 420_000_000, 600_000_000);
             }
         }
         if rng.chance(1, odds) {
@@ -48,7 +48,7 @@ impl HistoryFaults {
     }
 
     /// The limit of the history backlog, in bytes (P9.5).
-    pub const fn outbox_bound(&self) -> u64 {
+    pub const fn backlog_limit(&self) -> u64 {
         match self.outbox_bytes_max {
             0 => OUTBOX_BYTES_MAX,
             bytes => bytes,
@@ -64,10 +64,10 @@ impl World {
     pub(super) fn history_reopen(&mut self, who: usize, wait: u64) {
         let host = &self.nodes[who];
         let Some(cluster) = host.history.wanted else { return };
-        let life = Life { who, life: host.life };
+        let life = ProcessRef { who, incarnation: host.incarnation };
         let generation = host.history.generation;
         let at = self.at + wait + around(&mut self.rng.history, 2_000) + self.history_slow();
-        self.agenda.push(at, Event::HistoryOpen(life, generation, cluster));
+        self.agenda.push(at, SimEvent::HistoryOpen(life, generation, cluster));
     }
 
     /// Completes a try to connect.
@@ -78,7 +78,7 @@ impl World {
         if self.history.down_until > self.at {
             self.probes.hit(Probe::HistoryDown);
             self.note(who as u32 + 1, "database unavailable", [0, 0, 0]);
-            self.node_feed(who, Input::HistoryFailed { why: AWAY.into() });
+            self.node_feed(who, Input::HistoryFailed { why: UNAVAILABLE.into() });
             self.history_reopen(who, RETRY_MICROS);
             return;
         }
@@ -91,8 +91,8 @@ impl World {
                 self.node_feed(who, Input::HistoryReady { epoch, through });
                 self.steer_after_fault(Some(who));
             }
-            Err(_) if let Some((HEIR, epoch)) = self.history.claim() => {
-                self.node_feed(who, Input::HistoryForeign { owner: HEIR, epoch });
+            Err(_) if let Some((RESTORED_CLUSTER, epoch)) = self.history.claim() => {
+                self.node_feed(who, Input::HistoryForeign { owner: RESTORED_CLUSTER, epoch });
                 self.history_reopen(who, RETRY_MICROS);
             }
             Err(_) => self.fail("S18", format!("node {} opens a foreign database", who + 1)),
@@ -105,11 +105,11 @@ impl World {
         if host.history.wanted.is_none() {
             return;
         }
-        let life = Life { who, life: host.life };
+        let life = ProcessRef { who, incarnation: host.incarnation };
         let generation = host.history.generation;
         let commit = around(&mut self.rng.history, self.config.history.commit_micros);
         let at = self.at + 1 + commit + self.history_slow();
-        self.agenda.push(at, Event::HistoryStore(life, generation, batch));
+        self.agenda.push(at, SimEvent::HistoryStore(life, generation, batch));
     }
 
     /// Draws the extra delay of an occasionally slow database or network.
@@ -127,13 +127,18 @@ impl World {
                 continue;
             }
             self.nodes[who].history.generation += 1;
-            self.node_feed(who, Input::HistoryFailed { why: AWAY.into() });
+            self.node_feed(who, Input::HistoryFailed { why: UNAVAILABLE.into() });
             self.history_reopen(who, RETRY_MICROS);
         }
     }
 
     /// Executes a transaction, even if its sender has died or was deposed.
-    pub(super) fn history_commits(&mut self, life: Life, generation: u32, batch: &HistoryBatch) {
+    pub(super) fn history_commits(
+        &mut self,
+        life: ProcessRef,
+        generation: u32,
+        batch: &HistoryBatch,
+    ) {
         let faults = &self.config.history;
         let fails = self.history.down_until > self.at
             || self.rng.history.chance(faults.fail_permille, 1_000);
@@ -142,17 +147,16 @@ impl World {
         let numbers = [batch.after, batch.through, u64::from(fails)];
         self.note(life.who as u32 + 1, "transaction", numbers);
         if fails {
-            self.agenda.push(at, Event::HistoryDone(life, generation, Err(())));
+            self.agenda.push(at, SimEvent::HistoryDone(life, generation, Err(())));
             return;
         }
-        let occasions = s18_a_run_is_one_occasion(&self.history, batch);
+        let occasions = s18_run_number_is_unique(&self.history, batch);
         let result = self.history.store(batch);
         if result.is_ok() {
             let (departed, undone) = (self.chain.departed(), self.history.undone());
-            let verdict =
-                s18_rows_are_committed(&self.chain, batch).and(occasions).and_then(|()| {
-                    s18_a_gap_is_what_was_lost(departed, undone, self.chain.state(), batch)
-                });
+            let verdict = s18_rows_are_committed(&self.chain, batch)
+                .and(occasions)
+                .and_then(|()| s18_batch_gap_was_lost(departed, undone, self.chain.state(), batch));
             if let Err(violation) = verdict {
                 self.violate(violation);
                 return;
@@ -179,7 +183,7 @@ impl World {
             }
             Err(Aborted::Foreign) => Err(()),
         };
-        self.agenda.push(at, Event::HistoryDone(life, generation, result));
+        self.agenda.push(at, SimEvent::HistoryDone(life, generation, result));
     }
 
     /// Backs the database up, or restores the latest backup. Transactions in flight run against the
@@ -222,7 +226,7 @@ impl World {
                 self.node_feed(who, Input::HistoryStored { epoch, through });
             }
             Err(()) => {
-                self.node_feed(who, Input::HistoryFailed { why: AWAY.into() });
+                self.node_feed(who, Input::HistoryFailed { why: UNAVAILABLE.into() });
                 self.history_reopen(who, RETRY_MICROS);
             }
         }

@@ -144,7 +144,7 @@ impl Disk {
     }
 
     /// Flips a bit in both images. Returns `false` if there is no durable byte at that offset.
-    pub fn rot(&mut self, name: &str, place: u64, bit: u32) -> bool {
+    pub fn flip_bit(&mut self, name: &str, place: u64, bit: u32) -> bool {
         let Some(&inode) = self.live.get(name) else { return false };
         let Inode { live, durable, .. } = &mut self.inodes[inode];
         let (Some(seen), Some(kept)) =

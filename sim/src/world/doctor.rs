@@ -3,24 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_core::ask::{Ailment, ClusterView, NodeSigns, NodeView, Signs, is_history_late};
+use dtask_core::api::{ClusterHealth, ClusterView, Finding, NodeHealth, NodeView, is_history_late};
 use dtask_core::id::NodeId;
 
 use super::World;
-use super::odd::Kind;
+use super::degraded::DegradationKind;
 use super::trace::Probe;
-use crate::check::members::Part;
+use crate::check::members::MemberRole;
 use crate::check::{Verdict, hold};
 
 /// How long the doctor may take to report a fault, or to stop reporting one.
-const NAMED_MICROS: u64 = 14_000_000;
+const REPORT_MICROS: u64 = 14_000_000;
 
 /// How long duplicates of a dead node's messages can still arrive.
 const ECHO_MICROS: u64 = 20_000_000;
 
 /// A fault that the doctor can report, with the index of the affected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Ill {
+enum Diagnosis {
     NoLeader,
     Silent(usize),
     Diverged(usize),
@@ -34,33 +34,33 @@ enum Ill {
 
 /// When each fault was present.
 #[derive(Debug, Default)]
-pub(super) struct Chart {
+pub(super) struct FaultTimeline {
     /// Since when each fault has certainly been present.
-    since: BTreeMap<Ill, u64>,
+    since: BTreeMap<Diagnosis, u64>,
     /// When the doctor last had a reason to report each fault.
-    last: BTreeMap<Ill, u64>,
+    last: BTreeMap<Diagnosis, u64>,
 }
 
 impl World {
-    pub(super) fn l11_the_doctor_is_right(&mut self) -> Verdict {
-        let (certain, arguable) = self.ills();
+    pub(super) fn l11_doctor_reports_faults(&mut self) -> Verdict {
+        let (certain, arguable) = self.expected_findings();
         let Some(named) = self.diagnose() else { return Ok(()) };
         let led = self.nodes.iter().filter_map(|node| node.leads_since).max();
-        let (at, chart) = (self.at, &mut self.chart);
+        let (at, chart) = (self.at, &mut self.fault_timeline);
         chart.since.retain(|ill, _| certain.contains(ill));
         chart.last.extend(certain.iter().chain(&arguable).map(|ill| (*ill, at)));
         for ill in certain {
             let mut since = *chart.since.entry(ill).or_insert(at);
             // Each new leader must detect these again.
-            if matches!(ill, Ill::Silent(_) | Ill::NoSpare | Ill::History) {
+            if matches!(ill, Diagnosis::Silent(_) | Diagnosis::NoSpare | Diagnosis::History) {
                 since = since.max(led.unwrap_or(at));
             }
-            if matches!(ill, Ill::Silent(_) | Ill::NoSpare)
+            if matches!(ill, Diagnosis::Silent(_) | Diagnosis::NoSpare)
                 && self.config.net.duplicate_permille > 0
             {
                 since += ECHO_MICROS;
             }
-            if at > since + NAMED_MICROS && (led.is_some() || ill == Ill::NoLeader) {
+            if at > since + REPORT_MICROS && (led.is_some() || ill == Diagnosis::NoLeader) {
                 hold!(
                     "L11",
                     named.contains(&ill),
@@ -73,7 +73,7 @@ impl World {
             let last = chart.last.get(&ill).copied().unwrap_or(self.healed_at);
             hold!(
                 "L11",
-                at - last <= NAMED_MICROS,
+                at - last <= REPORT_MICROS,
                 "the doctor reports {ill:?}, which ended at {last} us"
             );
         }
@@ -81,90 +81,100 @@ impl World {
     }
 
     /// Returns the faults that must be reported in time, and those that may be reported.
-    fn ills(&self) -> (Vec<Ill>, Vec<Ill>) {
+    fn expected_findings(&self) -> (Vec<Diagnosis>, Vec<Diagnosis>) {
         let (table, state) = (self.chain.members().now(), self.chain.state());
         let is_up = |who: &usize| self.nodes.get(*who).is_some_and(|node| node.is_up());
-        let members = || table.all(Part::Votes).chain(table.all(Part::Learns));
-        let mut certain: Vec<Ill> = members().filter(|who| !is_up(who)).map(Ill::Silent).collect();
+        let members = || table.all(MemberRole::Voter).chain(table.all(MemberRole::Learner));
+        let mut certain: Vec<Diagnosis> =
+            members().filter(|who| !is_up(who)).map(Diagnosis::Silent).collect();
         let mut arguable = Vec::new();
-        let (voters, living) =
-            (table.all(Part::Votes).count(), table.all(Part::Votes).filter(is_up).count());
-        certain.extend((living <= voters / 2 + 1 && members().count() > 1).then_some(Ill::NoSpare));
-        certain.extend((living <= voters / 2).then_some(Ill::NoLeader));
-        arguable
-            .extend([Ill::NoLeader, Ill::History].into_iter().filter(|_| self.leading().is_none()));
-        certain.extend(state.pause_of("").map(|_| Ill::Paused));
-        let is_away = self.history.down_until > self.at || self.has_heir();
-        certain.extend((is_away && state.changes() > state.stored()).then_some(Ill::History));
-        arguable.extend((is_away || self.is_full_of_history()).then_some(Ill::History));
-        let Some((odd, (who, _))) = self.odd.and_then(|odd| Some((odd, odd.struck?))) else {
+        let (voters, living) = (
+            table.all(MemberRole::Voter).count(),
+            table.all(MemberRole::Voter).filter(is_up).count(),
+        );
+        certain.extend(
+            (living <= voters / 2 + 1 && members().count() > 1).then_some(Diagnosis::NoSpare),
+        );
+        certain.extend((living <= voters / 2).then_some(Diagnosis::NoLeader));
+        arguable.extend(
+            [Diagnosis::NoLeader, Diagnosis::History]
+                .into_iter()
+                .filter(|_| self.leader().is_none()),
+        );
+        certain.extend(state.pause_of("").map(|_| Diagnosis::Paused));
+        let is_away = self.history.down_until > self.at || self.is_superseded();
+        certain.extend((is_away && state.changes() > state.stored()).then_some(Diagnosis::History));
+        arguable.extend((is_away || self.is_history_backlog_full()).then_some(Diagnosis::History));
+        let Some((odd, (who, _))) = self.degradation.and_then(|odd| Some((odd, odd.injected?)))
+        else {
             return (certain, arguable);
         };
         // The faulty node may fall behind.
-        arguable.extend((odd.kind != Kind::Clock).then_some(Ill::NoSpare));
+        arguable.extend((odd.kind != DegradationKind::Clock).then_some(Diagnosis::NoSpare));
         match odd.kind {
             // A dead node cannot be asked for its clock or its disk.
-            Kind::Clock | Kind::Disk if !is_up(&who) => {}
-            Kind::Clock => certain.push(Ill::Clock(who)),
-            Kind::Disk => certain.push(Ill::Disk),
-            Kind::State | Kind::Split => {
-                certain.extend(odd.told.map(|(who, _)| Ill::Diverged(who)));
-                certain.extend(odd.opened.filter(|_| !odd.restored).map(|_| Ill::Diverged(who)));
-                let may = |it: &usize| *it == who || odd.kind == Kind::Split;
-                arguable.extend(members().filter(may).map(Ill::Diverged));
+            DegradationKind::Clock | DegradationKind::Disk if !is_up(&who) => {}
+            DegradationKind::Clock => certain.push(Diagnosis::Clock(who)),
+            DegradationKind::Disk => certain.push(Diagnosis::Disk),
+            DegradationKind::State | DegradationKind::Split => {
+                certain.extend(odd.reported.map(|(who, _)| Diagnosis::Diverged(who)));
+                certain
+                    .extend(odd.opened.filter(|_| !odd.restored).map(|_| Diagnosis::Diverged(who)));
+                let may = |it: &usize| *it == who || odd.kind == DegradationKind::Split;
+                arguable.extend(members().filter(may).map(Diagnosis::Diverged));
             }
         }
         (certain, arguable)
     }
 
     /// Runs the doctor as the CLI does: it asks the leader, and each live node about itself.
-    fn diagnose(&self) -> Option<BTreeSet<Ill>> {
+    fn diagnose(&self) -> Option<BTreeSet<Diagnosis>> {
         let place = |id: NodeId| id.0 as usize - 1;
         let ask = |who: usize| -> Option<ClusterView> {
             Some(self.nodes.get(who)?.driver.as_ref()?.machine().cluster_view())
         };
-        let members = (0..self.nodes.len()).filter(|who| !self.is_gone(*who));
-        let view = self.leading().into_iter().chain(members).find_map(ask)?;
+        let members = (0..self.nodes.len()).filter(|who| !self.is_removed(*who));
+        let view = self.leader().into_iter().chain(members).find_map(ask)?;
         let living = view.nodes.iter().filter(|node| node.alive == Some(true));
         let own: Vec<ClusterView> = living.filter_map(|node| ask(place(node.id))).collect();
         let admits = |id: NodeId| {
             let its = own.iter().filter(|view| view.node == id);
             its.flat_map(|view| &view.nodes).any(|node| node.id == id && node.diverged)
         };
-        let node = |&NodeView { id, alive, diverged, clock_offset_ms, .. }: &NodeView| NodeSigns {
+        let node = |&NodeView { id, alive, diverged, clock_offset_ms, .. }: &NodeView| NodeHealth {
             id,
             alive,
             diverged: diverged || admits(id),
             clock_offset_ms,
         };
-        let signs = Signs {
-            led: view.leader.is_some(),
+        let signs = ClusterHealth {
+            has_leader: view.leader.is_some(),
             nodes: view.nodes.iter().map(node).collect(),
-            unknown_calendars: view.unknown_calendars,
+            unknown_time_zones: view.unknown_time_zones,
             history_late: is_history_late(view.history_age_ms, view.history_full),
             paused: view.paused.is_some(),
             troubles: own.iter().filter_map(ClusterView::trouble).collect(),
-            spare: view.spare(),
+            fault_tolerance: view.fault_tolerance(),
         };
         let ill = |ailment| match ailment {
-            Ailment::NoLeader => Ill::NoLeader,
-            Ailment::Silent(id) => Ill::Silent(place(id)),
-            Ailment::Diverged(id) => Ill::Diverged(place(id)),
-            Ailment::Clock(id, _) => Ill::Clock(place(id)),
-            Ailment::UnknownCalendars(_) => Ill::Calendars,
-            Ailment::HistoryLate => Ill::History,
-            Ailment::Paused => Ill::Paused,
-            Ailment::Told(_) => Ill::Disk,
-            Ailment::NoSpare => Ill::NoSpare,
+            Finding::NoLeader => Diagnosis::NoLeader,
+            Finding::Unreachable(id) => Diagnosis::Silent(place(id)),
+            Finding::Diverged(id) => Diagnosis::Diverged(place(id)),
+            Finding::ClockOffset(id, _) => Diagnosis::Clock(place(id)),
+            Finding::UnknownTimeZones(_) => Diagnosis::Calendars,
+            Finding::HistoryLate => Diagnosis::History,
+            Finding::Paused => Diagnosis::Paused,
+            Finding::Reported(_) => Diagnosis::Disk,
+            Finding::NoFaultTolerance => Diagnosis::NoSpare,
         };
-        Some(signs.ailments().into_iter().map(ill).collect())
+        Some(signs.findings().into_iter().map(ill).collect())
     }
 
     /// Runs the cluster until the current faults must have been reported.
-    pub(super) fn doctor_watches(&mut self) -> Verdict {
-        self.l11_the_doctor_is_right()?;
-        let until = self.at + NAMED_MICROS;
+    pub(super) fn wait_for_doctor(&mut self) -> Verdict {
+        self.l11_doctor_reports_faults()?;
+        let until = self.at + REPORT_MICROS;
         self.run_until(|world| world.at > until);
-        self.l11_the_doctor_is_right()
+        self.l11_doctor_reports_faults()
     }
 }

@@ -3,34 +3,34 @@
 //! upstream tasks and of a workflow's steps.
 
 use bytes::Bytes;
-use dtask_core::ask::{Mutation, Rejection, Reply, Request, StoredTask};
+use dtask_core::api::{ArchivedTask, Mutation, Rejection, Reply, Request};
 use dtask_core::id::{RunNumber, Ticket};
-use dtask_core::spec::{Fate, Handed, Profile, Recalled, steps};
+use dtask_core::spec::{ArchivedUpstreams, Profile, UpstreamOutcome, UpstreamResult, steps};
 use dtask_core::state::view::TaskView;
-use dtask_core::state::{RunInput, Wish};
+use dtask_core::state::{RerunKind, RunInput};
 
 use super::World;
 use super::config::around;
-use super::event::Event;
-use super::script::result_of;
+use super::event::SimEvent;
+use super::handlers::result_of;
 use super::trace::Probe;
 
 /// How often history is read for one request. Other commands can overtake each read.
-const LOOKS_MAX: u32 = 3;
+const READS_MAX: u32 = 3;
 /// The duration of a read. A slow one lets other commands come in between.
-const LOOK_MICROS: u64 = 3_000;
-const SLOW_LOOK_MICROS: u64 = 4_000_000;
+const READ_MICROS: u64 = 3_000;
+const SLOW_READ_MICROS: u64 = 4_000_000;
 
 impl World {
     /// Handles a reply that the task is not in memory. Returns the reply for the client, or `None`
     /// if the request is repeated with the task's row.
-    pub(super) fn edge_looks(
+    pub(super) fn retry_with_history(
         &mut self,
         node: usize,
         ticket: Ticket,
         (stored, ended): (u64, u64),
     ) -> Option<Reply> {
-        let Some(call) = self.calls.get_mut(ticket) else { return Some(away()) };
+        let Some(call) = self.calls.get_mut(ticket) else { return Some(history_unavailable()) };
         let mut request = call.request.clone();
         let Request::Mutate(
             Mutation::Trigger { id, past, .. }
@@ -42,11 +42,11 @@ impl World {
         };
         // P8.6: a database that is unavailable or behind proves nothing.
         let behind = self.history.down_until > self.at || self.history.through() < stored;
-        if behind || call.looks == LOOKS_MAX {
+        if behind || call.history_reads == READS_MAX {
             self.probes.hit(Probe::EdgeHistoryAway);
-            return Some(away());
+            return Some(history_unavailable());
         }
-        call.looks += 1;
+        call.history_reads += 1;
         let forwarded = call.via.is_some();
         let Some(row) = self.history.task(id).filter(|row| !row.deleted) else {
             return Some(Reply::Rejected(Rejection::NotFound { id: id.clone() }));
@@ -54,42 +54,43 @@ impl World {
         let before_gap = self.history.gaps().any(|gap| gap.to > row.number);
         // If there is a gap, the task's end may be lost permanently.
         if !row.view.status.is_terminal() && !before_gap {
-            return Some(away());
+            return Some(history_unavailable());
         }
-        *past = Some(Box::new(StoredTask { view: row.view.clone(), as_of: ended, before_gap }));
+        *past = Some(Box::new(ArchivedTask { view: row.view.clone(), as_of: ended, before_gap }));
         let slow = self.rng.history.chance(1, 6);
-        let time = if slow { SLOW_LOOK_MICROS } else { LOOK_MICROS };
+        let time = if slow { SLOW_READ_MICROS } else { READ_MICROS };
         let at = self.at + 1 + around(&mut self.rng.history, time);
         self.probes.hit(Probe::EdgeReadHistory);
         self.note(node as u32 + 1, "API reads history", [ticket.0, stored, ended]);
-        self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), forwarded));
+        self.agenda.push(at, SimEvent::Request(node, ticket, Box::new(request), forwarded));
         None
     }
 
     /// Handles a retry of a run that the leader does not know. Returns whether the request was
     /// repeated with the run's row from history.
-    pub(super) fn edge_looks_for_run(&mut self, node: usize, ticket: Ticket) -> bool {
+    pub(super) fn retry_with_stored_run(&mut self, node: usize, ticket: Ticket) -> bool {
         let Some(call) = self.calls.get_mut(ticket) else { return false };
         let mut request = call.request.clone();
-        let Request::Mutate(Mutation::Trigger { id, wish, stored_run, .. }) = &mut request else {
+        let Request::Mutate(Mutation::Trigger { id, kind, stored_run, .. }) = &mut request else {
             return false;
         };
         let Some(task) = self.history.task(id).map(|row| &row.view) else { return false };
-        let run = match *wish {
-            Wish::Retry(run) => run,
-            Wish::RetryLatest | Wish::Trigger => RunNumber(task.runs_count),
+        let run = match *kind {
+            RerunKind::Retry(run) => run,
+            RerunKind::RetryLatest | RerunKind::Trigger => RunNumber(task.runs_count),
         };
         let row = self.history.run((id, task.serial, run));
         let found =
             row.map(|row| Box::new(RunInput::of(task.serial, &row.view, row.payload.clone())));
-        if found == *stored_run || call.looks == LOOKS_MAX {
+        if found == *stored_run || call.history_reads == READS_MAX {
             return false;
         }
         *stored_run = found;
-        call.looks += 1;
+        call.history_reads += 1;
         call.request = request.clone();
-        let at = self.at + 1 + around(&mut self.rng.history, LOOK_MICROS);
-        self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), call.via.is_some()));
+        let at = self.at + 1 + around(&mut self.rng.history, READ_MICROS);
+        self.agenda
+            .push(at, SimEvent::Request(node, ticket, Box::new(request), call.via.is_some()));
         true
     }
 
@@ -97,10 +98,12 @@ impl World {
     pub(super) fn recall_upstreams(&self, request: &mut Request, tries: u32) {
         match request {
             Request::Submit(tasks) | Request::Resubmit(tasks) if tries > 0 => {
-                tasks.iter_mut().for_each(|task| task.recalled = self.upstreams(&task.profile));
+                tasks
+                    .iter_mut()
+                    .for_each(|task| task.archived_upstreams = self.upstreams(&task.profile));
             }
-            Request::Mutate(Mutation::Trigger { id, recalled, .. }) => {
-                *recalled =
+            Request::Mutate(Mutation::Trigger { id, upstreams, .. }) => {
+                *upstreams =
                     self.lookup(id).map_or(Vec::new(), |task| self.upstreams(&task.profile));
             }
             _ => {}
@@ -114,25 +117,25 @@ impl World {
         let mut table = steps::read(&workflow.payload).ok()?;
         let success = |name: &str| {
             let outcome = self.outcome_of(&steps::id_of(&workflow.id, token, name));
-            outcome.filter(|outcome| outcome.fate == Fate::Succeeded)
+            outcome.filter(|outcome| outcome.outcome == UpstreamOutcome::Succeeded)
         };
-        let taken = steps::to_take_over(&table, |name| success(name).is_some());
+        let taken = steps::reusable_steps(&table, |name| success(name).is_some());
         if taken.is_empty() || taken.len() == table.len() {
             return None;
         }
         for step in table.iter_mut().filter(|step| taken.contains(&step.name)) {
-            (step.work.taken_over, step.work.payload) = (success(&step.name), Bytes::new());
+            (step.work.reused_result, step.work.payload) = (success(&step.name), Bytes::new());
         }
         steps::table(&table).ok()
     }
 
-    fn upstreams(&self, task: &Profile) -> Recalled {
+    fn upstreams(&self, task: &Profile) -> ArchivedUpstreams {
         let ids = task.conditions().after.iter();
         ids.filter_map(|id| Some((id.clone(), self.outcome_of(id)?))).collect()
     }
 
     /// How a task finished. A database that is behind or has gaps may hold an outdated row.
-    fn outcome_of(&self, id: &str) -> Option<Handed> {
+    fn outcome_of(&self, id: &str) -> Option<UpstreamResult> {
         let state = self.chain.state();
         let is_exact =
             self.history.through() >= state.stored() && self.history.gaps().next().is_none();
@@ -142,10 +145,10 @@ impl World {
         let token = run.and_then(|run| run.token);
         // The result of a workflow is its graph, which the simulator does not reproduce.
         let result = token.filter(|_| !task.profile.has_steps()).map(result_of);
-        Some(Handed::new(fate, token, result.as_deref()))
+        Some(UpstreamResult::new(fate, token, result.as_deref()))
     }
 }
 
-fn away() -> Reply {
+fn history_unavailable() -> Reply {
     Reply::Rejected(Rejection::Unavailable { reason: "history is unavailable".into() })
 }

@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::consensus::Envelope;
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::{ClusterId, NodeId, SessionId, Ticket, Token};
@@ -11,95 +11,95 @@ use dtask_core::node::Input;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::worker::{ConnectionId, Input as WorkerInput};
 
-use super::call::Call;
-use super::changes::Change;
+use super::call::ClientCall;
+use super::changes::ChangeKind;
 use super::steering::FollowUp;
 use crate::check::effects::RunKey;
 
 /// One incarnation of a node or worker process. Its events are dropped once it has died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Life {
+pub struct ProcessRef {
     /// The index of the node or worker.
     pub who: usize,
     /// How often that process has been started.
-    pub life: u32,
+    pub incarnation: u32,
 }
 
 /// Something that happens at one instant of true time.
 #[derive(Clone, Debug)]
-pub enum Event {
+pub enum SimEvent {
     /// A node's event-loop iteration ends.
-    NodeTurn(Life),
+    NodeTurn(ProcessRef),
     /// A node's timer fires.
-    NodeWake(Life),
-    NodeResume(Life),
+    NodeWake(ProcessRef),
+    NodeResume(ProcessRef),
     /// A node's log thread has synced a batch.
-    LogSynced(Life),
+    LogSynced(ProcessRef),
     /// A node's log thread may have been idle since its log ended at this offset.
-    LogIdle(Life, u64),
+    LogIdle(ProcessRef, u64),
     /// A node's snapshot thread has finished a job.
-    SnapshotJob(Life),
+    SnapshotJob(ProcessRef),
     /// A peer's message arrives at this node.
     Peer(usize, Box<Envelope>),
     /// A node learns that a peer is unreachable.
-    Unreachable(Life, NodeId),
+    Unreachable(ProcessRef, NodeId),
     /// The next chunk of this snapshot transfer is sent.
-    Transfer(Life, u64),
+    Transfer(ProcessRef, u64),
     /// A request arrives at this node. The flag tells whether it was forwarded.
-    Ask(usize, Ticket, Box<Request>, bool),
+    Request(usize, Ticket, Box<Request>, bool),
     /// A reply arrives at its client.
-    Answer(Ticket, Box<Reply>),
+    Reply(Ticket, Box<Reply>),
     /// The reader of an attempt's output checks its stream.
-    ReaderLooks(Token),
+    ReaderPoll(Token),
     /// An input from a client's stream arrives at a node.
-    CallerSays(Life, Box<Input>),
+    StreamInput(ProcessRef, Box<Input>),
     /// A chunk of output arrives at its reader.
-    Piece(Ticket, Box<Reply>),
+    OutputChunk(Ticket, Box<Reply>),
     CallTimeout(Ticket),
     /// This client sends its next request.
     ClientStep(usize),
-    Change(Change),
+    Change(ChangeKind),
     /// A client sends a request that is aimed at a recent event.
     FollowUp(FollowUp),
     /// A client sends a scheduled request or retry.
-    Again(Box<Call>),
+    Retry(Box<ClientCall>),
     /// The operator retries a membership change.
-    MembersAgain,
+    MembershipRetry,
     /// A worker's frame arrives at a node.
-    ToNode(Life, SessionId, Box<WorkerFrame>),
+    ToNode(ProcessRef, SessionId, Box<WorkerFrame>),
     /// A node notices that a worker's connection is backlogged, or no longer is.
-    SessionBehind(Life, SessionId, bool),
+    SessionBehind(ProcessRef, SessionId, bool),
     /// A node notices that a worker's connection ended.
-    SessionGone(Life, SessionId),
+    SessionGone(ProcessRef, SessionId),
     /// A worker's connection request arrives at this node.
-    Connect(Life, ConnectionId, usize),
+    Connect(ProcessRef, ConnectionId, usize),
     /// A worker's connection is established.
-    Connected(Life, ConnectionId),
+    Connected(ProcessRef, ConnectionId),
     /// A worker notices that its connection ended.
-    Disconnected(Life, ConnectionId),
+    Disconnected(ProcessRef, ConnectionId),
     /// A node's frame arrives at a worker.
-    ToWorker(Life, ConnectionId, Box<LeaderFrame>),
+    ToWorker(ProcessRef, ConnectionId, Box<LeaderFrame>),
     /// A worker's event-loop iteration ends.
-    WorkerTurn(Life),
+    WorkerTurn(ProcessRef),
     /// A worker's timer fires.
-    WorkerWake(Life),
-    WorkerResume(Life),
+    WorkerWake(ProcessRef),
+    WorkerResume(ProcessRef),
     /// A handler reaches its next stage.
-    HandlerDue(Life, Token, u32),
+    HandlerDue(ProcessRef, Token, u32),
     /// A worker receives what a handler reported while the worker was frozen.
-    HandlerSaid(Life, Box<WorkerInput>),
+    HandlerInput(ProcessRef, Box<WorkerInput>),
     /// A worker's watchdog checks its deadline.
-    Watchdog(Life),
+    Watchdog(ProcessRef),
     /// A dead worker's watchdog kills these handlers. The flag tells whether it then reports the
     /// death.
-    Orphans(Life, Vec<(RunKey, Token)>, bool),
+    Orphans(ProcessRef, Vec<(RunKey, Token)>, bool),
     /// A try to connect to the history database completes.
-    HistoryOpen(Life, u32, ClusterId),
+    HistoryOpen(ProcessRef, u32, ClusterId),
     /// A transaction reaches the history database.
-    HistoryStore(Life, u32, Box<HistoryBatch>),
+    HistoryStore(ProcessRef, u32, Box<HistoryBatch>),
     /// A transaction's outcome arrives: the epoch and the last stored change, or a failure.
-    HistoryDone(Life, u32, Result<(u64, u64), ()>),
-    Fault(Fault),
+    HistoryDone(ProcessRef, u32, Result<(u64, u64), ()>),
+    Fault(OperatorAction),
     /// The overload phase sends its next submit.
     Flood,
     /// The periodic checks run.
@@ -108,7 +108,7 @@ pub enum Event {
 
 /// A fault that the operator injects, or another of its actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum OperatorAction {
     /// Kills one node or all.
     Crash,
     Restart(usize),
@@ -119,7 +119,7 @@ pub enum Fault {
     /// Moves the wall clocks of all nodes forward together.
     TimeJump,
     /// Installs another release on a node.
-    Program,
+    Release,
     Members,
     Backup,
     WorkerDeath,
@@ -138,14 +138,14 @@ pub enum Fault {
     /// Ends the safety phase.
     Heal,
     /// Gives one node a permanent fault, some time after the healing.
-    Odd,
+    Degrade,
 }
 
 #[derive(Debug)]
 struct Scheduled {
     at: u64,
     order: u64,
-    event: Event,
+    event: SimEvent,
 }
 
 impl PartialEq for Scheduled {
@@ -170,18 +170,18 @@ impl Ord for Scheduled {
 
 /// The queue of future events.
 #[derive(Debug, Default)]
-pub struct Agenda {
+pub struct EventQueue {
     heap: BinaryHeap<Reverse<Scheduled>>,
     order: u64,
 }
 
-impl Agenda {
-    pub fn push(&mut self, at: u64, event: Event) {
+impl EventQueue {
+    pub fn push(&mut self, at: u64, event: SimEvent) {
         self.order += 1;
         self.heap.push(Reverse(Scheduled { at, order: self.order, event }));
     }
 
-    pub fn pop(&mut self) -> Option<(u64, Event)> {
+    pub fn pop(&mut self) -> Option<(u64, SimEvent)> {
         self.heap.pop().map(|Reverse(next)| (next.at, next.event))
     }
 

@@ -51,7 +51,7 @@ pub struct DiskFaults {
     /// The write speed for snapshot files. 0 means unlimited.
     pub file_bytes_per_second: u64,
     /// Crashes after which a bit has flipped in synced data.
-    pub rot_percent: u64,
+    pub bit_flip_percent: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,7 +82,7 @@ pub struct WorkerFaults {
     /// The lease duration that workers ask for.
     pub lease_micros: u64,
     /// Worker deaths that the watchdog survives and reports to the leader.
-    pub heirs_percent: u64,
+    pub failure_report_percent: u64,
 }
 
 /// Faults of the history database.
@@ -106,5 +106,5 @@ pub struct HistoryFaults {
     /// The limit of the history backlog (P9.5). 0 means the production limit.
     pub outbox_bytes_max: u64,
     /// How long the database stays unavailable after the healing.
-    pub stays_away: u64,
+    pub outage_after_heal: u64,
 }

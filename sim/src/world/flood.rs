@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::api::{Rejection, Reply, Request};
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::{Serial, Token};
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::event::{Event, Life};
+use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
@@ -42,7 +42,7 @@ pub struct Flood {
     /// When the flood ends, once it is scheduled.
     until: Option<u64>,
     /// The number of tasks submitted.
-    made: u64,
+    submitted: u64,
     /// The sync duration to restore afterward.
     sync_micros: u64,
     refused_at: u64,
@@ -63,16 +63,16 @@ impl World {
     }
 
     /// Schedules the flood, once the healed cluster has a leader.
-    pub(super) fn flood_begins(&mut self) {
+    pub(super) fn start_flood(&mut self) {
         if self.is_floodable() {
             self.flood.until = Some(self.at + AFTER_MICROS + FLOOD_MICROS);
-            self.agenda.push(self.at + AFTER_MICROS, Event::Flood);
+            self.agenda.push(self.at + AFTER_MICROS, SimEvent::Flood);
         }
     }
 
     /// Checks L8 and sends the next submit.
-    pub(super) fn flood_goes_on(&mut self) -> Verdict {
-        if self.flood.made == 0 {
+    pub(super) fn flood_step(&mut self) -> Verdict {
+        if self.flood.submitted == 0 {
             self.note(0, "a flood begins", [0, 0, 0]);
             self.flood.sync_micros =
                 std::mem::replace(&mut self.config.disk.sync_micros, SYNC_MICROS);
@@ -83,11 +83,11 @@ impl World {
             self.config.disk.sync_micros = self.flood.sync_micros;
             return Ok(());
         }
-        self.agenda.push(self.at + EVERY_MICROS, Event::Flood);
-        self.flood.made += 1;
+        self.agenda.push(self.at + EVERY_MICROS, SimEvent::Flood);
+        self.flood.submitted += 1;
         let leader = self.nodes.iter().position(|node| node.leads_since.is_some());
         let Some(node) = leader else { return Ok(()) };
-        let number = self.flood.made;
+        let number = self.flood.submitted;
         let now = number.is_multiple_of(RUNS_ONE_IN);
         let later = Timestamp::from_micros(self.true_wall() + LATER_MICROS);
         let task = NewTask {
@@ -97,14 +97,14 @@ impl World {
             priority: 9,
             schedule: if now { Schedule::Now } else { Schedule::At(later) },
             profile: self.fresh_profile(),
-            recalled: Vec::new(),
-            trace: dtask_core::spec::Trace::default(),
+            archived_upstreams: Vec::new(),
+            trace: dtask_core::spec::TraceContext::default(),
         };
-        self.aside(node, Request::Submit(vec![task]));
+        self.send_probe(node, Request::Submit(vec![task]));
         Ok(())
     }
 
-    pub(super) fn flood_answered(&mut self, reply: &Reply) {
+    pub(super) fn flood_on_reply(&mut self, reply: &Reply) {
         if matches!(reply, Reply::Rejected(Rejection::Full { .. })) {
             self.flood.refused_at = self.at;
         }
@@ -115,13 +115,15 @@ impl World {
     }
 
     /// Records the reports that a worker sends to the leader.
-    pub(super) fn flood_hears_worker(&mut self, node: Life, frame: &WorkerFrame) {
+    pub(super) fn flood_on_worker_frame(&mut self, node: ProcessRef, frame: &WorkerFrame) {
         let host = &self.nodes[node.who];
         // A frame for a dead process is never acknowledged.
-        let watched = !self.flood_is_over() && host.leads_since.is_some() && host.life == node.life;
+        let watched = !self.flood_is_over()
+            && host.leads_since.is_some()
+            && host.incarnation == node.incarnation;
         if let WorkerFrame::Reports(reports) = frame
             && watched
-            && self.flood.made > 0
+            && self.flood.submitted > 0
         {
             for report in reports {
                 self.flood.reports.entry(report.token).or_insert(self.at);
@@ -130,7 +132,7 @@ impl World {
     }
 
     /// Removes the reports that the leader acknowledges.
-    pub(super) fn flood_hears_leader(&mut self, frame: &LeaderFrame) {
+    pub(super) fn flood_on_leader_frame(&mut self, frame: &LeaderFrame) {
         let LeaderFrame::Acknowledged(ranges) = frame else { return };
         let before = self.flood.reports.len();
         self.flood
@@ -142,7 +144,7 @@ impl World {
     }
 
     /// Restarts the measurements after a leader change.
-    pub(super) fn flood_sees_another_leader(&mut self) {
+    pub(super) fn flood_on_leader_change(&mut self) {
         self.flood.reports.clear();
         self.flood.fires.clear();
     }

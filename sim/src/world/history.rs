@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::state::Act;
+use dtask_core::state::AuditEntry;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 
-use crate::check::gaps::Undone;
+use crate::check::gaps::RolledBack;
 
 /// The cursor row, which records how far history is stored (P9.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cursor {
+pub struct SimCursor {
     /// The cluster that owns the database.
     pub cluster: ClusterId,
     /// Identifies this database among those that have replaced each other.
@@ -33,12 +33,12 @@ pub enum Aborted {
 /// The contents of the database or of a backup.
 #[derive(Clone, Debug, Default)]
 struct Tables {
-    cursor: Option<Cursor>,
+    cursor: Option<SimCursor>,
     tasks: BTreeMap<(Box<str>, u64), TaskRow>,
     runs: BTreeMap<(Box<str>, u64, u32), RunRow>,
     attempts: BTreeMap<Token, AttemptRow>,
     gaps: BTreeMap<u64, HistoryGap>,
-    acts: BTreeMap<u64, Act>,
+    acts: BTreeMap<u64, AuditEntry>,
 }
 
 /// The history database, with its latest backup.
@@ -46,7 +46,7 @@ struct Tables {
 pub struct HistoryDb {
     now: Tables,
     backup: Option<Box<Tables>>,
-    undone: Undone,
+    undone: RolledBack,
     lost: u64,
     /// The database is unavailable before this true time.
     pub down_until: u64,
@@ -54,13 +54,13 @@ pub struct HistoryDb {
 
 impl HistoryDb {
     /// Returns the cursor row, which is created if it is missing.
-    pub fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<Cursor, Aborted> {
-        let cursor = *self.now.cursor.get_or_insert(Cursor { cluster, epoch, through: 0 });
+    pub fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<SimCursor, Aborted> {
+        let cursor = *self.now.cursor.get_or_insert(SimCursor { cluster, epoch, through: 0 });
         if cursor.cluster == cluster { Ok(cursor) } else { Err(Aborted::Foreign) }
     }
 
     /// Executes one transaction: first the compare-and-set, then the rows.
-    pub fn store(&mut self, batch: &HistoryBatch) -> Result<Cursor, Aborted> {
+    pub fn store(&mut self, batch: &HistoryBatch) -> Result<SimCursor, Aborted> {
         let Some(cursor) = &mut self.now.cursor else { return Err(Aborted::Foreign) };
         if (cursor.cluster, cursor.epoch) != (batch.cluster, batch.epoch) {
             return Err(Aborted::Foreign);
@@ -77,28 +77,28 @@ impl HistoryDb {
         // Only a later change replaces a row, because a deposed leader may write last.
         for row in &batch.tasks {
             let key = (row.view.id.clone(), row.view.serial);
-            newest(&mut tables.tasks, key, row, |row| row.number);
+            upsert(&mut tables.tasks, key, row, |row| row.number);
         }
         for row in &batch.runs {
             let key = (row.task_id.clone(), row.incarnation, row.view.run.0);
-            newest(&mut tables.runs, key, row, |row| row.number);
+            upsert(&mut tables.runs, key, row, |row| row.number);
         }
         for row in &batch.attempts {
-            newest(&mut tables.attempts, row.view.token, row, |row| row.number);
+            upsert(&mut tables.attempts, row.view.token, row, |row| row.number);
         }
-        for row in &batch.acts {
-            tables.acts.entry(row.number).or_insert_with(|| row.act.clone());
+        for row in &batch.audit_entries {
+            tables.acts.entry(row.number).or_insert_with(|| row.entry.clone());
         }
         Ok(cursor)
     }
 
     /// The audit entry with this change number.
-    pub fn act(&self, number: u64) -> Option<&Act> {
+    pub fn act(&self, number: u64) -> Option<&AuditEntry> {
         self.now.acts.get(&number)
     }
 
     /// The audit entries after a change, oldest first.
-    pub fn acts_after(&self, number: u64) -> impl Iterator<Item = &Act> {
+    pub fn acts_after(&self, number: u64) -> impl Iterator<Item = &AuditEntry> {
         self.now.acts.range(number + 1..).map(|(_, act)| act)
     }
 
@@ -133,7 +133,7 @@ impl HistoryDb {
 
     /// Makes a restored cluster the owner.
     pub fn hand_to(&mut self, heir: ClusterId) {
-        self.now.cursor = self.now.cursor.map(|cursor| Cursor { cluster: heir, ..cursor });
+        self.now.cursor = self.now.cursor.map(|cursor| SimCursor { cluster: heir, ..cursor });
     }
 
     /// Replaces the database and its backup by an empty one, which the next cluster to connect
@@ -150,7 +150,7 @@ impl HistoryDb {
     }
 
     /// The changes that restores have undone.
-    pub const fn undone(&self) -> &Undone {
+    pub const fn undone(&self) -> &RolledBack {
         &self.undone
     }
 
@@ -201,7 +201,7 @@ impl HistoryDb {
 }
 
 /// Upserts a row, unless the stored one is from a later change.
-fn newest<K: Ord, R: Clone>(rows: &mut BTreeMap<K, R>, key: K, row: &R, number: fn(&R) -> u64) {
+fn upsert<K: Ord, R: Clone>(rows: &mut BTreeMap<K, R>, key: K, row: &R, number: fn(&R) -> u64) {
     if rows.get(&key).is_none_or(|held| number(held) <= number(row)) {
         rows.insert(key, row.clone());
     }

@@ -24,7 +24,7 @@ const STAMP_MICROS: i64 = 1_250_000;
 
 /// The state of the L6 check.
 #[derive(Debug, Default)]
-pub struct Idle {
+pub struct IdleSlots {
     /// Workers with a free slot while a matching run is due: since when, and their latest attempt
     /// at that time.
     workers: BTreeMap<InstanceId, (u64, Token)>,
@@ -34,7 +34,7 @@ pub struct Idle {
 
 impl World {
     /// Checks L6 in the liveness phase. `calm` is false while a degraded node is being tested.
-    pub(super) fn l6_no_slot_stands_idle(&mut self, calm: bool) -> Verdict {
+    pub(super) fn l6_no_slot_stays_idle(&mut self, calm: bool) -> Verdict {
         let stamped = self.chain.ledger().at();
         if self.idle.stamped.1 != stamped {
             self.idle.stamped = (self.at, stamped);
@@ -61,7 +61,7 @@ impl World {
         let mut idle = BTreeMap::new();
         for (instance, offer) in self.nodes[leader].offers.connected() {
             let open = ledger.slots_of(instance);
-            let makes_room = || ledger.large().any(|run| offer.fits(&run.profile));
+            let makes_room = || ledger.multi_slot_runs().any(|run| offer.fits(&run.profile));
             let free = offer.drains_since.is_none()
                 && offer.heard_at + HEARD_MICROS > self.at
                 && open < offer.hello.slots

@@ -3,34 +3,34 @@
 
 mod probes;
 
-use dtask_core::ask::{Mutation, Rejection, Reply, Request};
-use dtask_core::effect::{Effect, Note};
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Ticket, Token};
 use dtask_core::node::Input;
 use dtask_core::state::view::TaskStatus;
 
 use super::World;
-use super::call::{Call, id_of};
+use super::call::{ClientCall, request_id_of};
 use super::node::NodeHost;
 use super::trace::Probe;
 use crate::check::duties::LeaderTurn;
-use crate::check::gaps::Excuses;
-use crate::check::ledger::{After, Meaning};
-use crate::check::{Verdict, answers, history, hold};
+use crate::check::gaps::GapCoverage;
+use crate::check::ledger::{LedgerEvent, PriorTask};
+use crate::check::{Verdict, history, hold, replies};
 
 /// How long after healing, and after an election, clocks and connections count as reliable.
 const SETTLED_MICROS: u64 = 8_000_000;
 
 impl World {
     /// Records the requests and worker frames that reach a node, for S65 and S68.
-    pub(super) fn judge_input(&mut self, who: usize, input: &Input) {
+    pub(super) fn record_input(&mut self, who: usize, input: &Input) {
         let host = &mut self.nodes[who];
         let Some(state) = host.driver.as_ref().map(|driver| driver.machine().state()) else {
             return;
         };
         match input {
-            Input::Ask { ticket, request, by } => self.chain.intents.on_request(
+            Input::Request { ticket, request, by } => self.chain.intents.on_request(
                 *ticket,
                 request,
                 by.as_deref(),
@@ -48,11 +48,11 @@ impl World {
     }
 
     /// Checks a leader's housekeeping after a turn (S68, L16).
-    fn judge_duties(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+    fn check_duties(&mut self, who: usize, effects: &[Effect]) -> Verdict {
         let mut duties = std::mem::take(&mut self.nodes[who].duties);
         let (host, now) = (&self.nodes[who], self.nodes[who].clock.mono(self.at));
         let leader = host.driver.as_ref().map(|it| it.machine()).filter(|node| node.is_leading());
-        if let Some(node) = leader.filter(|_| !self.is_mistaken(who)) {
+        if let Some(node) = leader.filter(|_| !self.may_have_diverged(who)) {
             let led = self.at - host.leads_since.unwrap_or(self.at);
             let is_settled = self.healed && led.min(self.at - self.healed_at) > SETTLED_MICROS;
             let has_history = is_settled && self.history.down_until + SETTLED_MICROS < self.at;
@@ -63,14 +63,14 @@ impl World {
                 state: node.state(),
                 chain: &self.chain,
                 offers: &host.offers,
-                backlog_limit: self.config.history.outbox_bound(),
+                backlog_limit: self.config.history.backlog_limit(),
                 history_through: if has_history { self.history.through() } else { 0 },
             };
             duties.s68_nothing_is_early(&turn)?;
             let is_idle =
-                host.applied == self.chain.len() && host.said.term(host.applied + 1).is_none();
+                host.applied == self.chain.len() && host.written.term(host.applied + 1).is_none();
             // A degraded node can make the leader stop planning on purpose (L9).
-            if is_idle && self.odd.is_none() && duties.wants_sample(now) {
+            if is_idle && self.degradation.is_none() && duties.wants_sample(now) {
                 let time = self.chain.ledger().at();
                 let time = if is_settled { time.max(self.replicated_now(led)) } else { time };
                 let is_down = |place: usize| match self.nodes.get(place)?.is_up() {
@@ -87,10 +87,10 @@ impl World {
     }
 
     /// Checks the effects of a turn (event-loop iteration) before any of them is performed.
-    pub(super) fn judge_turn(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+    pub(super) fn check_turn(&mut self, who: usize, effects: &[Effect]) -> Verdict {
         for effect in effects {
             if let Effect::Persist(persist) = effect {
-                self.nodes[who].said.take(persist);
+                self.nodes[who].written.on_persist(persist);
             }
         }
         let wrote = |effect: &Effect| match effect {
@@ -101,8 +101,8 @@ impl World {
             self.b1_new_work_leaves_room(who)?;
         }
         let heard = effects.windows(2).any(|pair| match pair {
-            [Effect::Note(Note::SnapshotInstalled { .. }), Effect::Passes(passes)] => {
-                **passes != self.nodes[who].door
+            [Effect::Note(LogEvent::SnapshotInstalled { .. }), Effect::SetTokenGrants(passes)] => {
+                **passes != self.nodes[who].enforced_tokens
             }
             _ => false,
         });
@@ -112,9 +112,9 @@ impl World {
         let mut applied = None;
         for effect in effects {
             match effect {
-                Effect::Note(Note::Applied { index }) => applied = Some(*index),
-                Effect::Note(Note::SnapshotInstalled { index }) => {
-                    self.mistakes_are_gone(who);
+                Effect::Note(LogEvent::Applied { index }) => applied = Some(*index),
+                Effect::Note(LogEvent::SnapshotInstalled { index }) => {
+                    self.on_state_replaced(who);
                     self.nodes[who].applied_at = self.at;
                     self.nodes[who].applied = self.nodes[who].applied.max(*index);
                 }
@@ -122,40 +122,40 @@ impl World {
             }
         }
         if let Some(index) = applied
-            && self.is_mistaken(who)
+            && self.may_have_diverged(who)
         {
             let host = &mut self.nodes[who];
             host.applied = index;
-            host.said.trim(index.saturating_sub(64));
+            host.written.trim(index.saturating_sub(64));
             return Ok(());
         }
         if let Some(index) = applied {
             let host = &mut self.nodes[who];
             host.applied_at = self.at;
             let from = host.applied.min(index);
-            let meanings = self.chain.applied(who, &host.said, from, index, &self.promises)?;
+            let meanings = self.chain.applied(who, &host.written, from, index, &self.promises)?;
             host.applied = index;
-            host.said.trim(index.saturating_sub(64));
+            host.written.trim(index.saturating_sub(64));
             if !meanings.is_empty() {
                 self.b1_within_bounds()?;
             }
             self.b1_history_is_bounded()?;
             for meaning in meanings {
                 match meaning {
-                    Meaning::Closed { token, .. } => {
-                        self.outside.s11_what_is_over_does_not_run(token)?;
+                    LedgerEvent::Closed { token, .. } => {
+                        self.outside.s11_closed_attempt_has_no_handler(token)?;
                     }
-                    Meaning::Stored { epoch, through } => {
-                        self.settled.s42_the_log_may_forget(epoch, through)?;
+                    LedgerEvent::Stored { epoch, through } => {
+                        self.settled.s42_stored_changes_are_confirmed(epoch, through)?;
                     }
                     _ => {}
                 }
-                self.s9_a_marked_re_send_makes_nothing(meaning)?;
-                self.probe_meaning(who, meaning);
+                self.s9_resend_creates_nothing(meaning)?;
+                self.probe_observation(who, meaning);
             }
         }
-        self.judge_opens(who, effects)?;
-        self.judge_duties(who, effects)?;
+        self.check_proposals(who, effects)?;
+        self.check_duties(who, effects)?;
 
         for effect in effects {
             if let Effect::Persist(persist) = effect {
@@ -168,13 +168,13 @@ impl World {
             let (index, table) = (node.state().applied_index(), node.consensus().members());
             members.s23_all_have_one_table(who, index, table)?;
         }
-        self.judge_digest(who)
+        self.check_digest(who)
     }
 
     /// B1: new work in flight takes at most 75% of the limit, unless it is a single submit (P8.4).
     fn b1_new_work_leaves_room(&self, who: usize) -> Verdict {
         let host = &self.nodes[who];
-        let new = host.said.new_work(host.applied);
+        let new = host.written.new_work(host.applied);
         let share = self.config.inflight_bytes / 4 * 3;
         hold!(
             "B1",
@@ -186,7 +186,7 @@ impl World {
     }
 
     /// L8: a cancel is admitted under every overload (P8.4).
-    fn l8_a_cancel_is_admitted(&mut self, who: usize, call: &Call, reply: &Reply) -> Verdict {
+    fn l8_a_cancel_is_admitted(&mut self, who: usize, call: &ClientCall, reply: &Reply) -> Verdict {
         let full = matches!(reply, Reply::Rejected(Rejection::Full { .. }));
         let cancel = matches!(call.request, Request::Mutate(Mutation::Cancel { .. }));
         hold!("L8", !(full && cancel), "node {} refuses a cancel: {reply:?}", who + 1);
@@ -194,16 +194,16 @@ impl World {
         if full {
             host.refused_at = self.at;
             self.probes.hit(Probe::FullRefused);
-        } else if cancel && matches!(reply, Reply::Task(_)) && host.refused_at >= call.asked_at {
+        } else if cancel && matches!(reply, Reply::Task(_)) && host.refused_at >= call.sent_at {
             self.probes.hit(Probe::CancelUnderLoad);
         }
         Ok(())
     }
 
     /// S6 for the node's own state.
-    fn judge_digest(&mut self, who: usize) -> Verdict {
-        if self.is_mistaken(who) {
-            self.mistakes_may_pass(who);
+    fn check_digest(&mut self, who: usize) -> Verdict {
+        if self.may_have_diverged(who) {
+            self.check_repaired(who);
             return Ok(());
         }
         let Some(driver) = &self.nodes[who].driver else { return Ok(()) };
@@ -219,32 +219,37 @@ impl World {
 
     /// S9: a marked resend for a deleted task creates nothing (P8.2), unless that task's id was
     /// evicted.
-    fn s9_a_marked_re_send_makes_nothing(&self, meaning: Meaning) -> Verdict {
-        let Meaning::Created { serial, after: After::OwnDeletion, .. } = meaning else {
+    fn s9_resend_creates_nothing(&self, meaning: LedgerEvent) -> Verdict {
+        let LedgerEvent::Created { serial, after: PriorTask::DeletedBeforeResend, .. } = meaning
+        else {
             return Ok(());
         };
-        hold!("S9", self.forgets(), "serial {serial} is a re-send of a task that was deleted");
+        hold!(
+            "S9",
+            self.evicts_ids_early(),
+            "serial {serial} is a re-send of a task that was deleted"
+        );
         Ok(())
     }
 
     /// Whether the history backlog is so large that new work is refused (P9.5).
-    pub(super) fn is_full_of_history(&self) -> bool {
-        self.chain.state().outbox_bytes() > self.config.history.outbox_bound() / 4 * 3
+    pub(super) fn is_history_backlog_full(&self) -> bool {
+        self.chain.state().outbox_bytes() > self.config.history.backlog_limit() / 4 * 3
     }
 
     /// Checks a reply as it leaves a node.
-    pub(super) fn judge_answer(
+    pub(super) fn check_reply(
         &mut self,
         who: usize,
-        (ticket, call): (Ticket, &Call),
+        (ticket, call): (Ticket, &ClientCall),
         reply: &Reply,
     ) -> Verdict {
         self.l8_a_cancel_is_admitted(who, call, reply)?;
-        if self.is_mistaken(who) {
-            return self.l9_a_wrong_state_answers_nothing(who, &call.request, reply);
+        if self.may_have_diverged(who) {
+            return self.l9_diverged_node_serves_nothing(who, &call.request, reply);
         }
-        self.s22_a_door_knows_before_its_caller(who, &call.request, reply)?;
-        self.judge_request(call, reply)?;
+        self.s22_token_change_is_enforced_before_reply(who, &call.request, reply)?;
+        self.check_request_id(call, reply)?;
         self.chain.intents.s65_acknowledged_change_is_committed(
             ticket,
             &call.request,
@@ -256,7 +261,7 @@ impl World {
             self.chain.ledger().s66_reply_matches(&call.request, reply)?;
             self.chain.ledger().s67_rejection_has_a_reason(&call.request, reply)?;
         }
-        self.judge_word_to_caller(who, ticket, &call.request, reply)?;
+        self.check_reply_to_client(who, ticket, &call.request, reply)?;
         match (&call.request, reply) {
             (Request::Submit(tasks) | Request::Resubmit(tasks), Reply::Submitted(results)) => {
                 hold!(
@@ -268,19 +273,19 @@ impl World {
                 );
                 for (task, result) in tasks.iter().zip(results) {
                     if result == &Err(Rejection::Forgotten) {
-                        self.s9_only_a_re_send_is_forgotten(call)?;
+                        self.s9_only_resend_is_forgotten(call)?;
                     }
                     let Ok(accepted) = result else { continue };
                     let (id, serial) = (&task.id, accepted.serial);
-                    let images: Vec<_> = self.nodes.iter().map(NodeHost::vouches).collect();
-                    answers::s4_an_acknowledged_task_is_durable(
+                    let images: Vec<_> = self.nodes.iter().map(NodeHost::durable_image).collect();
+                    replies::s4_an_acknowledged_task_is_durable(
                         &self.chain,
                         &images,
                         who,
                         id,
                         serial,
                     )?;
-                    self.promises.s7_what_is_accepted_can_be_read(call.asked_at, id, accepted)?;
+                    self.promises.s7_accepted_task_is_not_deleted(call.sent_at, id, accepted)?;
                     self.chain.ledger().s66_acceptance_matches(id, accepted)?;
                     let before = self.promises.acknowledged(
                         (who, self.at),
@@ -294,33 +299,33 @@ impl World {
                 }
             }
             (_, Reply::Rejected(Rejection::Forgotten)) => {
-                self.s9_only_a_re_send_is_forgotten(call)?;
+                self.s9_only_resend_is_forgotten(call)?;
             }
             (Request::Mutate(Mutation::Cancel { id, .. }), Reply::Task(view)) => {
                 if view.status != TaskStatus::Cancelled {
                     return Ok(());
                 }
                 let outside = &mut self.outside;
-                answers::s17_a_cancelled_task_is_still(&self.chain, outside, id, view)?;
+                replies::s17_cancelled_task_is_idle(&self.chain, outside, id, view)?;
             }
             (
                 Request::Task { stale: false, id } | Request::Wait { id, .. },
                 Reply::NotLive { .. } | Reply::Rejected(Rejection::NotFound { .. }),
             ) => {
                 let ledger = self.chain.ledger();
-                let moment = (call.asked_at, self.nodes[who].applied);
-                self.promises.s19_a_read_sees_what_was_acknowledged(id, moment, ledger)?;
+                let moment = (call.sent_at, self.nodes[who].applied);
+                self.promises.s19_read_sees_acknowledged_task(id, moment, ledger)?;
             }
             (Request::Task { stale: false, .. }, Reply::Task(view)) => {
-                self.told.s19_a_read_sees_a_change(call.asked_at, view, self.chain.ledger())?;
-                self.judge_reason(who, view)?;
+                self.told.s19_a_read_sees_a_change(call.sent_at, view, self.chain.ledger())?;
+                self.check_wait_reason(who, view)?;
             }
             (Request::Task { stale: true, .. }, Reply::Task(view)) => {
-                self.judge_reason(who, view)?
+                self.check_wait_reason(who, view)?
             }
             (Request::Queues { stale: false }, Reply::Queues(views)) => {
                 let ledger = self.chain.ledger();
-                self.told.s19_a_read_sees_a_paused_queue(call.asked_at, views, ledger)?;
+                self.told.s19_a_read_sees_a_paused_queue(call.sent_at, views, ledger)?;
             }
             _ => {}
         }
@@ -328,8 +333,8 @@ impl World {
     }
 
     /// S7 and S9 for a request with an id.
-    fn judge_request(&mut self, call: &Call, reply: &Reply) -> Verdict {
-        let Some(request) = id_of(&call.request) else { return Ok(()) };
+    fn check_request_id(&mut self, call: &ClientCall, reply: &Reply) -> Verdict {
+        let Some(request) = request_id_of(&call.request) else { return Ok(()) };
         let ledger = self.chain.ledger();
         match reply {
             Reply::Task(_) | Reply::Claimed { .. } | Reply::Repeated { .. } => {
@@ -339,7 +344,7 @@ impl World {
                 self.promises.s7_an_answered_request_is_in_the_log(self.at, request, ledger)
             }
             // A small deduplication table also evicts request ids early.
-            _ if self.forgets() => Ok(()),
+            _ if self.evicts_ids_early() => Ok(()),
             // A repeat is told if its task was deleted in the meantime.
             Reply::Rejected(Rejection::NotFound { id })
                 if ledger.find(id).is_some_and(|(_, task)| task.deleted) =>
@@ -353,14 +358,14 @@ impl World {
                 | Rejection::Running
                 | Rejection::InGap
                 | Rejection::Invalid { .. },
-            ) => self.promises.s9_an_answered_request_is_recognised(call.asked_at, request, ledger),
+            ) => self.promises.s9_an_answered_request_is_recognised(call.sent_at, request, ledger),
             _ => Ok(()),
         }
     }
 
     /// S9: only a marked resend is refused because its id may have been evicted, and only if the
     /// table has overflowed (P8.2).
-    fn s9_only_a_re_send_is_forgotten(&self, call: &Call) -> Verdict {
+    fn s9_only_resend_is_forgotten(&self, call: &ClientCall) -> Verdict {
         let marked = match &call.request {
             Request::Resubmit(_) => true,
             Request::Mutate(
@@ -381,7 +386,11 @@ impl World {
     }
 
     /// Checks the start of a handler: its attempt is committed (P7.2), and S11 and S17 hold.
-    pub(super) fn judge_start(&mut self, instance: InstanceId, assignment: &Assignment) -> Verdict {
+    pub(super) fn check_handler_start(
+        &mut self,
+        instance: InstanceId,
+        assignment: &Assignment,
+    ) -> Verdict {
         // No worker is exempt, even if it is frozen, dead or cut off, because its watchdog is not
         // (P7.4).
         self.outside.started(self.chain.ledger(), instance, assignment, |_| false)
@@ -398,12 +407,12 @@ impl World {
     /// S18: whether the newest task with this id finished in a gap that the database records.
     fn is_excused(&self, id: &str) -> bool {
         let gaps = self.history.gaps().map(|gap| (gap.from, gap.to));
-        let excuses = Excuses::new(gaps, self.chain.departed(), self.chain.state());
+        let excuses = GapCoverage::new(gaps, self.chain.departed(), self.chain.state());
         self.chain.ledger().find(id).is_some_and(|(serial, _)| excuses.task(id, serial))
     }
 
     /// Checks S6, S7, S10 and S18 in full at the end of a run.
-    pub(super) fn judge_end(&self) -> Verdict {
+    pub(super) fn check_final_state(&self) -> Verdict {
         let (ledger, state) = (self.chain.ledger(), self.chain.state());
         self.promises.s7_nothing_acknowledged_is_lost(
             ledger,
@@ -411,7 +420,7 @@ impl World {
             |id| self.history.task(id).is_some() || self.is_excused(id),
         )?;
         history::s18_history_is_exact(&self.chain, &self.history)?;
-        for &node in self.core.iter().filter(|&&node| !self.is_mistaken(node)) {
+        for &node in self.core.iter().filter(|&&node| !self.may_have_diverged(node)) {
             self.s6_derived_structures_fit(node)?;
         }
         self.chain.s10_everything_unfinished_is_awaited()

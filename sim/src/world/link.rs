@@ -3,11 +3,11 @@
 
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
-use dtask_core::spec::StopWhy;
+use dtask_core::spec::StopReason;
 use dtask_core::worker::{ConnectionId, Input};
 
 use super::World;
-use super::event::{Event, Life};
+use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
@@ -16,10 +16,10 @@ const CLOG_MICROS_MAX: u64 = 400_000;
 
 /// A worker's connection to a node.
 #[derive(Clone, Debug)]
-pub struct Link {
+pub struct WorkerLink {
     /// The worker's id for the connection.
     pub connection: ConnectionId,
-    pub node: Life,
+    pub node: ProcessRef,
     /// The node's id for the connection.
     pub session: SessionId,
     /// When the latest frame to the node arrives. The next one arrives after it.
@@ -40,12 +40,12 @@ impl World {
             self.net.delay()
         };
         let at = (self.at + late).max(link.to_node + 1);
-        self.agenda.push(at, Event::SessionGone(link.node, link.session));
+        self.agenda.push(at, SimEvent::SessionGone(link.node, link.session));
     }
 
     /// Breaks the connection. Each end notices after its own delay.
     pub(super) fn link_break(&mut self, who: usize) {
-        let life = self.workers[who].life;
+        let incarnation = self.workers[who].incarnation;
         let Some(link) = &mut self.workers[who].link else { return };
         if std::mem::replace(&mut link.broken, true) {
             return;
@@ -53,8 +53,8 @@ impl World {
         let (node, session, connection) = (link.node, link.session, link.connection);
         let near = self.at + self.rng.net.below(8_000_000);
         let far = self.at + self.rng.net.below(8_000_000);
-        self.agenda.push(near, Event::Disconnected(Life { who, life }, connection));
-        self.agenda.push(far, Event::SessionGone(node, session));
+        self.agenda.push(near, SimEvent::Disconnected(ProcessRef { who, incarnation }, connection));
+        self.agenda.push(far, SimEvent::SessionGone(node, session));
     }
 
     pub(super) fn worker_disconnected(&mut self, who: usize, connection: ConnectionId) {
@@ -70,43 +70,44 @@ impl World {
     /// Sends a connection request. It fails after a delay if the node is unreachable.
     pub(super) fn worker_connect(
         &mut self,
-        life: Life,
+        life: ProcessRef,
         connection: ConnectionId,
         node: Option<usize>,
     ) {
         let place = self.nodes.len() + life.who;
-        let there = node.filter(|&node| self.net.passes(self.at, place, node));
+        let there = node.filter(|&node| self.net.is_reachable(self.at, place, node));
         match there {
             Some(node) => {
                 let at = self.at + self.net.delay();
-                self.agenda.push(at, Event::Connect(life, connection, node));
+                self.agenda.push(at, SimEvent::Connect(life, connection, node));
             }
             None => {
                 let at = self.at + 1_000 + self.rng.net.below(3_000_000);
-                self.agenda.push(at, Event::Disconnected(life, connection));
+                self.agenda.push(at, SimEvent::Disconnected(life, connection));
             }
         }
     }
 
-    pub(super) fn connect_arrives(&mut self, life: Life, connection: ConnectionId, node: usize) {
+    pub(super) fn on_connect(&mut self, life: ProcessRef, connection: ConnectionId, node: usize) {
         let worker = &self.workers[life.who];
-        if worker.life != life.life || worker.wanted != Some(connection) {
+        if worker.incarnation != life.incarnation || worker.wanted != Some(connection) {
             return;
         }
         let at = self.at + self.net.delay();
         if !self.nodes[node].is_up() {
-            self.agenda.push(at, Event::Disconnected(life, connection));
+            self.agenda.push(at, SimEvent::Disconnected(life, connection));
             return;
         }
         let host = &mut self.nodes[node];
         host.next_session += 1;
         let session = SessionId(host.next_session);
         host.sessions.insert(session, (life, connection));
-        let node = Life { who: node, life: host.life };
-        let link = Link { connection, node, session, to_node: 0, to_worker: at, broken: false };
+        let node = ProcessRef { who: node, incarnation: host.incarnation };
+        let link =
+            WorkerLink { connection, node, session, to_node: 0, to_worker: at, broken: false };
         self.worker_unlink(life.who, false);
         self.workers[life.who].link = Some(link);
-        self.agenda.push(at, Event::Connected(life, connection));
+        self.agenda.push(at, SimEvent::Connected(life, connection));
     }
 
     pub(super) fn worker_send(
@@ -119,7 +120,7 @@ impl World {
         let at = self.at + self.net.delay();
         let (place, now) = (self.nodes.len() + who, self.at);
         let host = &mut self.workers[who];
-        host.fence.says(host.clock.mono(now), &frame);
+        host.fence.on_sent(host.clock.mono(now), &frame);
         let Some(link) = &mut host.link else { return };
         if link.connection != connection || link.broken {
             return;
@@ -129,42 +130,42 @@ impl World {
             self.fail("P7.2", format!("worker {} names session {named:?} on {session}", who + 1));
             return;
         }
-        if !self.net.passes(now, place, node.who) {
+        if !self.net.is_reachable(now, place, node.who) {
             self.link_break(who);
             return;
         }
         let at = at.max(link.to_node + 1);
         link.to_node = at;
-        self.flood_hears_worker(node, &frame);
+        self.flood_on_worker_frame(node, &frame);
         if let WorkerFrame::Reports(reports) = &frame {
             self.settled.worker_reports(reports);
         }
         self.note(101 + who as u32, worker_frame(&frame), [node.who as u64 + 1, session.0, 0]);
-        self.agenda.push(at, Event::ToNode(node, session, Box::new(frame)));
+        self.agenda.push(at, SimEvent::ToNode(node, session, Box::new(frame)));
     }
 
     /// Checks a node's frame and sends it to the worker.
-    pub(super) fn tell_worker(&mut self, who: usize, session: SessionId, frame: LeaderFrame) {
+    pub(super) fn send_to_worker(&mut self, who: usize, session: SessionId, frame: LeaderFrame) {
         let verdict = self
-            .l9_a_wrong_state_takes_no_session(who, &frame)
-            .and_then(|()| self.s43_who_is_behind_gets_nothing(who, session, &frame))
-            .and_then(|()| self.judge_word_to_worker(who, &frame));
+            .l9_diverged_node_takes_no_session(who, &frame)
+            .and_then(|()| self.s43_backlogged_worker_gets_nothing(who, session, &frame))
+            .and_then(|()| self.check_frame_to_worker(who, &frame));
         if let Err(violation) = verdict {
             return self.violate(violation);
         }
         let Some(&(life, connection)) = self.nodes[who].sessions.get(&session) else { return };
         let (place, at) = (self.nodes.len() + life.who, self.at + self.net.delay());
         let worker = &mut self.workers[life.who];
-        let current = worker.life == life.life
+        let current = worker.incarnation == life.incarnation
             && worker.link.as_ref().is_some_and(|link| link.connection == connection);
         if !current {
             return;
         }
-        if !self.net.passes(self.at, who, place) {
+        if !self.net.is_reachable(self.at, who, place) {
             self.link_break(life.who);
             return;
         }
-        self.flood_hears_leader(&frame);
+        self.flood_on_leader_frame(&frame);
         if let LeaderFrame::NotLeader { .. } = &frame {
             self.probes.hit(Probe::WorkerRedirected);
         }
@@ -175,30 +176,32 @@ impl World {
         let at = at.max(link.to_worker + 1);
         link.to_worker = at;
         let node = link.node;
-        if self.config.clogs && matches!(frame, LeaderFrame::Open(_)) && self.rng.clog.chance(1, 8)
+        if self.config.has_backlogs
+            && matches!(frame, LeaderFrame::Open(_))
+            && self.rng.clog.chance(1, 8)
         {
             let until = self.at + 2 + self.rng.clog.below(CLOG_MICROS_MAX);
-            self.agenda.push(self.at + 1, Event::SessionBehind(node, session, true));
-            self.agenda.push(until, Event::SessionBehind(node, session, false));
+            self.agenda.push(self.at + 1, SimEvent::SessionBehind(node, session, true));
+            self.agenda.push(until, SimEvent::SessionBehind(node, session, false));
             self.probes.hit(Probe::WorkerBehind);
         }
-        self.agenda.push(at, Event::ToWorker(life, connection, Box::new(frame)));
+        self.agenda.push(at, SimEvent::ToWorker(life, connection, Box::new(frame)));
     }
 
     /// S43: a worker with a backlogged connection is sent only attempts that must be killed.
-    fn s43_who_is_behind_gets_nothing(
+    fn s43_backlogged_worker_gets_nothing(
         &self,
         who: usize,
         session: SessionId,
         frame: &LeaderFrame,
     ) -> Verdict {
         let LeaderFrame::Open(given) = frame else { return Ok(()) };
-        if !self.nodes[who].offers.behind.contains(&session) {
+        if !self.nodes[who].offers.backlogged.contains(&session) {
             return Ok(());
         }
         for attempt in given {
             let open = self.chain.state().open_attempt(attempt.token);
-            let killed = open.is_none_or(|open| open.stop == Some(StopWhy::Terminated));
+            let killed = open.is_none_or(|open| open.stop == Some(StopReason::Terminated));
             hold!("S43", killed, "{session} is behind, and is sent token {}", attempt.token);
         }
         Ok(())
@@ -206,11 +209,11 @@ impl World {
 
     pub(super) fn close_session(&mut self, who: usize, session: SessionId) {
         let Some((life, connection)) = self.nodes[who].sessions.remove(&session) else { return };
-        self.nodes[who].offers.ends(session);
+        self.nodes[who].offers.on_disconnect(session);
         let link = self.workers[life.who].link.as_ref();
         let last = link.filter(|link| link.connection == connection).map_or(0, |it| it.to_worker);
         let at = (self.at + self.net.delay()).max(last + 1);
-        self.agenda.push(at, Event::Disconnected(life, connection));
+        self.agenda.push(at, SimEvent::Disconnected(life, connection));
     }
 }
 

@@ -4,7 +4,7 @@
 use dtask_core::rng::Rng;
 
 use super::names::pick;
-use super::profile::Profile;
+use super::profile::FaultProfile;
 
 /// An optional part of a task's spec. Each is drawn independently, so tasks combine them.
 #[derive(Clone, Copy, Debug)]
@@ -35,8 +35,8 @@ pub struct Mix {
 }
 
 impl Mix {
-    pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
-        let is_dense = profile != Profile::Calm && rng.chance(3, 4);
+    pub fn draw(rng: &mut Rng, profile: FaultProfile) -> Self {
+        let is_dense = profile != FaultProfile::Calm && rng.chance(3, 4);
         let mut odds = [0; FEATURES].map(|_| if is_dense { pick(rng, &[0, 2, 3, 7]) } else { 0 });
         odds[Feature::Key as usize] = pick(rng, &[2, 6, 10]);
         odds[Feature::Debounce as usize] = pick(rng, &[4, 8, 12]);

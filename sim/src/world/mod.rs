@@ -5,7 +5,9 @@
 //! It hosts the state machines as the runtime does: it feeds them inputs, ends the event-loop
 //! iteration (`turn`) and performs the effects in order. The checkers see every output.
 
+mod access;
 mod backup;
+pub mod bit_rot;
 pub mod bounds;
 pub mod call;
 pub mod changes;
@@ -14,90 +16,88 @@ pub mod clock;
 pub mod config;
 mod coverage;
 pub mod database;
+pub mod degraded;
 pub mod disk;
+pub mod divergence;
 mod doctor;
-mod door;
 mod edge;
 pub mod event;
 pub mod faults;
-pub mod files;
 pub mod flood;
-mod heir;
+pub mod handlers;
 pub mod history;
 pub mod idle;
+pub mod idle_period;
 pub mod judge;
 pub mod link;
-pub mod live;
-pub mod lull;
-mod mail;
+pub mod liveness;
+pub mod log_thread;
 mod members;
 pub mod mix;
 pub mod names;
 pub mod net;
 pub mod node;
 mod node_effects;
-pub mod odd;
 mod operations;
 pub mod operator;
+mod outgoing;
 pub mod output;
-pub mod patience;
+mod peers;
 pub mod profile;
-pub mod programs;
 mod quota;
 mod reads;
 mod reasons;
 mod recovery;
+pub mod releases;
 mod requests;
-pub mod rot;
+pub mod response_times;
+mod restored;
 mod schedules;
-pub mod script;
 mod settings;
+pub mod snapshot_thread;
 mod specs;
 mod steering;
-pub mod store;
 pub mod trace;
 pub mod transfer;
 mod validate;
 pub mod watchdog;
-mod words;
 pub mod worker;
-pub mod wrong;
 
-use dtask_core::ask::Reply;
-use dtask_core::consensus::{Body, Envelope};
+use dtask_core::api::Reply;
+use dtask_core::consensus::{Envelope, EnvelopeBody};
 use dtask_core::rng::Rng;
 use dtask_core::time::Timestamp;
 
-use self::call::Calls;
-use self::changes::Editors;
-use self::client::Client;
+use self::call::PendingCalls;
+use self::changes::ChangeClients;
+use self::client::SimClient;
 use self::config::Config;
-use self::doctor::Chart;
-use self::event::{Agenda, Event};
+use self::degraded::Degradation;
+use self::doctor::FaultTimeline;
+use self::event::{EventQueue, SimEvent};
 use self::flood::Flood;
 use self::history::HistoryDb;
-use self::idle::Idle;
-use self::live::Progress;
-use self::lull::Lull;
-use self::members::Enrolment;
+use self::idle::IdleSlots;
+use self::idle_period::IdlePeriod;
+use self::liveness::LivenessGoals;
+use self::members::MembershipOperator;
 use self::net::Net;
 use self::node::{NodeHost, node_of};
-use self::odd::Odd;
 use self::output::Outputs;
-use self::patience::Patience;
-use self::programs::Programs;
 use self::recovery::Recovery;
+use self::releases::Releases;
+use self::response_times::PendingReplies;
 use self::steering::Steering;
-use self::trace::{Line, Probes, Trace};
+use self::trace::{Probes, RunTrace, TraceLine};
 use self::transfer::Transfers;
 use self::worker::WorkerHost;
 use crate::check::Violation;
-use crate::check::chain::Chain;
-use crate::check::effects::Outside;
-use crate::check::promises::Promises;
-use crate::check::settled::Settled;
-use crate::check::told::Told;
-use crate::check::wire::Wire;
+use crate::check::chain::CommittedLog;
+use crate::check::effects::HandlerTracker;
+use crate::check::finality::Finality;
+use crate::check::promises::ClientRecord;
+use crate::check::visibility::AcknowledgedChanges;
+use crate::check::wire::RaftTraffic;
 
 /// A deliberate bug in the simulator's own host, which the checkers must catch (the canary).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +110,7 @@ pub enum Sabotage {
 
 /// One random generator for each component, so that a new draw in one does not affect the others.
 #[derive(Debug)]
-struct Chances {
+struct Generators {
     operator: Rng,
     client: Rng,
     net: Rng,
@@ -118,7 +118,7 @@ struct Chances {
     turn: Rng,
     history: Rng,
     node: Rng,
-    odd: Rng,
+    degradation: Rng,
     clog: Rng,
 }
 
@@ -128,49 +128,49 @@ pub struct World {
     config: Config,
     sabotage: Sabotage,
     at: u64,
-    agenda: Agenda,
-    rng: Chances,
+    agenda: EventQueue,
+    rng: Generators,
     net: Net,
     nodes: Vec<NodeHost>,
-    programs: Programs,
-    enrolment: Enrolment,
+    releases: Releases,
+    membership: MembershipOperator,
     recovery: Recovery,
-    chart: Chart,
-    editors: Editors,
+    fault_timeline: FaultTimeline,
+    editors: ChangeClients,
     steering: Steering,
     counted: crate::check::counted::Counted,
     workers: Vec<WorkerHost>,
     /// The index of the first of the 2 spare workers, which start with the liveness phase.
-    spare: usize,
+    first_spare: usize,
     /// The liveness phase runs without the spare workers.
-    alone: bool,
-    clients: Vec<Client>,
-    calls: Calls,
+    without_spares: bool,
+    clients: Vec<SimClient>,
+    calls: PendingCalls,
     outputs: Outputs,
     history: HistoryDb,
     /// The log length and the time at which the history backlog exceeded its limit.
-    over_bound: Option<(u64, u64)>,
+    backlog_exceeded: Option<(u64, u64)>,
     transfers: Transfers,
-    trace: Trace,
+    trace: RunTrace,
     probes: Probes,
-    wire: Wire,
-    chain: Chain,
-    outside: Outside,
-    promises: Promises,
-    settled: Settled,
-    told: Told,
+    wire: RaftTraffic,
+    chain: CommittedLog,
+    outside: HandlerTracker,
+    promises: ClientRecord,
+    settled: Finality,
+    told: AcknowledgedChanges,
     healed: bool,
     healed_at: u64,
     /// The replicated time at the healing.
     heal_time: Timestamp,
     core: Vec<usize>,
     /// The permanent fault that a node gets after the healing.
-    odd: Option<Odd>,
+    degradation: Option<Degradation>,
     flood: Flood,
-    progress: Progress,
-    idle: Idle,
-    lull: Lull,
-    patience: Patience,
+    progress: LivenessGoals,
+    idle: IdleSlots,
+    idle_period: IdlePeriod,
+    response_times: PendingReplies,
     /// The reply that the quota phase is waiting for.
     quota_reply: Option<Reply>,
     /// The size of the largest submit so far, in bytes.
@@ -181,7 +181,7 @@ pub struct World {
 
 /// The result of a run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct RunOutcome {
     pub failure: Option<Violation>,
     /// The hash of the whole trace.
     pub hash: u64,
@@ -204,23 +204,24 @@ impl World {
         let root = Rng::new(config.seed);
         let mut machines = root.fork("machines");
         let mut nodes: Vec<NodeHost> =
-            (0..config.nodes).map(|_| NodeHost::drawn(&config, &mut machines)).collect();
+            (0..config.nodes).map(|_| NodeHost::draw(&config, &mut machines)).collect();
         let mut later = root.fork("later machines");
-        nodes.extend((0..config.members.machines).map(|_| NodeHost::drawn(&config, &mut later)));
-        let spare = config.workers;
-        let workers: Vec<WorkerHost> =
-            (0..spare + 2).map(|place| WorkerHost::drawn(place, &config, &mut machines)).collect();
+        nodes.extend((0..config.members.machines).map(|_| NodeHost::draw(&config, &mut later)));
+        let first_spare = config.workers;
+        let workers: Vec<WorkerHost> = (0..first_spare + 2)
+            .map(|place| WorkerHost::draw(place, &config, &mut machines))
+            .collect();
         // The last client never times out (L15).
         let clients = (0..=config.load.clients)
-            .map(|client| Client::new(root.fork(&format!("client {client}"))))
+            .map(|client| SimClient::new(root.fork(&format!("client {client}"))))
             .collect();
         let places = nodes.len() + workers.len() + 1;
         Self {
             net: Net::new(root.fork("net"), config.net.clone(), places),
             sabotage,
             at: 0,
-            agenda: Agenda::default(),
-            rng: Chances {
+            agenda: EventQueue::default(),
+            rng: Generators {
                 operator: root.fork("operator"),
                 client: root.fork("fresh"),
                 net: root.fork("links"),
@@ -228,44 +229,44 @@ impl World {
                 turn: root.fork("turn"),
                 history: root.fork("history"),
                 node: root.fork("node"),
-                odd: root.fork("odd"),
+                degradation: root.fork("odd"),
                 clog: root.fork("clog"),
             },
-            programs: Programs::draw(&mut root.fork("programs"), config.profile, nodes.len()),
-            enrolment: Enrolment::new(root.fork("enrolment")),
+            releases: Releases::draw(&mut root.fork("programs"), config.profile, nodes.len()),
+            membership: MembershipOperator::new(root.fork("enrolment")),
             recovery: Recovery::new(root.fork("recovery")),
-            chart: Chart::default(),
-            editors: Editors::draw(root.fork("editors"), &config),
+            fault_timeline: FaultTimeline::default(),
+            editors: ChangeClients::draw(root.fork("editors"), &config),
             steering: Steering::draw(root.fork("steering"), &config),
             workers,
-            spare,
-            alone: false,
+            first_spare,
+            without_spares: false,
             clients,
-            calls: Calls::default(),
-            outputs: Outputs::drawn(&config, &root),
+            calls: PendingCalls::default(),
+            outputs: Outputs::draw(&config, &root),
             history: HistoryDb::default(),
-            over_bound: None,
+            backlog_exceeded: None,
             transfers: Transfers::default(),
-            trace: Trace::default(),
+            trace: RunTrace::default(),
             probes: Probes::default(),
-            wire: Wire::default(),
-            chain: Chain::keeping_ended_ids(config.ended_ids_max),
-            outside: Outside::default(),
-            promises: Promises::default(),
-            settled: Settled::default(),
-            told: Told::default(),
+            wire: RaftTraffic::default(),
+            chain: CommittedLog::with_dedup_capacity(config.ended_ids_max),
+            outside: HandlerTracker::default(),
+            promises: ClientRecord::default(),
+            settled: Finality::default(),
+            told: AcknowledgedChanges::default(),
             healed: false,
             healed_at: 0,
             heal_time: Timestamp::default(),
             core: (0..config.nodes).collect(),
             counted: crate::check::counted::Counted::default(),
-            odd: None,
+            degradation: None,
             nodes,
             flood: Flood::default(),
-            progress: Progress::default(),
-            idle: Idle::default(),
-            lull: Lull::default(),
-            patience: Patience::default(),
+            progress: LivenessGoals::default(),
+            idle: IdleSlots::default(),
+            idle_period: IdlePeriod::default(),
+            response_times: PendingReplies::default(),
             quota_reply: None,
             largest_submit: 0,
             over: false,
@@ -280,31 +281,31 @@ impl World {
     }
 
     /// Runs all phases, or until an invariant is violated.
-    pub fn run(mut self) -> Outcome {
+    pub fn run(mut self) -> RunOutcome {
         for node in 0..self.config.nodes {
             let at = self.rng.operator.below(500_000);
-            self.agenda.push(at, Event::Fault(event::Fault::Restart(node)));
+            self.agenda.push(at, SimEvent::Fault(event::OperatorAction::Restart(node)));
         }
-        for worker in 0..self.spare {
+        for worker in 0..self.first_spare {
             let at = self.rng.operator.below(5_000_000);
-            self.agenda.push(at, Event::Fault(event::Fault::WorkerStart(worker)));
+            self.agenda.push(at, SimEvent::Fault(event::OperatorAction::WorkerStart(worker)));
         }
         for client in 0..self.clients.len() {
-            self.agenda.push(1_000 + client as u64, Event::ClientStep(client));
+            self.agenda.push(1_000 + client as u64, SimEvent::ClientStep(client));
         }
-        self.operator_begins();
-        self.editors_begin();
-        self.samples_begin();
+        self.start_operator();
+        self.start_changes();
+        self.start_sampling();
         self.run_until(|world| world.over);
         if self.failure.is_none()
             && let Err(violation) = self
-                .judge_end()
-                .and_then(|()| self.s30_it_gives_place_to_its_heir())
+                .check_final_state()
+                .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())
         {
             self.violate(violation);
         }
-        Outcome {
+        RunOutcome {
             failure: self.failure,
             hash: self.trace.hash(),
             events: self.trace.events(),
@@ -320,64 +321,64 @@ impl World {
         while self.failure.is_none() && !done(self) {
             let Some((at, event)) = self.agenda.pop() else { break };
             self.at = at;
-            self.happen(event);
+            self.dispatch(event);
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: SimEvent) {
         match event {
-            Event::NodeTurn(life)
-            | Event::NodeWake(life)
-            | Event::NodeResume(life)
-            | Event::LogSynced(life)
-            | Event::LogIdle(life, _)
-            | Event::SnapshotJob(life)
-            | Event::Unreachable(life, _)
-            | Event::Transfer(life, _)
-            | Event::ToNode(life, ..)
-            | Event::SessionBehind(life, ..)
-            | Event::SessionGone(life, _)
-            | Event::HistoryOpen(life, ..)
-            | Event::HistoryDone(life, ..) => self.node_event(life, event),
-            Event::Peer(to, envelope) => self.peer_arrives(to, envelope),
-            Event::Ask(node, ticket, request, forwarded) => {
-                self.ask_arrives(node, ticket, request, forwarded);
+            SimEvent::NodeTurn(life)
+            | SimEvent::NodeWake(life)
+            | SimEvent::NodeResume(life)
+            | SimEvent::LogSynced(life)
+            | SimEvent::LogIdle(life, _)
+            | SimEvent::SnapshotJob(life)
+            | SimEvent::Unreachable(life, _)
+            | SimEvent::Transfer(life, _)
+            | SimEvent::ToNode(life, ..)
+            | SimEvent::SessionBehind(life, ..)
+            | SimEvent::SessionGone(life, _)
+            | SimEvent::HistoryOpen(life, ..)
+            | SimEvent::HistoryDone(life, ..) => self.node_event(life, event),
+            SimEvent::Peer(to, envelope) => self.on_peer_message(to, envelope),
+            SimEvent::Request(node, ticket, request, forwarded) => {
+                self.on_request(node, ticket, request, forwarded);
             }
-            Event::Answer(ticket, reply) => self.answer_arrives(ticket, *reply),
-            Event::ReaderLooks(token) => self.reader_looks(token),
-            Event::CallerSays(node, input) => self.caller_says(node, input),
-            Event::Piece(ticket, reply) => {
-                if let Err(violation) = self.piece_arrives(ticket, *reply) {
+            SimEvent::Reply(ticket, reply) => self.on_reply(ticket, *reply),
+            SimEvent::ReaderPoll(token) => self.poll_reader(token),
+            SimEvent::StreamInput(node, input) => self.on_stream_input(node, input),
+            SimEvent::OutputChunk(ticket, reply) => {
+                if let Err(violation) = self.on_output(ticket, *reply) {
                     self.violate(violation);
                 }
             }
-            Event::CallTimeout(ticket) => self.call_times_out(ticket),
-            Event::ClientStep(client) => self.client_step(client),
-            Event::Change(change) => self.change(change),
-            Event::FollowUp(follow_up) => self.follow_up(follow_up),
-            Event::Again(call) => self.client_asks_again(*call),
-            Event::MembersAgain => self.members_ask_again(),
-            Event::Connect(life, connection, node) => self.connect_arrives(life, connection, node),
-            Event::Connected(life, _)
-            | Event::Disconnected(life, _)
-            | Event::ToWorker(life, ..)
-            | Event::WorkerTurn(life)
-            | Event::WorkerWake(life)
-            | Event::WorkerResume(life)
-            | Event::HandlerSaid(life, _)
-            | Event::Watchdog(life)
-            | Event::HandlerDue(life, ..) => self.worker_event(life, event),
-            Event::Orphans(life, left, speaks) => self.orphans_die(life.who, &left, speaks),
-            Event::HistoryStore(life, generation, batch) => {
+            SimEvent::CallTimeout(ticket) => self.on_call_timeout(ticket),
+            SimEvent::ClientStep(client) => self.client_step(client),
+            SimEvent::Change(change) => self.change(change),
+            SimEvent::FollowUp(follow_up) => self.follow_up(follow_up),
+            SimEvent::Retry(call) => self.retry_call(*call),
+            SimEvent::MembershipRetry => self.retry_membership_request(),
+            SimEvent::Connect(life, connection, node) => self.on_connect(life, connection, node),
+            SimEvent::Connected(life, _)
+            | SimEvent::Disconnected(life, _)
+            | SimEvent::ToWorker(life, ..)
+            | SimEvent::WorkerTurn(life)
+            | SimEvent::WorkerWake(life)
+            | SimEvent::WorkerResume(life)
+            | SimEvent::HandlerInput(life, _)
+            | SimEvent::Watchdog(life)
+            | SimEvent::HandlerDue(life, ..) => self.worker_event(life, event),
+            SimEvent::Orphans(life, left, speaks) => self.kill_orphans(life.who, &left, speaks),
+            SimEvent::HistoryStore(life, generation, batch) => {
                 self.history_commits(life, generation, &batch);
             }
-            Event::Fault(fault) => self.fault(fault),
-            Event::Flood => {
-                if let Err(violation) = self.flood_goes_on() {
+            SimEvent::Fault(fault) => self.fault(fault),
+            SimEvent::Flood => {
+                if let Err(violation) = self.flood_step() {
                     self.violate(violation);
                 }
             }
-            Event::Sample => {
+            SimEvent::Sample => {
                 if let Err(violation) = self.sample() {
                     self.violate(violation);
                 }
@@ -386,7 +387,7 @@ impl World {
     }
 
     fn note(&mut self, who: u32, kind: &'static str, numbers: [u64; 3]) {
-        self.trace.push(Line { at: self.at, who, kind, numbers });
+        self.trace.push(TraceLine { at: self.at, who, kind, numbers });
     }
 
     fn fail(&mut self, id: &'static str, detail: String) {
@@ -400,13 +401,13 @@ impl World {
 
 fn envelope_name(envelope: &Envelope) -> &'static str {
     match &envelope.body {
-        Body::Introduce { .. } => "receives introduction",
-        Body::Reject { .. } => "receives rejection",
-        Body::Founded { .. } => "receives founders",
-        Body::Farewell { .. } => "receives farewell",
-        Body::Announce { .. } => "receives announcement",
-        Body::Raft(_) => "receives raft",
-        Body::Snapshot(_) => "receives snapshot",
+        EnvelopeBody::Introduce { .. } => "receives introduction",
+        EnvelopeBody::Reject { .. } => "receives rejection",
+        EnvelopeBody::Founders { .. } => "receives founders",
+        EnvelopeBody::Removed { .. } => "receives farewell",
+        EnvelopeBody::Announce { .. } => "receives announcement",
+        EnvelopeBody::Raft(_) => "receives raft",
+        EnvelopeBody::Snapshot(_) => "receives snapshot",
     }
 }
 
@@ -414,12 +415,12 @@ fn envelope_name(envelope: &Envelope) -> &'static str {
 fn envelope_numbers(envelope: &Envelope) -> [u64; 3] {
     let mut hash = envelope.from.0.0;
     let size = match &envelope.body {
-        Body::Introduce { voters, .. } => voters.len() as u64,
-        Body::Reject { reason } => reason.len() as u64,
-        Body::Founded { founders } => founders.len() as u64,
-        Body::Farewell { changes } => *changes,
-        Body::Announce(member) => (member.grpc.len() + member.http.len()) as u64,
-        Body::Raft(messages) => {
+        EnvelopeBody::Introduce { voters, .. } => voters.len() as u64,
+        EnvelopeBody::Reject { reason } => reason.len() as u64,
+        EnvelopeBody::Founders { founders } => founders.len() as u64,
+        EnvelopeBody::Removed { changes } => *changes,
+        EnvelopeBody::Announce(member) => (member.grpc.len() + member.http.len()) as u64,
+        EnvelopeBody::Raft(messages) => {
             for message in messages {
                 for word in [
                     u64::from(message.kind),
@@ -437,7 +438,7 @@ fn envelope_numbers(envelope: &Envelope) -> [u64; 3] {
                 u64::from(message.kind) * 1_000_000 + message.term * 1_000 + messages.len() as u64
             })
         }
-        Body::Snapshot(piece) => piece.offset,
+        EnvelopeBody::Snapshot(piece) => piece.offset,
     };
     [envelope.to.0, hash & 0xffff, size]
 }

@@ -26,13 +26,13 @@ const KEY_SETS: [[&str; 2]; 3] = [["k", "k2"], ["k", "K"], ["k", "2k"]];
 
 /// The names that one seed uses.
 #[derive(Clone, Copy, Debug)]
-pub struct Names {
+pub struct NameSet {
     pub kinds: [&'static str; 3],
     pub queues: [&'static str; 3],
     pub keys: [&'static str; 2],
 }
 
-impl Names {
+impl NameSet {
     pub fn draw(rng: &mut Rng) -> Self {
         Self {
             kinds: pick(rng, &KIND_SETS).map(|index| KINDS[index]),

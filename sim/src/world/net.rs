@@ -8,7 +8,7 @@ use super::config::around;
 use super::faults::NetFaults;
 
 /// The index of a machine on the network: first nodes, then workers, then one for all clients.
-pub type Place = usize;
+pub type Endpoint = usize;
 
 /// The network's current partitions and faults.
 #[derive(Debug)]
@@ -25,12 +25,12 @@ impl Net {
         Self { rng, faults, places, until: vec![0; places * places] }
     }
 
-    pub fn passes(&self, at: u64, from: Place, to: Place) -> bool {
+    pub fn is_reachable(&self, at: u64, from: Endpoint, to: Endpoint) -> bool {
         self.until[from * self.places + to] <= at
     }
 
     /// Blocks one direction until `until`.
-    pub fn cut(&mut self, from: Place, to: Place, until: u64) {
+    pub fn cut(&mut self, from: Endpoint, to: Endpoint, until: u64) {
         let cell = &mut self.until[from * self.places + to];
         *cell = (*cell).max(until);
     }
@@ -43,7 +43,7 @@ impl Net {
     }
 
     /// Blocks all traffic to and from `place` permanently.
-    pub fn isolate(&mut self, place: Place) {
+    pub fn isolate(&mut self, place: Endpoint) {
         for other in 0..self.places {
             if other != place {
                 self.cut(place, other, u64::MAX);
@@ -53,8 +53,8 @@ impl Net {
     }
 
     /// When the copies of a datagram sent at `at` arrive. There can be 0, 1 or 2.
-    pub fn datagram(&mut self, at: u64, from: Place, to: Place) -> [Option<u64>; 2] {
-        if !self.passes(at, from, to) || self.rng.chance(self.faults.drop_permille, 1_000) {
+    pub fn datagram(&mut self, at: u64, from: Endpoint, to: Endpoint) -> [Option<u64>; 2] {
+        if !self.is_reachable(at, from, to) || self.rng.chance(self.faults.drop_permille, 1_000) {
             return [None, None];
         }
         let first = at + self.delay();

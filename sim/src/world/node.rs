@@ -4,72 +4,72 @@
 use std::collections::BTreeMap;
 
 use dtask_core::consensus::Envelope;
-use dtask_core::effect::{Effect, Links};
+use dtask_core::effect::{Effect, PeerAddresses};
 use dtask_core::frame::WorkerFrame;
+use dtask_core::grant::TokenGrants;
 use dtask_core::id::{ClusterId, SessionId};
 use dtask_core::machine::{Driver, Machine as _};
 use dtask_core::node::{Input, Node};
-use dtask_core::pass::Passes;
 use dtask_core::rng::Rng;
 use dtask_core::worker::ConnectionId;
 
 use super::World;
-use super::clock::Clock;
+use super::clock::MachineClock;
 use super::config::Config;
 use super::disk::Disk;
-use super::event::{Event, Life};
-use super::files::SnapshotThread;
-use super::store::LogThread;
+use super::event::{ProcessRef, SimEvent};
+use super::log_thread::LogThread;
+use super::snapshot_thread::SnapshotThread;
 use super::trace::Probe;
-use super::transfer::Held;
-use crate::check::age::Turns;
-use crate::check::chain::Said;
-use crate::check::durable::Image;
+use super::transfer::HeldBytes;
+use crate::check::chain::WrittenEntries;
+use crate::check::durable::DiskModel;
 use crate::check::duties::Duties;
-use crate::check::offers::Offers;
+use crate::check::fairness::FairnessChecker;
+use crate::check::offers::WorkerOffers;
 
 /// A scheduler process, its machine, and what the checkers track about it.
 pub struct NodeHost {
     /// How often the process has been started.
-    pub life: u32,
+    pub incarnation: u32,
     /// `None` while the process is down.
     pub driver: Option<Driver<Node>>,
-    pub clock: Clock,
+    pub clock: MachineClock,
     pub disk: Disk,
     pub log: LogThread,
     pub files: SnapshotThread,
     /// Received snapshot bytes that are not yet on its disk.
-    pub held: Held,
+    pub held: HeldBytes,
     /// What is certainly durable on its disk, according to the checkers.
-    pub image: Image,
+    pub image: DiskModel,
     /// The image of a disk that was wiped. Its owner never votes again, so its contents still count
     /// as held: a quorum then needs all remaining nodes.
-    pub lost: Option<Image>,
+    pub lost: Option<DiskModel>,
     /// The log entries that it has written.
-    pub said: Said,
+    pub written: WrittenEntries,
     /// The latest applied index that it has reported.
     pub applied: u64,
     /// When it reported `applied`.
     pub applied_at: u64,
     pub paused_until: u64,
     /// Events that arrived while it was paused.
-    pub backlog: Vec<Event>,
+    pub backlog: Vec<SimEvent>,
     /// When its current iteration ends.
     pub turn_at: Option<u64>,
     pub wake_at: Option<u64>,
     /// It crashes after performing this many more effects.
-    pub fuse: Option<u32>,
-    pub sessions: BTreeMap<SessionId, (Life, ConnectionId)>,
+    pub crash_after: Option<u32>,
+    pub sessions: BTreeMap<SessionId, (ProcessRef, ConnectionId)>,
     /// The peers that it connects to, with their addresses.
-    pub links: Links,
+    pub links: PeerAddresses,
     /// The access tokens that its authentication layer accepts.
-    pub door: Passes,
+    pub enforced_tokens: TokenGrants,
     /// How often the node updated those tokens in this iteration.
-    pub passes_told: u32,
+    pub token_updates: u32,
     /// What workers have told it about themselves.
-    pub offers: Offers,
+    pub offers: WorkerOffers,
     /// The order in which it starts runs (L12, L13).
-    pub turns: Turns,
+    pub turns: FairnessChecker,
     /// The checker of its housekeeping while it leads.
     pub duties: Duties,
     /// The latest session id that it assigned.
@@ -78,7 +78,7 @@ pub struct NodeHost {
     /// The group, cluster and sender of its messages, which snapshot chunks reuse.
     pub header: Option<Envelope>,
     /// The next wake-up is delivered even if the state machine's deadline has not passed.
-    pub rouse: bool,
+    pub force_wake: bool,
     /// Consecutive iterations that ended with a deadline in the past (B4).
     pub spins: u32,
     /// When it last refused new work because of overload.
@@ -86,7 +86,7 @@ pub struct NodeHost {
     /// Since when it has considered itself the leader.
     pub leads_since: Option<u64>,
     /// A bit has flipped in the synced part of its log.
-    pub rotten: bool,
+    pub is_corrupt: bool,
     /// It has halted and does not restart.
     pub halted: bool,
 }
@@ -102,46 +102,46 @@ pub struct HistoryClient {
 
 impl NodeHost {
     /// A node that is down and has an empty disk.
-    pub fn drawn(config: &Config, rng: &mut Rng) -> Self {
+    pub fn draw(config: &Config, rng: &mut Rng) -> Self {
         Self {
-            life: 0,
+            incarnation: 0,
             driver: None,
-            clock: Clock::drawn(rng, config.epoch, &config.clock),
+            clock: MachineClock::draw(rng, config.epoch, &config.clock),
             disk: Disk::default(),
             log: LogThread::default(),
             files: SnapshotThread::default(),
-            held: Held::default(),
-            image: Image::default(),
+            held: HeldBytes::default(),
+            image: DiskModel::default(),
             lost: None,
-            said: Said::default(),
+            written: WrittenEntries::default(),
             applied: 0,
             applied_at: 0,
             paused_until: 0,
             backlog: Vec::new(),
             turn_at: None,
             wake_at: None,
-            fuse: None,
+            crash_after: None,
             sessions: BTreeMap::new(),
-            links: Links::new(),
-            door: Passes::new(),
-            passes_told: 0,
-            offers: Offers::default(),
-            turns: Turns::default(),
+            links: PeerAddresses::new(),
+            enforced_tokens: TokenGrants::new(),
+            token_updates: 0,
+            offers: WorkerOffers::default(),
+            turns: FairnessChecker::default(),
             duties: Duties::default(),
             next_session: 0,
             history: HistoryClient::default(),
             header: None,
-            rouse: false,
+            force_wake: false,
             spins: 0,
             refused_at: 0,
             leads_since: None,
-            rotten: false,
+            is_corrupt: false,
             halted: false,
         }
     }
 
     /// The durable image on which its acknowledgments rest.
-    pub fn vouches(&self) -> &Image {
+    pub fn durable_image(&self) -> &DiskModel {
         self.lost.as_ref().unwrap_or(&self.image)
     }
 
@@ -171,16 +171,16 @@ impl World {
             self.probes.hit(Probe::CrashInSync);
         }
         self.log_crash(who);
-        self.patience.dies(who);
+        self.response_times.on_crash(who);
         let host = &mut self.nodes[who];
         host.backlog.clear();
         host.turn_at = None;
         host.wake_at = None;
-        host.fuse = None;
+        host.crash_after = None;
         host.history = HistoryClient::default();
         host.leads_since = None;
-        host.offers = Offers::default();
-        host.turns = Turns::default();
+        host.offers = WorkerOffers::default();
+        host.turns = FairnessChecker::default();
         host.paused_until = 0;
         let lost = if power { host.disk.lose_power(&mut self.rng.disk) } else { 0 };
         if lost > 0 {
@@ -191,15 +191,15 @@ impl World {
             // A killed process resets its connections at once, but a machine without power stays
             // silent.
             let late = if power { self.rng.net.below(10_000_000) } else { self.net.delay() };
-            self.agenda.push(self.at + late, Event::Disconnected(life, connection));
+            self.agenda.push(self.at + late, SimEvent::Disconnected(life, connection));
         }
         self.note(who as u32 + 1, "node dies", [u64::from(power), lost as u64, 0]);
     }
 
     /// Feeds an input to a node, and schedules the end of its iteration.
     pub(super) fn node_feed(&mut self, who: usize, input: Input) {
-        self.judge_input(who, &input);
-        if let Input::Ask { request, .. } = &input {
+        self.record_input(who, &input);
+        if let Input::Request { request, .. } = &input {
             self.probes.cover(request);
         }
         let (at, turn) = (self.at, self.rng.turn.below(self.config.turn_micros));
@@ -209,71 +209,74 @@ impl World {
         if host.turn_at.is_none() {
             let due = at + 1 + turn;
             host.turn_at = Some(due);
-            self.agenda.push(due, Event::NodeTurn(Life { who, life: host.life }));
+            self.agenda
+                .push(due, SimEvent::NodeTurn(ProcessRef { who, incarnation: host.incarnation }));
         }
     }
 
     /// Handles a node's event. It is dropped if that incarnation has died, and deferred while the
     /// node is paused.
-    pub(super) fn node_event(&mut self, life: Life, event: Event) {
+    pub(super) fn node_event(&mut self, life: ProcessRef, event: SimEvent) {
         let at = self.at;
         let host = &mut self.nodes[life.who];
-        if host.driver.is_none() || host.life != life.life {
+        if host.driver.is_none() || host.incarnation != life.incarnation {
             return;
         }
-        if host.paused_until > at && !matches!(event, Event::NodeResume(_)) {
+        if host.paused_until > at && !matches!(event, SimEvent::NodeResume(_)) {
             host.backlog.push(event);
             return;
         }
         let who = life.who;
         match event {
-            Event::NodeTurn(_) => self.node_turn(who),
-            Event::NodeWake(_) => self.node_wake(who),
-            Event::NodeResume(_) => {
-                host.offers.thaws(at);
-                self.patience.thaws(at, who);
+            SimEvent::NodeTurn(_) => self.node_turn(who),
+            SimEvent::NodeWake(_) => self.node_wake(who),
+            SimEvent::NodeResume(_) => {
+                host.offers.on_resume(at);
+                self.response_times.on_resume(at, who);
                 for event in std::mem::take(&mut host.backlog) {
                     self.agenda.push(at, event);
                 }
                 self.note(who as u32 + 1, "resumes", [0, 0, 0]);
                 self.steer_after_fault(Some(who));
                 self.nodes[who].wake_at = Some(at);
-                self.nodes[who].rouse = true;
-                self.agenda.push(at, Event::NodeWake(life));
+                self.nodes[who].force_wake = true;
+                self.agenda.push(at, SimEvent::NodeWake(life));
             }
-            Event::LogSynced(_) => self.log_synced(who),
-            Event::LogIdle(_, offset) => self.log_idle(who, offset),
-            Event::SnapshotJob(_) => self.snapshot_job_done(who),
-            Event::Unreachable(_, to) => {
+            SimEvent::LogSynced(_) => self.log_synced(who),
+            SimEvent::LogIdle(_, offset) => self.log_idle(who, offset),
+            SimEvent::SnapshotJob(_) => self.snapshot_job_done(who),
+            SimEvent::Unreachable(_, to) => {
                 self.note(who as u32 + 1, "unreachable", [to.0, 0, 0]);
                 self.node_feed(who, Input::PeerUnreachable { to });
             }
-            Event::ToNode(_, session, frame) if self.nodes[who].sessions.contains_key(&session) => {
+            SimEvent::ToNode(_, session, frame)
+                if self.nodes[who].sessions.contains_key(&session) =>
+            {
                 self.note(who as u32 + 1, "worker frame", [session.0, 0, 0]);
                 if let WorkerFrame::Hello(hello) = &*frame {
-                    self.nodes[who].turns.begins(hello);
+                    self.nodes[who].turns.on_hello(hello);
                 }
-                self.nodes[who].offers.hears(at, session, &frame);
+                self.nodes[who].offers.on_frame(at, session, &frame);
                 self.node_feed(who, Input::Worker { session, frame: *frame });
             }
-            Event::SessionBehind(_, session, behind) => {
-                self.nodes[who].offers.is_behind(session, behind);
+            SimEvent::SessionBehind(_, session, behind) => {
+                self.nodes[who].offers.set_backlogged(session, behind);
                 self.node_feed(who, Input::WorkerBehind { session, behind });
             }
-            Event::SessionGone(_, session)
+            SimEvent::SessionGone(_, session)
                 if self.nodes[who].sessions.remove(&session).is_some() =>
             {
                 self.note(who as u32 + 1, "session gone", [session.0, 0, 0]);
-                self.nodes[who].offers.ends(session);
-                self.node_feed(who, Input::WorkerGone { session });
+                self.nodes[who].offers.on_disconnect(session);
+                self.node_feed(who, Input::WorkerDisconnected { session });
             }
-            Event::HistoryOpen(_, generation, cluster) => {
+            SimEvent::HistoryOpen(_, generation, cluster) => {
                 self.history_open(who, generation, cluster);
             }
-            Event::HistoryDone(_, generation, result) => {
+            SimEvent::HistoryDone(_, generation, result) => {
                 self.history_done(who, generation, result);
             }
-            Event::Transfer(_, transfer) => self.transfer_step(who, transfer),
+            SimEvent::Transfer(_, transfer) => self.transfer_step(who, transfer),
             _ => {}
         }
     }
@@ -288,12 +291,12 @@ impl World {
         let Some(driver) = &mut host.driver else { return };
         let now = host.clock.now(at);
         let due = driver.sleep(now).is_some_and(|sleep| sleep.is_zero());
-        if !std::mem::take(&mut host.rouse) && !due {
+        if !std::mem::take(&mut host.force_wake) && !due {
             self.node_sleep(who);
             return;
         }
         driver.wake(now);
-        self.trace.push(super::trace::Line {
+        self.trace.push(super::trace::TraceLine {
             at,
             who: who as u32 + 1,
             kind: "wakes",
@@ -310,27 +313,27 @@ impl World {
         let Some(driver) = &mut host.driver else { return };
         driver.flush(host.clock.now(at));
         let effects: Vec<Effect> = driver.effects().collect();
-        if let Err(violation) = self.judge_turn(who, &effects) {
+        if let Err(violation) = self.check_turn(who, &effects) {
             self.violate(violation);
             return;
         }
-        let told = effects.iter().filter(|effect| matches!(effect, Effect::Passes(_)));
-        self.nodes[who].passes_told = told.count() as u32;
+        let told = effects.iter().filter(|effect| matches!(effect, Effect::SetTokenGrants(_)));
+        self.nodes[who].token_updates = told.count() as u32;
         for effect in effects {
             if !self.nodes[who].is_up() || self.failure.is_some() {
                 return;
             }
-            if let Some(fuse) = &mut self.nodes[who].fuse {
+            if let Some(fuse) = &mut self.nodes[who].crash_after {
                 if *fuse == 0 {
                     self.probes.hit(Probe::CrashBetweenEffects);
-                    self.strike(who);
+                    self.crash_and_restart(who);
                     return;
                 }
                 *fuse -= 1;
             }
             self.node_effect(who, effect);
         }
-        if let Err(violation) = self.s22_a_door_is_up_to_date(who) {
+        if let Err(violation) = self.s22_enforced_tokens_match_state(who) {
             self.violate(violation);
             return;
         }
@@ -351,7 +354,8 @@ impl World {
         let due = at + host.clock.true_span(sleep).max(1);
         if host.wake_at.is_none_or(|wake| wake > due) {
             host.wake_at = Some(due);
-            self.agenda.push(due, Event::NodeWake(Life { who, life: host.life }));
+            self.agenda
+                .push(due, SimEvent::NodeWake(ProcessRef { who, incarnation: host.incarnation }));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Performs a scheduler node's effects in the simulated environment, and traces its log events.
 
-use dtask_core::effect::{Effect, Note, Unfit};
+use dtask_core::effect::{Effect, LogEvent, UnfitReason};
 use dtask_core::id::{NodeId, Ticket};
 
 use super::World;
@@ -14,12 +14,14 @@ impl World {
             Effect::SendSnapshot { to, index, term } => {
                 self.transfer_start(who, to, index, term);
             }
-            Effect::Copy { ticket, index, head } => self.backup_leaves(who, ticket, (index, &head)),
+            Effect::SendBackup { ticket, index, head } => {
+                self.on_backup_sent(who, ticket, (index, &head))
+            }
             Effect::SnapshotWrite { index, data } => self.snapshot_write(who, index, data),
             Effect::SnapshotFinish { index } => self.snapshot_finish(who, index),
             Effect::SnapshotAbort { index } => self.snapshot_abort(who, index),
-            Effect::Answer { ticket, reply } => self.answer(who, ticket, reply),
-            Effect::ToWorker { session, frame } => self.tell_worker(who, session, frame),
+            Effect::Reply { ticket, reply } => self.answer(who, ticket, reply),
+            Effect::ToWorker { session, frame } => self.send_to_worker(who, session, frame),
             Effect::CloseSession { session } => self.close_session(who, session),
             Effect::OpenHistory { cluster } => {
                 let client = &mut self.nodes[who].history;
@@ -34,30 +36,30 @@ impl World {
                 client.generation += 1;
             }
             Effect::Links(links) => self.nodes[who].links = links,
-            Effect::Passes(passes) => self.nodes[who].door = *passes,
+            Effect::SetTokenGrants(passes) => self.nodes[who].enforced_tokens = *passes,
             Effect::Note(note) => self.node_note(who, &note),
-            Effect::Halt { reason } => self.node_halts(who, &reason),
+            Effect::Halt { reason } => self.on_node_halt(who, &reason),
         }
     }
 
-    fn answer(&mut self, who: usize, ticket: Ticket, reply: dtask_core::ask::Reply) {
+    fn answer(&mut self, who: usize, ticket: Ticket, reply: dtask_core::api::Reply) {
         self.note(who as u32 + 1, "replies", [ticket.0, 0, 0]);
-        self.answer_leaves(who, ticket, reply);
+        self.send_reply(who, ticket, reply);
     }
 
-    fn node_note(&mut self, who: usize, note: &Note) {
+    fn node_note(&mut self, who: usize, note: &LogEvent) {
         let (kind, number) = match note {
-            Note::Leading { term } => {
+            LogEvent::Leading { term } => {
                 self.nodes[who].leads_since = Some(self.at);
                 self.steer_after_fault(Some(who));
-                self.flood_sees_another_leader();
-                if self.is_mistaken(who)
-                    && let Err(violation) = self.l9_a_wrong_state_does_not_lead(who)
+                self.flood_on_leader_change();
+                if self.may_have_diverged(who)
+                    && let Err(violation) = self.l9_diverged_node_does_not_lead(who)
                 {
                     self.violate(violation);
                 }
                 if let Err(violation) =
-                    self.wire.s1_one_leader_a_term(*term, NodeId(who as u64 + 1))
+                    self.wire.s1_one_leader_per_term(*term, NodeId(who as u64 + 1))
                 {
                     self.violate(violation);
                 }
@@ -66,62 +68,62 @@ impl World {
                 }
                 ("leads", *term)
             }
-            Note::Following { term, .. } => {
+            LogEvent::Following { term, .. } => {
                 if self.nodes[who].leads_since.take().is_some() {
                     self.steer_after_fault(Some(who));
-                    self.flood_sees_another_leader();
+                    self.flood_on_leader_change();
                 }
                 ("follows", *term)
             }
-            Note::Formed { cluster } => ("forms the cluster", cluster.0),
-            Note::Applied { index } => ("has applied", *index),
-            Note::LeaseExpired { token, .. } => {
+            LogEvent::Formed { cluster } => ("forms the cluster", cluster.0),
+            LogEvent::Applied { index } => ("has applied", *index),
+            LogEvent::LeaseExpired { token, .. } => {
                 self.lease_expired(*token);
                 self.steer_after_fault(None);
                 ("ends a lease", token.0)
             }
-            Note::Failed { run, .. } => ("lets a run fail", run.0.into()),
-            Note::Fenced { token } => {
+            LogEvent::RunFailed { run, .. } => ("lets a run fail", run.0.into()),
+            LogEvent::Fenced { token } => {
                 self.probes.hit(Probe::StaleReportRefused);
                 ("refuses a report", token.0)
             }
-            Note::SnapshotTaken { index } => {
+            LogEvent::SnapshotTaken { index } => {
                 self.probes.hit(Probe::SnapshotTaken);
                 ("took a snapshot", *index)
             }
-            Note::SnapshotInstalled { index } => {
+            LogEvent::SnapshotInstalled { index } => {
                 self.probes.hit(Probe::SnapshotInstalled);
                 self.steer_after_fault(Some(who));
                 ("installed a snapshot", *index)
             }
-            Note::Diverged { index } => {
-                self.told_of_divergence(who);
+            LogEvent::Diverged { index } => {
+                self.on_divergence_report(who);
                 ("has diverged", *index)
             }
-            Note::HandsOn { to, why } => {
+            LogEvent::TransferringLeadership { to, why } => {
                 match why {
-                    Unfit::Clock => self.probes.hit(Probe::HandedOnForClock),
-                    Unfit::Disk => self.probes.hit(Probe::HandedOnForDisk),
-                    Unfit::State | Unfit::Leaves => {}
+                    UnfitReason::Clock => self.probes.hit(Probe::HandedOnForClock),
+                    UnfitReason::Disk => self.probes.hit(Probe::HandedOnForDisk),
+                    UnfitReason::State | UnfitReason::Removed => {}
                 }
                 ("transfers leadership", to.0)
             }
             // S18: the simulator's database always belongs to its log, so the node must not refuse
             // it.
-            Note::HistoryRefused { text } => {
+            LogEvent::HistoryRefused { text } => {
                 self.fail("S18", format!("node {}: {text}", who + 1));
                 return;
             }
-            Note::Attempts(samples) => {
+            LogEvent::Attempts(samples) => {
                 // A node with a corrupted state may number attempts differently.
-                if self.odd.is_none()
+                if self.degradation.is_none()
                     && let Err(violation) = self.counted.s62_counted_once(samples)
                 {
                     self.violate(violation);
                 }
                 return;
             }
-            Note::Warning { .. } => ("warns", 0),
+            LogEvent::Warning { .. } => ("warns", 0),
         };
         self.note(who as u32 + 1, kind, [number, 0, 0]);
     }

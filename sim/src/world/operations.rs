@@ -1,6 +1,6 @@
 //! The operations that clients perform on tasks, and the requests that they become.
 
-use dtask_core::ask::{Mutation, Request};
+use dtask_core::api::{Mutation, Request};
 use dtask_core::namespace;
 use dtask_core::spec::{NewTask, Schedule, steps};
 use dtask_core::state::view::TaskView;
@@ -103,7 +103,7 @@ impl World {
         operation: Operation,
         task: NewTask,
     ) -> Option<Request> {
-        let forgets = self.forgets();
+        let forgets = self.evicts_ids_early();
         let rng = &mut self.clients[who].rng;
         let (rarely, sometimes) = (rng.chance(1, 8), rng.chance(1, 4));
         match operation {
@@ -190,7 +190,7 @@ impl World {
         let (state, client) = (self.chain.state(), &mut self.clients[who]);
         let (known, rng) = (&client.known[..], &mut client.rng);
         let is_unfinished = |task: &NewTask| {
-            let glance = state.find(&task.id).and_then(|task| state.task_glance(task));
+            let glance = state.find(&task.id).and_then(|task| state.task_summary(task));
             glance.is_some_and(|glance| !glance.status.is_terminal())
         };
         let recurs = |task: &NewTask| matches!(task.schedule, Schedule::Recurring(_));
@@ -241,17 +241,17 @@ impl World {
     /// Draws an unused id in the namespace `home`. It often resembles the client's previous id.
     fn new_id(&mut self, who: usize, home: &str) -> Box<str> {
         let client = &mut self.clients[who];
-        let number = client.made;
+        let number = client.id_number;
         let similar = match client.rng.below(8) {
             0 => format!("C{who}-{number}"),
             1 => format!("c{who}.{number}"),
             2 => format!("c{who}-{number}.1"),
             _ => format!("c{who}-{number}"),
         };
-        let mut id: Box<str> = namespace::whole(home, &similar).into();
+        let mut id: Box<str> = namespace::qualify(home, &similar).into();
         while !client.ids.insert(id.clone()) {
-            client.made += 1;
-            id = namespace::whole(home, &format!("c{who}-{}", client.made)).into();
+            client.id_number += 1;
+            id = namespace::qualify(home, &format!("c{who}-{}", client.id_number)).into();
         }
         id
     }
@@ -273,7 +273,7 @@ impl World {
     /// Sends a known id again. If ids are evicted early, only a marked resend is safe, and only
     /// while no unmarked one is in flight (P8.2).
     fn resend(&mut self, who: usize, task: NewTask) -> Option<Request> {
-        if self.forgets() {
+        if self.evicts_ids_early() {
             return (!self.calls.has_submit_of(&task.id)).then(|| Request::Resubmit(vec![task]));
         }
         let marked = self.clients[who].rng.chance(1, 2);

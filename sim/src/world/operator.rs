@@ -1,127 +1,128 @@
 //! The simulated operator. It injects faults during the safety phase, and then *heals* a quorum of
 //! nodes to start the liveness phase.
 
-use dtask_core::ask::Request;
+use dtask_core::api::Request;
 use dtask_core::worker::Input as WorkerInput;
 
 use super::World;
 use super::config::{around, log_uniform};
-use super::event::{Event, Fault, Life};
+use super::event::{OperatorAction, ProcessRef, SimEvent};
 use super::names::{FRESH_KIND, pick};
 use super::trace::Probe;
 use super::worker::WorkerHost;
 
 impl World {
     /// Schedules the first fault of each enabled class, and the healing.
-    pub(super) fn operator_begins(&mut self) {
+    pub(super) fn start_operator(&mut self) {
         for fault in [
-            Fault::Crash,
-            Fault::Partition,
-            Fault::Pause,
-            Fault::ClockStep,
-            Fault::TimeJump,
-            Fault::Program,
-            Fault::Members,
-            Fault::Backup,
-            Fault::WorkerDeath,
-            Fault::WorkerReset,
-            Fault::WorkerPause,
-            Fault::WorkerDrain,
-            Fault::HistoryOutage,
-            Fault::HistoryRestore,
-            Fault::HistoryReplace,
+            OperatorAction::Crash,
+            OperatorAction::Partition,
+            OperatorAction::Pause,
+            OperatorAction::ClockStep,
+            OperatorAction::TimeJump,
+            OperatorAction::Release,
+            OperatorAction::Members,
+            OperatorAction::Backup,
+            OperatorAction::WorkerDeath,
+            OperatorAction::WorkerReset,
+            OperatorAction::WorkerPause,
+            OperatorAction::WorkerDrain,
+            OperatorAction::HistoryOutage,
+            OperatorAction::HistoryRestore,
+            OperatorAction::HistoryReplace,
         ] {
-            self.again_later(fault);
+            self.schedule_fault(fault);
         }
-        self.agenda.push(self.config.safety_micros, Event::Fault(Fault::Heal));
+        self.agenda.push(self.config.safety_micros, SimEvent::Fault(OperatorAction::Heal));
     }
 
-    fn again_later(&mut self, fault: Fault) {
+    fn schedule_fault(&mut self, fault: OperatorAction) {
         let config = &self.config;
         let every = match fault {
-            Fault::Crash => config.process.crash_every,
-            Fault::Partition => config.net.partition_every,
-            Fault::Pause => config.process.pause_every,
-            Fault::ClockStep => config.clock.step_every,
-            Fault::TimeJump => config.clock.jump_every,
-            Fault::Program => self.programs.change_every,
-            Fault::Members => self.config.members.change_every,
-            Fault::Backup => self.config.backup_every,
-            Fault::WorkerDeath => config.worker.death_every,
-            Fault::WorkerReset => config.worker.reset_every,
-            Fault::WorkerPause => config.worker.pause_every,
-            Fault::WorkerDrain => config.worker.drain_every,
-            Fault::HistoryOutage => config.history.outage_every,
-            Fault::HistoryRestore => config.history.restore_every,
-            Fault::HistoryReplace => config.history.replace_every,
-            Fault::HistoryReset
-            | Fault::Restart(_)
-            | Fault::WorkerStart(_)
-            | Fault::Odd
-            | Fault::Heal => 0,
+            OperatorAction::Crash => config.process.crash_every,
+            OperatorAction::Partition => config.net.partition_every,
+            OperatorAction::Pause => config.process.pause_every,
+            OperatorAction::ClockStep => config.clock.step_every,
+            OperatorAction::TimeJump => config.clock.jump_every,
+            OperatorAction::Release => self.releases.change_every,
+            OperatorAction::Members => self.config.members.change_every,
+            OperatorAction::Backup => self.config.backup_every,
+            OperatorAction::WorkerDeath => config.worker.death_every,
+            OperatorAction::WorkerReset => config.worker.reset_every,
+            OperatorAction::WorkerPause => config.worker.pause_every,
+            OperatorAction::WorkerDrain => config.worker.drain_every,
+            OperatorAction::HistoryOutage => config.history.outage_every,
+            OperatorAction::HistoryRestore => config.history.restore_every,
+            OperatorAction::HistoryReplace => config.history.replace_every,
+            OperatorAction::HistoryReset
+            | OperatorAction::Restart(_)
+            | OperatorAction::WorkerStart(_)
+            | OperatorAction::Degrade
+            | OperatorAction::Heal => 0,
         };
         if every > 0 {
             let at = self.at + 1 + around(&mut self.rng.operator, every);
-            self.agenda.push(at, Event::Fault(fault));
+            self.agenda.push(at, SimEvent::Fault(fault));
         }
     }
 
     /// Performs an action, and schedules the next one of its class.
-    pub(super) fn fault(&mut self, fault: Fault) {
+    pub(super) fn fault(&mut self, fault: OperatorAction) {
         match fault {
-            Fault::Heal => return self.heal(),
-            Fault::Restart(who) => return self.node_start(who),
-            Fault::WorkerStart(who) => return self.worker_start(who),
-            Fault::Odd => return self.odd_strikes(),
+            OperatorAction::Heal => return self.heal(),
+            OperatorAction::Restart(who) => return self.node_start(who),
+            OperatorAction::WorkerStart(who) => return self.worker_start(who),
+            OperatorAction::Degrade => return self.degrade_node(),
             _ if self.healed => return,
-            Fault::HistoryReset => return self.history_reset(),
-            Fault::Backup => {
-                self.again_later(fault);
-                return self.backup_is_wanted();
+            OperatorAction::HistoryReset => return self.history_reset(),
+            OperatorAction::Backup => {
+                self.schedule_fault(fault);
+                return self.request_backup();
             }
-            Fault::Members => {
-                self.again_later(fault);
-                return self.members_change();
+            OperatorAction::Members => {
+                self.schedule_fault(fault);
+                return self.change_membership();
             }
-            _ => self.again_later(fault),
+            _ => self.schedule_fault(fault),
         }
         let nodes = self.nodes.len() as u64;
         let node = self.draw_node(nodes);
-        let worker = (self.spare > 0).then(|| self.rng.operator.below(self.spare as u64) as usize);
+        let worker = (self.first_spare > 0)
+            .then(|| self.rng.operator.below(self.first_spare as u64) as usize);
         match (fault, worker) {
-            (Fault::Crash, _) => self.crash(node),
-            (Fault::Partition, _) => self.partition(),
-            (Fault::Pause, _) => self.pause(node),
-            (Fault::ClockStep, _) => self.clock_step(node),
-            (Fault::TimeJump, _) => self.jump_time(),
-            (Fault::Program, _) => self.change_program(node),
-            (Fault::HistoryOutage, _) => {
+            (OperatorAction::Crash, _) => self.crash(node),
+            (OperatorAction::Partition, _) => self.partition(),
+            (OperatorAction::Pause, _) => self.pause(node),
+            (OperatorAction::ClockStep, _) => self.clock_step(node),
+            (OperatorAction::TimeJump, _) => self.jump_time(),
+            (OperatorAction::Release, _) => self.change_release(node),
+            (OperatorAction::HistoryOutage, _) => {
                 let long =
                     log_uniform(&mut self.rng.operator, 10_000, self.config.history.outage_max);
                 self.history.down_until = self.history.down_until.max(self.at + long);
                 self.note(0, "database outage", [long, 0, 0]);
             }
-            (Fault::HistoryRestore, _) => self.history_restore(),
-            (Fault::HistoryReplace, _) => self.history_replace(),
-            (Fault::WorkerDeath, Some(who)) => {
-                self.worker_die(who);
+            (OperatorAction::HistoryRestore, _) => self.history_restore(),
+            (OperatorAction::HistoryReplace, _) => self.history_replace(),
+            (OperatorAction::WorkerDeath, Some(who)) => {
+                self.kill_worker(who);
                 let down = log_uniform(&mut self.rng.operator, 10_000, 20_000_000);
-                self.agenda.push(self.at + down, Event::Fault(Fault::WorkerStart(who)));
+                self.agenda.push(self.at + down, SimEvent::Fault(OperatorAction::WorkerStart(who)));
             }
-            (Fault::WorkerReset, Some(who)) => self.link_break(who),
-            (Fault::WorkerPause, Some(who)) => {
+            (OperatorAction::WorkerReset, Some(who)) => self.link_break(who),
+            (OperatorAction::WorkerPause, Some(who)) => {
                 let long = log_uniform(&mut self.rng.operator, 100_000, 40_000_000);
                 self.worker_pause(who, long);
             }
-            (Fault::WorkerDrain, Some(who)) => {
+            (OperatorAction::WorkerDrain, Some(who)) => {
                 let within = std::time::Duration::from_micros(self.rng.operator.below(20_000_000));
                 // The drain is requested through the cluster, which may deliver it late or never,
                 // or by a signal.
                 if within.as_micros().is_multiple_of(2)
-                    && let Some(node) = self.leading()
+                    && let Some(node) = self.leader()
                 {
                     let worker = self.workers[who].config.name.clone();
-                    return self.aside(node, Request::Dismiss { worker });
+                    return self.send_probe(node, Request::Dismiss { worker });
                 }
                 self.note(101 + who as u32, "drains", [0, 0, 0]);
                 self.outputs.cut_all_of(who);
@@ -131,13 +132,13 @@ impl World {
         }
     }
 
-    pub(super) fn leading(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.leads_since.is_some())
     }
 
     /// Draws a node. Half of the time it is the leader.
     fn draw_node(&mut self, nodes: u64) -> usize {
-        match self.leading() {
+        match self.leader() {
             Some(leader) if self.rng.operator.chance(1, 2) => leader,
             _ => self.rng.operator.below(nodes) as usize,
         }
@@ -147,28 +148,28 @@ impl World {
         if self.config.process.power_loss && self.rng.operator.chance(1, 5) {
             self.probes.hit(Probe::PowerLoss);
             for node in 0..self.nodes.len() {
-                self.strike(node);
+                self.crash_and_restart(node);
             }
         } else if self.config.process.between_effects && self.rng.operator.chance(1, 2) {
             let effects = self.rng.operator.below(30) as u32;
-            self.nodes[node].fuse = Some(effects);
+            self.nodes[node].crash_after = Some(effects);
         } else {
-            self.strike(node);
+            self.crash_and_restart(node);
         }
     }
 
     /// Crashes a node and schedules its restart.
-    pub(super) fn strike(&mut self, node: usize) {
+    pub(super) fn crash_and_restart(&mut self, node: usize) {
         if !self.nodes[node].is_up() {
             return;
         }
         let power = self.config.disk.lossy && self.rng.operator.chance(3, 4);
-        let vouched = self.nodes[node].log.vouched();
+        let vouched = self.nodes[node].log.marked_prefix();
         self.node_crash(node, power);
-        self.rot(node, vouched);
+        self.maybe_flip_bit(node, vouched);
         let down =
             log_uniform(&mut self.rng.operator, 1_000, self.config.process.down_max.max(2_000));
-        self.agenda.push(self.at + down, Event::Fault(Fault::Restart(node)));
+        self.agenda.push(self.at + down, SimEvent::Fault(OperatorAction::Restart(node)));
     }
 
     fn partition(&mut self) {
@@ -201,7 +202,7 @@ impl World {
         // possibly alongside a successor that it does not know of yet.
         if self.config.history.resets {
             let at = self.at + 1 + self.rng.operator.below(1_000_000);
-            self.agenda.push(at, Event::Fault(Fault::HistoryReset));
+            self.agenda.push(at, SimEvent::Fault(OperatorAction::HistoryReset));
         }
     }
 
@@ -216,8 +217,8 @@ impl World {
         if host.leads_since.is_some() {
             self.probes.hit(Probe::LeaderPaused);
         }
-        let life = Life { who: node, life: self.nodes[node].life };
-        self.agenda.push(self.nodes[node].paused_until, Event::NodeResume(life));
+        let life = ProcessRef { who: node, incarnation: self.nodes[node].incarnation };
+        self.agenda.push(self.nodes[node].paused_until, SimEvent::NodeResume(life));
         self.note(node as u32 + 1, "pauses", [long, 0, 0]);
     }
 
@@ -228,8 +229,8 @@ impl World {
             return;
         }
         host.paused_until = host.paused_until.max(until);
-        let life = Life { who, life: host.life };
-        self.agenda.push(host.paused_until, Event::WorkerResume(life));
+        let life = ProcessRef { who, incarnation: host.incarnation };
+        self.agenda.push(host.paused_until, SimEvent::WorkerResume(life));
         self.note(101 + who as u32, "pauses", [long, 0, 0]);
     }
 
@@ -262,29 +263,29 @@ impl World {
         self.heal_time = self.chain.ledger().at();
         self.note(0, "heals", [0, 0, 0]);
         let mut nodes: Vec<usize> =
-            (0..self.config.nodes).filter(|&node| !self.nodes[node].rotten).collect();
+            (0..self.config.nodes).filter(|&node| !self.nodes[node].is_corrupt).collect();
         let quorum = self.config.nodes / 2 + 1;
         let spare = (self.config.nodes - quorum) as u64;
         let core = quorum + self.rng.operator.below(spare + 1) as usize;
         // P4.1: a node that has not met every voter cannot continue without them. That stall is not
         // a bug, so all nodes are healed in that case.
         let formed = self.nodes.iter().all(|node| node.image.is_formed());
-        let trims = formed && !self.members_change_at_all();
+        let trims = formed && !self.has_membership_changes();
         while trims && nodes.len() > core {
             let out = self.rng.operator.below(nodes.len() as u64) as usize;
             let out = nodes.swap_remove(out);
             self.node_crash(out, false);
             // Drops the node's pending events.
-            self.nodes[out].life += 1;
+            self.nodes[out].incarnation += 1;
         }
         nodes.sort_unstable();
         self.core = nodes;
-        if self.members_change_at_all() {
+        if self.has_membership_changes() {
             self.members_heal();
         }
         self.net.heal();
         // P9.5: accepted tasks must run without history, even for longer than L3's time limit.
-        self.history.down_until = match self.config.history.stays_away {
+        self.history.down_until = match self.config.history.outage_after_heal {
             0 => 0,
             long => self.at + long,
         };
@@ -300,7 +301,7 @@ impl World {
         self.config.disk.fail_per_10k = 0;
         self.config.disk.full_per_10k = 0;
         for place in 0..self.nodes.len() {
-            self.nodes[place].fuse = None;
+            self.nodes[place].crash_after = None;
             self.nodes[place].clock.heal();
             self.thaw_node(place);
         }
@@ -308,39 +309,42 @@ impl World {
             self.node_start(place);
         }
         self.heal_workers();
-        self.liveness_begins();
-        self.plan_odd();
+        self.start_liveness();
+        self.plan_degradation();
     }
 
     fn thaw_node(&mut self, who: usize) {
         let host = &mut self.nodes[who];
         if host.paused_until > self.at {
             host.paused_until = 0;
-            let life = Life { who, life: host.life };
-            self.agenda.push(self.at, Event::NodeResume(life));
+            let life = ProcessRef { who, incarnation: host.incarnation };
+            self.agenda.push(self.at, SimEvent::NodeResume(life));
             // L15 may be checked before the node handles that event.
-            self.patience.thaws(self.at, who);
+            self.response_times.on_resume(self.at, who);
         }
     }
 
     /// Restarts or resumes every worker, and starts the 2 spare workers if they are needed.
     fn heal_workers(&mut self) {
-        self.alone = self.workers_suffice();
-        let until = if self.alone { self.spare } else { self.workers.len() };
+        self.without_spares = self.workers_suffice();
+        let until = if self.without_spares { self.first_spare } else { self.workers.len() };
         for who in 0..until {
             let host = &mut self.workers[who];
             host.clock.heal();
             if host.paused_until > self.at {
                 host.paused_until = 0;
-                let life = Life { who, life: host.life };
-                self.agenda.push(self.at, Event::WorkerResume(life));
+                let life = ProcessRef { who, incarnation: host.incarnation };
+                self.agenda.push(self.at, SimEvent::WorkerResume(life));
             }
-            if who >= self.spare {
+            if who >= self.first_spare {
                 // One spare worker runs the clients' remaining tasks, and the other only fresh
                 // tasks.
-                let kinds =
-                    if who == self.spare { &self.config.names.kinds[..] } else { &[FRESH_KIND] };
-                let fresh = WorkerHost::fresh(who, &self.config, &self.rng.client, kinds);
+                let kinds = if who == self.first_spare {
+                    &self.config.names.kinds[..]
+                } else {
+                    &[FRESH_KIND]
+                };
+                let fresh = WorkerHost::spare(who, &self.config, &self.rng.client, kinds);
                 self.workers[who] = fresh;
             }
             self.worker_start(who);

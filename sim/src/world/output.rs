@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::api::{Rejection, Reply, Request};
 use dtask_core::frame::Pipe;
 use dtask_core::id::{Ticket, Token};
 use dtask_core::node::Input;
@@ -13,8 +13,8 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::worker::Input as WorkerInput;
 
 use super::World;
-use super::config::{Config, Profile, around};
-use super::event::{Event, Life};
+use super::config::{Config, FaultProfile, around};
+use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
@@ -34,13 +34,13 @@ pub struct Outputs {
     enabled: bool,
     rng: Rng,
     tickets: u64,
-    read: BTreeMap<Token, Output>,
+    read: BTreeMap<Token, ReadOutput>,
     readers: BTreeMap<Ticket, Token>,
 }
 
 /// The output of one attached attempt, and the position of its reader.
 #[derive(Debug)]
-struct Output {
+struct ReadOutput {
     /// The index of the worker.
     who: usize,
     task: Box<str>,
@@ -50,29 +50,29 @@ struct Output {
     /// The handler or its worker was told to stop, so output may be missing.
     cut: bool,
     /// The reader has received everything before this offset.
-    place: u64,
+    offset: u64,
     /// When the reader last received a chunk.
-    heard: u64,
+    received_at: u64,
     /// The leader that a node has redirected the reader to.
     hint: Option<usize>,
-    stream: Option<Stream>,
+    stream: Option<ReaderStream>,
 }
 
 /// A reader's stream, which keeps its order and breaks as a whole.
 #[derive(Debug)]
-struct Stream {
+struct ReaderStream {
     ticket: Ticket,
-    node: Life,
+    node: ProcessRef,
     to_node: u64,
     to_reader: u64,
     broken: bool,
 }
 
 impl Outputs {
-    pub(super) fn drawn(config: &Config, root: &Rng) -> Self {
+    pub(super) fn draw(config: &Config, root: &Rng) -> Self {
         let mut rng = root.fork("output");
         Self {
-            enabled: rng.chance(1, 4) && config.profile != Profile::Calm,
+            enabled: rng.chance(1, 4) && config.profile != FaultProfile::Calm,
             rng,
             tickets: TICKETS,
             read: BTreeMap::new(),
@@ -116,7 +116,7 @@ const fn pipe_at(offset: u64) -> Pipe {
 
 impl World {
     /// Draws whether a starting handler gets an attached reader, and returns that.
-    pub(super) fn output_begins(&mut self, who: usize, token: Token, task: &str) -> bool {
+    pub(super) fn attach_reader(&mut self, who: usize, token: Token, task: &str) -> bool {
         let outputs = &mut self.outputs;
         // An attached attempt holds its slot until its reader connects. After the healing there are
         // few, so that a backlog finishes within L3's time limit.
@@ -124,21 +124,21 @@ impl World {
         if !outputs.enabled || !outputs.rng.chance(1, odds) {
             return false;
         }
-        let output = Output {
+        let output = ReadOutput {
             who,
             task: task.into(),
             written: 0,
             over: false,
             cut: false,
-            place: 0,
-            heard: self.at,
+            offset: 0,
+            received_at: self.at,
             hint: None,
             stream: None,
         };
         outputs.read.insert(token, output);
         // `dtask run` connects as soon as its submit is acknowledged.
         let at = self.at + around(&mut outputs.rng, 500_000);
-        self.agenda.push(at, Event::ReaderLooks(token));
+        self.agenda.push(at, SimEvent::ReaderPoll(token));
         true
     }
 
@@ -157,16 +157,16 @@ impl World {
     }
 
     /// Checks a reader's stream, and opens another if it is broken.
-    pub(super) fn reader_looks(&mut self, token: Token) {
+    pub(super) fn poll_reader(&mut self, token: Token) {
         let outputs = &mut self.outputs;
         let Some(output) = outputs.read.get_mut(&token) else { return };
         let again = self.at + 1 + around(&mut outputs.rng, 700_000);
-        self.agenda.push(again, Event::ReaderLooks(token));
+        self.agenda.push(again, SimEvent::ReaderPoll(token));
         let client = self.nodes.len() + self.workers.len();
         if let Some(stream) = &output.stream {
-            let (who, life) = (stream.node.who, stream.node.life);
-            let there = self.nodes[who].is_up() && self.nodes[who].life == life;
-            let passes = |from, to| self.net.passes(self.at, from, to);
+            let (who, life) = (stream.node.who, stream.node.incarnation);
+            let there = self.nodes[who].is_up() && self.nodes[who].incarnation == life;
+            let passes = |from, to| self.net.is_reachable(self.at, from, to);
             if there && !stream.broken && passes(client, who) && passes(who, client) {
                 return;
             }
@@ -174,7 +174,7 @@ impl World {
             let late = self.at + outputs.rng.below(8_000_000);
             let gone = Input::Abandon { ticket: stream.ticket };
             let at = late.max(stream.to_node + 1);
-            self.agenda.push(at, Event::CallerSays(stream.node, Box::new(gone)));
+            self.agenda.push(at, SimEvent::StreamInput(stream.node, Box::new(gone)));
             outputs.readers.remove(&stream.ticket);
             output.stream = None;
             self.probes.hit(Probe::ReaderWentOn);
@@ -184,56 +184,56 @@ impl World {
             let nodes = self.nodes.len() as u64;
             outputs.rng.below(nodes) as usize
         });
-        if !self.nodes[who].is_up() || !self.net.passes(self.at, client, who) {
+        if !self.nodes[who].is_up() || !self.net.is_reachable(self.at, client, who) {
             return;
         }
         outputs.tickets += 1;
         let ticket = Ticket(outputs.tickets);
         outputs.readers.insert(ticket, token);
-        let node = Life { who, life: self.nodes[who].life };
+        let node = ProcessRef { who, incarnation: self.nodes[who].incarnation };
         let (to_node, to_reader) = (self.at + self.net.delay(), 0);
-        output.stream = Some(Stream { ticket, node, to_node, to_reader, broken: false });
-        let (id, offset) = (output.task.clone(), output.place);
+        output.stream = Some(ReaderStream { ticket, node, to_node, to_reader, broken: false });
+        let (id, offset) = (output.task.clone(), output.offset);
         let request = Request::Follow { id, token: Some(token), offset, attached: true };
-        let ask = Input::Ask { ticket, request, by: None };
-        self.agenda.push(to_node, Event::CallerSays(node, Box::new(ask)));
+        let ask = Input::Request { ticket, request, by: None };
+        self.agenda.push(to_node, SimEvent::StreamInput(node, Box::new(ask)));
     }
 
     /// Delivers an input from a client's stream, unless the node has died. A paused node receives
     /// it when it resumes.
-    pub(super) fn caller_says(&mut self, node: Life, input: Box<Input>) {
+    pub(super) fn on_stream_input(&mut self, node: ProcessRef, input: Box<Input>) {
         let host = &mut self.nodes[node.who];
-        if !host.is_up() || host.life != node.life {
+        if !host.is_up() || host.incarnation != node.incarnation {
             return;
         }
         if host.paused_until > self.at {
-            host.backlog.push(Event::CallerSays(node, input));
+            host.backlog.push(SimEvent::StreamInput(node, input));
             return;
         }
         self.node_feed(node.who, *input);
     }
 
     /// Sends a node's reply on a reader's stream.
-    pub(super) fn piece_leaves(&mut self, node: usize, ticket: Ticket, reply: Reply) {
+    pub(super) fn send_output(&mut self, node: usize, ticket: Ticket, reply: Reply) {
         let client = self.nodes.len() + self.workers.len();
         let token = self.outputs.readers.get(&ticket);
         let output = token.and_then(|token| self.outputs.read.get_mut(token));
         let Some(stream) = output.and_then(|output| output.stream.as_mut()) else { return };
-        stream.broken |= !self.net.passes(self.at, node, client);
+        stream.broken |= !self.net.is_reachable(self.at, node, client);
         if !stream.broken {
             stream.to_reader = (self.at + self.net.delay()).max(stream.to_reader + 1);
-            self.agenda.push(stream.to_reader, Event::Piece(ticket, Box::new(reply)));
+            self.agenda.push(stream.to_reader, SimEvent::OutputChunk(ticket, Box::new(reply)));
         }
     }
 
     /// S28: checks a reply that arrives at a reader.
-    pub(super) fn piece_arrives(&mut self, ticket: Ticket, reply: Reply) -> Verdict {
+    pub(super) fn on_output(&mut self, ticket: Ticket, reply: Reply) -> Verdict {
         let Some(&token) = self.outputs.readers.get(&ticket) else { return Ok(()) };
         let Some(output) = self.outputs.read.get_mut(&token) else { return Ok(()) };
-        let away = self.at - output.heard > AWAY_MICROS;
+        let away = self.at - output.received_at > AWAY_MICROS;
         match reply {
             Reply::Output { token: whose, offset, data, end: false, stderr } => {
-                let place = output.place;
+                let place = output.offset;
                 hold!("S28", whose == token, "a reader of {token} gets output of {whose}");
                 hold!(
                     "S28",
@@ -245,20 +245,21 @@ impl World {
                 };
                 let wrong = (offset..).zip(&data).find(|piece| !right(*piece));
                 hold!("S28", wrong.is_none(), "{token} printed something else at {wrong:?}");
-                output.place = offset + data.len() as u64;
-                output.heard = self.at;
+                output.offset = offset + data.len() as u64;
+                output.received_at = self.at;
                 let Some(stream) = &mut output.stream else { return Ok(()) };
                 stream.to_node = (self.at + self.net.delay()).max(stream.to_node + 1);
-                let taken = Input::Taken { ticket, offset: output.place };
-                self.agenda.push(stream.to_node, Event::CallerSays(stream.node, Box::new(taken)));
+                let taken = Input::OutputConsumed { ticket, offset: output.offset };
+                self.agenda
+                    .push(stream.to_node, SimEvent::StreamInput(stream.node, Box::new(taken)));
             }
             Reply::Output { offset, end: true, .. } => {
-                let (place, written) = (output.place, output.written);
+                let (place, written) = (output.offset, output.written);
                 let whole = output.over && !output.cut && !away;
                 let task = output.task.clone();
                 self.outputs.read.remove(&token);
                 self.outputs.readers.remove(&ticket);
-                if whole && self.ended_well(&task, token) {
+                if whole && self.finished_normally(&task, token) {
                     hold!(
                         "S28",
                         place == written && offset == written,
@@ -291,7 +292,7 @@ impl World {
     }
 
     /// Whether the attempt ended with its worker's own report, without a stop request.
-    fn ended_well(&self, task: &str, token: Token) -> bool {
+    fn finished_normally(&self, task: &str, token: Token) -> bool {
         let state = self.chain.state();
         let attempts = state.find(task).map(|task| state.attempt_views(task));
         attempts.into_iter().flatten().any(|attempt| {

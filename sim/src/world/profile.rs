@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// The area on which a seed concentrates its faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Profile {
+pub enum FaultProfile {
     /// No bias: each fault class is enabled in half of the seeds.
     #[default]
     Swarm,
@@ -27,9 +27,9 @@ pub enum Profile {
     Calm,
 }
 
-impl Profile {
+impl FaultProfile {
     /// The profiles that inject faults.
-    pub const HUNTING: [Self; 8] = [
+    pub const WITH_FAULTS: [Self; 8] = [
         Self::Swarm,
         Self::Elections,
         Self::Disk,
@@ -56,11 +56,11 @@ impl Profile {
     }
 }
 
-impl FromStr for Profile {
+impl FromStr for FaultProfile {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::HUNTING
+        Self::WITH_FAULTS
             .into_iter()
             .chain([Self::Calm])
             .find(|profile| profile.name() == text)
@@ -68,7 +68,7 @@ impl FromStr for Profile {
     }
 }
 
-impl fmt::Display for Profile {
+impl fmt::Display for FaultProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }

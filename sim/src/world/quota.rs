@@ -2,9 +2,9 @@
 //! while its neighbors accept them, and accept them again once it has room (P12.10, B1).
 
 use bytes::Bytes;
-use dtask_core::ask::{Mutation, Rejection, Reply, Request};
-use dtask_core::limits::{CLASS_WEIGHT, NAMESPACE_WEIGHT_MAX, RECORD_WEIGHT};
-use dtask_core::spec::{NewTask, Profile, Schedule, Trace};
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::limits::{CLASS_COST, NAMESPACE_QUOTA, RECORD_COST};
+use dtask_core::spec::{NewTask, Profile, Schedule, TraceContext};
 
 use super::World;
 use super::client::Purpose;
@@ -15,7 +15,7 @@ use crate::check::{Verdict, hold};
 const ONE_SEED_IN: u64 = 23;
 /// The least that a task of a new type is charged: its class, its profile and its record. New types
 /// are the cheapest way to reach the quota.
-const COST_MIN: u64 = CLASS_WEIGHT + 2 * RECORD_WEIGHT;
+const COST_MIN: u64 = CLASS_COST + 2 * RECORD_COST;
 /// The same with its id and the bytes of its profile.
 const COST_MAX: u64 = COST_MIN + 256;
 /// How long to wait for a reply, or for a deleted task to leave memory.
@@ -24,14 +24,14 @@ const WAIT_MICROS: u64 = 10_000_000;
 impl World {
     /// Runs the phase if the cluster is healthy. It is abandoned if a reply does not arrive.
     pub(super) fn b1_namespace_stays_within_quota(&mut self) -> Verdict {
-        let is_healthy = self.odd.is_none()
-            && !self.has_heir()
+        let is_healthy = self.degradation.is_none()
+            && !self.is_superseded()
             && self.history.down_until <= self.at
             && self.config.history.outbox_bytes_max == 0;
         if !is_healthy || self.config.seed % ONE_SEED_IN != 1 {
             return Ok(());
         }
-        let (least, most) = (NAMESPACE_WEIGHT_MAX / COST_MAX, NAMESPACE_WEIGHT_MAX / COST_MIN + 1);
+        let (least, most) = (NAMESPACE_QUOTA / COST_MAX, NAMESPACE_QUOTA / COST_MIN + 1);
         let fill = (0..most + 8).map(|n| self.distant_task(&format!("quota/t{n}"), "quota/q"));
         let Some(accepted) = self.submit_and_wait(fill.collect()) else { return Ok(()) };
         let count = accepted.iter().filter(|accepted| **accepted).count() as u64;
@@ -75,8 +75,8 @@ impl World {
             priority: 5,
             schedule: Schedule::At(self.workload_now().plus_micros(86_400_000_000)),
             profile: Profile { kind: id.into(), queue: queue.into(), ..self.fresh_profile() },
-            recalled: Vec::new(),
-            trace: Trace::default(),
+            archived_upstreams: Vec::new(),
+            trace: TraceContext::default(),
         }
     }
 
@@ -95,7 +95,7 @@ impl World {
 
     fn ask_and_wait(&mut self, request: Request) -> Option<Reply> {
         let (mut call, _) = self.draw_call(0, request, Purpose::Quota, 0);
-        call.node = self.leading()?;
+        call.node = self.leader()?;
         self.call(call, Some(WAIT_MICROS));
         let until = self.at + WAIT_MICROS;
         self.run_until(|world| world.quota_reply.is_some() || world.at > until);

@@ -1,6 +1,6 @@
 //! Draws the reads that clients send: listings with filters, attempts, queues and cluster status.
 
-use dtask_core::ask::{Request, TaskFilter};
+use dtask_core::api::{Request, TaskFilter};
 use dtask_core::id::Serial;
 use dtask_core::rng::Rng;
 use dtask_core::spec::NewTask;
@@ -8,7 +8,7 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::names::{Names, pick};
+use super::names::{NameSet, pick};
 use super::schedules::draw_time;
 use super::specs::{OWNERS, TASK_NAMES, draw_tags};
 
@@ -51,7 +51,9 @@ impl World {
                 let filter = draw_filter(rng, &names, &id, created_at);
                 Request::Upcoming { filter, after, limit, stale }
             }
-            9 | 10 => Request::Attempts { id, whole: token.filter(|_| rng.chance(1, 2)), stale },
+            9 | 10 => {
+                Request::Attempts { id, with_output: token.filter(|_| rng.chance(1, 2)), stale }
+            }
             11 | 12 => Request::Queues { stale },
             13 => Request::Troubles,
             14 => Request::Follow { id, token: None, offset: 0, attached: false },
@@ -61,7 +63,7 @@ impl World {
 }
 
 /// Sets up to 2 conditions: with more, hardly any task matches.
-fn draw_filter(rng: &mut Rng, names: &Names, id: &str, created_at: Timestamp) -> Box<TaskFilter> {
+fn draw_filter(rng: &mut Rng, names: &NameSet, id: &str, created_at: Timestamp) -> Box<TaskFilter> {
     let mut filter = TaskFilter::default();
     for _ in 0..rng.below(3) {
         match rng.below(12) {

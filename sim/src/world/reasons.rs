@@ -5,8 +5,8 @@ use dtask_core::state::view::{TaskView, WaitCode};
 
 use super::World;
 use super::trace::Probe;
-use crate::check::offers::Offer;
-use crate::check::{Verdict, answers, hold};
+use crate::check::offers::WorkerOffer;
+use crate::check::{Verdict, hold, replies};
 
 /// The tolerance for a reply that is as old as its request, and for inputs that wait for the end of
 /// an event-loop iteration.
@@ -14,15 +14,15 @@ const HEARD_MICROS: u64 = 2_000_000;
 
 impl World {
     /// Checks the wait reason in a node's reply.
-    pub(super) fn judge_reason(&mut self, who: usize, view: &TaskView) -> Verdict {
+    pub(super) fn check_wait_reason(&mut self, who: usize, view: &TaskView) -> Verdict {
         let host = &self.nodes[who];
-        answers::s27_a_waiting_task_has_a_reason(&view.id, view, host.leads_since.is_some())?;
+        replies::s27_a_waiting_task_has_a_reason(&view.id, view, host.leads_since.is_some())?;
         let Some(wait) = view.wait.as_ref().filter(|_| !view.profile.has_steps()) else {
             return Ok(());
         };
         let (profile, slots) = (&*view.profile, view.profile.conditions().needs.slots());
-        let serves = |offer: &Offer| offer.serves(&profile.queue, &profile.kind);
-        let fits = |offer: &Offer| offer.fits(profile) && slots <= offer.hello.slots;
+        let serves = |offer: &WorkerOffer| offer.serves(&profile.queue, &profile.kind);
+        let fits = |offer: &WorkerOffer| offer.fits(profile) && slots <= offer.hello.slots;
         // The leader must know of these workers, and may know of the others.
         let sure = host.offers.connected().map(|(_, offer)| offer).filter(|offer| {
             let since = offer.welcomed_at.filter(|at| Some(*at) > host.leads_since);
@@ -30,7 +30,7 @@ impl World {
                 && !offer.dismissed
                 && since.is_some_and(|at| at + HEARD_MICROS < self.at)
         });
-        let sure: Vec<&Offer> = sure.collect();
+        let sure: Vec<&WorkerOffer> = sure.collect();
         let right = match wait.code {
             WaitCode::NoWorkerForType => !sure.into_iter().any(serves),
             WaitCode::NoWorkerForLabels => {

@@ -8,20 +8,20 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{NodeId, RunNumber};
-use dtask_core::log::{BackupHead, Persist};
+use dtask_core::log::{BackupHeader, Persist};
 use dtask_core::node::Backup;
 use dtask_core::rng::Rng;
-use dtask_core::state::{RebornError, Recall, Recalled, State, Survivor};
+use dtask_core::state::{HistoryPosition, ReconcileReport, Reconciler, RestoreError, State};
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::call::Call;
+use super::call::ClientCall;
 use super::config::log_uniform;
-use super::heir::files::{ANY_LEVEL, broken, decode_snapshot, encode_snapshot, read_disk};
-use super::heir::{ContinuedLog, Restored, RestoredCluster, TURNS_PER_SECOND};
 use super::history::HistoryDb;
+use super::restored::files::{ANY_LEVEL, broken, decode_snapshot, encode_snapshot, read_disk};
+use super::restored::{ContinuedLog, Restored, RestoredCluster, TURNS_PER_SECOND};
 use super::trace::Probe;
-use crate::check::heritage::RestoreBaseline;
+use crate::check::restore::RestoreBaseline;
 use crate::check::{Verdict, Violation, hold};
 
 /// How long a shadow receives requests. It outlasts the shortest lease, so that attempts on the
@@ -32,7 +32,7 @@ const SHADOW_TURNS: u64 = 16 * TURNS_PER_SECOND;
 pub(super) struct Recovery {
     pub(super) rng: Rng,
     /// The newest backup, with its snapshot file.
-    pub(super) backup: Option<(BackupHead, Vec<u8>)>,
+    pub(super) backup: Option<(BackupHeader, Vec<u8>)>,
     /// The kind of restore that is still to become this seed's shadow.
     wanted: Option<ShadowKind>,
     shadow: Option<Shadow>,
@@ -69,9 +69,9 @@ impl Recovery {
 
 impl World {
     /// Sometimes restores or recovers. The fault phase calls it periodically.
-    pub(super) fn the_worst_may_happen(&mut self) -> Verdict {
+    pub(super) fn maybe_restore(&mut self) -> Verdict {
         let node = self.recovery.rng.below(self.nodes.len() as u64) as usize;
-        match (self.recovery.rng.below(8), self.leading()) {
+        match (self.recovery.rng.below(8), self.leader()) {
             (0, _) => self.restore(),
             (1, _) => self.recover(node),
             // The leader's disk usually has exactly the committed log.
@@ -84,11 +84,11 @@ impl World {
 
     /// Recovers a node at the riskiest times: just before `persist` overwrites entries that never
     /// committed, and sometimes during a membership change.
-    pub(super) fn the_worst_may_come_before(&mut self, who: usize, persist: &Persist) -> Verdict {
+    pub(super) fn maybe_recover_before(&mut self, who: usize, persist: &Persist) -> Verdict {
         let image = &self.nodes[who].image;
         let has_stale_tail =
             self.chain.term(image.last()).is_some_and(|term| !image.holds(image.last(), term));
-        let truncates = persist.fact.is_some()
+        let truncates = persist.metadata.is_some()
             || persist.entries.first().is_some_and(|it| it.index <= image.last());
         let changes_members = persist.entries.iter().any(|entry| entry.conf_change);
         let recovers =
@@ -98,21 +98,22 @@ impl World {
 
     /// Recovers a cluster from this node's disk, as a power failure would leave it.
     pub(super) fn recover(&mut self, who: usize) -> Verdict {
-        if self.nodes[who].rotten || self.odd.is_some_and(|odd| odd.mistaken > 0) {
+        if self.nodes[who].is_corrupt || self.degradation.is_some_and(|odd| odd.last_corrupted > 0)
+        {
             return Ok(());
         }
         let mut disk = self.nodes[who].disk.clone();
         disk.lose_power(&mut self.recovery.rng);
         let Some(found) = read_disk(&disk, NodeId(who as u64 + 1))? else { return Ok(()) };
         let ended_ids_max = self.config.ended_ids_max;
-        let empty = |key| State::new(key).keeping_ended_ids(ended_ids_max);
-        let without_tail = || Backup::agreed(&found, ANY_LEVEL, &empty).map_err(broken);
+        let empty = |key| State::new(key).with_dedup_capacity(ended_ids_max);
+        let without_tail = || Backup::from_committed(&found, ANY_LEVEL, &empty).map_err(broken);
         let mut backup = without_tail()?;
         let (known, mut committed) = (backup.head.meta.index, backup.state.changes());
         if known > 0 && (self.recovery.backup.is_none() || self.recovery.rng.chance(1, 3)) {
             self.recovery.backup = Some((backup.head.clone(), encode_snapshot(&mut backup.state)?));
         }
-        let tail = backup.take_tail(&found).map_err(broken)?;
+        let tail = backup.apply_tail(&found).map_err(broken)?;
         let (index, term) = (backup.head.meta.index, backup.head.meta.term);
         let last = self.nodes[who].image.last().min(self.chain.len());
         let held = self.chain.term(last).is_some_and(|it| self.nodes[who].image.holds(last, it));
@@ -137,7 +138,7 @@ impl World {
         let history = self.surviving_history();
         let rows = history.iter().flat_map(HistoryDb::newest_tasks);
         let mut newer = rows.filter(|row| tail.after().is_some_and(|after| row.number > after));
-        if let Some(row) = newer.find(|row| tail.is_belied_by(row, &backup.state)) {
+        if let Some(row) = newer.find(|row| tail.is_contradicted_by(row, &backup.state)) {
             hold!(
                 "S45",
                 has_stale_tail,
@@ -183,7 +184,7 @@ impl World {
             && state.applied_index() == self.chain.len()
             && state.digest() == self.chain.state().digest()
             && state.next_wake().is_none_or(|due| due > state.at())
-            && !state.is_behind_alarms();
+            && !state.has_overdue_alarms();
         let now = if is_current { state.at() } else { wall };
 
         let last_token = self.chain.state().attempts_opened();
@@ -191,14 +192,19 @@ impl World {
             RestoreBaseline::new(&state, committed, history.unwrap_or_default(), last_token);
         let original = decode_snapshot(&encode_snapshot(&mut state)?)?;
         let (mut state, report) = reconcile(state, baseline.history(), now).map_err(broken)?;
-        if report.ended.min(report.accepted).min(report.changed) > 0 {
+        if report.finished.min(report.accepted).min(report.changed) > 0 {
             self.probes.hit(Probe::Recalled);
         }
         baseline.s45_nothing_known_is_lost(&state)?;
-        baseline.s45_every_field_is_restored(&original, &state, &report.doubts, !self.forgets())?;
+        baseline.s45_every_field_is_restored(
+            &original,
+            &state,
+            &report.warnings,
+            !self.evicts_ids_early(),
+        )?;
 
         let ended_ids_max = self.config.ended_ids_max;
-        let log = (is_current && report == Recalled::default())
+        let log = (is_current && report == ReconcileReport::default())
             .then(|| ContinuedLog::new(&self.chain, &mut state, ended_ids_max, &self.promises))
             .transpose()
             .map_err(after_restore)?;
@@ -223,7 +229,7 @@ impl World {
     }
 
     /// Gives the shadow, if there is one, a copy of a client's request.
-    pub(super) fn mirror_call(&mut self, call: &Call) {
+    pub(super) fn mirror_call(&mut self, call: &ClientCall) {
         let Some(shadow) = &mut self.recovery.shadow else { return };
         let turns = (self.at - shadow.since) * TURNS_PER_SECOND / 1_000_000;
         let verdict = if turns < SHADOW_TURNS && !self.healed {
@@ -260,17 +266,20 @@ fn reconcile(
     mut state: State,
     history: &HistoryDb,
     now: Timestamp,
-) -> Result<(State, Recalled), RebornError> {
+) -> Result<(State, ReconcileReport), RestoreError> {
     let Some((_, epoch)) = history.claim() else {
-        state.begin_again(now, "restored")?;
-        return Ok((state, Recalled::default()));
+        state.restore(now, "restored")?;
+        return Ok((state, ReconcileReport::default()));
     };
     let token = history.attempts().last().map_or(0, |row| row.view.token.0);
-    let mut recall =
-        Recall::begin(state, Survivor { epoch, through: history.through(), token }, now)?;
+    let mut recall = Reconciler::begin(
+        state,
+        HistoryPosition { epoch, through: history.through(), token },
+        now,
+    )?;
     let after = recall.after();
     for entry in history.acts_after(after) {
-        recall.act(entry.verb, &entry.target, &entry.detail);
+        recall.add_audit_entry(entry.action, &entry.target, &entry.detail);
     }
     for mut row in history.newest_tasks().filter(|row| row.number > after).cloned() {
         let (mut runs, mut attempts) = (Vec::new(), Vec::new());
@@ -285,10 +294,10 @@ fn reconcile(
         }
         // The real table has no column for this token.
         row.view.last_run.iter_mut().for_each(|run| run.token = None);
-        recall.task(row, &runs, &attempts)?;
+        recall.add_task(row, &runs, &attempts)?;
     }
     for id in recall.wanted() {
-        recall.look(&id, history.task(&id).map(|row| &row.view));
+        recall.add_lookup(&id, history.task(&id).map(|row| &row.view));
     }
     recall.finish("restored")
 }

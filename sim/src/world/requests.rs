@@ -1,15 +1,15 @@
 //! Draws the requests that can carry an idempotency key (a *request id*), and repeats them (P8.3).
 
 use bytes::Bytes;
-use dtask_core::ask::{Mutation, Request, Stretch};
+use dtask_core::api::{BackfillRange, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::namespace;
 use dtask_core::spec::steps;
-use dtask_core::state::Wish;
+use dtask_core::state::RerunKind;
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::call::{Call, id_of};
+use super::call::{ClientCall, request_id_of};
 use super::names::pick;
 use super::schedules::draw_time;
 
@@ -21,25 +21,33 @@ impl World {
         let run = self.draw_run(who, &id);
         let request = self.draw_request_id(who, &id);
         let rng = &mut self.clients[who].rng;
-        let any = pick(rng, &[Wish::Trigger, Wish::Trigger, Wish::RetryLatest, Wish::Retry(run)]);
-        let beside = rng.chance(1, 4);
+        let any = pick(
+            rng,
+            &[
+                RerunKind::Trigger,
+                RerunKind::Trigger,
+                RerunKind::RetryLatest,
+                RerunKind::Retry(run),
+            ],
+        );
+        let ignore_overlap = rng.chance(1, 4);
         // The API refuses a payload for a workflow, but an edit can overtake its check.
         let has_payload = rng.chance(1, if workflow.is_some() { 32 } else { 4 });
-        let (wish, payload) = match table {
-            Some(table) if rng.chance(3, 4) => (Wish::RetryLatest, Some(table)),
+        let (kind, payload) = match table {
+            Some(table) if rng.chance(3, 4) => (RerunKind::RetryLatest, Some(table)),
             _ => (any, has_payload.then(|| Bytes::from(format!("only run {}", rng.below(4))))),
         };
-        let (recalled, past, stored_run) = Default::default();
+        let (upstreams, past, stored_run) = Default::default();
         let retry = false;
         Request::Mutate(Mutation::Trigger {
             id,
-            wish,
-            beside,
+            kind,
+            ignore_overlap,
             payload,
             request,
             retry,
             past,
-            recalled,
+            upstreams,
             stored_run,
         })
     }
@@ -60,7 +68,7 @@ impl World {
         let to = pick(rng, &[Timestamp::MAX, from.plus_micros(10_000_000)]);
         let (parallel, dry_run) = (1 + rng.below(3) as u32, rng.chance(1, 8));
         let stops = rng.chance(1, if is_active { 2 } else { 12 });
-        let range = (!stops).then_some(Stretch { from, to, parallel, dry_run });
+        let range = (!stops).then_some(BackfillRange { from, to, parallel, dry_run });
         let request = if dry_run { None } else { self.draw_request_id(who, &id) };
         Request::Mutate(Mutation::Backfill { id, range, request, retry: false })
     }
@@ -70,21 +78,23 @@ impl World {
         let client = &mut self.clients[who];
         client.requests += u64::from(client.requests == 0 || client.rng.chance(1, 2));
         let number = client.requests - client.rng.below(client.requests.min(4));
-        let request = namespace::whole(namespace::of(task), &format!("r{who}-{number}")).into();
+        let request = namespace::qualify(namespace::of(task), &format!("r{who}-{number}")).into();
         Request::Mutate(Mutation::Claim { request, content: client.rng.below(2) })
     }
 
     /// Returns either `request` or a repeat of the client's latest request that had a request id.
     pub(super) fn or_repeat(&mut self, who: usize, request: Request) -> Option<Request> {
         let client = &mut self.clients[who];
-        let Some(earlier) = client.asked.clone().filter(|_| client.rng.chance(1, 5)) else {
-            if id_of(&request).is_some() {
-                client.asked = Some(request.clone());
+        let Some(earlier) = client.last_keyed_request.clone().filter(|_| client.rng.chance(1, 5))
+        else {
+            if request_id_of(&request).is_some() {
+                client.last_keyed_request = Some(request.clone());
             }
             return Some(request);
         };
         // If ids are evicted early, the unmarked original must not arrive after the repeat (P8.2).
-        (!self.forgets() || !self.calls.has_one_like(&earlier)).then(|| marked_request(earlier))
+        (!self.evicts_ids_early() || !self.calls.has_request_id_of(&earlier))
+            .then(|| marked_request(earlier))
     }
 
     /// Draws one of a task's latest runs, or the next one, which does not exist yet.
@@ -97,7 +107,7 @@ impl World {
     /// Draws no request id, a new one, or one that another request has used. It is usually in the
     /// namespace of `task`.
     fn draw_request_id(&mut self, who: usize, task: &str) -> Option<Box<str>> {
-        let may_reuse = !self.forgets();
+        let may_reuse = !self.evicts_ids_early();
         let client = &mut self.clients[who];
         if client.rng.chance(1, 2) {
             return None;
@@ -105,13 +115,13 @@ impl World {
         let reuses = may_reuse && client.requests > 0 && client.rng.chance(1, 4);
         client.requests += u64::from(!reuses);
         let home = if client.rng.chance(7, 8) { namespace::of(task) } else { "" };
-        Some(namespace::whole(home, &format!("r{who}-{}", client.requests)).into())
+        Some(namespace::qualify(home, &format!("r{who}-{}", client.requests)).into())
     }
 }
 
 /// Marks a call as a resend, whose first outcome the client does not know (P8.2).
-pub(super) fn marked(call: Call) -> Call {
-    Call { request: marked_request(call.request), ..call }
+pub(super) fn mark_as_resend(call: ClientCall) -> ClientCall {
+    ClientCall { request: marked_request(call.request), ..call }
 }
 
 fn marked_request(mut request: Request) -> Request {

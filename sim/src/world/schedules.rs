@@ -1,8 +1,10 @@
 //! Draws schedules and the times in them. The checkers' own calendar knows only these rules.
 
 use dtask_core::rng::Rng;
-use dtask_core::spec::draft::words;
-use dtask_core::spec::{Day, Details, DstFold, DstGap, Misfire, Recurrence, Rule, Schedule};
+use dtask_core::spec::draft::keywords;
+use dtask_core::spec::{
+    DstFold, DstGap, ExcludedDate, Misfire, Recurrence, RecurrenceRule, Schedule, ScheduleDetails,
+};
 use dtask_core::time::Timestamp;
 
 use super::config::log_uniform;
@@ -51,13 +53,13 @@ pub(super) fn edit(rng: &mut Rng, schedule: &mut Schedule, now: Timestamp) {
     }
 }
 
-fn draw_rule(rng: &mut Rng, now: Timestamp) -> Rule {
+fn draw_rule(rng: &mut Rng, now: Timestamp) -> RecurrenceRule {
     let expr = match rng.below(10) {
         0..=4 => {
             let any = 1 + rng.below(20);
             let period_ms = 1_000 * pick(rng, &[1, 2, 5, 10, any, any, any, any]);
             let start = rng.chance(2, 3).then(|| draw_time(rng, now, -5, 10));
-            return Rule::Every { period_ms, start };
+            return RecurrenceRule::Every { period_ms, start };
         }
         5..=7 => {
             let other = if rng.chance(1, 3) { "; */20 * * * * *" } else { "" };
@@ -70,12 +72,12 @@ fn draw_rule(rng: &mut Rng, now: Timestamp) -> Rule {
     // effect, but must still survive logs, snapshots and history.
     let (zone, gap, fold) = match rng.chance(1, 2) {
         true => ("Europe/Paris", DstGap::Auto, DstFold::Auto),
-        false => ("UTC", pick(rng, &words::DST_GAP).1, pick(rng, &words::DST_FOLD).1),
+        false => ("UTC", pick(rng, &keywords::DST_GAP).1, pick(rng, &keywords::DST_FOLD).1),
     };
-    Rule::Cron { expr: expr.into(), zone: zone.into(), gap, fold }
+    RecurrenceRule::Cron { expr: expr.into(), zone: zone.into(), gap, fold }
 }
 
-fn draw_recurrence(rng: &mut Rng, rule: Rule, now: Timestamp) -> Recurrence {
+fn draw_recurrence(rng: &mut Rng, rule: RecurrenceRule, now: Timestamp) -> Recurrence {
     Recurrence {
         details: draw_details(rng, &rule, now),
         rule,
@@ -85,12 +87,12 @@ fn draw_recurrence(rng: &mut Rng, rule: Rule, now: Timestamp) -> Recurrence {
         } else {
             log_uniform(rng, 1_000, 86_400_000)
         },
-        overlap: pick(rng, &words::OVERLAP).1,
+        overlap: pick(rng, &keywords::OVERLAP).1,
     }
 }
 
-fn draw_details(rng: &mut Rng, rule: &Rule, now: Timestamp) -> Details {
-    let mut details = Details::default();
+fn draw_details(rng: &mut Rng, rule: &RecurrenceRule, now: Timestamp) -> ScheduleDetails {
+    let mut details = ScheduleDetails::default();
     if rng.chance(1, 3) {
         return details;
     }
@@ -99,12 +101,12 @@ fn draw_details(rng: &mut Rng, rule: &Rule, now: Timestamp) -> Details {
     details.pause_after_failures = rng.chance(1, 4).then(|| 1 + rng.below(3) as u32);
     details.jitter_ms = if rng.chance(1, 4) { rng.below(5_000) } else { 0 };
     match rule {
-        Rule::Every { .. } => details.from_finish = rng.chance(1, 3),
-        Rule::Cron { .. } => {
+        RecurrenceRule::Every { .. } => details.from_finish = rng.chance(1, 3),
+        RecurrenceRule::Cron { .. } => {
             details.starts_at = rng.chance(1, 4).then(|| draw_time(rng, now, 0, 20));
             // Every seed starts on one of the two days of 2026.
             for date in ["03-29", "10-25", "2025-03-29", "2026-10-25"] {
-                let date = Day::parse("except", date).expect("the date is valid");
+                let date = ExcludedDate::parse("except", date).expect("the date is valid");
                 details.except.extend(rng.chance(1, 6).then_some(date));
             }
         }

@@ -1,9 +1,9 @@
 //! Draws the updates of the cluster's settings that clients send.
 
-use dtask_core::ask::{Mutation, Request};
+use dtask_core::api::{Mutation, Request};
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{Event, SettingsUpdate, Targets};
+use dtask_core::spec::{NotifyEvent, NotifyTargets, SettingsUpdate};
 
 use super::config::log_uniform;
 use super::names::pick;
@@ -15,12 +15,12 @@ pub(super) fn draw_request(rng: &mut Rng) -> Request {
         return Request::Settings { stale: rng.chance(1, 2) };
     }
     let mut url = || rng.chance(3, 4).then(|| format!("secret:hook-{}", rng.below(9)).into());
-    let tasks = Event::ALL.into_iter().filter_map(|event| Some((event, url()?))).collect();
-    let targets = Targets { tasks, node: url() };
+    let tasks = NotifyEvent::ALL.into_iter().filter_map(|event| Some((event, url()?))).collect();
+    let targets = NotifyTargets { tasks, node: url() };
     let retain_ms = rng.chance(1, 3).then(|| draw_retention(rng));
     Request::Mutate(Mutation::UpdateSettings(Box::new(SettingsUpdate {
         notify: match rng.below(8) {
-            0 => Some(Targets::default()),
+            0 => Some(NotifyTargets::default()),
             1..=3 => None,
             _ => Some(targets),
         },

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::steps::{self, Step, Work};
+use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
-    About, Backoff, Conditions, Debounce, Event, Misfire, Needs, NewTask, OnFailure, Overlap,
-    Profile, Retry, Rule, Schedule, Trace,
+    Backoff, Conditions, Debounce, Misfire, NewTask, NotifyEvent, OnFailure, Overlap, Profile,
+    RecurrenceRule, RetryPolicy, Schedule, TaskMetadata, TraceContext, WorkerRequirements,
 };
 use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
@@ -67,8 +67,12 @@ impl Specs<'_> {
             priority: self.rng.below(10) as u8,
             schedule,
             profile,
-            recalled: Vec::new(),
-            trace: if self.rng.chance(1, 3) { draw_trace(self.rng) } else { Trace::default() },
+            archived_upstreams: Vec::new(),
+            trace: if self.rng.chance(1, 3) {
+                draw_trace(self.rng)
+            } else {
+                TraceContext::default()
+            },
         };
         self.conform(task)
     }
@@ -121,13 +125,13 @@ impl Specs<'_> {
             (task.profile.debounce, task.trace) = Default::default();
             conditions.after.clear();
             // A schedule whose runs need several slots would keep workers from filling (L14).
-            conditions.needs.more_slots = 0;
+            conditions.needs.extra_slots = 0;
             if (recurrence.misfire, recurrence.overlap) == (Misfire::FireAll, Overlap::Skip) {
                 recurrence.overlap = Overlap::BufferAll;
             }
             let start = match recurrence.rule {
-                Rule::Every { start, .. } => start,
-                Rule::Cron { .. } => recurrence.details.starts_at,
+                RecurrenceRule::Every { start, .. } => start,
+                RecurrenceRule::Cron { .. } => recurrence.details.starts_at,
             };
             if let (Some(start), Some(end)) = (start, &mut recurrence.details.ends_at) {
                 *end = start.max(*end);
@@ -174,10 +178,10 @@ impl Specs<'_> {
         key.into()
     }
 
-    fn retry(&mut self) -> Retry {
+    fn retry(&mut self) -> RetryPolicy {
         let rng = &mut *self.rng;
         let backoff_base_ms = log_uniform(rng, 10, 2_000);
-        Retry {
+        RetryPolicy {
             max_retries: rng.below(4) as u16,
             backoff: pick(rng, &[Backoff::Fixed, Backoff::Exponential]),
             backoff_base_ms,
@@ -194,9 +198,9 @@ impl Specs<'_> {
         }
     }
 
-    fn about(&mut self) -> About {
+    fn about(&mut self) -> TaskMetadata {
         let owner = if self.rng.chance(1, 4) { pick(self.rng, &OWNERS) } else { "" };
-        About { owner: owner.into(), tags: draw_tags(self.rng) }
+        TaskMetadata { owner: owner.into(), tags: draw_tags(self.rng) }
     }
 
     /// Each event gets a URL of its own, so that a notification sent to another event's URL shows.
@@ -208,24 +212,24 @@ impl Specs<'_> {
         // A cluster at feature level 1 refuses secrets and the newer events.
         let is_level_2 = self.rng.chance(1, 2);
         let scheme = if is_level_2 && self.rng.chance(1, 4) { "secret:" } else { "http://ops/" };
-        for event in Event::ALL {
+        for event in NotifyEvent::ALL {
             if self.rng.chance(2, 3) && (is_level_2 || event.required_level().is_none()) {
                 conditions.notify.push((event, format!("{scheme}{}", event.name()).into()));
             }
         }
-        let has_late = conditions.url(Event::Late).is_some();
+        let has_late = conditions.url(NotifyEvent::Late).is_some();
         conditions.late_after_ms = has_late.then(|| log_uniform(self.rng, 1_000, 10_000));
     }
 
     /// Draws the conditions that a step can have as well as a task.
     fn step_conditions(&mut self, is_one_off: bool) -> Conditions {
-        let mut needs = Needs::default();
+        let mut needs = WorkerRequirements::default();
         if self.has(Feature::Labels) {
             needs.require = subset(self.rng, &LABELS, (1, 3));
             needs.prefer = subset(self.rng, &LABELS, (1, 3));
         }
         if is_one_off && self.has(Feature::Slots) {
-            needs.more_slots = 1 + self.rng.below(3) as u32;
+            needs.extra_slots = 1 + self.rng.below(3) as u32;
         }
         Conditions {
             queue_timeout_ms: self.duration_if(Feature::QueueTimeout),
@@ -252,13 +256,13 @@ impl Specs<'_> {
                 // Steps use only one key, so two workflows cannot wait for each other's keys.
                 key: if self.rng.chance(1, 8) { names.keys[0] } else { "" }.into(),
                 debounce: None,
-                about: About::default(),
+                about: TaskMetadata::default(),
                 conditions: Conditions { retain_ms, ..self.step_conditions(is_one_off) }.boxed(),
             };
             let priority = self.rng.below(10) as u8;
             let payload = format!("step {}", self.rng.below(1_000)).into();
-            let work = Work { priority, profile, payload, taken_over: None };
-            steps.push(Step {
+            let work = StepTask { priority, profile, payload, reused_result: None };
+            steps.push(WorkflowStep {
                 name: (*name).into(),
                 after,
                 on_failure: OnFailure::ALL[rule],
@@ -278,8 +282,8 @@ pub(super) fn draw_tags(rng: &mut Rng) -> Vec<(Box<str>, Box<str>)> {
     names.into_iter().map(|name| (name, pick(rng, &["1", "10"]).into())).collect()
 }
 
-pub(super) fn draw_trace(rng: &mut Rng) -> Trace {
+pub(super) fn draw_trace(rng: &mut Rng) -> TraceContext {
     let number = rng.next_u64() | 1;
     let parent = format!("00-{number:032x}-{number:016x}-01");
-    Trace::parse(&parent, pick(rng, &["", "sim=1"])).expect("the trace id is not 0")
+    TraceContext::parse(&parent, pick(rng, &["", "sim=1"])).expect("the trace id is not 0")
 }

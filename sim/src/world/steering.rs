@@ -5,14 +5,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dtask_core::pass::Asker;
+use dtask_core::grant::Principal;
 use dtask_core::rng::Rng;
 use dtask_core::spec::Schedule;
 use dtask_core::time::Timestamp;
 
 use super::World;
-use super::config::{Config, Profile, around, log_uniform};
-use super::event::Event;
+use super::config::{Config, FaultProfile, around, log_uniform};
+use super::event::SimEvent;
 use super::names::pick;
 use super::operations::Operation;
 use super::trace::Probe;
@@ -53,7 +53,7 @@ pub struct FollowUp {
     /// The node to ask, or `None` for any.
     node: Option<usize>,
     /// The principal to send it as, or `None` to draw one.
-    by: Option<Arc<Asker>>,
+    by: Option<Arc<Principal>>,
 }
 
 /// The recently touched tasks, and the rate limits of follow-ups.
@@ -64,14 +64,14 @@ pub(super) struct Steering {
     gap_micros: u64,
     recent: VecDeque<Box<str>>,
     next_burst_at: u64,
-    /// When the next follow-up is allowed, for each [`Cause`].
+    /// When the next follow-up is allowed, for each [`FollowUpCause`].
     next_at: [u64; 3],
 }
 
 /// Why a single task gets a follow-up. Each cause has its own rate limit, so that a frequent one
 /// does not crowd out the others.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Cause {
+pub(super) enum FollowUpCause {
     /// A client has just submitted or changed it.
     Request,
     /// One of its attempts starts or ends.
@@ -83,7 +83,7 @@ pub(super) enum Cause {
 impl Steering {
     pub(super) fn draw(mut rng: Rng, config: &Config) -> Self {
         let gap_micros = match config.profile {
-            Profile::Calm => 0,
+            FaultProfile::Calm => 0,
             _ if config.mix.is_dense => log_uniform(&mut rng, 250_000, 2_000_000),
             _ => log_uniform(&mut rng, 2_000_000, 16_000_000),
         };
@@ -113,22 +113,22 @@ impl World {
         for _ in 0..rng.below(6) {
             let node = node.filter(|_| rng.chance(1, 2));
             let at = self.at + log_uniform(rng, 100, 1_500_000);
-            self.agenda.push(at, Event::FollowUp(FollowUp { node, ..FollowUp::default() }));
+            self.agenda.push(at, SimEvent::FollowUp(FollowUp { node, ..FollowUp::default() }));
         }
     }
 
     /// Sends requests with an access token just before and after it expires.
-    pub(super) fn steer_at_expiry(&mut self, by: &Arc<Asker>, until: Timestamp) {
+    pub(super) fn steer_at_expiry(&mut self, by: &Arc<Principal>, until: Timestamp) {
         let left = until.since(self.workload_now()).as_micros() as u64;
         for _ in 0..3 {
             let at = self.near(left);
             let by = Some(Arc::clone(by));
-            self.agenda.push(at, Event::FollowUp(FollowUp { by, ..FollowUp::default() }));
+            self.agenda.push(at, SimEvent::FollowUp(FollowUp { by, ..FollowUp::default() }));
         }
     }
 
     /// Records that a task was touched, and may send a request for it about `delay` µs from now.
-    pub(super) fn steer_at_task(&mut self, id: &str, cause: Cause, delay: u64) {
+    pub(super) fn steer_at_task(&mut self, id: &str, cause: FollowUpCause, delay: u64) {
         let steering = &mut self.steering;
         if self.healed || steering.gap_micros == 0 {
             return;
@@ -141,15 +141,19 @@ impl World {
         // The limit saves up for a few seconds, so that one task can get a chain of requests.
         let earliest = self.at.saturating_sub(3 * steering.gap_micros);
         *next_at = earliest.max(*next_at) + around(&mut steering.rng, steering.gap_micros);
-        let (at, node) = (self.near(delay), self.leading());
-        self.agenda.push(at, Event::FollowUp(FollowUp { task, node, ..FollowUp::default() }));
+        let (at, node) = (self.near(delay), self.leader());
+        self.agenda.push(at, SimEvent::FollowUp(FollowUp { task, node, ..FollowUp::default() }));
     }
 
     /// Follows up on an acknowledged change, at once and when the task next falls due.
     pub(super) fn steer_after_change(&mut self, id: &str) {
-        self.steer_at_task(id, Cause::Request, 0);
+        self.steer_at_task(id, FollowUpCause::Request, 0);
         if let Some(due) = self.lookup(id).and_then(|view| view.next_run_at) {
-            self.steer_at_task(id, Cause::Due, due.since(self.workload_now()).as_micros() as u64);
+            self.steer_at_task(
+                id,
+                FollowUpCause::Due,
+                due.since(self.workload_now()).as_micros() as u64,
+            );
         }
     }
 
@@ -160,7 +164,7 @@ impl World {
             let (task, operation) = (Some(id.into()), Some(Operation::Sibling));
             let at = self.at + self.steering.rng.range(1, 2_000_000);
             self.agenda
-                .push(at, Event::FollowUp(FollowUp { task, operation, ..FollowUp::default() }));
+                .push(at, SimEvent::FollowUp(FollowUp { task, operation, ..FollowUp::default() }));
         }
     }
 

@@ -13,7 +13,7 @@ const LINES: usize = 40;
 
 /// One traced event. It is formatted only when it is printed.
 #[derive(Clone, Copy, Debug)]
-pub struct Line {
+pub struct TraceLine {
     /// The true time, in microseconds.
     pub at: u64,
     /// The actor: 0 is the operator, nodes start at 1, workers at 101 and clients at 201.
@@ -25,16 +25,16 @@ pub struct Line {
 
 /// The running hash of all events, and the latest ones.
 #[derive(Debug, Default)]
-pub struct Trace {
+pub struct RunTrace {
     hash: u64,
     events: u64,
-    lines: VecDeque<Line>,
+    lines: VecDeque<TraceLine>,
     /// Prints every line as it is added.
     pub verbose: bool,
 }
 
-impl Trace {
-    pub fn push(&mut self, line: Line) {
+impl RunTrace {
+    pub fn push(&mut self, line: TraceLine) {
         self.events += 1;
         let mut hash = self.hash ^ line.at;
         hash = mix(hash ^ u64::from(line.who) << 48 ^ short_hash(line.kind));
@@ -74,7 +74,7 @@ impl Trace {
     }
 }
 
-fn show(line: &Line) -> String {
+fn show(line: &TraceLine) -> String {
     let who = match line.who {
         0 => "operator".to_owned(),
         who @ 1..=100 => format!("node {who}"),
@@ -289,7 +289,7 @@ impl Probes {
     }
 
     /// How many probes were hit at least once.
-    pub fn met(&self) -> usize {
+    pub fn hit_count(&self) -> usize {
         self.hits.iter().filter(|&&count| count > 0).count()
     }
 

@@ -2,7 +2,9 @@
 //! so a spec that the API refuses would make the checkers report a violation that cannot happen.
 
 use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
-use dtask_core::spec::{ConditionsDraft, Debounce, Draft, NewTask, Rule, Schedule, steps};
+use dtask_core::spec::{
+    ConditionsDraft, Debounce, NewTask, RecurrenceRule, Schedule, TaskDraft, steps,
+};
 
 /// Panics unless the API accepts `task` and each of its steps, and leaves their profiles unchanged.
 pub(super) fn assert_valid(task: &NewTask) {
@@ -24,7 +26,7 @@ fn assert_accepted(task: &NewTask) {
     let notify = conditions.notify.iter().map(|(event, url)| (event.name(), &**url));
     let retain = |ms| if ms == KEEP_FOREVER { RETAIN_FOREVER } else { millis(ms) };
     let except: Vec<String>;
-    let mut draft = Draft {
+    let mut draft = TaskDraft {
         id: &task.id,
         name: &task.name,
         kind: &profile.kind,
@@ -58,7 +60,7 @@ fn assert_accepted(task: &NewTask) {
             late_after_ms: conditions.late_after_ms.map(millis),
             retain_ms: conditions.retain_ms.map(retain),
         },
-        ..Draft::default()
+        ..TaskDraft::default()
     };
     match &task.schedule {
         Schedule::Now => {}
@@ -74,10 +76,10 @@ fn assert_accepted(task: &NewTask) {
             draft.jitter_ms = Some(millis(details.jitter_ms));
             draft.from_finish = details.from_finish.then_some(true);
             match &recurrence.rule {
-                Rule::Every { period_ms, start } => {
+                RecurrenceRule::Every { period_ms, start } => {
                     (draft.every_ms, draft.starts_at) = (Some(millis(*period_ms)), *start);
                 }
-                Rule::Cron { expr, zone, gap, fold } => {
+                RecurrenceRule::Cron { expr, zone, gap, fold } => {
                     (draft.cron, draft.timezone) = (Some(&**expr), Some(&**zone));
                     (draft.dst_gap, draft.dst_fold) = (Some(*gap), Some(*fold));
                 }

@@ -6,8 +6,8 @@ use dtask_core::time::Instant;
 
 use super::World;
 use super::config::log_uniform;
-use super::event::{Event, Life};
-use super::script::KILLED;
+use super::event::{ProcessRef, SimEvent};
+use super::handlers::KILLED;
 use super::trace::Probe;
 use crate::check::effects::RunKey;
 
@@ -19,23 +19,24 @@ const NOTICE_MAX: u64 = 100_000;
 
 impl World {
     /// Moves the watchdog's deadline, as the worker requests.
-    pub(super) fn watchdog_told(&mut self, who: usize, until: Instant) {
+    pub(super) fn set_watchdog(&mut self, who: usize, until: Instant) {
         let at = self.at;
-        if let Err(violation) = self.workers[who].fence.s11_the_watchdog_is_told_of_the_lease(until)
+        if let Err(violation) = self.workers[who].fence.s11_watchdog_deadline_is_within_lease(until)
         {
             return self.violate(violation);
         }
         let host = &mut self.workers[who];
-        host.guard = Some(until);
+        host.watchdog_deadline = Some(until);
         let left = until.since(host.clock.mono(at));
         let due = at + host.clock.true_span(left) + log_uniform(&mut host.rng, 100, LATE_MAX);
-        self.agenda.push(due, Event::Watchdog(Life { who, life: host.life }));
+        self.agenda
+            .push(due, SimEvent::Watchdog(ProcessRef { who, incarnation: host.incarnation }));
     }
 
     /// Kills the handlers, unless the deadline has been moved meanwhile.
-    pub(super) fn watchdog_looks(&mut self, who: usize) {
+    pub(super) fn on_watchdog_deadline(&mut self, who: usize) {
         let host = &self.workers[who];
-        if host.guard.is_none_or(|until| host.clock.mono(self.at) < until) {
+        if host.watchdog_deadline.is_none_or(|until| host.clock.mono(self.at) < until) {
             return;
         }
         let tokens: Vec<Token> = host.handlers.keys().copied().collect();
@@ -52,13 +53,13 @@ impl World {
     }
 
     /// Hands the handlers of a dead worker to its watchdog.
-    pub(super) fn worker_orphans(&mut self, who: usize) {
+    pub(super) fn orphan_handlers(&mut self, who: usize) {
         let host = &mut self.workers[who];
         let left: Vec<(RunKey, Token)> = std::mem::take(&mut host.handlers)
             .into_iter()
             .map(|(token, run)| (run.key, token))
             .collect();
-        let speaks = host.rng.chance(self.config.worker.heirs_percent, 100);
+        let speaks = host.rng.chance(self.config.worker.failure_report_percent, 100);
         if left.is_empty() && !speaks {
             return;
         }
@@ -66,18 +67,21 @@ impl World {
             self.probes.hit(Probe::Orphaned);
         }
         let at = self.at + log_uniform(&mut host.rng, 100, NOTICE_MAX);
-        self.agenda.push(at, Event::Orphans(Life { who, life: host.life }, left, speaks));
+        self.agenda.push(
+            at,
+            SimEvent::Orphans(ProcessRef { who, incarnation: host.incarnation }, left, speaks),
+        );
     }
 
     /// Kills the handlers of a dead worker. With `speaks`, the watchdog survived and reports the
     /// death to the leader.
-    pub(super) fn orphans_die(&mut self, who: usize, left: &[(RunKey, Token)], speaks: bool) {
+    pub(super) fn kill_orphans(&mut self, who: usize, left: &[(RunKey, Token)], speaks: bool) {
         self.note(101 + who as u32, "watchdog kills", [left.len() as u64, 1, 0]);
         for (key, token) in left {
             self.outside.ended(key, *token);
         }
         if speaks {
-            self.heir_starts(who);
+            self.start_failure_report(who);
         }
     }
 }

@@ -10,52 +10,54 @@ use dtask_core::namespace;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::NOTIFY_KIND;
 use dtask_core::time::Instant;
-use dtask_core::worker::{ConnectionId, Effect, Farewell, Input, Note, Worker, WorkerConfig};
+use dtask_core::worker::{
+    ConnectionId, Effect, Input, Worker, WorkerConfig, WorkerEvent, WorkerExit,
+};
 
-use super::clock::Clock;
+use super::clock::MachineClock;
 use super::config::Config;
-use super::event::{Event, Life};
-use super::link::{Link, leader_frame};
+use super::event::{ProcessRef, SimEvent};
+use super::handlers::HandlerRun;
+use super::link::{WorkerLink, leader_frame};
 use super::names::{pick, subset, worker_labels, worker_name};
-use super::script::HandlerRun;
 use super::trace::Probe;
 use super::{World, node_of};
-use crate::check::fence::Fence;
+use crate::check::fence::WorkerLease;
 
 /// A worker process, its machine, and what the checkers track about it.
 #[derive(Debug)]
 pub struct WorkerHost {
     /// How often the process has been started.
-    pub life: u32,
+    pub incarnation: u32,
     /// `None` while the process is down.
     pub driver: Option<Driver<Worker>>,
-    pub clock: Clock,
+    pub clock: MachineClock,
     pub rng: Rng,
     /// The configuration for each start. Only the instance id changes.
     pub config: WorkerConfig,
     pub paused_until: u64,
     /// Events that arrived while it was paused.
-    pub backlog: Vec<Event>,
+    pub backlog: Vec<SimEvent>,
     /// When its current event-loop iteration ends.
     pub turn_at: Option<u64>,
     pub wake_at: Option<u64>,
-    pub link: Option<Link>,
+    pub link: Option<WorkerLink>,
     pub handlers: BTreeMap<Token, HandlerRun>,
     /// The lease renewals that this incarnation has received (S11).
-    pub fence: Fence,
+    pub fence: WorkerLease,
     /// The deadline at which its watchdog kills the handlers.
-    pub guard: Option<Instant>,
+    pub watchdog_deadline: Option<Instant>,
     /// The connection that the worker is waiting for.
     pub wanted: Option<ConnectionId>,
     /// The next wake-up is delivered even if the state machine's deadline has not passed.
-    pub rouse: bool,
+    pub force_wake: bool,
     /// Consecutive iterations that ended with a deadline in the past (B4).
     pub spins: u32,
 }
 
 impl WorkerHost {
     /// A worker that is down, with random types, queues and slots.
-    pub fn drawn(place: usize, config: &Config, rng: &mut Rng) -> Self {
+    pub fn draw(place: usize, config: &Config, rng: &mut Rng) -> Self {
         let mut rng = rng.fork(&format!("worker {place}"));
         let names = &config.names;
         let mut kinds = subset(&mut rng, &names.kinds, (3, 4));
@@ -74,7 +76,7 @@ impl WorkerHost {
     }
 
     /// A spare worker for the liveness phase.
-    pub fn fresh(place: usize, config: &Config, rng: &Rng, kinds: &[&str]) -> Self {
+    pub fn spare(place: usize, config: &Config, rng: &Rng, kinds: &[&str]) -> Self {
         let kinds = kinds.iter().map(|&kind| kind.into()).collect();
         Self::new(place, config, rng.fork(&format!("spare {place}")), kinds, 256)
     }
@@ -87,7 +89,7 @@ impl WorkerHost {
     }
 
     fn new(place: usize, config: &Config, mut rng: Rng, kinds: Vec<Box<str>>, slots: u32) -> Self {
-        let clock = Clock::drawn(&mut rng, config.epoch, &config.clock);
+        let clock = MachineClock::draw(&mut rng, config.epoch, &config.clock);
         let nodes = config.nodes + config.members.machines;
         let servers = (1..=nodes).map(|node| format!("n{node}:7171").into()).collect();
         let config = WorkerConfig {
@@ -99,10 +101,10 @@ impl WorkerHost {
             labels: worker_labels(place),
             servers,
             lease: Duration::from_micros(config.worker.lease_micros),
-            heir: false,
+            failure_report: false,
         };
         Self {
-            life: 0,
+            incarnation: 0,
             driver: None,
             clock,
             rng,
@@ -113,10 +115,10 @@ impl WorkerHost {
             wake_at: None,
             link: None,
             handlers: BTreeMap::new(),
-            fence: Fence::default(),
-            guard: None,
+            fence: WorkerLease::default(),
+            watchdog_deadline: None,
             wanted: None,
-            rouse: false,
+            force_wake: false,
             spins: 0,
         }
     }
@@ -126,70 +128,71 @@ impl World {
     /// Starts a worker process, unless it is running.
     pub(super) fn worker_start(&mut self, who: usize) {
         let at = self.at;
-        if self.workers[who].config.heir {
+        if self.workers[who].config.failure_report {
             // The host holds only one process, so a restart cuts the watchdog's failure report
             // short.
-            self.worker_ends(who);
+            self.on_worker_exit(who);
         }
         let host = &mut self.workers[who];
         if host.driver.is_some() {
             return;
         }
-        host.life += 1;
+        host.incarnation += 1;
         host.config.instance = InstanceId(host.rng.next_u64() | 1);
         host.clock.reboot(&mut host.rng);
-        host.fence = Fence::default();
+        host.fence = WorkerLease::default();
         host.paused_until = 0;
         host.driver = Some(Driver::new(Worker::new(host.config.clone())));
-        host.rouse = true;
+        host.force_wake = true;
         host.wanted = None;
-        let life = Life { who, life: host.life };
+        let life = ProcessRef { who, incarnation: host.incarnation };
         host.wake_at = Some(at);
-        self.note(101 + who as u32, "worker starts", [u64::from(life.life), 0, 0]);
-        self.agenda.push(at, Event::WorkerWake(life));
+        self.note(101 + who as u32, "worker starts", [u64::from(life.incarnation), 0, 0]);
+        self.agenda.push(at, SimEvent::WorkerWake(life));
     }
 
     /// Kills a worker process. Its handlers run until its watchdog notices.
-    pub(super) fn worker_die(&mut self, who: usize) {
-        if self.workers[who].driver.is_some() && !self.workers[who].config.heir {
-            self.worker_orphans(who);
+    pub(super) fn kill_worker(&mut self, who: usize) {
+        if self.workers[who].driver.is_some() && !self.workers[who].config.failure_report {
+            self.orphan_handlers(who);
         }
-        self.worker_ends(who);
+        self.on_worker_exit(who);
     }
 
     /// Cleans up after a worker process has exited.
-    fn worker_ends(&mut self, who: usize) {
+    fn on_worker_exit(&mut self, who: usize) {
         let host = &mut self.workers[who];
-        host.config.heir = false;
+        host.config.failure_report = false;
         if host.driver.take().is_none() {
             return;
         }
         host.backlog.clear();
         host.turn_at = None;
         host.wake_at = None;
-        host.guard = None;
+        host.watchdog_deadline = None;
         self.outputs.cut_all_of(who);
         self.worker_unlink(who, true);
         self.note(101 + who as u32, "worker dies", [0, 0, 0]);
     }
 
     /// Starts the watchdog's failure report, after it has killed a dead worker's handlers.
-    pub(super) fn heir_starts(&mut self, who: usize) {
+    pub(super) fn start_failure_report(&mut self, who: usize) {
         let at = self.at;
         let host = &mut self.workers[who];
         if host.driver.is_some() {
             return;
         }
-        host.life += 1;
-        host.config.heir = true;
+        host.incarnation += 1;
+        host.config.failure_report = true;
         host.paused_until = 0;
         host.driver = Some(Driver::new(Worker::new(host.config.clone())));
-        host.rouse = true;
+        host.force_wake = true;
         host.wanted = None;
         host.wake_at = Some(at);
-        let (life, instance) = (Life { who, life: host.life }, host.config.instance);
+        let (life, instance) =
+            (ProcessRef { who, incarnation: host.incarnation }, host.config.instance);
         self.note(101 + who as u32, "reports its death", [instance.0, 0, 0]);
-        self.agenda.push(at, Event::WorkerWake(life));
+        self.agenda.push(at, SimEvent::WorkerWake(life));
     }
 
     /// Feeds an input to a worker, and schedules the end of its iteration.
@@ -201,37 +204,38 @@ impl World {
         if host.turn_at.is_none() {
             let due = at + 1 + turn;
             host.turn_at = Some(due);
-            self.agenda.push(due, Event::WorkerTurn(Life { who, life: host.life }));
+            self.agenda
+                .push(due, SimEvent::WorkerTurn(ProcessRef { who, incarnation: host.incarnation }));
         }
     }
 
     /// Handles a worker's event. It is dropped if that incarnation has died, and deferred while the
     /// worker is paused.
-    pub(super) fn worker_event(&mut self, life: Life, event: Event) {
+    pub(super) fn worker_event(&mut self, life: ProcessRef, event: SimEvent) {
         let at = self.at;
         let host = &mut self.workers[life.who];
-        if host.driver.is_none() || host.life != life.life {
+        if host.driver.is_none() || host.incarnation != life.incarnation {
             return;
         }
         // Handlers and the watchdog are separate processes, which the pause does not affect.
-        let apart = matches!(event, Event::HandlerDue(..) | Event::Watchdog(_));
-        if host.paused_until > at && !apart && !matches!(event, Event::WorkerResume(_)) {
+        let apart = matches!(event, SimEvent::HandlerDue(..) | SimEvent::Watchdog(_));
+        if host.paused_until > at && !apart && !matches!(event, SimEvent::WorkerResume(_)) {
             host.backlog.push(event);
             return;
         }
         let who = life.who;
         match event {
-            Event::WorkerTurn(_) => self.worker_turn(who),
-            Event::WorkerWake(_) => self.worker_wake(who),
-            Event::WorkerResume(_) => {
+            SimEvent::WorkerTurn(_) => self.worker_turn(who),
+            SimEvent::WorkerWake(_) => self.worker_wake(who),
+            SimEvent::WorkerResume(_) => {
                 for event in std::mem::take(&mut host.backlog) {
                     self.agenda.push(at, event);
                 }
-                self.agenda.push(at, Event::WorkerWake(life));
+                self.agenda.push(at, SimEvent::WorkerWake(life));
                 self.workers[who].wake_at = Some(at);
-                self.workers[who].rouse = true;
+                self.workers[who].force_wake = true;
             }
-            Event::Connected(_, connection)
+            SimEvent::Connected(_, connection)
                 if self.workers[who]
                     .link
                     .as_ref()
@@ -240,12 +244,12 @@ impl World {
                 self.note(101 + who as u32, "connected", [connection.0, 0, 0]);
                 self.worker_feed(who, Input::Connected { connection });
             }
-            Event::Disconnected(_, connection) => self.worker_disconnected(who, connection),
-            Event::ToWorker(_, connection, frame) => {
+            SimEvent::Disconnected(_, connection) => self.worker_disconnected(who, connection),
+            SimEvent::ToWorker(_, connection, frame) => {
                 let current = self.workers[who].link.as_ref().map(|link| link.connection);
                 if current == Some(connection) {
                     self.note(101 + who as u32, leader_frame(&frame), [connection.0, 0, 0]);
-                    self.workers[who].fence.hears(&frame);
+                    self.workers[who].fence.on_received(&frame);
                     // Attempts stand in for bulk data, which may keep a session open but must not
                     // extend a lease (S11).
                     let host = &mut self.workers[who];
@@ -257,9 +261,9 @@ impl World {
                     self.worker_feed(who, Input::Frame { connection, frame: *frame });
                 }
             }
-            Event::HandlerDue(_, token, stage) => self.handler_due(who, token, stage),
-            Event::HandlerSaid(_, input) => self.worker_feed(who, *input),
-            Event::Watchdog(_) => self.watchdog_looks(who),
+            SimEvent::HandlerDue(_, token, stage) => self.handler_due(who, token, stage),
+            SimEvent::HandlerInput(_, input) => self.worker_feed(who, *input),
+            SimEvent::Watchdog(_) => self.on_watchdog_deadline(who),
             _ => {}
         }
     }
@@ -274,7 +278,7 @@ impl World {
         let Some(driver) = &mut host.driver else { return };
         let now = host.clock.now(at);
         let due = driver.sleep(now).is_some_and(|sleep| sleep.is_zero());
-        if !std::mem::take(&mut host.rouse) && !due {
+        if !std::mem::take(&mut host.force_wake) && !due {
             self.worker_sleep(who);
             return;
         }
@@ -309,12 +313,13 @@ impl World {
         }
         if host.wake_at.is_none_or(|wake| wake > due) {
             host.wake_at = Some(due);
-            self.agenda.push(due, Event::WorkerWake(Life { who, life: host.life }));
+            self.agenda
+                .push(due, SimEvent::WorkerWake(ProcessRef { who, incarnation: host.incarnation }));
         }
     }
 
     fn worker_effect(&mut self, who: usize, effect: Effect) {
-        let life = Life { who, life: self.workers[who].life };
+        let life = ProcessRef { who, incarnation: self.workers[who].incarnation };
         match effect {
             Effect::Connect { connection, server } => {
                 self.worker_unlink(who, false);
@@ -331,46 +336,46 @@ impl World {
             Effect::Send { connection, session, frame } => {
                 self.worker_send(who, connection, session, frame);
             }
-            Effect::Guard { until } => self.watchdog_told(who, until),
+            Effect::ArmWatchdog { until } => self.set_watchdog(who, until),
             Effect::StartHandler(assignment) => self.handler_start(who, &assignment),
             Effect::SignalHandler { token, signal } => self.handler_signal(who, token, signal),
             // Simulated output never fills the worker's buffer.
-            Effect::Allow { .. } => {}
-            Effect::Note(note) => self.worker_note(who, &note),
-            Effect::Done(farewell) if self.workers[who].config.heir => {
-                if farewell == Farewell::Drained {
+            Effect::AllowOutput { .. } => {}
+            Effect::Log(note) => self.worker_note(who, &note),
+            Effect::Done(farewell) if self.workers[who].config.failure_report => {
+                if farewell == WorkerExit::Drained {
                     self.probes.hit(Probe::HeirHeard);
                 }
-                self.worker_ends(who);
+                self.on_worker_exit(who);
             }
             Effect::Done(farewell) => {
                 match farewell {
                     // A drained worker leaves no handlers behind.
-                    Farewell::Drained => self.worker_ends(who),
-                    Farewell::Unacknowledged { .. } | Farewell::Refused { .. } => {
-                        self.worker_die(who);
+                    WorkerExit::Drained => self.on_worker_exit(who),
+                    WorkerExit::Unacknowledged { .. } | WorkerExit::Refused { .. } => {
+                        self.kill_worker(who);
                     }
                 }
                 let at = self.at + self.rng.operator.below(5_000_000);
-                let fault = super::event::Fault::WorkerStart(who);
-                self.agenda.push(at, Event::Fault(fault));
+                let fault = super::event::OperatorAction::WorkerStart(who);
+                self.agenda.push(at, SimEvent::Fault(fault));
             }
         }
     }
 
-    fn worker_note(&mut self, who: usize, note: &Note) {
+    fn worker_note(&mut self, who: usize, note: &WorkerEvent) {
         let (kind, number) = match note {
-            Note::Joined { session, .. } => {
+            WorkerEvent::SessionStarted { session, .. } => {
                 self.steer_after_fault(None);
                 ("joined", session.0)
             }
-            Note::Parted { .. } => ("parted", 0),
-            Note::Fenced { token } => ("fences itself", token.0),
-            Note::Aborted { token } => ("aborts", token.0),
-            Note::Dismissed => ("is dismissed", 0),
-            Note::Declined { token, .. } => ("declines", token.0),
+            WorkerEvent::SessionEnded { .. } => ("parted", 0),
+            WorkerEvent::Fenced { token } => ("fences itself", token.0),
+            WorkerEvent::Aborted { token } => ("aborts", token.0),
+            WorkerEvent::Dismissed => ("is dismissed", 0),
+            WorkerEvent::Declined { token, .. } => ("declines", token.0),
             // The report is traced when it is sent.
-            Note::Problem(_) => return,
+            WorkerEvent::Problem(_) => return,
         };
         self.note(101 + who as u32, kind, [number, 0, 0]);
     }

@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use dtask_tests::matrix::{self, Case, Verdict};
+use dtask_tests::matrix::{self, CaseResult, FaultCase};
 
 const HELP: &str = "\
 Usage: dtask-matrix [--short | --list | CASE…]
@@ -14,13 +14,13 @@ release binaries. docs/internals/fault-injection.md says what each one shows.";
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let all = matrix::cases();
-    let chosen: Vec<Case> = match words.first().map(String::as_str) {
+    let chosen: Vec<FaultCase> = match words.first().map(String::as_str) {
         Some("--help" | "-h") => {
             println!("{HELP}");
             return ExitCode::SUCCESS;
         }
         Some("--list") => {
-            all.iter().for_each(|case| println!("{:20} {}", case.name, case.says));
+            all.iter().for_each(|case| println!("{:20} {}", case.name, case.description));
             return ExitCode::SUCCESS;
         }
         Some("--short") => all.into_iter().filter(|case| case.short).collect(),
@@ -41,12 +41,12 @@ fn main() -> ExitCode {
         let line = line(case, &verdict, took.as_secs_f64());
         println!("{line}");
         match &verdict {
-            Verdict::Passed(_) => {}
-            Verdict::Failed(why) => {
+            CaseResult::Passed(_) => {}
+            CaseResult::Failed(why) => {
                 println!("{why}");
                 failed.push(case.name);
             }
-            Verdict::Skipped(_) => skipped.push(case.name),
+            CaseResult::Skipped(_) => skipped.push(case.name),
         }
         table.push(line);
     }
@@ -71,10 +71,10 @@ fn head() -> String {
     )
 }
 
-fn line(case: &Case, verdict: &Verdict, took: f64) -> String {
+fn line(case: &FaultCase, verdict: &CaseResult, took: f64) -> String {
     let name = case.name;
     match verdict {
-        Verdict::Passed(figures) => format!(
+        CaseResult::Passed(figures) => format!(
             "{name:20} {:6} {:6} {:7} {:6.2} {:9.1} {took:7.1}  passed",
             figures.calls,
             figures.acknowledged,
@@ -82,10 +82,10 @@ fn line(case: &Case, verdict: &Verdict, took: f64) -> String {
             figures.gap.as_secs_f64(),
             figures.settled.as_secs_f64(),
         ),
-        Verdict::Failed(why) => {
+        CaseResult::Failed(why) => {
             let first = why.lines().next().unwrap_or_default();
             format!("{name:20} {:48} {took:7.1}  FAILED: {first}", "")
         }
-        Verdict::Skipped(why) => format!("{name:20} {:48} {took:7.1}  SKIPPED: {why}", ""),
+        CaseResult::Skipped(why) => format!("{name:20} {:48} {took:7.1}  SKIPPED: {why}", ""),
     }
 }

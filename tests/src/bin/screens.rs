@@ -70,10 +70,10 @@ mod screens {
         let browser = Browser::start("Europe/Paris")?;
         if std::env::args().any(|word| word == "--picture") {
             let (file, width, height) = PICTURE;
-            browser.look(width, "light")?;
+            browser.set_viewport(width, "light")?;
             browser.open(url)?;
             browser.until("the charts", "return !!document.querySelector('figure svg')")?;
-            fs::write(root().join(file), browser.picture(width, height, "webp")?)?;
+            fs::write(root().join(file), browser.screenshot(width, height, "webp")?)?;
             return Ok(());
         }
         let folder = root().join("target/screens");
@@ -82,10 +82,10 @@ mod screens {
         for (name, path) in PAGES {
             write!(sheet, "<h2>{path}</h2>")?;
             for (width, theme) in [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")] {
-                browser.look(width, theme)?;
+                browser.set_viewport(width, theme)?;
                 browser.open(&format!("{url}{path}"))?;
                 let file = format!("{name}-{width}-{theme}.png");
-                fs::write(folder.join(&file), browser.picture(width, HEIGHT_MAX, "png")?)?;
+                fs::write(folder.join(&file), browser.screenshot(width, HEIGHT_MAX, "png")?)?;
                 write!(sheet, "<img src={file} width={} align=top> ", width / 2)?;
             }
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{PASSWORD, PATIENCE, Postgres, USER, as_other_user, free_port};
+use super::{PASSWORD, Postgres, TIMEOUT, USER, as_other_user, free_port};
 
 /// A PgBouncer process, which is killed when this is dropped.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl PgBouncer {
         command.arg("pgbouncer.ini").current_dir(folder.path()).stderr(File::create(&log)?);
         let process = command.spawn().context("cannot start pgbouncer; install it")?;
         let mut pooler = Self { process, port, _folder: folder };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             let is_starting = pooler.process.try_wait()?.is_none() && Instant::now() < deadline;
             ensure!(is_starting, "pgbouncer did not start:\n{}", std::fs::read_to_string(&log)?);

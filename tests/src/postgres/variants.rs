@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::{Postgres, Stop, other_user};
+use super::{Postgres, ShutdownMode, other_user};
 use crate::process::run;
 
 impl Postgres {
@@ -42,7 +42,7 @@ impl Postgres {
     /// # Errors
     /// It does not stop or start.
     pub fn restart_with(&mut self, options: &[&str]) -> Result<()> {
-        self.stop(Stop::Fast)?;
+        self.stop(ShutdownMode::Fast)?;
         self.options.extend(options.iter().map(|option| (*option).to_owned()));
         self.start_again()
     }

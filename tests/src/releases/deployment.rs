@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::agreed;
+use crate::cluster::have_converged;
 use crate::process::{free_port, run, spawn};
 
 /// How long any condition may take. Debug builds on a busy machine are slow.
@@ -228,7 +228,7 @@ impl Deployment {
         self.until("the leader answers", || self.json(leader, "/v1/tasks?page_size=1"))?;
         self.until("the nodes converge", || {
             let views = self.views()?;
-            ensure!(agreed(&views), "{}", Value::from(views));
+            ensure!(have_converged(&views), "{}", Value::from(views));
             Ok(())
         })
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) fn hostile(office: &Office) -> Result<()> {
+pub(super) fn hostile(ui: &UiFixture) -> Result<()> {
     for page in [
         "/",
         "/tasks/hostile",
@@ -10,43 +10,41 @@ pub(super) fn hostile(office: &Office) -> Result<()> {
         "/tasks?recurring=true",
         "/tasks?name=%3Cb%3E",
     ] {
-        office.go(page)?;
+        ui.go(page)?;
         let alien = "return !!window.hacked || !!document.querySelector('img, main script, main b:not(.filters b)')";
-        ensure!(office.browser.run(alien)? == Value::Bool(false), "{page}: a text became more");
+        ensure!(ui.browser.run(alien)? == Value::Bool(false), "{page}: a text became more");
     }
-    office.go("/tasks/hostile")?;
-    office.shows("<script>window.hacked=1</script>")?;
-    office.shows("‹U+202E›gpj.exe")?;
-    office.shows("cleared")?;
+    ui.go("/tasks/hostile")?;
+    ui.shows("<script>window.hacked=1</script>")?;
+    ui.shows("‹U+202E›gpj.exe")?;
+    ui.shows("cleared")?;
     // A megabyte without a line break, both as payload and as output.
-    let mut wide = story::exec("wide", "head -c 1048576 /dev/zero | tr '\\0' x; exit 1");
+    let mut wide = sample_data::exec("wide", "head -c 1048576 /dev/zero | tr '\\0' x; exit 1");
     wide["payload"]["env"] = json!({"A": "y".repeat(100_000)});
-    story::post(&office.cluster, "/v1/tasks", &wide)?;
+    sample_data::post(&ui.cluster, "/v1/tasks", &wide)?;
     let payload = json!({"id": "wider", "type": "fax", "payload": "z".repeat(1_048_000)});
-    story::post(&office.cluster, "/v1/tasks", &payload)?;
+    sample_data::post(&ui.cluster, "/v1/tasks", &payload)?;
     for (page, text) in [("/tasks/wide", "xxxxxxxx"), ("/tasks/wider", "fax")] {
-        office.go(page)?;
-        office.shows(text)?;
-        let width = office.browser.run("return document.documentElement.scrollWidth")?;
+        ui.go(page)?;
+        ui.shows(text)?;
+        let width = ui.browser.run("return document.documentElement.scrollWidth")?;
         ensure!(width.as_u64() <= Some(WIDE.into()), "{page} is {width} px wide");
     }
-    office.quiet("hostile texts")
+    ui.check_no_errors("hostile texts")
 }
 
 /// A page from another origin, without a content security policy, tries to submit a task.
-pub(super) fn another_page(office: &Office) -> Result<()> {
-    let other = office.cluster.grpc_port(1);
-    office
-        .browser
-        .devtools("Page.navigate", &json!({"url": format!("http://127.0.0.1:{other}/")}))?;
-    office.browser.until("it", "return document.body?.innerText.includes('gRPC port') ?? false")?;
-    let (url, task) = (json!(office.url("/v1/tasks")), story::exec("foreign", "true"));
-    office.browser.run(&format!(
+pub(super) fn cross_site_request(ui: &UiFixture) -> Result<()> {
+    let other = ui.cluster.grpc_port(1);
+    ui.browser.devtools("Page.navigate", &json!({"url": format!("http://127.0.0.1:{other}/")}))?;
+    ui.browser.until("it", "return document.body?.innerText.includes('gRPC port') ?? false")?;
+    let (url, task) = (json!(ui.url("/v1/tasks")), sample_data::exec("foreign", "true"));
+    ui.browser.run(&format!(
         "const how = {{method: 'POST', mode: 'no-cors', body: JSON.stringify({task})}};
          return fetch({url}, how).then(() => true, () => true)"
     ))?;
-    ensure!(office.task("foreign")?["reason"] == "NOT_FOUND", "another page has made a task");
-    let complaints = office.browser.complaints()?;
+    ensure!(ui.task("foreign")?["reason"] == "NOT_FOUND", "another page has made a task");
+    let complaints = ui.browser.console_errors()?;
     ensure!(
         complaints.iter().any(|it| it.contains("/v1/tasks")),
         "it was not sent: {complaints:?}"
@@ -55,7 +53,7 @@ pub(super) fn another_page(office: &Office) -> Result<()> {
 }
 
 /// axe-core finds no violation up to WCAG 2.2 AA, and no page scrolls sideways.
-pub(super) fn judged(office: &Office) -> Result<()> {
+pub(super) fn accessibility(ui: &UiFixture) -> Result<()> {
     let axe = std::fs::read_to_string(root().join("tests/web/node_modules/axe-core/axe.min.js"))
         .context("run `npm ci` in tests/web, or `cargo xtask test web`")?;
     let judge = "const rules = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
@@ -63,18 +61,18 @@ pub(super) fn judged(office: &Office) -> Result<()> {
             found.violations.flatMap((rule) => rule.nodes.map((node) =>
                 rule.id + ': ' + node.html.slice(0, 200) + ' ' + node.failureSummary)))";
     for (width, theme) in [(WIDE, "light"), (WIDE, "dark"), (NARROW, "light"), (NARROW, "dark")] {
-        office.browser.look(width, theme)?;
+        ui.browser.set_viewport(width, theme)?;
         for page in PAGES {
-            office.go(page)?;
+            ui.go(page)?;
             // The script is injected by the driver, so the page's policy does not block it.
-            office.browser.run(&format!("{axe}; return true"))?;
-            let found = office.browser.run(judge)?;
+            ui.browser.run(&format!("{axe}; return true"))?;
+            let found = ui.browser.run(judge)?;
             let found = found.as_array().context("axe says nothing")?;
             ensure!(found.is_empty(), "{page}, {width} px, {theme}: {found:#?}");
-            let wide = office.browser.run("return document.documentElement.scrollWidth")?;
+            let wide = ui.browser.run("return document.documentElement.scrollWidth")?;
             ensure!(wide.as_u64() <= Some(width.into()), "{page} is {wide} px wide at {width}");
         }
     }
-    office.browser.look(WIDE, "light")?;
-    office.quiet("axe")
+    ui.browser.set_viewport(WIDE, "light")?;
+    ui.check_no_errors("axe")
 }

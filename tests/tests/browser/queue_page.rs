@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::browser::Browser;
-use dtask_tests::cluster::{Cluster, Place, binary};
+use dtask_tests::cluster::{Cluster, ProcessOptions, binary};
 use serde_json::{Value, json};
 
 /// WebDriver's codes for keys.
@@ -21,19 +21,23 @@ struct Fixture {
 impl Fixture {
     fn start() -> Result<Self> {
         let browser = Browser::start("Asia/Kolkata")?;
-        browser.look(1280, "light")?;
+        browser.set_viewport(1280, "light")?;
         let mut this = Self { cluster: Cluster::new(1)?, browser };
         let key = this.path("cluster.key");
         let created = Command::new(binary("dtask")).args(["cluster", "key", &key]).output()?;
         ensure!(created.status.success(), "cannot create a cluster key: {created:?}");
-        this.cluster.place(1).words = vec!["--cluster-key".into(), key];
+        this.cluster.options(1).args = vec!["--cluster-key".into(), key];
         this.cluster.start_all()?;
         for role in ["read", "operate", "worker --type exec --type effect"] {
             let name = role.split(' ').next().context("a role")?;
             this.dtask(&format!("token create {name} --role {role} --out {}", this.path(name)))?;
         }
-        let words = vec!["--access".into(), this.path("worker")];
-        this.cluster.start_worker_at("w1", 2, Place { words, ..Place::default() })?;
+        let args = vec!["--access".into(), this.path("worker")];
+        this.cluster.start_worker_at(
+            "w1",
+            2,
+            ProcessOptions { args, ..ProcessOptions::default() },
+        )?;
         Ok(this)
     }
 
@@ -106,10 +110,10 @@ fn queue_pages_show_statistics_and_edit_limits() -> Result<()> {
         .navigate(&format!("https://127.0.0.1:{}/healthz", fixture.cluster.http_port(1)))?;
     fixture.log_in("operate")?;
     fixture.browser.navigate("about:blank")?;
-    fixture.browser.complaints()?;
+    fixture.browser.console_errors()?;
     list_shows_matching_workers_and_limits(&fixture).context("the list")?;
     chart_shows_values_on_keyboard_focus(&fixture).context("the chart")?;
-    let complaints = fixture.browser.complaints()?;
+    let complaints = fixture.browser.console_errors()?;
     ensure!(complaints.is_empty(), "the browser reported errors: {complaints:#?}");
     dialog_changes_only_the_edited_limits(&fixture).context("the dialog")?;
     read_token_cannot_edit(&fixture).context("the read token")

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use dtask_tests::cluster::Place;
+use dtask_tests::cluster::ProcessOptions;
 use dtask_tests::http::post;
 use dtask_tests::{root, text};
 
@@ -15,11 +15,11 @@ use super::*;
 fn end_of(cluster: &Cluster, id: &str) -> Result<String> {
     cluster.until(&format!("{id} ends"), PATIENCE, |cluster| {
         let run = &get(cluster, 1, &format!("/v1/tasks/{id}"))?.body["last_run"];
-        Ok(run["finished_at"].is_string().then(|| stands(run)))
+        Ok(run["finished_at"].is_string().then(|| status_and_reason(run)))
     })
 }
 
-fn stands(it: &Value) -> String {
+fn status_and_reason(it: &Value) -> String {
     ["status", "reason"].map(|field| it[field].as_str().unwrap_or_default()).join(" ").trim().into()
 }
 
@@ -49,7 +49,7 @@ fn failed_workflow_cleans_up_and_is_retried_under_a_new_leader() -> Result<()> {
     line(&cluster, "task trigger nightly")?;
     ensure!(end_of(&cluster, "nightly")?.starts_with("failed step load"));
     ensure!(line(&cluster, "task steps nightly")?.contains("nightly~1~clean"));
-    ensure!(!say(&cluster, &["task", "retry", "nightly~1~load"])?.status.success());
+    ensure!(!run_cli(&cluster, &["task", "retry", "nightly~1~load"])?.status.success());
 
     let leader = cluster.leader()?;
     cluster.kill(leader)?;
@@ -59,7 +59,7 @@ fn failed_workflow_cleans_up_and_is_retried_under_a_new_leader() -> Result<()> {
     line(&cluster, "task retry nightly")?;
     ensure!(end_of(&cluster, "nightly")? == "succeeded");
     let steps = steps(&cluster, "nightly")?;
-    let ends: Vec<String> = steps.iter().map(stands).collect();
+    let ends: Vec<String> = steps.iter().map(status_and_reason).collect();
     ensure!(ends == ["succeeded taken_over", "succeeded", "skipped not_needed"], "{ends:?}");
     let load = steps[1]["task_id"].as_str().unwrap_or_default();
     ensure!(ok(&cluster, &["task", "logs", load])?.contains("42 rows"));
@@ -88,8 +88,8 @@ fn dependencies_labels_and_deadlines_are_enforced() -> Result<()> {
         Ok(tell.send(said)?)
     });
     let mut cluster = cluster(1)?;
-    let words = ["--label", "gpu=a100", "--allow-http", &url].map(Into::into).into();
-    cluster.start_worker_at("big", 8, Place { words, ..Place::default() })?;
+    let args = ["--label", "gpu=a100", "--allow-http", &url].map(Into::into).into();
+    cluster.start_worker_at("big", 8, ProcessOptions { args, ..ProcessOptions::default() })?;
     line(&cluster, "submit --id first --require worker=w --wait -- echo 17 rows")?;
     line(&cluster, "submit --require gpu=a100 --slots 8 --wait -- true")?;
     line(&cluster, "submit --id all --broadcast --wait -- true")?;
@@ -131,8 +131,8 @@ fn dependencies_labels_and_deadlines_are_enforced() -> Result<()> {
 fn many_workflows_finish_without_a_leader_change() -> Result<()> {
     let graphs = if std::env::var_os("DTASK_LONG").is_some() { 1_000 } else { 20 };
     let mut cluster = cluster(3)?;
-    let words = ["--noop", "nothing"].map(Into::into).into();
-    cluster.start_worker_at("wide", 1_000, Place { words, ..Place::default() })?;
+    let args = ["--noop", "nothing"].map(Into::into).into();
+    cluster.start_worker_at("wide", 1_000, ProcessOptions { args, ..ProcessOptions::default() })?;
     line(&cluster, "cluster pause")?;
     let graph = |after: fn(u32) -> std::ops::Range<u32>| {
         let names = |step| after(step).map(|it| format!("s{it}")).collect::<Vec<_>>();

@@ -51,7 +51,8 @@ fn trace_context_survives_a_repeat_an_update_a_restart_and_a_retry() -> Result<(
     submit_in_trace(&cluster, SECOND, &words)?;
     ensure!(task(&cluster, "a")?["at"] == due, "the repeat moved the due time");
     for other in [["--in", "2h", "--priority", "5"], ["--in", "1h", "--priority", "6"]] {
-        let output = say(&cluster, &[&["submit", "--id", "a"], &other[..], &words[4..]].concat())?;
+        let output =
+            run_cli(&cluster, &[&["submit", "--id", "a"], &other[..], &words[4..]].concat())?;
         ensure!(output.status.code() == Some(4), "{other:?} is not a conflict");
     }
     let changes = ok(&cluster, &["task", "update", "a", "--priority", "7"])?;

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dtask_tests::cluster::{Cluster, Place};
+use dtask_tests::cluster::{Cluster, ProcessOptions};
 
-use super::{Closed, shown};
+use super::{SecuredCluster, file_option};
 
 pub(super) const NODE: &str = "node.dtask.internal";
 pub(super) const DAY: i64 = 24 * 60 * 60;
@@ -38,13 +38,13 @@ pub(super) fn issue(folder: &Path, file: &str, name: &str, ends: i64) -> Result<
          -startdate 20200101000000Z -enddate {end}"
     );
     openssl(folder, &ask).and_then(|()| openssl(folder, &sign))?;
-    let own = |option, end| shown(option, &folder.join(format!("{file}.{end}")));
-    let authority = shown("--node-ca", &folder.join("ca.pem"));
+    let own = |option, end| file_option(option, &folder.join(format!("{file}.{end}")));
+    let authority = file_option("--node-ca", &folder.join("ca.pem"));
     Ok([own("--node-cert", "pem"), own("--node-key", "key"), authority].concat())
 }
 
 /// Whether a client with this certificate may call the Raft service.
-pub(super) fn speaks_raft(cluster: &Cluster, file: &str) -> Result<bool> {
+pub(super) fn can_call_raft(cluster: &Cluster, file: &str) -> Result<bool> {
     let port = cluster.grpc_port(1);
     let line = format!(
         "-sSik --cert {file}.pem --key {file}.key --resolve {NODE}:{port}:127.0.0.1 \
@@ -62,21 +62,25 @@ fn only_a_certificate_with_the_name_makes_a_node() -> Result<()> {
     let folder = &cluster.folder().to_owned();
     openssl(folder, &format!("req -x509 {NEW_KEY} -keyout ca.key -out ca.pem -subj /CN=Acme"))?;
     for (id, ends) in [(1, 90 * DAY), (2, 90 * DAY), (3, 3 * DAY)] {
-        cluster.place(id).words = issue(folder, &format!("n{id}"), NODE, ends)?;
+        cluster.options(id).args = issue(folder, &format!("n{id}"), NODE, ends)?;
     }
     // Node 2's certificate for browsers has expired.
     issue(folder, "page", "dtask.acme.example", -DAY)?;
     for (option, file) in [("--tls-cert", "page.pem"), ("--tls-key", "page.key")] {
-        cluster.place(2).words.extend(shown(option, &folder.join(file)));
+        cluster.options(2).args.extend(file_option(option, &folder.join(file)));
     }
     cluster.start_all()?;
-    let mut closed = Closed { proof: cluster.place(1).words.clone(), cluster };
-    let words = closed.token("w1", &["--role", "worker", "--type", "*"])?;
-    closed.cluster.start_worker_at("w1", 1, Place { words, ..Place::default() })?;
+    let mut closed = SecuredCluster { node_options: cluster.options(1).args.clone(), cluster };
+    let args = closed.token("w1", &["--role", "worker", "--type", "*"])?;
+    closed.cluster.start_worker_at(
+        "w1",
+        1,
+        ProcessOptions { args, ..ProcessOptions::default() },
+    )?;
     let ci = closed.token("ci", &["--role", "submit", "--type", "exec"])?;
-    ensure!(closed.done(&ci, &["run", "--", "echo", "hello"])? == "hello\n", "it runs");
+    ensure!(closed.run_ok(&ci, &["run", "--", "echo", "hello"])? == "hello\n", "it runs");
 
-    ensure!(speaks_raft(&closed.cluster, "n2")?, "a node is refused");
+    ensure!(can_call_raft(&closed.cluster, "n2")?, "a node is refused");
     for (file, name, ends) in [
         ("printer", "printer.acme.example", DAY),
         ("wild", "*.dtask.internal", DAY),
@@ -84,19 +88,19 @@ fn only_a_certificate_with_the_name_makes_a_node() -> Result<()> {
     ] {
         let said = closed.refused(&issue(folder, file, name, ends)?, &["token", "list"])?;
         ensure!(said.contains("--node-cert") && said.contains(NODE), "{said}");
-        ensure!(!speaks_raft(&closed.cluster, file)?, "{file} is taken for a node");
+        ensure!(!can_call_raft(&closed.cluster, file)?, "{file} is taken for a node");
     }
 
     let doctor_says = |what: &str| {
         closed.cluster.until(what, Duration::from_secs(30), |_| {
-            let said = closed.say(&closed.proof, &["cluster", "doctor"])?.stdout;
+            let said = closed.run_cli(&closed.node_options, &["cluster", "doctor"])?.stdout;
             Ok(String::from_utf8_lossy(&said).contains(what).then_some(()))
         })
     };
     let page_opens = |id| -> Result<bool> {
         let url = format!("https://127.0.0.1:{}/healthz", closed.cluster.http_port(id));
-        let words = ["-sf", "--noproxy", "*", "--cacert", "ca.pem", &url];
-        Ok(Command::new("curl").args(words).current_dir(folder).output()?.status.success())
+        let args = ["-sf", "--noproxy", "*", "--cacert", "ca.pem", &url];
+        Ok(Command::new("curl").args(args).current_dir(folder).output()?.status.success())
     };
     doctor_says("node 3 reports: the --node-cert certificate expires")?;
     doctor_says("node 2 reports: the --tls-cert certificate expired")?;

@@ -4,10 +4,10 @@
 mod certificates;
 mod namespaces;
 mod queue_work;
-mod shares;
+mod quotas;
+mod routes;
 mod socket;
 mod threats;
-mod walk;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -16,32 +16,32 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::browser::Browser;
-use dtask_tests::cluster::{Cluster, Place, dtask};
+use dtask_tests::cluster::{Cluster, ProcessOptions, dtask};
 
 /// A cluster of 3 nodes with authentication and TLS.
-struct Closed {
+struct SecuredCluster {
     cluster: Cluster,
     /// The options with which a process authenticates as a node.
-    proof: Vec<String>,
+    node_options: Vec<String>,
 }
 
-impl Closed {
+impl SecuredCluster {
     fn start() -> Result<Self> {
         let mut cluster = Cluster::new(3)?;
         let key = cluster.folder().join("cluster.key");
         ensure!(dtask().args(["cluster", "key"]).arg(&key).status()?.success(), "it makes a key");
         for id in cluster.ids() {
-            cluster.place(id).words = shown("--cluster-key", &key);
+            cluster.options(id).args = file_option("--cluster-key", &key);
         }
         cluster.start_all()?;
-        let closed = Self { cluster, proof: shown("--cluster-key", &key) };
+        let secured = Self { cluster, node_options: file_option("--cluster-key", &key) };
         // The CLI waits for a leader by itself.
-        closed.done(&closed.with_key(), &["queue", "pause", "nothing"])?;
-        Ok(closed)
+        secured.run_ok(&secured.with_key(), &["queue", "pause", "nothing"])?;
+        Ok(secured)
     }
 
     fn with_key(&self) -> Vec<String> {
-        self.proof.clone()
+        self.node_options.clone()
     }
 
     /// Creates an access token, and returns the options that present it.
@@ -49,31 +49,31 @@ impl Closed {
         let file = self.cluster.folder().join(name);
         let out = file.display().to_string();
         let all = [&["token", "create", name, "--out", &out], words].concat();
-        self.done(&self.with_key(), &all)?;
-        Ok(shown("--access", &file))
+        self.run_ok(&self.with_key(), &all)?;
+        Ok(file_option("--access", &file))
     }
 
-    fn say(&self, shows: &[String], words: &[&str]) -> Result<Output> {
+    fn run_cli(&self, credentials: &[String], words: &[&str]) -> Result<Output> {
         let servers = self.cluster.servers();
-        Ok(dtask().args(["--server", &servers]).args(shows).args(words).output()?)
+        Ok(dtask().args(["--server", &servers]).args(credentials).args(words).output()?)
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    fn done(&self, shows: &[String], words: &[&str]) -> Result<String> {
-        let output = self.say(shows, words)?;
+    fn run_ok(&self, credentials: &[String], words: &[&str]) -> Result<String> {
+        let output = self.run_cli(credentials, words)?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
-            "{shows:?} {words:?} ended with {}: {said}",
+            "{credentials:?} {words:?} ended with {}: {said}",
             output.status
         );
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Runs a command that must fail, and returns its standard error.
-    fn refused(&self, shows: &[String], words: &[&str]) -> Result<String> {
-        let output = self.say(shows, words)?;
-        ensure!(!output.status.success(), "{shows:?} may do {words:?}");
+    fn refused(&self, credentials: &[String], words: &[&str]) -> Result<String> {
+        let output = self.run_cli(credentials, words)?;
+        ensure!(!output.status.success(), "{credentials:?} may do {words:?}");
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
@@ -81,7 +81,7 @@ impl Closed {
     fn workers(&self, is_right: impl Fn(&str) -> bool) -> Result<()> {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
-            let list = self.done(&self.with_key(), &["worker", "list"])?;
+            let list = self.run_ok(&self.with_key(), &["worker", "list"])?;
             if is_right(&list) {
                 return Ok(());
             }
@@ -91,30 +91,30 @@ impl Closed {
     }
 }
 
-fn shown(option: &str, file: &Path) -> Vec<String> {
+fn file_option(option: &str, file: &Path) -> Vec<String> {
     vec![option.to_owned(), file.display().to_string()]
 }
 
 #[test]
 fn secured_cluster_requires_credentials() -> Result<()> {
-    let closed = Closed::start()?;
+    let secured = SecuredCluster::start()?;
     for (name, story) in [
-        ("nobody comes in with nothing", nothing as fn(&Closed) -> Result<()>),
+        ("nobody comes in with nothing", unauthenticated as fn(&SecuredCluster) -> Result<()>),
         ("a token is worth its role", roles),
         ("a token reaches no further than it says", scopes),
         ("the page asks for a token", page),
     ] {
-        story(&closed).with_context(|| format!("{name}\n{}", closed.cluster.logs()))?;
+        story(&secured).with_context(|| format!("{name}\n{}", secured.cluster.logs()))?;
     }
-    worker(closed)
+    worker(secured)
 }
 
-fn nothing(closed: &Closed) -> Result<()> {
-    let said = closed.refused(&[], &["task", "list"])?;
+fn unauthenticated(secured: &SecuredCluster) -> Result<()> {
+    let said = secured.refused(&[], &["task", "list"])?;
     ensure!(said.contains("--access"), "it says what to do: {said}");
     // Every method and spelling of a path requires authentication.
     let browser = Browser::start("Europe/Paris")?;
-    browser.open(&format!("https://127.0.0.1:{}/", closed.cluster.http_port(1)))?;
+    browser.open(&format!("https://127.0.0.1:{}/", secured.cluster.http_port(1)))?;
     for (method, path) in [
         ("GET", "/v1/tasks"),
         ("HEAD", "/v1/tasks"),
@@ -128,12 +128,12 @@ fn nothing(closed: &Closed) -> Result<()> {
         ensure!(browser.run(&ask)? == 401, "{method} {path} lets anybody in");
     }
     // The key of another cluster is refused.
-    let other = closed.cluster.folder().join("other.key");
+    let other = secured.cluster.folder().join("other.key");
     ensure!(dtask().args(["cluster", "key"]).arg(&other).status()?.success(), "it makes a key");
-    let said = closed.refused(&shown("--cluster-key", &other), &["task", "list"])?;
+    let said = secured.refused(&file_option("--cluster-key", &other), &["task", "list"])?;
     ensure!(said.contains("another cluster"), "{said}");
     // A node that was secured refuses to start without its key.
-    let place = closed.cluster.folder().join("elsewhere");
+    let place = secured.cluster.folder().join("elsewhere");
     std::fs::create_dir(&place)?;
     std::fs::write(place.join("closed"), "")?;
     let mut open = dtask();
@@ -144,7 +144,7 @@ fn nothing(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-fn roles(closed: &Closed) -> Result<()> {
+fn roles(secured: &SecuredCluster) -> Result<()> {
     let read = ["task", "list"];
     let submit = ["submit", "effect", "--in", "1h"];
     let operate = ["queue", "pause", "mail"];
@@ -152,27 +152,33 @@ fn roles(closed: &Closed) -> Result<()> {
     let all: [&[&str]; 4] = [&read, &submit, &operate, &admin];
     for (allowed, role) in ["worker", "read", "submit", "operate", "admin"].into_iter().enumerate()
     {
-        let shows = closed.token(role, &["--role", role])?;
+        let credentials = secured.token(role, &["--role", role])?;
         for (place, words) in all.iter().enumerate() {
             if place < allowed {
-                closed.done(&shows, words)?;
+                secured.run_ok(&credentials, words)?;
             } else {
-                let said = closed.refused(&shows, words)?;
+                let said = secured.refused(&credentials, words)?;
                 ensure!(said.contains(&format!("has the {role} role")), "{said}");
             }
         }
     }
     let again =
-        closed.refused(&closed.with_key(), &["token", "create", "read", "--role", "admin"])?;
+        secured.refused(&secured.with_key(), &["token", "create", "read", "--role", "admin"])?;
     ensure!(again.contains("already exists"), "a name is one token's: {again}");
     // Every node refuses a revoked token.
-    let shows = shown("--access", &closed.cluster.folder().join("read"));
-    closed.done(&closed.with_key(), &["token", "revoke", "read"])?;
-    for id in closed.cluster.ids() {
-        let server = closed.cluster.front(id);
+    let credentials = file_option("--access", &secured.cluster.folder().join("read"));
+    secured.run_ok(&secured.with_key(), &["token", "revoke", "read"])?;
+    for id in secured.cluster.ids() {
+        let server = secured.cluster.client_address(id);
         // A follower may be a heartbeat behind.
         let deadline = Instant::now() + Duration::from_secs(2);
-        while dtask().args(["--server", &server]).args(&shows).args(read).output()?.status.success()
+        while dtask()
+            .args(["--server", &server])
+            .args(&credentials)
+            .args(read)
+            .output()?
+            .status
+            .success()
         {
             ensure!(Instant::now() < deadline, "node {id} still lets it in");
         }
@@ -182,22 +188,22 @@ fn roles(closed: &Closed) -> Result<()> {
 
 /// A token's scope is checked against the task as it is when the request takes effect. The audit
 /// log records each principal.
-fn scopes(closed: &Closed) -> Result<()> {
-    let key = closed.with_key();
+fn scopes(secured: &SecuredCluster) -> Result<()> {
+    let key = secured.with_key();
     let submit = |id| ["submit", "effect", "--in", "1h", "--id", id];
     // The node that is called checks the request. The leader checks the task that it affects.
     let is_out_of_scope = |said: &str| {
         said.contains("token mailer is limited to") || said.contains("not allow the queue or type")
     };
-    let mail = closed.token(
+    let mail = secured.token(
         "mailer",
         &["--role", "submit", "--queue", "mail", "--type", "effect", "--type", "resize"],
     )?;
     let mut letter = submit("letter").to_vec();
     letter.splice(2..4, ["--every", "1h", "--queue", "mail"]);
-    closed.done(&mail, &letter)?;
-    closed.done(&mail, &["task", "get", "letter"])?;
-    closed.done(&key, &submit("foreign"))?;
+    secured.run_ok(&mail, &letter)?;
+    secured.run_ok(&mail, &["task", "get", "letter"])?;
+    secured.run_ok(&key, &submit("foreign"))?;
     for words in [
         &submit("stray")[..],
         &["submit", "--id", "command", "--queue", "mail", "--", "true"],
@@ -207,15 +213,15 @@ fn scopes(closed: &Closed) -> Result<()> {
         &["task", "list"],
         &["troubles"],
     ] {
-        let said = closed.refused(&mail, words)?;
+        let said = secured.refused(&mail, words)?;
         ensure!(is_out_of_scope(&said), "{words:?}: {said}");
     }
-    let list = closed.done(&mail, &["task", "list", "--type", "effect"])?;
+    let list = secured.run_ok(&mail, &["task", "list", "--type", "effect"])?;
     ensure!(list.contains("letter") && !list.contains("foreign"), "{list}");
-    closed.done(&key, &["task", "update", "letter", "--queue", "default"])?;
-    let said = closed.refused(&mail, &["task", "delete", "letter"])?;
+    secured.run_ok(&key, &["task", "update", "letter", "--queue", "default"])?;
+    let said = secured.refused(&mail, &["task", "delete", "letter"])?;
     ensure!(is_out_of_scope(&said), "it has left the queue: {said}");
-    let told = closed.done(&key, &["audit", "letter"])?;
+    let told = secured.run_ok(&key, &["audit", "letter"])?;
     let acts: Vec<Vec<&str>> =
         told.lines().skip(1).map(|line| line.split_whitespace().rev().collect()).collect();
     ensure!(acts.len() == 2, "{told}");
@@ -224,11 +230,11 @@ fn scopes(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-fn page(closed: &Closed) -> Result<()> {
-    let shows = closed.token("office", &["--role", "read"])?;
-    let file = std::fs::read_to_string(&shows[1])?;
+fn page(secured: &SecuredCluster) -> Result<()> {
+    let credentials = secured.token("office", &["--role", "read"])?;
+    let file = std::fs::read_to_string(&credentials[1])?;
     let browser = Browser::start("Europe/Paris")?;
-    browser.open(&format!("https://127.0.0.1:{}/", closed.cluster.http_port(2)))?;
+    browser.open(&format!("https://127.0.0.1:{}/", secured.cluster.http_port(2)))?;
     browser.until("the log-in", "return !!document.querySelector('.login input')")?;
     browser.run("document.querySelector('.login input').focus()")?;
     browser.press("dtask_wrong\u{e007}")?;
@@ -240,10 +246,11 @@ fn page(closed: &Closed) -> Result<()> {
     browser.press(&format!("{token}\u{e007}"))?;
     browser.until("the page", "return document.body.textContent.includes('3 of 3 nodes')")?;
     ensure!(browser.text("return document.cookie")?.is_empty(), "a script can read the token");
-    closed.line(&closed.with_key(), "--namespace shop submit effect --id far --in 1h")?;
-    browser.open(&format!("https://127.0.0.1:{}/tasks/shop%2Ffar", closed.cluster.http_port(2)))?;
+    secured.line(&secured.with_key(), "--namespace shop submit effect --id far --in 1h")?;
+    browser
+        .open(&format!("https://127.0.0.1:{}/tasks/shop%2Ffar", secured.cluster.http_port(2)))?;
     browser.until("a team's task", "return document.body.textContent.includes('shop/default')")?;
-    let audit = format!("https://127.0.0.1:{}/audit?target=office", closed.cluster.http_port(2));
+    let audit = format!("https://127.0.0.1:{}/audit?target=office", secured.cluster.http_port(2));
     browser.open(&audit)?;
     let entry = r"/cluster key\s+create token\s+office/.test(document.body.innerText)";
     browser.until("the token's creation in the audit log", &format!("return {entry}"))?;
@@ -252,36 +259,37 @@ fn page(closed: &Closed) -> Result<()> {
 
 /// A worker serves only what its token allows, and is disconnected when the token is revoked, even
 /// after a node has failed.
-fn worker(mut closed: Closed) -> Result<()> {
-    let narrow = closed.token("narrow", &["--role", "worker", "--type", "resize"])?;
+fn worker(mut secured: SecuredCluster) -> Result<()> {
+    let narrow = secured.token("narrow", &["--role", "worker", "--type", "resize"])?;
     let wide = ["--role", "worker", "--type", "effect", "--type", "exec", "--queue", "default"];
-    let wide = closed.token("wide", &wide)?;
-    let place = |words: &[String]| Place { words: words.to_vec(), ..Place::default() };
-    closed.cluster.start_worker_at("narrow", 1, place(&narrow))?;
-    closed.cluster.start_worker_at("wide", 1, place(&wide))?;
-    closed.workers(|list| list.contains("wide") && list.contains("default"))?;
-    closed.cluster.until("the narrow one is refused", Duration::from_secs(20), |cluster| {
+    let wide = secured.token("wide", &wide)?;
+    let place =
+        |words: &[String]| ProcessOptions { args: words.to_vec(), ..ProcessOptions::default() };
+    secured.cluster.start_worker_at("narrow", 1, place(&narrow))?;
+    secured.cluster.start_worker_at("wide", 1, place(&wide))?;
+    secured.workers(|list| list.contains("wide") && list.contains("default"))?;
+    secured.cluster.until("the narrow one is refused", Duration::from_secs(20), |cluster| {
         Ok(cluster.logs().contains("access token does not allow task type").then_some(()))
     })?;
-    let shows = closed.token("ci", &["--role", "submit", "--type", "exec"])?;
+    let credentials = secured.token("ci", &["--role", "submit", "--type", "exec"])?;
     // Root refreshes files in workers' directories, where a symbolic link could point to any file.
-    let link = format!("{}.link", shows[1]);
-    std::os::unix::fs::symlink(&shows[1], &link)?;
+    let link = format!("{}.link", credentials[1]);
+    std::os::unix::fs::symlink(&credentials[1], &link)?;
     ensure!(
-        closed
-            .refused(&closed.with_key(), &["token", "refresh", &link])?
+        secured
+            .refused(&secured.with_key(), &["token", "refresh", &link])?
             .contains("not a symbolic link")
     );
-    std::fs::set_permissions(&shows[1], std::fs::Permissions::from_mode(0o640))?;
-    closed.done(&closed.with_key(), &["token", "refresh", &shows[1]])?;
+    std::fs::set_permissions(&credentials[1], std::fs::Permissions::from_mode(0o640))?;
+    secured.run_ok(&secured.with_key(), &["token", "refresh", &credentials[1]])?;
     ensure!(
-        std::fs::metadata(&shows[1])?.permissions().mode() & 0o777 == 0o640,
+        std::fs::metadata(&credentials[1])?.permissions().mode() & 0o777 == 0o640,
         "its group is out"
     );
     let hello = ["run", "--", "echo", "hello"];
-    ensure!(closed.done(&shows, &hello)? == "hello\n", "it runs");
-    closed.cluster.kill(1)?;
-    ensure!(closed.done(&shows, &hello)? == "hello\n", "it runs with two nodes");
-    closed.done(&closed.with_key(), &["token", "revoke", "wide"])?;
-    closed.workers(|list| !list.contains("connected"))
+    ensure!(secured.run_ok(&credentials, &hello)? == "hello\n", "it runs");
+    secured.cluster.kill(1)?;
+    ensure!(secured.run_ok(&credentials, &hello)? == "hello\n", "it runs with two nodes");
+    secured.run_ok(&secured.with_key(), &["token", "revoke", "wide"])?;
+    secured.workers(|list| !list.contains("connected"))
 }

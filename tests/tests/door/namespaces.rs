@@ -2,10 +2,10 @@
 //! (P12.10).
 
 use anyhow::{Context as _, Result, ensure};
-use dtask_tests::cluster::Place;
+use dtask_tests::cluster::ProcessOptions;
 use serde_json::{Value, json};
 
-use super::{Closed, shown};
+use super::{SecuredCluster, file_option};
 
 const TEAMS: [&str; 2] = ["shop", "shop2"];
 
@@ -18,18 +18,18 @@ steps:
   - {name: second, type: whose, queue: mail, after: [first]}
 ";
 
-impl Closed {
+impl SecuredCluster {
     /// Runs a command line that is split at spaces, and returns its output.
-    pub(super) fn line(&self, shows: &[String], line: &str) -> Result<String> {
-        self.done(shows, &Vec::from_iter(line.split(' ')))
+    pub(super) fn line(&self, credentials: &[String], line: &str) -> Result<String> {
+        self.run_ok(credentials, &Vec::from_iter(line.split(' ')))
     }
 
-    pub(super) fn json(&self, shows: &[String], line: &str) -> Result<Value> {
-        Ok(serde_json::from_str(&self.line(shows, &format!("-o json {line}"))?)?)
+    pub(super) fn json(&self, credentials: &[String], line: &str) -> Result<Value> {
+        Ok(serde_json::from_str(&self.line(credentials, &format!("-o json {line}"))?)?)
     }
 
     fn team(&self, name: &str) -> Vec<String> {
-        shown("--access", &self.cluster.folder().join(name))
+        file_option("--access", &self.cluster.folder().join(name))
     }
 
     /// Sends `METHOD /path [BODY]` to a node.
@@ -44,33 +44,37 @@ impl Closed {
 
 #[test]
 fn two_teams_use_the_same_names() -> Result<()> {
-    let mut closed = Closed::start()?;
+    let mut secured = SecuredCluster::start()?;
     let mut bearers = Vec::new();
     for team in TEAMS {
         let scope = |role| ["--role", role, "--type", "*", "--namespace", team];
-        bearers.push(closed.bearer(team, &scope("operate"))?);
+        bearers.push(secured.bearer(team, &scope("operate"))?);
         let name = format!("of-{team}-worker");
-        let mut words = closed.token(&name, &scope("worker"))?;
-        words.extend(["--handler".to_owned(), format!("whose=echo at-{team}-alone")]);
-        closed.cluster.start_worker_at(&name, 2, Place { words, ..Place::default() })?;
+        let mut args = secured.token(&name, &scope("worker"))?;
+        args.extend(["--handler".to_owned(), format!("whose=echo at-{team}-alone")]);
+        secured.cluster.start_worker_at(
+            &name,
+            2,
+            ProcessOptions { args, ..ProcessOptions::default() },
+        )?;
     }
-    closed.workers(|list| list.contains("shop/*") && list.contains("shop2/*"))?;
+    secured.workers(|list| list.contains("shop/*") && list.contains("shop2/*"))?;
     for (team, bearer) in TEAMS.iter().zip(&bearers) {
-        a_day(&closed, team).with_context(|| format!("a day of {team}"))?;
-        over_http(&closed, team, bearer).with_context(|| format!("{team} over HTTP"))?;
+        over_cli(&secured, team).with_context(|| format!("a day of {team}"))?;
+        over_http(&secured, team, bearer).with_context(|| format!("{team} over HTTP"))?;
     }
-    submitter_of_another_namespace(&closed, &bearers[0])?;
-    administrator(&closed)
+    submitter_of_another_namespace(&secured, &bearers[0])?;
+    administrator(&secured)
 }
 
 /// A team uses the CLI as if it had the cluster to itself.
-fn a_day(closed: &Closed, team: &str) -> Result<()> {
-    let say = |line: &str| closed.line(&closed.team(team), line);
+fn over_cli(secured: &SecuredCluster, team: &str) -> Result<()> {
+    let say = |line: &str| secured.line(&secured.team(team), line);
     ensure!(say(&format!("submit whose --id a --queue mail --payload {team}"))? == "a\n", "its id");
     let said = say("run --after-task a -- sh -c cat<$DTASK_TASK_UPSTREAMS")?;
     ensure!(said.starts_with(r#"{"a":"#) && said.contains(&format!("at-{team}-alone")), "{said}");
 
-    let file = closed.cluster.folder().join("nightly.yaml");
+    let file = secured.cluster.folder().join("nightly.yaml");
     std::fs::write(&file, FILE)?;
     let apply = format!("apply -f {} --owner git --prune", file.display());
     say("submit whose --id old --every 1h --owner git")?;
@@ -81,7 +85,7 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
     say("task wait nightly")?;
 
     say("submit --id bad --max-retries 0 --notify failure=http://hook.example -- false")?;
-    closed.refused(&closed.team(team), &["task", "wait", "bad"])?;
+    secured.refused(&secured.team(team), &["task", "wait", "bad"])?;
     // The second team's task would replace the first one's, if they shared a key.
     say("submit whose --id later --in 1h --key k --overlap buffer-latest")?;
     for (line, word) in [
@@ -103,20 +107,20 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
             .replace(&format!(r#""task":"{team}/bad""#), "")
             .replace(&format!(r#""text":"{team}/bad:"#), "")
             .replace(&format!(r#""task_id":"{team}/nightly~"#), "");
-        ensure!(output.contains(word) && is_short(team, &output), "{line}: {output}");
+        ensure!(output.contains(word) && has_only_local_names(team, &output), "{line}: {output}");
     }
     Ok(())
 }
 
 /// Whether the output has no qualified name and nothing of the other team.
-fn is_short(team: &str, said: &str) -> bool {
+fn has_only_local_names(team: &str, said: &str) -> bool {
     let is_foreign = |it: &&str| *it != team && said.contains(&format!("-{it}-"));
     !TEAMS.iter().any(|it| said.contains(&format!("\"{it}/")) || is_foreign(it))
 }
 
 /// Uses every node, so that requests are also forwarded. Both teams use the same idempotency keys.
-fn over_http(closed: &Closed, team: &str, bearer: &str) -> Result<()> {
-    for node in closed.cluster.ids() {
+fn over_http(secured: &SecuredCluster, team: &str, bearer: &str) -> Result<()> {
+    for node in secured.cluster.ids() {
         let task = json!({"type": "idle", "every": "1h", "payload": team});
         // The first key is the task's id.
         let at = format!("/v1/tasks/k{node}-0");
@@ -145,19 +149,22 @@ fn over_http(closed: &Closed, team: &str, bearer: &str) -> Result<()> {
         ];
         for (number, line) in lines.iter().enumerate() {
             let key = format!("idempotency-key: k{node}-{number}");
-            let (status, body) = closed.http(node, &[bearer, &key], line)?;
+            let (status, body) = secured.http(node, &[bearer, &key], line)?;
             let is_bad = [r#""detail":"#, r#""tasks":[]"#].iter().any(|word| body.contains(word));
-            ensure!(status < 300 && !is_bad && is_short(team, &body), "{line}: {status} {body}");
+            ensure!(
+                status < 300 && !is_bad && has_only_local_names(team, &body),
+                "{line}: {status} {body}"
+            );
         }
     }
     Ok(())
 }
 
 /// A token of one namespace cannot read, name or cancel the tasks of another.
-fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
-    let theirs = || closed.json(&closed.team("shop2"), "task list --status waiting");
+fn submitter_of_another_namespace(secured: &SecuredCluster, bearer: &str) -> Result<()> {
+    let theirs = || secured.json(&secured.team("shop2"), "task list --status waiting");
     let before = theirs()?;
-    let execution = &closed.json(&closed.team("shop2"), "executions")?["executions"][0]["id"];
+    let execution = &secured.json(&secured.team("shop2"), "executions")?["executions"][0]["id"];
     let submit = |field: &str| format!(r#"POST /v1/tasks {{"type":"whose",{field}}}"#);
     for (line, expected) in [
         ("GET /v1/tasks/shop2%2Fa".to_owned(), 404),
@@ -172,35 +179,35 @@ fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
         (r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned(), 400),
         ("GET /v1/events".to_owned(), 403),
     ] {
-        for node in closed.cluster.ids() {
-            let (status, body) = closed.http(node, &[bearer, "dtask-forwarded: 1"], &line)?;
+        for node in secured.cluster.ids() {
+            let (status, body) = secured.http(node, &[bearer, "dtask-forwarded: 1"], &line)?;
             ensure!(status == expected, "{line}: {status} {body}");
         }
     }
     for list in
         ["tasks?queue=shop2/*", "tasks?prefix=shop2/&page_size=1", "executions?queue=shop2/*"]
     {
-        let (_, body) = closed.http(1, &[bearer], &format!("GET /v1/{list}"))?;
+        let (_, body) = secured.http(1, &[bearer], &format!("GET /v1/{list}"))?;
         ensure!(body.contains(r#"s":[],"next_page_token":"""#), "{list}: {body}");
     }
-    let said = closed.refused(&closed.team("shop"), &["--namespace", "shop2", "task", "list"])?;
+    let said = secured.refused(&secured.team("shop"), &["--namespace", "shop2", "task", "list"])?;
     ensure!(said.contains("cannot access namespace shop2"), "{said}");
     // A token for queues outside all namespaces uses qualified names, and `apply` refuses these.
-    let mailer = closed.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
+    let mailer = secured.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
     let claim = r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned();
     for line in [submit(r#""id":"shop2/b","queue":"mail""#), claim] {
-        let (status, body) = closed.http(2, &[&mailer], &line)?;
+        let (status, body) = secured.http(2, &[&mailer], &line)?;
         ensure!(status == 403, "{line}: {status} {body}");
     }
-    let (_, body) = closed.http(1, &[&mailer], "GET /v1/tasks?prefix=shop2/&page_size=1")?;
+    let (_, body) = secured.http(1, &[&mailer], "GET /v1/tasks?prefix=shop2/&page_size=1")?;
     ensure!(!body.contains("shop2"), "the token of a page names a task: {body}");
     let status = || {
         Ok::<_, anyhow::Error>(
-            closed.json(&closed.team("shop"), "task get later")?["status"].take(),
+            secured.json(&secured.team("shop"), "task get later")?["status"].take(),
         )
     };
     ensure!(status()? == "waiting", "the others' task of that key has taken its place");
-    closed.line(&closed.team("shop"), "task cancel --status pending --yes")?;
+    secured.line(&secured.team("shop"), "task cancel --status pending --yes")?;
     ensure!(status()? == "cancelled", "the team's own task was not cancelled");
     ensure!(theirs()? == before, "the others' tasks have changed");
     Ok(())
@@ -208,36 +215,37 @@ fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
 
 /// An administrator sees qualified names or selects a namespace. Pruning outside it removes nothing
 /// in it.
-fn administrator(closed: &Closed) -> Result<()> {
-    let key = closed.with_key();
-    let said = closed.line(&key, "task list")?;
+fn administrator(secured: &SecuredCluster) -> Result<()> {
+    let key = secured.with_key();
+    let said = secured.line(&key, "task list")?;
     ensure!(said.contains("shop/later") && said.contains("shop2/later"), "{said}");
-    let own = closed.json(&closed.team("shop2"), "executions")?;
+    let own = secured.json(&secured.team("shop2"), "executions")?;
     ensure!(
-        closed.json(&key, "--namespace shop2 executions")? == own,
+        secured.json(&key, "--namespace shop2 executions")? == own,
         "the administrator sees different executions"
     );
-    let folder = closed.cluster.folder().display();
-    let said = closed.line(&key, &format!("apply -f {folder}/nightly.yaml --owner git --prune"))?;
+    let folder = secured.cluster.folder().display();
+    let said =
+        secured.line(&key, &format!("apply -f {folder}/nightly.yaml --owner git --prune"))?;
     ensure!(said == "+ nightly\n", "{said}");
-    closed.line(&key, &format!("export --dir {folder}/all"))?;
-    closed
+    secured.line(&key, &format!("export --dir {folder}/all"))?;
+    secured
         .line(&key, &format!("apply -f {folder}/all/shop2%2Fnightly.yaml --dry-run --exit-code"))?;
     // A qualified id names a different task outside the namespace, and the same task inside it.
     let moved = "{id: shop/moved, type: whose, every: 1h}";
     std::fs::write(format!("{folder}/moved.yaml"), moved)?;
-    closed.line(&key, "submit whose --id moved --every 1h --owner mover")?;
+    secured.line(&key, "submit whose --id moved --every 1h --owner mover")?;
     let apply = format!("apply -f {folder}/moved.yaml --owner mover --prune");
     for (who, expected) in
-        [(&key, "+ shop/moved\n- moved\n"), (&closed.team("shop"), "= 1 unchanged\n")]
+        [(&key, "+ shop/moved\n- moved\n"), (&secured.team("shop"), "= 1 unchanged\n")]
     {
-        let said = closed.line(who, &apply)?;
+        let said = secured.line(who, &apply)?;
         ensure!(said == expected, "{said}");
     }
-    let said = closed.refused(&key, &["--namespace", "shop", "cluster", "pause"])?;
+    let said = secured.refused(&key, &["--namespace", "shop", "cluster", "pause"])?;
     ensure!(said.contains("whole cluster"), "{said}");
     let both =
         ["token", "create", "both", "--role", "read", "--queue", "shop/*", "--queue", "mail"];
-    ensure!(closed.refused(&key, &both)?.contains("another namespace"), "it has two");
+    ensure!(secured.refused(&key, &both)?.contains("another namespace"), "it has two");
     Ok(())
 }

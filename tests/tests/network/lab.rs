@@ -5,8 +5,8 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dtask_tests::netns::NetNamespaces;
 use dtask_tests::process::{binary, spawn};
-use dtask_tests::spaces::Spaces;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -20,14 +20,14 @@ const SILENT: &str = "192.0.2.3";
 /// The machines, numbered from 1. Their processes are killed when this is dropped.
 pub(crate) struct Lab {
     processes: Vec<(String, Child)>,
-    spaces: Spaces,
+    spaces: NetNamespaces,
     folder: tempfile::TempDir,
     secured: bool,
 }
 
 impl Lab {
     pub(crate) fn new(machines: usize, secured: bool) -> Result<Self> {
-        let (spaces, folder) = (Spaces::new(machines)?, tempfile::tempdir()?);
+        let (spaces, folder) = (NetNamespaces::new(machines)?, tempfile::tempdir()?);
         let lab = Self { processes: Vec::new(), spaces, folder, secured };
         std::fs::write(lab.path("hosts"), "")?;
         run(Command::new(binary("dtask")).args(["cluster", "key"]).arg(lab.path("key")))?;

@@ -8,31 +8,31 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::member::{Member, absorb, check_durability, decode, encode};
+use super::member::{RaftNode, apply_record, check_durability, decode, encode};
 use crate::consensus::Persist;
-use crate::consensus::Role;
+use crate::consensus::RaftRole;
 use crate::consensus::{
-    Amendment, Body, Consensus, ConsensusConfig, Envelope, LogEntry, SnapshotMeta, SnapshotPiece,
-    Step, Turn,
+    ConfChangeEntry, Consensus, ConsensusConfig, Envelope, EnvelopeBody, LogEntry,
+    MembershipChange, SnapshotChunk, SnapshotMeta, Turn,
 };
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
 use crate::rng::Rng;
 use crate::time::{Instant, Now, Timestamp};
 
 #[derive(Clone, Debug)]
-pub(super) enum Event {
+pub(super) enum ClusterEvent {
     Deliver(Envelope),
-    Persisted { node: NodeId, life: u64, n: u64 },
-    Wake { node: NodeId, life: u64 },
-    Sent { node: NodeId, life: u64, to: NodeId },
-    Saved { node: NodeId, life: u64, index: u64 },
+    Persisted { node: NodeId, boot_count: u64, n: u64 },
+    Wake { node: NodeId, boot_count: u64 },
+    Sent { node: NodeId, boot_count: u64, to: NodeId },
+    Saved { node: NodeId, boot_count: u64, index: u64 },
 }
 
-pub(super) struct Cluster {
+pub(super) struct RaftCluster {
     pub(super) now: u64,
     sequence: u64,
-    events: BTreeMap<(u64, u64), Event>,
-    pub(super) members: BTreeMap<NodeId, Member>,
+    events: BTreeMap<(u64, u64), ClusterEvent>,
+    pub(super) members: BTreeMap<NodeId, RaftNode>,
     pub(super) rng: Rng,
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
     pub(super) loss_percent: u64,
@@ -48,7 +48,7 @@ pub(super) struct Cluster {
     seed: u64,
 }
 
-impl Cluster {
+impl RaftCluster {
     pub(super) fn new(seed: u64, ids: &[u64]) -> Self {
         let mut cluster = Self {
             now: 0,
@@ -69,7 +69,7 @@ impl Cluster {
         };
         for id in ids {
             let incarnation = Incarnation(1_000 + *id);
-            cluster.members.insert(NodeId(*id), Member::new(incarnation));
+            cluster.members.insert(NodeId(*id), RaftNode::new(incarnation));
         }
         let ids: Vec<NodeId> = cluster.members.keys().copied().collect();
         for id in ids {
@@ -79,9 +79,9 @@ impl Cluster {
     }
 
     /// Creates a cluster and runs it until it has a leader.
-    pub(super) fn led(seed: u64, ids: &[u64]) -> (Self, NodeId) {
+    pub(super) fn with_leader(seed: u64, ids: &[u64]) -> (Self, NodeId) {
         let mut cluster = Self::new(seed, ids);
-        let leader = cluster.run_until_led(10_000);
+        let leader = cluster.run_until_leader(10_000);
         (cluster, leader)
     }
 
@@ -97,18 +97,18 @@ impl Cluster {
     pub(super) fn start(&mut self, id: NodeId) {
         let config = self.config(id);
         let member = self.member(id);
-        member.life += 1;
+        member.boot_count += 1;
         member.pending.clear();
         let mut recovered = member.durable.clone();
-        recovered.life = member.life;
+        recovered.boot_count = member.boot_count;
         recovered.incarnation = member.incarnation;
         member.applied = recovered
             .meta
             .as_ref()
             .map_or_else(Vec::new, |meta| member.files[&meta.index].1.clone());
         member.machine = Some(Consensus::new(config, &recovered));
-        let life = member.life;
-        self.at(0, Event::Wake { node: id, life });
+        let boot_count = member.boot_count;
+        self.at(0, ClusterEvent::Wake { node: id, boot_count });
     }
 
     pub(super) fn crash(&mut self, id: NodeId) {
@@ -120,14 +120,14 @@ impl Cluster {
         let member = self.member(id);
         let pending: Vec<Persist> = member.pending.drain(..).take(keep).collect();
         for persist in pending {
-            absorb(&mut member.durable, &persist);
+            apply_record(&mut member.durable, &persist);
         }
         member.incoming.clear();
         member.shadow = None;
         member.reads.clear();
     }
 
-    pub(super) fn member(&mut self, id: NodeId) -> &mut Member {
+    pub(super) fn member(&mut self, id: NodeId) -> &mut RaftNode {
         self.members.get_mut(&id).expect("a test names members")
     }
 
@@ -146,7 +146,7 @@ impl Cluster {
         self.cut.clear();
     }
 
-    fn at(&mut self, delay: u64, event: Event) {
+    fn at(&mut self, delay: u64, event: ClusterEvent) {
         self.sequence += 1;
         self.events.insert((self.now + delay, self.sequence), event);
     }
@@ -169,7 +169,7 @@ impl Cluster {
     }
 
     /// Runs until a leader has committed an entry of its own term.
-    pub(super) fn run_until_led(&mut self, millis: u64) -> NodeId {
+    pub(super) fn run_until_leader(&mut self, millis: u64) -> NodeId {
         let end = self.now + millis * 1_000;
         while self.now < end {
             if let Some(id) = self.leader() {
@@ -181,10 +181,12 @@ impl Cluster {
     }
 
     /// Proposes a membership change, and runs until `leader` has applied it.
-    pub(super) fn change(&mut self, leader: NodeId, change: Amendment) {
-        let on = self.machine(leader).members().changes;
-        let (_, index) =
-            self.machine(leader).propose_step(Step { on, change }).expect("the node leads");
+    pub(super) fn change(&mut self, leader: NodeId, change: MembershipChange) {
+        let base_version = self.machine(leader).members().changes;
+        let (_, index) = self
+            .machine(leader)
+            .propose_conf_change(ConfChangeEntry { base_version, change })
+            .expect("the node leads");
         self.flush(leader);
         for _ in 0..500 {
             if self.members[&leader].applied.last().is_some_and(|(last, _)| *last >= index) {
@@ -198,11 +200,11 @@ impl Cluster {
     /// Adds and starts a learner with an empty disk.
     pub(super) fn join(&mut self, leader: NodeId) -> NodeId {
         let incarnation = Incarnation(5_000 + self.members.len() as u64);
-        self.change(leader, Amendment::Admit(incarnation));
+        self.change(leader, MembershipChange::AddLearner(incarnation));
         let id = self.machine(leader).members().highest;
-        let founders = self.machine(leader).formed_by().expect("it is formed").to_vec();
+        let founders = self.machine(leader).founders().expect("it is formed").to_vec();
         let cluster = self.machine(leader).cluster_id().expect("it is formed");
-        let mut member = Member::new(incarnation);
+        let mut member = RaftNode::new(incarnation);
         member.durable.formed = Some((cluster, founders));
         self.members.insert(id, member);
         self.start(id);
@@ -215,17 +217,17 @@ impl Cluster {
             .iter()
             .filter_map(|(id, member)| Some((id, member.machine.as_ref()?)))
             .filter(|(_, machine)| {
-                machine.role() == Role::Leader
-                    && machine.group().is_some_and(|group| group.settled_term == machine.term())
+                machine.role() == RaftRole::Leader
+                    && machine.group().is_some_and(|group| group.committed_term == machine.term())
             })
             .max_by_key(|(_, machine)| machine.term())
             .map(|(id, _)| *id)
     }
 
-    fn perform(&mut self, event: Event) {
+    fn perform(&mut self, event: ClusterEvent) {
         let now = self.clock();
         let node = match event {
-            Event::Deliver(envelope) => {
+            ClusterEvent::Deliver(envelope) => {
                 let to = envelope.to;
                 if self.cut.contains(&(envelope.from.0, to)) {
                     return;
@@ -235,38 +237,38 @@ impl Cluster {
                 machine.step_peer(now, envelope);
                 to
             }
-            Event::Persisted { node, life, n } => {
+            ClusterEvent::Persisted { node, boot_count, n } => {
                 let member = self.member(node);
-                if member.life != life || member.machine.is_none() {
+                if member.boot_count != boot_count || member.machine.is_none() {
                     return;
                 }
                 let done: Vec<Persist> = member.pending.extract_if(.., |p| p.n <= n).collect();
                 for persist in &done {
-                    absorb(&mut member.durable, persist);
+                    apply_record(&mut member.durable, persist);
                 }
                 self.machine(node).persisted(now, n);
                 node
             }
-            Event::Wake { node, life } => {
+            ClusterEvent::Wake { node, boot_count } => {
                 let member = self.member(node);
-                if member.life != life || member.machine.is_none() {
+                if member.boot_count != boot_count || member.machine.is_none() {
                     return;
                 }
                 self.machine(node).wake(now);
                 node
             }
-            Event::Sent { node, life, to } => {
+            ClusterEvent::Sent { node, boot_count, to } => {
                 let member = self.member(node);
-                if member.life != life || member.machine.is_none() {
+                if member.boot_count != boot_count || member.machine.is_none() {
                     return;
                 }
                 let delivered = !self.cut.contains(&(node, to));
                 self.machine(node).snapshot_sent(to, delivered);
                 node
             }
-            Event::Saved { node, life, index } => {
+            ClusterEvent::Saved { node, boot_count, index } => {
                 let member = self.member(node);
-                if member.life != life || member.machine.is_none() {
+                if member.boot_count != boot_count || member.machine.is_none() {
                     return;
                 }
                 if self.compacts_at_install {
@@ -291,7 +293,7 @@ impl Cluster {
             self.trace.push(format!("{} {id} {turn:?}", self.now));
         }
         let member = self.member(id);
-        let life = member.life;
+        let boot_count = member.boot_count;
         if turn.halt.is_some() {
             member.halted = turn.halt;
             member.machine = None;
@@ -300,13 +302,13 @@ impl Cluster {
         let due = deadline.map_or(now.mono, |at| at).as_micros().max(now.mono.as_micros() + 1);
         if member.woken_at < due {
             member.woken_at = due;
-            self.at(due - now.mono.as_micros(), Event::Wake { node: id, life });
+            self.at(due - now.mono.as_micros(), ClusterEvent::Wake { node: id, boot_count });
         }
-        if turn.role.is_some_and(|role| role.role == Role::Leader) {
+        if turn.role.is_some_and(|role| role.role == RaftRole::Leader) {
             let other = self.leaders.insert(term, id);
             assert!(other.is_none_or(|other| other == id), "S1: two leaders of term {term}");
         }
-        self.disk(id, life, turn.persists);
+        self.disk(id, boot_count, turn.persists);
         if let Some(meta) = turn.installed {
             assert!(turn.committed.is_empty(), "a turn installs or applies, never both");
             let member = self.member(id);
@@ -320,23 +322,23 @@ impl Cluster {
         for (read, index) in turn.reads {
             member.reads.insert(read, index);
         }
-        for piece in turn.pieces {
-            self.receive(id, life, piece);
+        for piece in turn.chunks {
+            self.receive(id, boot_count, piece);
         }
         for send in turn.send_snapshots {
-            self.send_snapshot(id, life, cluster, send.to, send.index, send.term);
+            self.send_snapshot(id, boot_count, cluster, send.to, send.index, send.term);
         }
         for envelope in turn.sends {
             self.send(envelope);
         }
     }
 
-    fn disk(&mut self, id: NodeId, life: u64, persists: Vec<Persist>) {
+    fn disk(&mut self, id: NodeId, boot_count: u64, persists: Vec<Persist>) {
         let fsync = self.member(id).fsync_micros;
         let Some(n) = persists.last().map(|persist| persist.n) else { return };
         self.member(id).pending.extend(persists);
         let delay = fsync + self.rng.below(fsync + 1);
-        self.at(delay, Event::Persisted { node: id, life, n });
+        self.at(delay, ClusterEvent::Persisted { node: id, boot_count, n });
     }
 
     fn apply(&mut self, id: NodeId, committed: Vec<LogEntry>) {
@@ -363,13 +365,13 @@ impl Cluster {
             return;
         }
         let delay = self.delay_micros + self.rng.below(self.delay_micros + 1);
-        self.at(delay, Event::Deliver(envelope));
+        self.at(delay, ClusterEvent::Deliver(envelope));
     }
 
     fn send_snapshot(
         &mut self,
         id: NodeId,
-        life: u64,
+        boot_count: u64,
         cluster: Option<ClusterId>,
         to: NodeId,
         index: u64,
@@ -381,17 +383,17 @@ impl Cluster {
         let pieces: Vec<&[u8]> = bytes.chunks(16).collect();
         let count = pieces.len();
         for (i, data) in pieces.into_iter().enumerate() {
-            let piece = SnapshotPiece {
+            let piece = SnapshotChunk {
                 index,
                 term,
                 offset: i as u64 * 16,
                 data: Bytes::copy_from_slice(data),
                 last: i + 1 == count,
             };
-            let body = Body::Snapshot(piece);
+            let body = EnvelopeBody::Snapshot(piece);
             self.at(
                 2 * self.delay_micros + i as u64,
-                Event::Deliver(Envelope {
+                ClusterEvent::Deliver(Envelope {
                     group: GroupId(1),
                     cluster,
                     from,
@@ -401,10 +403,13 @@ impl Cluster {
                 }),
             );
         }
-        self.at(3 * self.delay_micros + count as u64, Event::Sent { node: id, life, to });
+        self.at(
+            3 * self.delay_micros + count as u64,
+            ClusterEvent::Sent { node: id, boot_count, to },
+        );
     }
 
-    fn receive(&mut self, id: NodeId, life: u64, piece: SnapshotPiece) {
+    fn receive(&mut self, id: NodeId, boot_count: u64, piece: SnapshotChunk) {
         let member = self.member(id);
         if piece.offset == 0 {
             member.incoming.clear();
@@ -415,7 +420,7 @@ impl Cluster {
             let state = decode(&member.incoming);
             member.files.insert(piece.index, (piece.term, state.clone()));
             member.shadow = Some((piece.index, state));
-            self.at(5_000, Event::Saved { node: id, life, index: piece.index });
+            self.at(5_000, ClusterEvent::Saved { node: id, boot_count, index: piece.index });
         }
     }
 
@@ -446,7 +451,7 @@ impl Cluster {
         self.members[&id]
             .applied
             .iter()
-            .filter(|(_, data)| !data.is_empty() && Step::decode(data).is_none())
+            .filter(|(_, data)| !data.is_empty() && ConfChangeEntry::decode(data).is_none())
             .map(|(_, data)| String::from_utf8_lossy(data).into_owned())
             .collect()
     }

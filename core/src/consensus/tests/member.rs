@@ -8,12 +8,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use raft::eraftpb::MessageType as Kind;
 
-use crate::consensus::{Body, Consensus, Envelope, LogFact, Persist, ReadId, Recovered, guard};
+use crate::consensus::{
+    Consensus, Envelope, EnvelopeBody, LogMetadata, Persist, ReadId, Recovered, validate,
+};
 use crate::id::Incarnation;
 
-pub(super) struct Member {
+pub(super) struct RaftNode {
     pub(super) machine: Option<Consensus>,
-    pub(super) life: u64,
+    pub(super) boot_count: u64,
     pub(super) incarnation: Incarnation,
     pub(super) halted: Option<String>,
     /// The state that survives a crash.
@@ -30,11 +32,11 @@ pub(super) struct Member {
     pub(super) installed: u64,
 }
 
-impl Member {
+impl RaftNode {
     pub(super) fn new(incarnation: Incarnation) -> Self {
         Self {
             machine: None,
-            life: 0,
+            boot_count: 0,
             incarnation,
             halted: None,
             durable: Recovered::default(),
@@ -52,18 +54,18 @@ impl Member {
 }
 
 /// Applies one durable record to the state that recovery would return.
-pub(super) fn absorb(durable: &mut Recovered, persist: &Persist) {
-    match &persist.fact {
-        Some(LogFact::Formed { cluster, voters }) => {
+pub(super) fn apply_record(durable: &mut Recovered, persist: &Persist) {
+    match &persist.metadata {
+        Some(LogMetadata::Formed { cluster, voters }) => {
             durable.formed = Some((*cluster, voters.clone()));
         }
-        Some(LogFact::Compacted(meta)) => {
+        Some(LogMetadata::Compacted(meta)) => {
             let before = durable.meta.as_ref().map_or(0, |meta| meta.index);
             assert!(before <= meta.index, "the log is said to begin at an older snapshot again");
             durable.entries.retain(|entry| entry.index > meta.index);
             durable.meta = Some(meta.clone());
         }
-        Some(LogFact::Reset(meta)) => {
+        Some(LogMetadata::Reset(meta)) => {
             durable.entries.clear();
             durable.meta = Some(meta.clone());
         }
@@ -105,14 +107,14 @@ pub(super) fn decode(mut bytes: &[u8]) -> Vec<(u64, Bytes)> {
 
 /// S4: everything that a message claims would survive a crash of its sender at this instant.
 pub(super) fn check_durability(durable: &Recovered, envelope: &Envelope) {
-    let Body::Raft(messages) = &envelope.body else { return };
+    let EnvelopeBody::Raft(messages) = &envelope.body else { return };
     let state = durable.hard_state;
     let last = durable
         .entries
         .last()
         .map_or_else(|| durable.meta.as_ref().map_or(0, |meta| meta.index), |entry| entry.index);
     for message in messages {
-        let kind = guard::kind_of(message.kind).expect("a kind that travels");
+        let kind = validate::kind_of(message.kind).expect("a kind that travels");
         let claims_term = !matches!(
             kind,
             Kind::MsgRequestPreVote | Kind::MsgRequestPreVoteResponse | Kind::MsgReadIndex

@@ -1,13 +1,13 @@
 //! Single-threaded tests of [`Consensus`](super::Consensus) with seeded delays, message loss,
 //! crashes and slow disks.
 
+mod bootstrap;
 mod cluster;
 mod elections;
-mod formation;
 mod member;
 mod members;
+mod model_check;
 mod persistence;
+mod single_voter;
 mod snapshots;
-mod sole;
-mod steps;
 mod traces;

@@ -4,16 +4,16 @@ use alloc::vec::Vec;
 
 use raft::eraftpb::MessageType as Kind;
 
-use super::cluster::Cluster;
-use crate::consensus::Role;
-use crate::consensus::{Body, Envelope, RaftMessage, Turn};
+use super::cluster::RaftCluster;
+use crate::consensus::RaftRole;
+use crate::consensus::{Envelope, EnvelopeBody, RaftMessage, Turn};
 use crate::id::NodeId;
 
 fn messages(sends: &[Envelope]) -> Vec<(NodeId, RaftMessage)> {
     sends
         .iter()
         .flat_map(|envelope| match &envelope.body {
-            Body::Raft(messages) => {
+            EnvelopeBody::Raft(messages) => {
                 messages.iter().map(|message| (envelope.to, message.clone())).collect()
             }
             _ => Vec::new(),
@@ -29,7 +29,7 @@ fn acknowledges(turn: &Turn, index: u64) -> bool {
 
 /// Proposes `text` and intercepts the leader's append. Returns its recipient, the envelope and the
 /// entry's index.
-fn append_of(cluster: &mut Cluster, leader: NodeId, text: &str) -> (NodeId, Envelope, u64) {
+fn append_of(cluster: &mut RaftCluster, leader: NodeId, text: &str) -> (NodeId, Envelope, u64) {
     cluster.keep_sent = true;
     cluster.sent.clear();
     cluster.isolate(leader);
@@ -47,7 +47,7 @@ fn append_of(cluster: &mut Cluster, leader: NodeId, text: &str) -> (NodeId, Enve
     (envelope.to, envelope, index)
 }
 
-fn drain(cluster: &mut Cluster, id: NodeId) -> Turn {
+fn drain(cluster: &mut RaftCluster, id: NodeId) -> Turn {
     let now = cluster.clock();
     let mut turn = Turn::default();
     cluster.machine(id).drain(now, &mut turn);
@@ -56,7 +56,7 @@ fn drain(cluster: &mut Cluster, id: NodeId) -> Turn {
 
 #[test]
 fn an_acknowledgement_waits_for_its_own_fsync() {
-    let (mut cluster, leader) = Cluster::led(40, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(40, &[1, 2, 3]);
     cluster.run(200);
     let (to, envelope, index) = append_of(&mut cluster, leader, "a");
     let now = cluster.clock();
@@ -71,7 +71,7 @@ fn an_acknowledgement_waits_for_its_own_fsync() {
 #[test]
 fn a_repeated_append_is_not_acknowledged_during_the_fsync_of_its_first_copy() {
     // P3.2: the second copy yields a Ready that writes nothing, with an acknowledgement in it.
-    let (mut cluster, leader) = Cluster::led(41, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(41, &[1, 2, 3]);
     cluster.run(200);
     let (to, envelope, index) = append_of(&mut cluster, leader, "a");
     let now = cluster.clock();
@@ -88,7 +88,7 @@ fn a_repeated_append_is_not_acknowledged_during_the_fsync_of_its_first_copy() {
 
 #[test]
 fn entries_truncated_by_the_next_leader_are_not_acknowledged() {
-    let (mut cluster, leader) = Cluster::led(48, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(48, &[1, 2, 3]);
     cluster.run(200);
     let (to, append, index) = append_of(&mut cluster, leader, "a");
     let term = cluster.machine(leader).term();
@@ -96,7 +96,7 @@ fn entries_truncated_by_the_next_leader_are_not_acknowledged() {
     let next = cluster.ids().into_iter().find(|id| ![leader, to].contains(id));
     cut.from.0 = next.expect("three nodes");
     cut.from.1 = cluster.member(cut.from.0).incarnation;
-    let Body::Raft(messages_of_cut) = &mut cut.body else { panic!("an append") };
+    let EnvelopeBody::Raft(messages_of_cut) = &mut cut.body else { panic!("an append") };
     for message in messages_of_cut {
         message.term = term + 1;
         for entry in &mut message.entries {
@@ -119,12 +119,12 @@ fn entries_truncated_by_the_next_leader_are_not_acknowledged() {
 
 #[test]
 fn vote_is_durable_before_it_is_granted_or_requested() {
-    let mut cluster = Cluster::new(42, &[1, 2, 3]);
+    let mut cluster = RaftCluster::new(42, &[1, 2, 3]);
     for id in cluster.ids() {
         cluster.member(id).fsync_micros = 30_000;
     }
     cluster.keep_sent = true;
-    cluster.run_until_led(20_000);
+    cluster.run_until_leader(20_000);
     let votes = [Kind::MsgRequestVote as u8, Kind::MsgRequestVoteResponse as u8];
     let mut seen = 0;
     // The test cluster checks each message against its sender's durable state (`check_durability`).
@@ -137,7 +137,7 @@ fn vote_is_durable_before_it_is_granted_or_requested() {
 #[test]
 fn no_election_begins_while_entries_are_in_mid_fsync() {
     // P3.4: raft-rs panics when it becomes leader with entries that are not persisted.
-    let (mut cluster, leader) = Cluster::led(43, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(43, &[1, 2, 3]);
     cluster.run(200);
     let (to, envelope, _) = append_of(&mut cluster, leader, "a");
     let start = cluster.clock();
@@ -148,34 +148,34 @@ fn no_election_begins_while_entries_are_in_mid_fsync() {
         now.mono = now.mono + crate::limits::TICK;
         cluster.machine(to).wake(now);
     }
-    assert_eq!(cluster.machine(to).role(), Role::Follower, "ten seconds of a slow disk");
+    assert_eq!(cluster.machine(to).role(), RaftRole::Follower, "ten seconds of a slow disk");
     cluster.machine(to).persisted(now, n);
     now.mono = now.mono + crate::limits::TICK;
     cluster.machine(to).wake(now);
-    assert_eq!(cluster.machine(to).role(), Role::Candidate, "then at once");
+    assert_eq!(cluster.machine(to).role(), RaftRole::Candidate, "then at once");
 }
 
 #[test]
 fn leadership_transfer_waits_for_fsync() {
-    let (mut cluster, leader) = Cluster::led(44, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(44, &[1, 2, 3]);
     cluster.run(200);
     let (to, append, _) = append_of(&mut cluster, leader, "a");
     let now = cluster.clock();
     let mut order = append.clone();
     let term = cluster.machine(leader).term();
     let kind = Kind::MsgTimeoutNow as u8;
-    order.body = Body::Raft([RaftMessage { kind, term, ..RaftMessage::default() }].into());
+    order.body = EnvelopeBody::Raft([RaftMessage { kind, term, ..RaftMessage::default() }].into());
     cluster.machine(to).step_peer(now, append);
     let n = drain(&mut cluster, to).persists.last().expect("written").n;
     cluster.machine(to).step_peer(now, order);
-    assert_eq!(cluster.machine(to).role(), Role::Follower);
+    assert_eq!(cluster.machine(to).role(), RaftRole::Follower);
     cluster.machine(to).persisted(now, n);
-    assert_eq!(cluster.machine(to).role(), Role::Candidate);
+    assert_eq!(cluster.machine(to).role(), RaftRole::Candidate);
 }
 
 #[test]
 fn election_timeout_is_deterministic_after_every_call() {
-    let (mut cluster, first) = Cluster::led(45, &[1, 2, 3]);
+    let (mut cluster, first) = RaftCluster::with_leader(45, &[1, 2, 3]);
     for round in 0..20 {
         cluster.run(70);
         if round == 5 {
@@ -186,7 +186,7 @@ fn election_timeout_is_deterministic_after_every_call() {
         }
         for id in cluster.ids() {
             let group = cluster.machine(id).group().expect("formed");
-            let imposed = group.imposed_timeout();
+            let imposed = group.deterministic_timeout();
             assert_eq!(group.raw.raft.randomized_election_timeout(), imposed);
         }
     }
@@ -194,7 +194,7 @@ fn election_timeout_is_deterministic_after_every_call() {
 
 #[test]
 fn a_commit_alone_writes_nothing() {
-    let (mut cluster, leader) = Cluster::led(46, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(46, &[1, 2, 3]);
     cluster.run(300);
     cluster.propose(leader, "a");
     let before = cluster.trace.len();
@@ -207,7 +207,7 @@ fn a_commit_alone_writes_nothing() {
 
 #[test]
 fn a_heartbeat_that_proves_a_lost_tail_halts_the_node() {
-    let (mut cluster, leader) = Cluster::led(47, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(47, &[1, 2, 3]);
     for i in 0..5 {
         cluster.propose(leader, &alloc::format!("e{i}"));
     }

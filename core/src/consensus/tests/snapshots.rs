@@ -1,16 +1,16 @@
 //! Tests of compaction and of snapshot transfers to followers that are behind the log.
 
-use super::cluster::Cluster;
+use super::cluster::RaftCluster;
 use crate::id::NodeId;
 
-fn followers(cluster: &Cluster, leader: NodeId) -> (NodeId, NodeId) {
+fn followers(cluster: &RaftCluster, leader: NodeId) -> (NodeId, NodeId) {
     let mut others = cluster.ids().into_iter().filter(|id| *id != leader);
     (others.next().expect("three nodes"), others.next().expect("three nodes"))
 }
 
 #[test]
 fn a_follower_beyond_the_log_catches_up_by_snapshot() {
-    let (mut cluster, leader) = Cluster::led(20, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(20, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.crash(slow);
     for i in 0..20 {
@@ -31,7 +31,7 @@ fn a_follower_beyond_the_log_catches_up_by_snapshot() {
 
 #[test]
 fn a_crash_after_the_snapshot_was_installed_recovers_from_it() {
-    let (mut cluster, leader) = Cluster::led(21, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(21, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.crash(slow);
     for i in 0..20 {
@@ -51,7 +51,7 @@ fn a_crash_after_the_snapshot_was_installed_recovers_from_it() {
 
 #[test]
 fn a_compaction_in_the_turn_of_an_installation_does_not_undo_it() {
-    let (mut cluster, leader) = Cluster::led(23, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(23, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.propose(leader, "before");
     cluster.run(500);
@@ -73,7 +73,7 @@ fn a_compaction_in_the_turn_of_an_installation_does_not_undo_it() {
 
 #[test]
 fn a_follower_that_dies_while_it_receives_is_sent_the_snapshot_again() {
-    let (mut cluster, leader) = Cluster::led(22, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(22, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.crash(slow);
     for i in 0..50 {
@@ -98,7 +98,7 @@ fn a_follower_that_dies_while_it_receives_is_sent_the_snapshot_again() {
 
 #[test]
 fn lost_chunks_are_resent_within_seconds() {
-    let (mut cluster, leader) = Cluster::led(24, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(24, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.crash(slow);
     for i in 0..50 {
@@ -123,7 +123,7 @@ fn lost_chunks_are_resent_within_seconds() {
 
 #[test]
 fn a_node_that_compacted_restarts_from_its_own_snapshot() {
-    let (mut cluster, leader) = Cluster::led(23, &[1, 2, 3]);
+    let (mut cluster, leader) = RaftCluster::with_leader(23, &[1, 2, 3]);
     for i in 0..10 {
         cluster.propose(leader, &alloc::format!("e{i}"));
     }

@@ -4,12 +4,12 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::cluster::Cluster;
+use super::cluster::RaftCluster;
 
 /// A run of `seconds` under loss, delay, partitions, crashes and snapshots.
-fn stormy(seed: u64, seconds: u64) -> Cluster {
-    let mut cluster = Cluster::new(seed, &[1, 2, 3]);
-    cluster.run_until_led(20_000);
+fn run_with_faults(seed: u64, seconds: u64) -> RaftCluster {
+    let mut cluster = RaftCluster::new(seed, &[1, 2, 3]);
+    cluster.run_until_leader(20_000);
     cluster.delay_micros = 1_000 + seed % 7 * 4_000;
     cluster.loss_percent = seed % 5 * 5;
     let ids = cluster.ids();
@@ -44,7 +44,7 @@ fn stormy(seed: u64, seconds: u64) -> Cluster {
 }
 
 /// Removes all faults, and checks that all nodes end with the same entries.
-fn settle(cluster: &mut Cluster) -> Vec<String> {
+fn converge(cluster: &mut RaftCluster) -> Vec<String> {
     cluster.heal();
     cluster.loss_percent = 0;
     for id in cluster.ids() {
@@ -55,7 +55,7 @@ fn settle(cluster: &mut Cluster) -> Vec<String> {
         }
     }
     cluster.run(1_000);
-    let leader = cluster.run_until_led(20_000);
+    let leader = cluster.run_until_leader(20_000);
     cluster.propose(leader, "end");
     cluster.run(50_000);
     let texts = cluster.texts(leader);
@@ -69,11 +69,11 @@ fn settle(cluster: &mut Cluster) -> Vec<String> {
 #[test]
 fn equal_seeds_give_equal_traces() {
     for seed in [1, 2, 3] {
-        let (first, second) = (stormy(seed, 20), stormy(seed, 20));
+        let (first, second) = (run_with_faults(seed, 20), run_with_faults(seed, 20));
         assert!(first.trace.len() > 200, "{} lines", first.trace.len());
         assert_eq!(first.trace, second.trace);
     }
-    assert_ne!(stormy(4, 2).trace, stormy(5, 2).trace);
+    assert_ne!(run_with_faults(4, 2).trace, run_with_faults(5, 2).trace);
 }
 
 #[test]
@@ -81,8 +81,8 @@ fn nodes_converge_after_random_faults() {
     let mut installed = 0;
     let mut terms = 0;
     for seed in 100..140 {
-        let mut cluster = stormy(seed, 20);
-        settle(&mut cluster);
+        let mut cluster = run_with_faults(seed, 20);
+        converge(&mut cluster);
         installed += cluster.members.values().map(|member| member.installed).sum::<u64>();
         terms += cluster.leaders.len();
     }

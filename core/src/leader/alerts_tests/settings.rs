@@ -1,8 +1,8 @@
 //! Tests of default notifications: their recipients, their rate limit, and node faults.
 
 use super::*;
-use crate::ask::{ClusterView, NodeView};
-use crate::consensus::Role;
+use crate::api::{ClusterView, NodeView};
+use crate::consensus::RaftRole;
 use crate::id::NodeId;
 use crate::spec::SettingsDraft;
 use crate::spec::conditions::KEEP_FOREVER;
@@ -12,7 +12,7 @@ fn update(draft: &SettingsDraft<'_>) -> Command<'static> {
     Command::Settings(Box::new(draft.check().expect("the update is valid")))
 }
 
-impl Rig {
+impl LeaderFixture {
     fn set_defaults(&mut self, events: &[&str]) {
         let notify = events.iter().map(|event| (*event, "secret:ops")).collect();
         let draft = SettingsDraft { notify, ui_url: "https://ui/", ..SettingsDraft::default() };
@@ -30,7 +30,7 @@ impl Rig {
             id: NodeId(2),
             grpc: "b:1".into(),
             http: "b:2".into(),
-            role: Role::Follower,
+            role: RaftRole::Follower,
             match_index: None,
             behind: false,
             alive: Some(alive),
@@ -56,7 +56,7 @@ impl Rig {
 
 #[test]
 fn level_1_refuses_settings_and_the_task_options_that_depend_on_them() {
-    let mut rig = Rig::at_level(FIRST);
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
     let command = Command::Settings(Box::default());
     assert_eq!(rig.apply(&command), Applied::Refused(Refusal::Malformed));
     assert_eq!(rig.state.settings(), None);
@@ -64,19 +64,19 @@ fn level_1_refuses_settings_and_the_task_options_that_depend_on_them() {
         Conditions { no_default_notify: true, ..Conditions::default() },
         Conditions { retain_ms: Some(KEEP_FOREVER), ..Conditions::default() },
         Conditions {
-            notify: [(Event::Failure, "secret:a".into())].into(),
+            notify: [(NotifyEvent::Failure, "secret:a".into())].into(),
             ..Conditions::default()
         },
     ] {
         rig.profile.conditions = conditions.boxed();
         let refused = check_level(&rig.profile, &rig.state);
-        assert!(matches!(refused, Err(Rejection::NeedsLevel { needed: SECOND, .. })));
+        assert!(matches!(refused, Err(Rejection::NeedsLevel { needed: LEVEL_2, .. })));
     }
 }
 
 #[test]
 fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
-    let mut rig = Rig::at_level(SECOND);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
     rig.profile.queue = "shop/default".into();
     rig.apply(&Command::Create(create("shop/a", None)));
     let token = rig.open(rig.state.find("shop/a").expect("it exists"), 1);
@@ -114,11 +114,11 @@ fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
 
 #[test]
 fn own_notifications_and_the_opt_out_replace_the_defaults() {
-    let mut rig = Rig::at_level(SECOND);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
     rig.set_defaults(&["failure"]);
     rig.profile.conditions = Conditions { no_default_notify: true, ..Default::default() }.boxed();
     rig.one_offs(1, Failed);
-    rig.subscribe(&[Event::Recovered]);
+    rig.subscribe(&[NotifyEvent::Recovered]);
     rig.one_offs(1, Failed);
     rig.turn_at(1);
     assert_eq!(rig.notifications(), [""; 0]);
@@ -126,7 +126,7 @@ fn own_notifications_and_the_opt_out_replace_the_defaults() {
 
 #[test]
 fn flood_is_limited_and_summarized_and_does_not_hide_a_schedule() {
-    let mut rig = Rig::at_level(SECOND);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
     rig.set_defaults(&["failure"]);
     rig.one_offs(500, Failed);
     assert_eq!(rig.count("failure"), 10);
@@ -148,7 +148,7 @@ fn flood_is_limited_and_summarized_and_does_not_hide_a_schedule() {
 
 #[test]
 fn default_late_applies_to_schedules_and_not_to_one_off_tasks() {
-    let mut rig = Rig::at_level(SECOND);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
     rig.set_defaults(&["late"]);
     rig.apply(&Command::Create(create("once", None)));
     rig.schedule(Overlap::Skip);
@@ -162,9 +162,9 @@ fn default_late_applies_to_schedules_and_not_to_one_off_tasks() {
 
 #[test]
 fn node_fault_is_reported_once_across_leaders_and_short_ones_not_at_all() {
-    let mut rig = Rig::at_level(SECOND);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
     rig.set_defaults(&["node"]);
-    let counts = |rig: &Rig| (rig.count("node_fault"), rig.count("node_recovered"));
+    let counts = |rig: &LeaderFixture| (rig.count("node_fault"), rig.count("node_recovered"));
     rig.observe(0..50, Some(false));
     rig.observe(50..51, Some(true));
     rig.observe(51..111, Some(false));
@@ -185,7 +185,7 @@ fn node_fault_is_reported_once_across_leaders_and_short_ones_not_at_all() {
 
 #[test]
 fn default_retention_reaches_earlier_history_only_on_request() {
-    let mut rig = Rig::at_level(SECOND);
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
     let mut since = |second, retain_ms, retain_existing| {
         rig.turn_at(second);
         let retain_ms = Some(retain_ms);

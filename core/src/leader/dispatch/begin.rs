@@ -16,13 +16,13 @@ use crate::time::{Instant, Timestamp};
 
 /// Plans the `Begin` commands of workflows and broadcasts.
 #[derive(Debug, Default)]
-pub(super) struct Starter {
+pub(super) struct WorkflowStarter {
     /// For each broadcast class that no worker can run: the class's `born`, which detects a reused id,
     /// and the number of worker arrivals that were already checked.
     unmet: BTreeMap<ClassId, (u64, u64)>,
 }
 
-impl Starter {
+impl WorkflowStarter {
     /// Begins the oldest ready runs, up to about 1,000 steps per entry (P1.5).
     pub(super) fn plan(
         &mut self,
@@ -34,28 +34,29 @@ impl Starter {
         drafts: &mut Drafts,
     ) {
         // While due alarms are pending, workflows that have already begun go first.
-        if state.is_plain() || state.is_behind_alarms() {
+        if state.is_plain() || state.has_overdue_alarms() {
             return;
         }
         let sessions = workers.sessions();
         // `Begin` commands precede `opens` in the entry, so they must not take a concurrency key
         // from an older run.
-        let turns: BTreeSet<_> = opens.iter().filter_map(|open| open.turn).collect();
+        let keyed_opens: BTreeSet<_> = opens.iter().filter_map(|open| open.key_position).collect();
         let free = |run: &ReadyRun| {
-            let is_first = |key| turns.range((key, 0)..(key, run.sequence)).next().is_none();
+            let is_first = |key| keyed_opens.range((key, 0)..(key, run.sequence)).next().is_none();
             !state.is_key_full(run.key) && run.key.is_none_or(is_first)
         };
-        let (mut crews, mut runs) = (Vec::<Vec<Box<str>>>::new(), Vec::new());
-        for line in state.open_lines(at) {
+        let (mut worker_sets, mut runs) = (Vec::<Vec<Box<str>>>::new(), Vec::new());
+        for line in state.startable_queues(at) {
             let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
             let mut names = BTreeSet::new();
-            if needs.broadcast && workers.registry().has_gathered(now, sessions) {
+            if needs.broadcast && workers.registry().have_workers_reconnected(now, sessions) {
                 // Thousands of broadcasts may have no worker, so each plan checks only the new
                 // arrivals.
-                let known = self.unmet.get(&line.class).filter(|(born, _)| *born == line.born);
+                let known =
+                    self.unmet.get(&line.class).filter(|(born, _)| *born == line.generation);
                 let mut new = sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));
                 if !new.any(|it| sessions.serves(it, queue, kind) && it.meets(needs)) {
-                    self.unmet.insert(line.class, (line.born, sessions.arrivals()));
+                    self.unmet.insert(line.class, (line.generation, sessions.arrivals()));
                     continue;
                 }
                 let able = sessions.serving(queue, kind).filter(|it| it.meets(needs));
@@ -63,14 +64,14 @@ impl Starter {
             }
             if !names.is_empty() || kind == steps::KIND && !needs.broadcast {
                 let first = state.ready(line.class).filter(free).take(limits::ENTRY_COMMANDS_MAX);
-                runs.extend(first.map(|run| (run, crews.len())));
-                crews.push(names.into_iter().take(limits::STEPS_MAX).cloned().collect());
+                runs.extend(first.map(|run| (run, worker_sets.len())));
+                worker_sets.push(names.into_iter().take(limits::STEPS_MAX).cloned().collect());
             }
         }
         runs.sort_unstable_by_key(|(run, _)| run.sequence);
         let mut begun = 0;
-        for (ReadyRun { target, .. }, crew) in runs {
-            let workers: Vec<&str> = crews[crew].iter().map(|name| &**name).collect();
+        for (ReadyRun { target, .. }, set) in runs {
+            let workers: Vec<&str> = worker_sets[set].iter().map(|name| &**name).collect();
             begun += 1 + workers.len() + state.steps_len(target);
             drafts.push(at, &Command::Begin { target, workers }, Origin::Begin);
             if begun >= limits::STEPS_MAX {

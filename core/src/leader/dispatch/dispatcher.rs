@@ -1,8 +1,8 @@
 //! Turns dispatch decisions into commands, and reserves each slot that a command is given until
 //! that command is applied or lost (P2.3).
 
-use super::begin::Starter;
-use super::{Floor, Pairing, pair};
+use super::begin::WorkflowStarter;
+use super::{Pairing, SlotPool, pair};
 use crate::id::InstanceId;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
@@ -21,8 +21,8 @@ const WAKING_MAX: usize = 100;
 /// Assigns free worker slots: first to ready runs, then to runs that the plan creates (P2.2).
 #[derive(Debug, Default)]
 pub(in crate::leader) struct Dispatcher {
-    floor: Floor,
-    starter: Starter,
+    pool: SlotPool,
+    starter: WorkflowStarter,
     next_start: Option<Timestamp>,
 }
 
@@ -34,9 +34,9 @@ impl Dispatcher {
         state: &State,
         sessions: &mut Sessions,
     ) {
-        self.floor.tidy(state.classes_len());
-        self.floor.renew(now, sessions);
-        Self::mark_waking(at, state, &mut self.floor);
+        self.pool.evict_stale(state.classes_len());
+        self.pool.refresh(now, sessions);
+        Self::mark_waking(at, state, &mut self.pool);
     }
 
     /// Starts ready runs on free slots, and begins workflows and broadcasts.
@@ -48,14 +48,13 @@ impl Dispatcher {
         workers: &mut Workers,
         drafts: &mut Drafts,
     ) {
-        let (pairings, complete) =
-            pair(at, state, (&mut self.floor, workers.sessions()), OPENS_MAX);
+        let (pairings, complete) = pair(at, state, (&mut self.pool, workers.sessions()), OPENS_MAX);
         self.starter.plan(now, at, state, &pairings, workers, drafts);
         self.next_start = state.next_start(at);
         let sessions = workers.sessions_mut();
         for Pairing { target, attempt, instance, slots, .. } in pairings {
             sessions.started(instance);
-            sessions.promise(instance, slots);
+            sessions.reserve(instance, slots);
             let command = Command::Open(Open { target, attempt, instance });
             drafts.push(at, &command, Origin::Open { instance, slots });
         }
@@ -71,19 +70,19 @@ impl Dispatcher {
         profile: &Profile,
         sessions: &mut Sessions,
     ) -> Option<InstanceId> {
-        let instance = self.floor.take_unwanted(&profile.queue, &profile.kind)?;
-        sessions.promise(instance, 1);
+        let instance = self.pool.take_unwanted(&profile.queue, &profile.kind)?;
+        sessions.reserve(instance, 1);
         Some(instance)
     }
 
     /// Keeps the slots that ready runs could use from the new runs of this plan.
     pub(in crate::leader) fn withhold_for_ready(&mut self, at: Timestamp, state: &State) {
-        self.floor.mark_wanted(at, state);
+        self.pool.mark_wanted(at, state);
     }
 
     /// Keeps all slots from the new runs of this plan.
     pub(in crate::leader) fn withhold_all(&mut self) {
-        self.floor.close();
+        self.pool.clear();
     }
 
     /// When a rate limit next lets a ready run start, as of the latest plan.
@@ -97,16 +96,16 @@ impl Dispatcher {
     ///
     /// Only workers that can serve the waking runs are affected, so other submits still start
     /// within one commit. Each due timer is examined in every turn until it is applied.
-    fn mark_waking(at: Timestamp, state: &State, floor: &mut Floor) {
-        if state.next_wake().is_none_or(|due| due > at) || floor.is_full() {
+    fn mark_waking(at: Timestamp, state: &State, pool: &mut SlotPool) {
+        if state.next_wake().is_none_or(|due| due > at) || pool.is_full() {
             return;
         }
         for (seen, class) in state.waking(at).enumerate() {
             if seen == WAKING_MAX {
-                return floor.want_all();
+                return pool.want_all();
             }
             if let Some((queue, kind)) = class {
-                floor.want(queue, kind);
+                pool.want(queue, kind);
             }
         }
     }

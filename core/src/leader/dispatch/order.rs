@@ -8,29 +8,29 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use crate::seeded_bugs::Bug;
-use crate::state::{Behind, ClassId, KeyId, Line, QueueId, ReadyRun, Rest, State};
+use crate::state::{ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyQueue, ReadyRun, State};
 use crate::time::Timestamp;
 
 /// The first position for runs that join a ready queue during the plan. It is above every sequence
 /// number in the state.
-const FOLLOWERS: u64 = 1 << 62;
+const JOINED_START: u64 = 1 << 62;
 
 /// The plan's position in one ready queue.
 #[derive(Debug)]
-struct Planned {
+struct QueueCursor {
     class: ClassId,
     /// The index of the queue's class in the slot pool.
     served: usize,
     /// The index into `left`, if the task queue has a limit.
     budget: Option<usize>,
-    rest: Rest,
+    rest: ReadyCursor,
 }
 
 /// A ready run that may start next, with the ready queue that it comes from.
 #[derive(Clone, Copy, Debug)]
-pub struct Next {
+pub struct Candidate {
     line: usize,
-    turn: u64,
+    position: u64,
     pub run: ReadyRun,
     /// The index of the run's class in the slot pool.
     pub served: usize,
@@ -38,12 +38,12 @@ pub struct Next {
 
 /// A merged view of all ready queues that honours queue limits and concurrency keys.
 #[derive(Debug)]
-pub struct Order<'a> {
+pub struct DispatchOrder<'a> {
     state: &'a State,
-    lines: Vec<Planned>,
+    lines: Vec<QueueCursor>,
     /// The head of each ready queue, and the runs that joined during the plan. A head that was
     /// taken meanwhile stands for the run after it.
-    firsts: BinaryHeap<(u8, Reverse<u64>, Reverse<usize>)>,
+    heads: BinaryHeap<(u8, Reverse<u64>, Reverse<usize>)>,
     /// The ready queues by the sequence number of their oldest run. Built on first use.
     by_age: Option<BTreeSet<(u64, usize)>>,
     /// How many more runs may start in each limited task queue.
@@ -51,74 +51,74 @@ pub struct Order<'a> {
     /// How many more runs may start for each concurrency key that the plan has used.
     keys: BTreeMap<KeyId, u32>,
     /// The runs that wait behind those keys, by ready queue, key and priority.
-    behind: BTreeMap<(usize, KeyId, u8), Behind<'a>>,
+    behind: BTreeMap<(usize, KeyId, u8), KeyWaiters<'a>>,
     /// The runs that joined a ready queue during the plan, by position.
-    followers: BTreeMap<u64, ReadyRun>,
-    turn: u64,
+    joined: BTreeMap<u64, ReadyRun>,
+    last_position: u64,
 }
 
-impl<'a> Order<'a> {
+impl<'a> DispatchOrder<'a> {
     /// Merges the ready queues whose runs may start at `at` and for which `served` returns a class.
     pub fn of(
         state: &'a State,
         at: Timestamp,
-        mut served: impl FnMut(&Line) -> Option<usize>,
+        mut served: impl FnMut(&ReadyQueue) -> Option<usize>,
     ) -> Self {
         let (mut lines, mut firsts) = (Vec::new(), Vec::new());
         let (mut left, mut budgets) = (Vec::new(), BTreeMap::<QueueId, usize>::new());
-        for line in state.open_lines(at) {
+        for line in state.startable_queues(at) {
             let Some(served) = served(&line) else { continue };
-            let rest = state.rest(line.class);
+            let rest = state.ready_cursor(line.class);
             let Some(first) = state.first_of(&rest) else { continue };
-            let budget = (line.room < u32::MAX).then(|| {
+            let budget = (line.capacity < u32::MAX).then(|| {
                 *budgets.entry(line.queue).or_insert_with(|| {
-                    left.push(line.room);
+                    left.push(line.capacity);
                     left.len() - 1
                 })
             });
             firsts.push((first.priority, Reverse(first.sequence), Reverse(lines.len())));
-            lines.push(Planned { class: line.class, served, budget, rest });
+            lines.push(QueueCursor { class: line.class, served, budget, rest });
         }
         Self {
             state,
             lines,
-            firsts: firsts.into(),
+            heads: firsts.into(),
             by_age: None,
             left,
             keys: BTreeMap::new(),
             behind: BTreeMap::new(),
-            followers: BTreeMap::new(),
-            turn: FOLLOWERS,
+            joined: BTreeMap::new(),
+            last_position: JOINED_START,
         }
     }
 
     /// Removes the next run in priority order. [`DispatchOrder::advance`] must then restore its
     /// queue.
-    pub fn first(&mut self) -> Option<Next> {
-        while let Some((_, Reverse(turn), Reverse(line))) = self.firsts.pop() {
+    pub fn first(&mut self) -> Option<Candidate> {
+        while let Some((_, Reverse(position), Reverse(line))) = self.heads.pop() {
             let planned = &self.lines[line];
             if !may_start(planned, &self.left) {
                 continue;
             }
             let served = planned.served;
-            if let Some(run) = self.followers.remove(&turn) {
-                if !self.is_spent(&run) {
-                    return Some(Next { line, turn, run, served });
+            if let Some(run) = self.joined.remove(&position) {
+                if !self.is_key_exhausted(&run) {
+                    return Some(Candidate { line, position, run, served });
                 }
                 continue;
             }
             let Some(run) = self.state.first_of(&planned.rest) else { continue };
-            if run.sequence == turn && !self.is_spent(&run) {
-                return Some(Next { line, turn, run, served });
+            if run.sequence == position && !self.is_key_exhausted(&run) {
+                return Some(Candidate { line, position, run, served });
             }
-            self.enter(line);
+            self.push_head(line);
         }
         None
     }
 
-    pub fn oldest(&mut self, could: impl Fn(usize) -> bool) -> Option<Next> {
+    pub fn oldest(&mut self, could: impl Fn(usize) -> bool) -> Option<Candidate> {
         if self.by_age.is_none() {
-            let age = |line: &Planned| self.state.oldest_of(&line.rest).map(|run| run.sequence);
+            let age = |line: &QueueCursor| self.state.oldest_of(&line.rest).map(|run| run.sequence);
             let ages = self.lines.iter().enumerate();
             let ages = ages.filter_map(|(number, line)| Some((age(line)?, number)));
             self.by_age = Some(ages.collect());
@@ -127,77 +127,82 @@ impl<'a> Order<'a> {
         while let Some(&(age, line)) = self.by_age.iter().flat_map(|it| it.range(from..)).next() {
             let planned = &self.lines[line];
             let run = self.state.oldest_of(&planned.rest)?;
-            let blocked = Bug::FullKeyBlocksOldestRun.is_on() && self.is_spent(&run);
+            let blocked = Bug::FullKeyBlocksOldestRun.is_on() && self.is_key_exhausted(&run);
             if blocked || !could(planned.served) || !may_start(planned, &self.left) {
                 from = (age, line + 1);
-            } else if self.is_spent(&run) {
+            } else if self.is_key_exhausted(&run) {
                 // Another run took this key's last permit, so move on to the next run.
-                self.pass(line, &run);
+                self.skip(line, &run);
             } else {
-                return Some(Next { line, turn: run.sequence, run, served: planned.served });
+                return Some(Candidate {
+                    line,
+                    position: run.sequence,
+                    run,
+                    served: planned.served,
+                });
             }
         }
         None
     }
 
-    pub fn take(&mut self, next: &Next) {
+    pub fn take(&mut self, next: &Candidate) {
         if let Some(budget) = self.lines[next.line].budget {
             self.left[budget] -= 1;
         }
-        if next.turn < FOLLOWERS {
-            self.pass(next.line, &next.run);
+        if next.position < JOINED_START {
+            self.skip(next.line, &next.run);
         }
         if let Some(key) = next.run.key {
-            self.follow(next.line, key, next.run.priority);
+            self.charge_key(next.line, key, next.run.priority);
         }
     }
 
     /// Restores the ready queue from which `first` was removed. `taken` may be a different run.
-    pub fn go_on(&mut self, first: &Next, taken: &Next) {
-        if first.turn < FOLLOWERS {
-            self.enter(first.line);
-        } else if first.turn != taken.turn {
-            self.come(first.line, first.turn, first.run);
+    pub fn advance(&mut self, first: &Candidate, taken: &Candidate) {
+        if first.position < JOINED_START {
+            self.push_head(first.line);
+        } else if first.position != taken.position {
+            self.join(first.line, first.position, first.run);
         }
     }
 
     /// Charges a start to `key`. If the key allows more, its next run joins the end of the ready
     /// queue.
-    fn follow(&mut self, line: usize, key: KeyId, priority: u8) {
+    fn charge_key(&mut self, line: usize, key: KeyId, priority: u8) {
         let state = self.state;
-        let left = self.keys.entry(key).or_insert_with(|| state.room_of_key(key));
+        let left = self.keys.entry(key).or_insert_with(|| state.key_capacity(key));
         *left = left.saturating_sub(1);
         if *left == 0 {
             return;
         }
         let class = self.lines[line].class;
         let behind = self.behind.entry((line, key, priority));
-        let behind = behind.or_insert_with(|| state.behind(key, class, priority));
-        if let Some(run) = behind.next().and_then(|slot| state.run_behind(slot)) {
-            self.turn += 1;
-            self.come(line, self.turn, run);
+        let behind = behind.or_insert_with(|| state.key_waiters(key, class, priority));
+        if let Some(run) = behind.next().and_then(|slot| state.key_waiter(slot)) {
+            self.last_position += 1;
+            self.join(line, self.last_position, run);
         }
     }
 
-    fn come(&mut self, line: usize, turn: u64, run: ReadyRun) {
-        self.followers.insert(turn, run);
-        self.firsts.push((run.priority, Reverse(turn), Reverse(line)));
+    fn join(&mut self, line: usize, turn: u64, run: ReadyRun) {
+        self.joined.insert(turn, run);
+        self.heads.push((run.priority, Reverse(turn), Reverse(line)));
     }
 
     /// Pushes the ready queue's first run whose key allows it to start.
-    fn enter(&mut self, line: usize) {
+    fn push_head(&mut self, line: usize) {
         while let Some(run) = self.state.first_of(&self.lines[line].rest) {
-            if !self.is_spent(&run) {
-                return self.firsts.push((run.priority, Reverse(run.sequence), Reverse(line)));
+            if !self.is_key_exhausted(&run) {
+                return self.heads.push((run.priority, Reverse(run.sequence), Reverse(line)));
             }
-            self.pass(line, &run);
+            self.skip(line, &run);
         }
     }
 
-    fn pass(&mut self, line: usize, run: &ReadyRun) {
+    fn skip(&mut self, line: usize, run: &ReadyRun) {
         let rest = &mut self.lines[line].rest;
         let before = self.by_age.as_ref().and_then(|_| self.state.oldest_of(rest));
-        self.state.pass(rest, run);
+        self.state.advance_cursor(rest, run);
         if let (Some(ages), Some(before)) = (&mut self.by_age, before) {
             ages.remove(&(before.sequence, line));
             ages.extend(self.state.oldest_of(rest).map(|run| (run.sequence, line)));
@@ -205,7 +210,7 @@ impl<'a> Order<'a> {
     }
 
     /// Whether the run's concurrency key is at its limit, counting the starts of this plan.
-    fn is_spent(&self, run: &ReadyRun) -> bool {
+    fn is_key_exhausted(&self, run: &ReadyRun) -> bool {
         match run.key.and_then(|key| self.keys.get(&key)) {
             Some(left) => *left == 0,
             None => self.state.is_key_full(run.key),
@@ -213,6 +218,6 @@ impl<'a> Order<'a> {
     }
 }
 
-fn may_start(line: &Planned, left: &[u32]) -> bool {
+fn may_start(line: &QueueCursor, left: &[u32]) -> bool {
     line.budget.is_none_or(|budget| left[budget] > 0)
 }

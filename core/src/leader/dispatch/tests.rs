@@ -6,47 +6,47 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Floor, pair};
+use super::{SlotPool, pair};
 use crate::frame::Hello;
 use crate::id::{IndexKey, InstanceId, SessionId, Slot, Token};
 use crate::leader::tests::profile;
 use crate::leader::workers::sessions::Sessions;
 use crate::machine::Outbox;
-use crate::spec::{AttemptOutcome, Conditions, Needs, Profile};
+use crate::spec::{AttemptOutcome, Conditions, Profile, WorkerRequirements};
 use crate::state::command::entry::EntryBuilder;
 use crate::state::{
-    Applied, Becomes, Changes, Close, Command, Create, NewLimits, Open, Start, State,
+    Applied, Changes, Close, Command, Create, LimitsPatch, Open, Patch, Start, State,
 };
 use crate::time::{Instant, Timestamp};
 
 const NOW: Instant = Instant::from_micros(0);
 
 /// Queue limits with this concurrency.
-fn most(concurrency: u32) -> NewLimits {
-    NewLimits { concurrency: Becomes::Is(concurrency), ..NewLimits::default() }
+fn concurrency_limit(concurrency: u32) -> LimitsPatch {
+    LimitsPatch { concurrency: Patch::Set(concurrency), ..LimitsPatch::default() }
 }
 
 /// A state with connected workers and a slot pool, without a leader.
-struct Rig {
+struct DispatchFixture {
     state: State,
     sessions: Sessions,
-    floor: Floor,
+    pool: SlotPool,
     index: u64,
 }
 
 /// A run that has started.
-struct Begun {
+struct StartedRun {
     id: Box<str>,
     worker: InstanceId,
     slot: Slot,
     token: Token,
 }
 
-impl Rig {
+impl DispatchFixture {
     /// Each worker is given by its slots and its queues. No queues means all.
     fn new(workers: &[(u32, &[&str])]) -> Self {
-        let (sessions, floor) = (Sessions::default(), Floor::default());
-        let mut rig = Self { state: State::new(IndexKey([7; 16])), sessions, floor, index: 0 };
+        let (sessions, pool) = (Sessions::default(), SlotPool::default());
+        let mut rig = Self { state: State::new(IndexKey([7; 16])), sessions, pool, index: 0 };
         for (number, (slots, queues)) in (1..).zip(workers) {
             rig.join(number, *slots, queues);
         }
@@ -87,7 +87,7 @@ impl Rig {
         self.state
             .apply(self.index, &entry.finish(), &mut changes)
             .expect("the level is supported");
-        self.state.audit().expect("the state is consistent");
+        self.state.check_consistency().expect("the state is consistent");
         changes
     }
 
@@ -100,7 +100,7 @@ impl Rig {
         }
     }
 
-    fn submit_needy(&mut self, id: &str, priority: u8, needs: Needs) {
+    fn submit_with_needs(&mut self, id: &str, priority: u8, needs: WorkerRequirements) {
         let conditions = Conditions { needs, ..Conditions::default() }.boxed();
         let create = Create { priority, ..crate::leader::tests::create(id, None) };
         self.apply_with(&Profile { conditions, ..profile() }, &[Command::Create(create)]);
@@ -114,10 +114,10 @@ impl Rig {
     }
 
     /// Makes one plan and starts its runs.
-    fn begin(&mut self) -> Vec<Begun> {
-        self.floor.renew(NOW, &mut self.sessions);
+    fn begin(&mut self) -> Vec<StartedRun> {
+        self.pool.refresh(NOW, &mut self.sessions);
         let (pairings, _) =
-            pair(self.state.at(), &self.state, (&mut self.floor, &self.sessions), 1_000);
+            pair(self.state.at(), &self.state, (&mut self.pool, &self.sessions), 1_000);
         let mut begun = Vec::new();
         for pairing in pairings {
             let (target, attempt, worker) = (pairing.target, pairing.attempt, pairing.instance);
@@ -129,12 +129,12 @@ impl Rig {
                 panic!("{:?}", opened.answers)
             };
             self.sessions.opened(&self.state.open_attempt(token).expect("it is open"));
-            begun.push(Begun { id, worker, slot: target.slot, token });
+            begun.push(StartedRun { id, worker, slot: target.slot, token });
         }
         begun
     }
 
-    fn end(&mut self, run: &Begun) {
+    fn end(&mut self, run: &StartedRun) {
         self.sessions.closed(run.worker, run.token);
         let close = Close {
             slot: run.slot,
@@ -161,24 +161,24 @@ impl Rig {
     }
 }
 
-fn place(order: &[(Box<str>, u64)], id: &str) -> Option<usize> {
+fn position_of(order: &[(Box<str>, u64)], id: &str) -> Option<usize> {
     order.iter().position(|(other, _)| **other == *id)
 }
 
 #[test]
 fn every_17th_start_goes_to_the_oldest_run() {
-    let mut rig = Rig::new(&[(1, &[])]);
+    let mut rig = DispatchFixture::new(&[(1, &[])]);
     rig.submit("default", 0, 0..2);
     rig.submit("default", 9, 0..40);
     let order: Vec<_> = (0..42).flat_map(|_| rig.plan()).collect();
-    assert_eq!(place(&order, "default-0-0"), Some(16));
-    assert_eq!(place(&order, "default-0-1"), Some(33));
-    assert_eq!(place(&order, "default-9-16"), Some(17), "the others keep their order");
+    assert_eq!(position_of(&order, "default-0-0"), Some(16));
+    assert_eq!(position_of(&order, "default-0-1"), Some(33));
+    assert_eq!(position_of(&order, "default-9-16"), Some(17), "the others keep their order");
 }
 
 #[test]
 fn the_share_of_the_oldest_is_the_same_when_one_plan_fills_many_slots() {
-    let mut rig = Rig::new(&[(40, &[])]);
+    let mut rig = DispatchFixture::new(&[(40, &[])]);
     rig.submit("slow", 0, 0..2);
     rig.submit("default", 9, 0..50);
     let order = rig.plan();
@@ -190,7 +190,7 @@ fn the_share_of_the_oldest_is_the_same_when_one_plan_fills_many_slots() {
 #[test]
 fn each_worker_group_counts_its_own_starts() {
     // With one count for both workers, the second might never get a 17th start.
-    let mut rig = Rig::new(&[(1, &["urgent"]), (1, &["urgent", "night"])]);
+    let mut rig = DispatchFixture::new(&[(1, &["urgent"]), (1, &["urgent", "night"])]);
     rig.submit("night", 0, 0..1);
     rig.submit("urgent", 9, 0..60);
     let order: Vec<_> = (0..20).flat_map(|_| rig.plan()).collect();
@@ -200,35 +200,35 @@ fn each_worker_group_counts_its_own_starts() {
 
 #[test]
 fn short_lived_workers_share_one_start_count() {
-    let mut rig = Rig::new(&[]);
+    let mut rig = DispatchFixture::new(&[]);
     rig.submit("default", 0, 0..1);
     rig.submit("default", 9, 0..40);
     let mut order = Vec::new();
     for worker in 1..=10 {
         rig.join(worker, 1, &[]);
         order.extend((0..4).flat_map(|_| rig.plan()));
-        rig.sessions.gone(SessionId(worker));
+        rig.sessions.disconnect(SessionId(worker));
     }
-    assert_eq!(place(&order, "default-0-0"), Some(16));
+    assert_eq!(position_of(&order, "default-0-0"), Some(16));
 }
 
 #[test]
 fn oldest_run_with_a_full_key_yields_to_the_next_oldest() {
-    let mut rig = Rig::new(&[(40, &[])]);
+    let mut rig = DispatchFixture::new(&[(40, &[])]);
     rig.submit_keyed("old", "exec", 0);
     rig.submit("default", 0, 0..1);
     // This run starts first and fills the key, while the old run is still in the plan.
     rig.submit_keyed("urgent", "other", 9);
     rig.submit("default", 9, 0..50);
     let order = rig.plan();
-    assert_eq!((place(&order, "urgent"), place(&order, "old")), (Some(0), None));
-    assert_eq!(place(&order, "default-0-0"), Some(16));
+    assert_eq!((position_of(&order, "urgent"), position_of(&order, "old")), (Some(0), None));
+    assert_eq!(position_of(&order, "default-0-0"), Some(16));
 }
 
 #[test]
 fn queue_with_concurrency_1_is_not_starved() {
-    let mut rig = Rig::new(&[(2, &[])]);
-    rig.apply(&[Command::Limit { queue: "mail", new: most(1) }], "");
+    let mut rig = DispatchFixture::new(&[(2, &[])]);
+    rig.apply(&[Command::Limit { queue: "mail", new: concurrency_limit(1) }], "");
     rig.submit("mail", 0, 0..1);
     rig.submit("mail", 9, 0..40);
     rig.submit("default", 9, 0..40);
@@ -242,13 +242,13 @@ fn queue_with_concurrency_1_is_not_starved() {
             rig.end(&first);
         }
     }
-    assert_eq!(place(&order, "mail-0-0"), Some(16));
+    assert_eq!(position_of(&order, "mail-0-0"), Some(16));
 }
 
 #[test]
 fn queue_limit_holds_and_blocks_no_other_queue() {
-    let mut rig = Rig::new(&[(10, &[])]);
-    rig.apply(&[Command::Limit { queue: "mail", new: most(2) }], "");
+    let mut rig = DispatchFixture::new(&[(10, &[])]);
+    rig.apply(&[Command::Limit { queue: "mail", new: concurrency_limit(2) }], "");
     rig.submit("mail", 9, 0..30);
     rig.submit("default", 1, 0..3);
     let started: Vec<_> = rig.plan().into_iter().map(|(id, _)| id).collect();
@@ -258,7 +258,7 @@ fn queue_limit_holds_and_blocks_no_other_queue() {
 
 #[test]
 fn workers_are_filled_round_robin() {
-    let mut rig = Rig::new(&[(4, &[]), (4, &[])]);
+    let mut rig = DispatchFixture::new(&[(4, &[]), (4, &[])]);
     rig.submit("default", 5, 0..4);
     let mut who: Vec<_> = rig.plan().into_iter().map(|(_, worker)| worker).collect();
     who.sort_unstable();
@@ -267,7 +267,7 @@ fn workers_are_filled_round_robin() {
 
 #[test]
 fn alternating_keys_each_start_their_oldest_run() {
-    let mut rig = Rig::new(&[(1, &[])]);
+    let mut rig = DispatchFixture::new(&[(1, &[])]);
     for key in ["a", "b"] {
         let profile = Profile { key: key.into(), ..profile() };
         let ids = (0..40).map(|number| (format!("{key}-{number}"), 9));
@@ -277,17 +277,29 @@ fn alternating_keys_each_start_their_oldest_run() {
         }
     }
     let order: Vec<_> = (0..40).flat_map(|_| rig.plan()).collect();
-    assert_eq!((place(&order, "a-old"), place(&order, "b-old")), (Some(16), Some(33)));
+    assert_eq!((position_of(&order, "a-old"), position_of(&order, "b-old")), (Some(16), Some(33)));
 }
 
 #[test]
 fn required_labels_wait_and_preferred_labels_do_not() {
-    let mut rig = Rig::new(&[(1, &[]), (5, &[])]);
+    let mut rig = DispatchFixture::new(&[(1, &[]), (5, &[])]);
     let first = || alloc::vec!["number=1".into()];
-    rig.submit_needy("likes", 5, Needs { prefer: first(), ..Needs::default() });
-    rig.submit_needy("must", 5, Needs { require: first(), ..Needs::default() });
-    rig.submit_needy("makes-do", 5, Needs { prefer: first(), ..Needs::default() });
-    let told = |runs: &[Begun]| {
+    rig.submit_with_needs(
+        "likes",
+        5,
+        WorkerRequirements { prefer: first(), ..WorkerRequirements::default() },
+    );
+    rig.submit_with_needs(
+        "must",
+        5,
+        WorkerRequirements { require: first(), ..WorkerRequirements::default() },
+    );
+    rig.submit_with_needs(
+        "makes-do",
+        5,
+        WorkerRequirements { prefer: first(), ..WorkerRequirements::default() },
+    );
+    let told = |runs: &[StartedRun]| {
         runs.iter().map(|it| format!("{} {}", it.id, it.worker)).collect::<Vec<_>>()
     };
     let begun = rig.begin();
@@ -298,8 +310,12 @@ fn required_labels_wait_and_preferred_labels_do_not() {
 
 #[test]
 fn small_urgent_runs_do_not_starve_a_large_one() {
-    let mut rig = Rig::new(&[(4, &[])]);
-    rig.submit_needy("large", 0, Needs { more_slots: 3, ..Needs::default() });
+    let mut rig = DispatchFixture::new(&[(4, &[])]);
+    rig.submit_with_needs(
+        "large",
+        0,
+        WorkerRequirements { extra_slots: 3, ..WorkerRequirements::default() },
+    );
     rig.submit("default", 9, 0..60);
     let mut running = rig.begin();
     for _ in 0..25 {

@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 
-use crate::spec::schedule::{Clock, Clockwork};
+use crate::spec::schedule::{FireTimes, ParsedRule};
 use crate::spec::{Misfire, Recurrence};
 use crate::state::StoredFire;
 use crate::time::Timestamp;
@@ -22,17 +22,17 @@ const HIDDEN_SHIFT_MAX: i64 = 3 * HOUR;
 /// With unchanged tables the result is always `None`. It is also `None` when the occurrence has
 /// passed and the misfire policy would drop it: the run then starts at the stored time instead.
 pub(super) fn corrected(
-    work: &Clockwork,
+    work: &ParsedRule,
     stored: &StoredFire<'_>,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let Clockwork::Calendar(calendars) = work else { return None };
+    let ParsedRule::Cron(calendars) = work else { return None };
     let StoredFire { recurrence, next, last, updated_at } = *stored;
     let details = &recurrence.details;
     // `starts_at` and `ends_at` limit where a fire time moves, but not which occurrence is nearest.
-    let from = |at: Timestamp| calendars.next_but(at.plus_micros(-1), &details.except);
+    let from = |at: Timestamp| calendars.next_except(at.plus_micros(-1), &details.except);
     let first_after = |at: Timestamp| {
-        let first = Clock::new(work, details).first(last.map_or(at, |last| last.max(at)));
+        let first = FireTimes::new(work, details).first(last.map_or(at, |last| last.max(at)));
         first.filter(|first| *first < next)
     };
     // An occurrence up to this time is nearer to the previous fire time, and may have run as that.

@@ -5,12 +5,12 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::id::RecordRef;
-use crate::leader::rig::Rig;
-use crate::leader::tests::{at, by, create};
-use crate::member::{FIRST, SECOND};
+use crate::leader::fixture::LeaderFixture;
+use crate::leader::tests::{at, create, schedule_with};
+use crate::member::{LEVEL_1, LEVEL_2};
 use crate::rng::Rng;
-use crate::spec::schedule::Clockwork;
-use crate::spec::{DstFold, DstGap, Misfire, Overlap, Recurrence, Rule};
+use crate::spec::schedule::ParsedRule;
+use crate::spec::{DstFold, DstGap, Misfire, Overlap, Recurrence, RecurrenceRule};
 use crate::state::view::BackfillView;
 use crate::state::{Applied, Backfill, Command, Create, Refusal, Reschedule, Start};
 use crate::time::Timestamp;
@@ -23,23 +23,29 @@ const WINTER: &str = "Etc/GMT-1";
 /// Tables that put the zone 2 hours ahead of UTC.
 const SUMMER: &str = "Etc/GMT-2";
 
-fn cron(expr: &str, zone: &str) -> Rule {
-    Rule::Cron { expr: expr.into(), zone: zone.into(), gap: DstGap::Auto, fold: DstFold::Auto }
+fn cron(expr: &str, zone: &str) -> RecurrenceRule {
+    RecurrenceRule::Cron {
+        expr: expr.into(),
+        zone: zone.into(),
+        gap: DstGap::Auto,
+        fold: DstFold::Auto,
+    }
 }
 
 /// A cluster with one schedule. Times are seconds since 1970.
-struct Cluster {
-    rig: Rig,
+struct TzdataFixture {
+    rig: LeaderFixture,
     expr: &'static str,
     task: RecordRef,
 }
 
-impl Cluster {
+impl TzdataFixture {
     /// A leader with `tables` accepts the schedule shortly after midnight UTC of day 0.
     fn new(level: u32, expr: &'static str, tables: &str, misfire: Misfire) -> Self {
-        let mut rig = Rig::at_level(level);
-        let next = rig.leader.firing.first(&by(cron(expr, tables)), at(0).wall);
-        let recurrence = Recurrence { misfire, overlap: Overlap::Allow, ..by(cron(expr, ZONE)) };
+        let mut rig = LeaderFixture::at_level(level);
+        let next = rig.leader.firing.first(&schedule_with(cron(expr, tables)), at(0).wall);
+        let recurrence =
+            Recurrence { misfire, overlap: Overlap::Allow, ..schedule_with(cron(expr, ZONE)) };
         let start = Start::Recurring { recurrence: Box::new(recurrence), next };
         rig.apply(&Command::Create(Create { start, ..create("daily", None) }));
         let task = rig.state.find("daily").expect("it was just created");
@@ -50,9 +56,9 @@ impl Cluster {
 
     fn elect(&mut self, tables: &str) {
         self.rig.elect();
-        let work = Clockwork::new(&cron(self.expr, tables)).expect("the rule is valid");
+        let work = ParsedRule::new(&cron(self.expr, tables)).expect("the rule is valid");
         let key = (self.expr.into(), ZONE.into(), DstGap::Auto, DstFold::Auto);
-        self.rig.leader.firing.calendars.insert(key, work);
+        self.rig.leader.firing.cache.insert(key, work);
     }
 
     /// Lets time pass without a leader.
@@ -80,7 +86,7 @@ impl Cluster {
 
 /// The runs of 2 days when the tables change from `old` to `new` during an outage until `start`.
 fn upgrade(level: u32, expr: &'static str, [old, new]: [&str; 2], start: u64) -> Vec<u64> {
-    let mut cluster = Cluster::new(level, expr, old, Misfire::FireOnce);
+    let mut cluster = TzdataFixture::new(level, expr, old, Misfire::FireOnce);
     cluster.wait_until(start);
     cluster.elect(new);
     cluster.run_until(2 * DAY);
@@ -89,7 +95,7 @@ fn upgrade(level: u32, expr: &'static str, [old, new]: [&str; 2], start: u64) ->
 
 #[test]
 fn daily_task_runs_once_when_new_tables_move_it_later() {
-    for level in [FIRST, SECOND] {
+    for level in [LEVEL_1, LEVEL_2] {
         for start in [HOUR, 7 * HOUR, 7 * HOUR + 1_800, 10 * HOUR] {
             let runs = upgrade(level, "0 9 * * *", [SUMMER, WINTER], start);
             assert_eq!(runs, [8, 32], "level {level}, start {start}");
@@ -100,24 +106,24 @@ fn daily_task_runs_once_when_new_tables_move_it_later() {
 #[test]
 fn daily_task_runs_once_when_new_tables_move_it_earlier() {
     for start in [HOUR, 7 * HOUR + 1_800, 8 * HOUR, 10 * HOUR] {
-        assert_eq!(upgrade(SECOND, "0 9 * * *", [WINTER, SUMMER], start), [7, 31], "{start}");
+        assert_eq!(upgrade(LEVEL_2, "0 9 * * *", [WINTER, SUMMER], start), [7, 31], "{start}");
         // Level 1 cannot move a fire time earlier, so the first run keeps its stored time.
-        assert_eq!(upgrade(FIRST, "0 9 * * *", [WINTER, SUMMER], start), [8, 31], "{start}");
+        assert_eq!(upgrade(LEVEL_1, "0 9 * * *", [WINTER, SUMMER], start), [8, 31], "{start}");
     }
 }
 
 #[test]
 fn each_occurrence_of_a_day_survives_a_table_update() {
     for (expr, winter) in [("0 9,10 * * *", [8, 9, 32, 33]), ("0 9,11 * * *", [8, 10, 32, 34])] {
-        assert_eq!(upgrade(SECOND, expr, [SUMMER, WINTER], HOUR), winter, "{expr}");
+        assert_eq!(upgrade(LEVEL_2, expr, [SUMMER, WINTER], HOUR), winter, "{expr}");
         let summer = winter.map(|hour| hour - 1);
-        assert_eq!(upgrade(SECOND, expr, [WINTER, SUMMER], HOUR), summer, "{expr}");
+        assert_eq!(upgrade(LEVEL_2, expr, [WINTER, SUMMER], HOUR), summer, "{expr}");
     }
 }
 
 #[test]
 fn occurrence_that_already_ran_is_not_repeated_between_two_fire_times() {
-    let mut cluster = Cluster::new(SECOND, "0 9,11 * * *", SUMMER, Misfire::FireOnce);
+    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9,11 * * *", SUMMER, Misfire::FireOnce);
     cluster.run_until(7 * HOUR + 900);
     for _ in 0..2 {
         cluster.elect(WINTER);
@@ -129,7 +135,7 @@ fn occurrence_that_already_ran_is_not_repeated_between_two_fire_times() {
 
 #[test]
 fn fire_time_is_not_moved_to_a_time_that_the_misfire_policy_would_skip() {
-    let mut cluster = Cluster::new(SECOND, "0 9 * * *", WINTER, Misfire::Skip);
+    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9 * * *", WINTER, Misfire::Skip);
     cluster.run_until(7 * HOUR + 1_800);
     cluster.elect(SUMMER);
     cluster.run_until(2 * DAY);
@@ -138,7 +144,7 @@ fn fire_time_is_not_moved_to_a_time_that_the_misfire_policy_would_skip() {
 
 #[test]
 fn new_leader_corrects_next_run_at_before_it_is_due_and_keeps_the_revision() {
-    let mut cluster = Cluster::new(SECOND, "0 9 1 6 *", SUMMER, Misfire::FireOnce);
+    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9 1 6 *", SUMMER, Misfire::FireOnce);
     let stored = cluster.rig.state.next_fire().expect("it has a fire time");
     cluster.elect(WINTER);
     cluster.rig.turn();
@@ -151,9 +157,9 @@ fn new_leader_corrects_next_run_at_before_it_is_due_and_keeps_the_revision() {
 fn alternating_leaders_run_each_occurrence_exactly_once() {
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
-        let level = [FIRST, SECOND][rng.below(2) as usize];
+        let level = [LEVEL_1, LEVEL_2][rng.below(2) as usize];
         let misfire = [Misfire::Skip, Misfire::FireOnce, Misfire::FireAll][rng.below(3) as usize];
-        let mut cluster = Cluster::new(level, "0 9,21 * * *", SUMMER, misfire);
+        let mut cluster = TzdataFixture::new(level, "0 9,21 * * *", SUMMER, misfire);
         let mut time = HOUR;
         while time < 3 * DAY {
             cluster.elect([SUMMER, WINTER][rng.below(2) as usize]);
@@ -168,12 +174,12 @@ fn alternating_leaders_run_each_occurrence_exactly_once() {
 
 #[test]
 fn backfill_runs_each_occurrence_once_across_a_table_update() {
-    let mut cluster = Cluster::new(SECOND, "0 9 * * *", SUMMER, Misfire::Skip);
+    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9 * * *", SUMMER, Misfire::Skip);
     cluster.wait_until(2 * DAY);
     cluster.rig.turn();
     let [next, end] = [7 * HOUR, 2 * DAY].map(|time| Timestamp::from_seconds(time as i64));
-    let hand = Some(BackfillView { next, end, parallel: 10 });
-    let backfill = Backfill { target: cluster.task, revision: 1, hand, key: None };
+    let cursor = Some(BackfillView { next, end, parallel: 10 });
+    let backfill = Backfill { target: cluster.task, revision: 1, cursor, key: None };
     cluster.rig.apply(&Command::Backfill(backfill));
     cluster.elect(WINTER);
     cluster.rig.turn();
@@ -184,13 +190,13 @@ fn backfill_runs_each_occurrence_once_across_a_table_update() {
 fn reschedule_is_refused_at_level_1_and_when_it_is_stale() {
     let hour = |hour: i64| Timestamp::from_seconds(hour * HOUR as i64);
     for (level, revision, from, to, answer) in [
-        (FIRST, 1, 31, 32, Applied::Refused(Refusal::Malformed)),
-        (SECOND, 2, 31, 32, Applied::Refused(Refusal::Stale)),
-        (SECOND, 1, 30, 32, Applied::Refused(Refusal::Stale)),
-        (SECOND, 1, 31, 7, Applied::Refused(Refusal::Stale)),
-        (SECOND, 1, 31, 32, Applied::Done),
+        (LEVEL_1, 1, 31, 32, Applied::Refused(Refusal::Malformed)),
+        (LEVEL_2, 2, 31, 32, Applied::Refused(Refusal::Stale)),
+        (LEVEL_2, 1, 30, 32, Applied::Refused(Refusal::Stale)),
+        (LEVEL_2, 1, 31, 7, Applied::Refused(Refusal::Stale)),
+        (LEVEL_2, 1, 31, 32, Applied::Done),
     ] {
-        let mut cluster = Cluster::new(level, "0 9 * * *", SUMMER, Misfire::Skip);
+        let mut cluster = TzdataFixture::new(level, "0 9 * * *", SUMMER, Misfire::Skip);
         cluster.run_until(DAY);
         let moved = Reschedule { target: cluster.task, revision, from: hour(from), to: hour(to) };
         assert_eq!(cluster.rig.apply(&Command::Reschedule(moved)), answer, "{moved:?}");

@@ -14,20 +14,20 @@ pub struct HistoryCursor {
 }
 
 /// How a database's cursor relates to the replicated state.
-pub(super) enum Fit {
+pub(super) enum CursorFit {
     /// Every change that the database lacks is still in memory.
-    GoesOn,
+    Continues,
     /// The database lacks changes that have left memory.
-    Lacks,
+    Behind,
     /// The database is empty and replaces the one that the log names.
     Replaces,
     /// The database has changes that this node has not applied.
-    Beyond,
+    Ahead,
     /// The database has changes, but the log names another one.
-    Another,
+    OtherDatabase,
 }
 
-impl Fit {
+impl CursorFit {
     /// P9.2: the log names its database, and no other gets any rows. A deposed or misconfigured
     /// leader therefore cannot divert history. An empty database replaces the named one. A
     /// different non-empty one is refused, or nodes with different `--history` values would split
@@ -36,33 +36,33 @@ impl Fit {
         let HistoryCursor { epoch, through } = cursor;
         let known = state.history_epoch();
         if known != 0 && known != epoch {
-            return if through > 0 { Self::Another } else { Self::Replaces };
+            return if through > 0 { Self::OtherDatabase } else { Self::Replaces };
         }
         if through > state.changes() {
-            Self::Beyond
+            Self::Ahead
         } else if through < state.stored() {
-            Self::Lacks
+            Self::Behind
         } else {
-            Self::GoesOn
+            Self::Continues
         }
     }
 
     /// Whether a newer leader could explain the mismatch.
     pub(super) const fn is_doubtful(&self) -> bool {
-        matches!(self, Self::Beyond | Self::Another)
+        matches!(self, Self::Ahead | Self::OtherDatabase)
     }
 
     pub(super) fn warning(&self, cursor: HistoryCursor, state: &State) -> Option<String> {
         match self {
-            Self::GoesOn | Self::Another => None,
-            Self::Lacks => Some(an_older_copy(cursor.through, state)),
-            Self::Replaces => Some(a_new_one(state)),
-            Self::Beyond => Some(a_newer_word(cursor.through, state)),
+            Self::Continues | Self::OtherDatabase => None,
+            Self::Behind => Some(behind_warning(cursor.through, state)),
+            Self::Replaces => Some(replaced_warning(state)),
+            Self::Ahead => Some(ahead_warning(cursor.through, state)),
         }
     }
 }
 
-fn a_newer_word(through: u64, state: &State) -> String {
+fn ahead_warning(through: u64, state: &State) -> String {
     alloc::format!(
         "the history database is at change {through}, but this node has applied only up to change \
          {}; a newer leader may be writing, so history writes are paused until the other nodes \
@@ -71,7 +71,7 @@ fn a_newer_word(through: u64, state: &State) -> String {
     )
 }
 
-fn an_older_copy(through: u64, state: &State) -> String {
+fn behind_warning(through: u64, state: &State) -> String {
     alloc::format!(
         "the history database ends at change {through}, but changes up to {} are no longer in \
          memory; it was restored from an older copy or was unavailable for too long. Recording \
@@ -80,7 +80,7 @@ fn an_older_copy(through: u64, state: &State) -> String {
     )
 }
 
-fn a_new_one(state: &State) -> String {
+fn replaced_warning(state: &State) -> String {
     alloc::format!(
         "switching to a new, empty history database; changes up to {} are no longer in memory and \
          are recorded in dtask_gaps, and all current tasks are rewritten. If the previous \
@@ -89,7 +89,7 @@ fn a_new_one(state: &State) -> String {
     )
 }
 
-pub(super) fn an_earlier_one(cursor: HistoryCursor, known: u64) -> String {
+pub(super) fn previous_database_error(cursor: HistoryCursor, known: u64) -> String {
     let HistoryCursor { epoch, through } = cursor;
     alloc::format!(
         "this node's --history points to a previous database of this cluster (epoch {epoch}, up \
@@ -100,7 +100,7 @@ pub(super) fn an_earlier_one(cursor: HistoryCursor, known: u64) -> String {
     )
 }
 
-pub(super) fn another_log(through: u64) -> String {
+pub(super) fn foreign_log_error(through: u64) -> String {
     alloc::format!(
         "the history database belongs to another cluster or is newer than the Raft log: it was at \
          change {through} before this cluster wrote anything. History is not written until you \

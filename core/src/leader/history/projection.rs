@@ -25,8 +25,8 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use core::time::Duration;
 
-use super::fit::{self, Fit, HistoryCursor};
-use crate::effect::{Effect, Note};
+use super::fit::{self, CursorFit, HistoryCursor};
+use crate::effect::{Effect, LogEvent};
 use crate::id::ClusterId;
 use crate::limits;
 use crate::machine::Outbox;
@@ -38,23 +38,23 @@ use crate::time::Instant;
 /// A smaller batch waits up to [`LINGER`] for more changes.
 const BATCH_CHANGES_MIN: u64 = 1_000;
 /// How long a small batch waits, so that more changes share the cost of the commit's fsync.
-const COMPANY: Duration = Duration::from_millis(50);
+const LINGER: Duration = Duration::from_millis(50);
 /// The most changes that one turn counts without a database. A turn produces fewer.
 const COUNTED_MAX: usize = 8 * limits::HISTORY_BATCH_CHANGES_MAX;
 /// The delay before reopening the database after a failed transaction.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
 /// The interval for rechecking a refused database, which an operator may have replaced.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const RECHECK_AFTER: Duration = Duration::from_secs(5);
 /// The database is opened again if the host is silent for this long, because effects and inputs can
 /// be lost. Only a migration can take longer, and a repeated open is harmless then.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// What the leader must do about a cursor that the database has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum CursorAction {
     Nothing,
     /// Propose a `HistoryStored` command with this cursor.
-    Stored(HistoryCursor),
+    Propose(HistoryCursor),
     /// Run a new ReadIndex round, then call [`Projection::on_confirmed`] with this cursor.
     Confirm(HistoryCursor),
 }
@@ -63,21 +63,21 @@ pub enum Heard {
 #[derive(Debug)]
 pub struct Projection {
     cluster: ClusterId,
-    phase: Phase,
+    phase: ProjectionPhase,
     /// Why nothing is being stored. The next stored batch clears it.
     trouble: Option<Box<str>>,
     /// The cursor of a database that a ReadIndex round has proven to belong to another log.
-    alien: Option<HistoryCursor>,
+    foreign: Option<HistoryCursor>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ProjectionPhase {
     /// The database is not open. The host is asked to open it at `reopen_at`.
     Closed { reopen_at: Instant },
     /// The next batch starts after the cursor, once the log names this database.
-    Idle { cursor: HistoryCursor, lonely_since: Option<Instant> },
+    Idle { cursor: HistoryCursor, pending_since: Option<Instant> },
     /// The database lacks changes that have left memory, so current tasks are being rewritten.
-    Behind { epoch: u64, again: Rewrite },
+    Behind { epoch: u64, rewrite: Rewrite },
     /// A batch up to `through` is in flight. `then` is a rewrite to continue afterwards.
     Storing { through: u64, then: Option<Rewrite>, reopen_at: Instant },
     /// The cursor does not match this node's state: a newer leader or another log wrote it. Nothing
@@ -86,7 +86,7 @@ enum Phase {
     /// `--history none`: the leader evicts finished tasks itself, and sends batches only for the
     /// host's metrics. Changes up to `counted` are sent, and the next small batch is due at
     /// `next_at`.
-    Nowhere { counted: u64, next_at: Instant },
+    Disabled { counted: u64, next_at: Instant },
 }
 
 /// The progress of a pass that rewrites all current tasks after a gap.
@@ -98,111 +98,111 @@ struct Rewrite {
 
 impl Projection {
     pub fn open(cluster: ClusterId, now: Instant, out: &mut Outbox<Effect>) -> Self {
-        let phase = Phase::Closed { reopen_at: now };
-        let mut projection = Self { cluster, phase, trouble: None, alien: None };
+        let phase = ProjectionPhase::Closed { reopen_at: now };
+        let mut projection = Self { cluster, phase, trouble: None, foreign: None };
         projection.request_open(now, out);
         projection
     }
 
     fn request_open(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         out.push(Effect::OpenHistory { cluster: self.cluster });
-        self.phase = Phase::Closed { reopen_at: now + SILENCE_MAX };
+        self.phase = ProjectionPhase::Closed { reopen_at: now + SILENCE_MAX };
     }
 
-    pub fn ready(
+    pub fn on_ready(
         &mut self,
         now: Instant,
         cursor: HistoryCursor,
         state: &State,
         out: &mut Outbox<Effect>,
-    ) -> Heard {
-        if matches!(self.phase, Phase::Storing { .. }) {
-            return Heard::Nothing;
+    ) -> CursorAction {
+        if matches!(self.phase, ProjectionPhase::Storing { .. }) {
+            return CursorAction::Nothing;
         }
         if cursor.epoch == 0 {
-            if !self.is_nowhere() {
+            if !self.is_disabled() {
                 // An earlier leader has counted the older changes.
-                self.phase = Phase::Nowhere { counted: state.changes(), next_at: now };
+                self.phase = ProjectionPhase::Disabled { counted: state.changes(), next_at: now };
             }
-            return Heard::Nothing;
+            return CursorAction::Nothing;
         }
-        if let Some(alien) = self.alien
-            && alien.epoch == cursor.epoch
+        if let Some(foreign) = self.foreign
+            && foreign.epoch == cursor.epoch
         {
-            self.refused(now, fit::another_log(alien.through), out);
-            return Heard::Nothing;
+            self.refuse(now, fit::foreign_log_error(foreign.through), out);
+            return CursorAction::Nothing;
         }
-        let fit = Fit::of(cursor, state);
+        let fit = CursorFit::of(cursor, state);
         if let Some(text) = fit.warning(cursor, state) {
-            out.push(Effect::Note(Note::Warning { text }));
+            out.push(Effect::Note(LogEvent::Warning { text }));
         }
         if fit.is_doubtful() {
-            self.phase = Phase::Doubtful(cursor);
-            return Heard::Confirm(cursor);
+            self.phase = ProjectionPhase::Doubtful(cursor);
+            return CursorAction::Confirm(cursor);
         }
-        self.phase = Phase::Idle { cursor, lonely_since: None };
-        let news = state.history_epoch() != cursor.epoch || cursor.through > state.stored();
-        if news { Heard::Stored(cursor) } else { Heard::Nothing }
+        self.phase = ProjectionPhase::Idle { cursor, pending_since: None };
+        let advanced = state.history_epoch() != cursor.epoch || cursor.through > state.stored();
+        if advanced { CursorAction::Propose(cursor) } else { CursorAction::Nothing }
     }
 
     /// Refuses a mismatched database once a ReadIndex round has confirmed this leader. A leader has
     /// applied every committed entry, so no newer leader wrote the cursor. It proves nothing if
     /// this log has reached the same change numbers by now, because its changes differ (decision
     /// 6).
-    pub fn confirmed(
+    pub fn on_confirmed(
         &mut self,
         now: Instant,
         cursor: HistoryCursor,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        if self.phase != Phase::Doubtful(cursor) {
+        if self.phase != ProjectionPhase::Doubtful(cursor) {
             return;
         }
         let known = state.history_epoch();
         if known == 0 || known == cursor.epoch {
-            self.alien = Some(cursor);
-            self.refused(now, fit::another_log(cursor.through), out);
+            self.foreign = Some(cursor);
+            self.refuse(now, fit::foreign_log_error(cursor.through), out);
         } else {
-            self.refused(now, fit::an_earlier_one(cursor, known), out);
+            self.refuse(now, fit::previous_database_error(cursor, known), out);
         }
     }
 
     /// Handles a committed transaction, which may be an earlier one.
-    pub fn stored(
+    pub fn on_stored(
         &mut self,
         now: Instant,
         cursor: HistoryCursor,
         state: &State,
         out: &mut Outbox<Effect>,
-    ) -> Heard {
-        let Phase::Storing { through: expected, then, .. } = self.phase else {
-            return Heard::Nothing;
+    ) -> CursorAction {
+        let ProjectionPhase::Storing { through: expected, then, .. } = self.phase else {
+            return CursorAction::Nothing;
         };
         if cursor.through < expected {
-            return Heard::Nothing;
+            return CursorAction::Nothing;
         }
         self.trouble = None;
         if cursor.through > expected {
             // Another leader has moved the cursor, so treat the database as newly opened.
-            self.phase = Phase::Closed { reopen_at: now };
-            return self.ready(now, cursor, state, out);
+            self.phase = ProjectionPhase::Closed { reopen_at: now };
+            return self.on_ready(now, cursor, state, out);
         }
         match then {
-            Some(again) => {
-                self.phase = Phase::Behind { epoch: cursor.epoch, again };
-                Heard::Nothing
+            Some(rewrite) => {
+                self.phase = ProjectionPhase::Behind { epoch: cursor.epoch, rewrite };
+                CursorAction::Nothing
             }
             None => {
-                self.phase = Phase::Idle { cursor, lonely_since: None };
-                Heard::Stored(cursor)
+                self.phase = ProjectionPhase::Idle { cursor, pending_since: None };
+                CursorAction::Propose(cursor)
             }
         }
     }
 
     /// Whether the node runs without a history database (P9.5).
-    pub fn is_nowhere(&self) -> bool {
-        matches!(self.phase, Phase::Nowhere { .. })
+    pub fn is_disabled(&self) -> bool {
+        matches!(self.phase, ProjectionPhase::Disabled { .. })
     }
 
     pub fn trouble(&self) -> Option<&str> {
@@ -210,45 +210,49 @@ impl Projection {
     }
 
     /// Refuses a database that does not match the log. Logs `text` once and checks again later.
-    pub fn refused(&mut self, now: Instant, text: String, out: &mut Outbox<Effect>) {
-        self.phase = Phase::Closed { reopen_at: now + LOOK_AGAIN_AFTER };
+    pub fn refuse(&mut self, now: Instant, text: String, out: &mut Outbox<Effect>) {
+        self.phase = ProjectionPhase::Closed { reopen_at: now + RECHECK_AFTER };
         if self.trouble.as_deref() != Some(&*text) {
             self.trouble = Some(text.as_str().into());
-            out.push(Effect::Note(Note::HistoryRefused { text }));
+            out.push(Effect::Note(LogEvent::HistoryRefused { text }));
         }
     }
 
     /// Handles a database error. The host retries a failed open by itself.
-    pub fn failed(&mut self, now: Instant, why: Box<str>) {
-        if self.is_nowhere() {
+    pub fn on_failed(&mut self, now: Instant, why: Box<str>) {
+        if self.is_disabled() {
             return;
         }
         self.trouble = Some(why);
-        if !matches!(self.phase, Phase::Closed { .. }) {
-            self.phase = Phase::Closed { reopen_at: now + REOPEN_AFTER };
+        if !matches!(self.phase, ProjectionPhase::Closed { .. }) {
+            self.phase = ProjectionPhase::Closed { reopen_at: now + REOPEN_AFTER };
         }
     }
 
     /// Emits the next batch or open request if one is due.
-    pub fn offer(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
+    pub fn poll(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
         match self.phase {
-            Phase::Closed { reopen_at } | Phase::Storing { reopen_at, .. } => {
+            ProjectionPhase::Closed { reopen_at } | ProjectionPhase::Storing { reopen_at, .. } => {
                 if reopen_at <= now {
                     self.request_open(now, out);
                 }
             }
-            Phase::Doubtful(_) => {}
-            Phase::Nowhere { counted, next_at } => self.count(now, (counted, next_at), state, out),
-            Phase::Behind { epoch, again } => self.store_again(now, epoch, again, state, out),
-            // Upholds S18: no row is written before the log names the database (P9.2).
-            Phase::Idle { cursor, .. } if cursor.epoch != state.history_epoch() => {}
-            // P9.5: changes were dropped before this database stored them.
-            Phase::Idle { cursor, .. } if cursor.through < state.stored() => {
-                let again = Rewrite { gap: state.gap_after(cursor.through), slot: 0 };
-                self.store_again(now, cursor.epoch, again, state, out);
+            ProjectionPhase::Doubtful(_) => {}
+            ProjectionPhase::Disabled { counted, next_at } => {
+                self.count(now, (counted, next_at), state, out)
             }
-            Phase::Idle { cursor, lonely_since } => {
-                self.store_next(now, cursor, lonely_since, state, out);
+            ProjectionPhase::Behind { epoch, rewrite } => {
+                self.store_rewrite(now, epoch, rewrite, state, out)
+            }
+            // Upholds S18: no row is written before the log names the database (P9.2).
+            ProjectionPhase::Idle { cursor, .. } if cursor.epoch != state.history_epoch() => {}
+            // P9.5: changes were dropped before this database stored them.
+            ProjectionPhase::Idle { cursor, .. } if cursor.through < state.stored() => {
+                let rewrite = Rewrite { gap: state.gap_after(cursor.through), slot: 0 };
+                self.store_rewrite(now, cursor.epoch, rewrite, state, out);
+            }
+            ProjectionPhase::Idle { cursor, pending_since } => {
+                self.store_next(now, cursor, pending_since, state, out);
             }
         }
     }
@@ -266,7 +270,7 @@ impl Projection {
             return;
         }
         let batch = state.history_counts(counted, COUNTED_MAX);
-        self.phase = Phase::Nowhere { counted: batch.through, next_at: now + COMPANY };
+        self.phase = ProjectionPhase::Disabled { counted: batch.through, next_at: now + LINGER };
         if !(batch.runs.is_empty() && batch.attempts.is_empty()) {
             out.push(Effect::StoreHistory(Box::new(batch)));
         }
@@ -277,7 +281,7 @@ impl Projection {
         &mut self,
         now: Instant,
         cursor: HistoryCursor,
-        lonely_since: Option<Instant>,
+        pending_since: Option<Instant>,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
@@ -285,19 +289,19 @@ impl Projection {
         if waiting == 0 {
             return;
         }
-        let since = lonely_since.unwrap_or(now);
-        if waiting < BATCH_CHANGES_MIN && now < since + COMPANY {
-            self.phase = Phase::Idle { cursor, lonely_since: Some(since) };
+        let since = pending_since.unwrap_or(now);
+        if waiting < BATCH_CHANGES_MIN && now < since + LINGER {
+            self.phase = ProjectionPhase::Idle { cursor, pending_since: Some(since) };
             return;
         }
         match state.history_batch(cursor.through, limits::HISTORY_BATCH_CHANGES_MAX) {
             Some(batch) => self.store(now, cursor.epoch, batch, None, out),
-            None => self.phase = Phase::Idle { cursor, lonely_since: None },
+            None => self.phase = ProjectionPhase::Idle { cursor, pending_since: None },
         }
     }
 
     /// Rewrites the next current tasks that the database lacks. The last batch records the gap.
-    fn store_again(
+    fn store_rewrite(
         &mut self,
         now: Instant,
         epoch: u64,
@@ -305,14 +309,16 @@ impl Projection {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let (mut batch, next) = state.history_again(gap, slot, limits::HISTORY_BATCH_CHANGES_MAX);
+        let (mut batch, next) = state.history_resync(gap, slot, limits::HISTORY_BATCH_CHANGES_MAX);
         if Bug::GapSkipsTaskRewrite.is_on() {
             batch.tasks.clear();
         }
         let then = next.map(|slot| Rewrite { gap, slot });
         match then {
             // No task in this range is newer than the database. The next turn continues the pass.
-            Some(again) if batch.tasks.is_empty() => self.phase = Phase::Behind { epoch, again },
+            Some(rewrite) if batch.tasks.is_empty() => {
+                self.phase = ProjectionPhase::Behind { epoch, rewrite }
+            }
             Some(_) | None => self.store(now, epoch, batch, then, out),
         }
     }
@@ -326,19 +332,22 @@ impl Projection {
         out: &mut Outbox<Effect>,
     ) {
         (batch.cluster, batch.epoch) = (self.cluster, epoch);
-        self.phase = Phase::Storing { through: batch.through, then, reopen_at: now + SILENCE_MAX };
+        self.phase =
+            ProjectionPhase::Storing { through: batch.through, then, reopen_at: now + SILENCE_MAX };
         out.push(Effect::StoreHistory(Box::new(batch)));
     }
 
-    pub fn next(&self) -> Option<Instant> {
+    pub fn next_deadline(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Idle { lonely_since: Some(since), .. } => Some(since + COMPANY),
-            Phase::Closed { reopen_at } | Phase::Storing { reopen_at, .. } => Some(reopen_at),
-            Phase::Behind { .. } => Some(Instant::from_micros(0)),
-            // Without a database, Raft's ticks provide enough turns for counting.
-            Phase::Idle { lonely_since: None, .. } | Phase::Doubtful(_) | Phase::Nowhere { .. } => {
-                None
+            ProjectionPhase::Idle { pending_since: Some(since), .. } => Some(since + LINGER),
+            ProjectionPhase::Closed { reopen_at } | ProjectionPhase::Storing { reopen_at, .. } => {
+                Some(reopen_at)
             }
+            ProjectionPhase::Behind { .. } => Some(Instant::from_micros(0)),
+            // Without a database, Raft's ticks provide enough turns for counting.
+            ProjectionPhase::Idle { pending_since: None, .. }
+            | ProjectionPhase::Doubtful(_)
+            | ProjectionPhase::Disabled { .. } => None,
         }
     }
 }

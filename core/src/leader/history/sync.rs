@@ -6,11 +6,11 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::fit::HistoryCursor;
-use super::projection::{Heard, Projection};
-use crate::effect::{Effect, Note};
+use super::projection::{CursorAction, Projection};
+use crate::effect::{Effect, LogEvent};
 use crate::id::ClusterId;
-use crate::leader::Terms;
-use crate::leader::confirm::Confirm;
+use crate::leader::LeaderConfig;
+use crate::leader::confirm::Unconfirmed;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
@@ -34,7 +34,7 @@ pub(crate) struct HistorySync {
     /// The backlog is so large that changes are being dropped unstored (P9.5).
     dropping: bool,
     /// The restored cluster that owns the database. The next plan takes it.
-    heir: Option<ClusterId>,
+    successor: Option<ClusterId>,
 }
 
 impl HistorySync {
@@ -54,9 +54,9 @@ impl HistorySync {
         cursor: HistoryCursor,
         state: &State,
         out: &mut Outbox<Effect>,
-    ) -> Option<Confirm> {
-        let heard = self.projection.as_mut()?.ready(now, cursor, state, out);
-        self.follow_up(heard)
+    ) -> Option<Unconfirmed> {
+        let action = self.projection.as_mut()?.on_ready(now, cursor, state, out);
+        self.follow_up(action)
     }
 
     pub(crate) fn on_stored(
@@ -65,19 +65,19 @@ impl HistorySync {
         cursor: HistoryCursor,
         state: &State,
         out: &mut Outbox<Effect>,
-    ) -> Option<Confirm> {
-        let heard = self.projection.as_mut()?.stored(now, cursor, state, out);
-        self.follow_up(heard)
+    ) -> Option<Unconfirmed> {
+        let action = self.projection.as_mut()?.on_stored(now, cursor, state, out);
+        self.follow_up(action)
     }
 
-    fn follow_up(&mut self, heard: Heard) -> Option<Confirm> {
-        match heard {
-            Heard::Nothing => None,
-            Heard::Stored(cursor) => {
+    fn follow_up(&mut self, action: CursorAction) -> Option<Unconfirmed> {
+        match action {
+            CursorAction::Nothing => None,
+            CursorAction::Propose(cursor) => {
                 self.stored.push((cursor.epoch, cursor.through));
                 None
             }
-            Heard::Confirm(cursor) => Some(Confirm::Cursor(cursor)),
+            CursorAction::Confirm(cursor) => Some(Unconfirmed::Cursor(cursor)),
         }
     }
 
@@ -89,13 +89,13 @@ impl HistorySync {
         out: &mut Outbox<Effect>,
     ) {
         if let Some(projection) = &mut self.projection {
-            projection.confirmed(now, cursor, state, out);
+            projection.on_confirmed(now, cursor, state, out);
         }
     }
 
     pub(crate) fn on_failed(&mut self, now: Instant, why: Box<str>) {
         if let Some(projection) = &mut self.projection {
-            projection.failed(now, why);
+            projection.on_failed(now, why);
         }
     }
 
@@ -109,7 +109,7 @@ impl HistorySync {
         self.stored_through = state.stored();
         let text =
             "the position of the history database does not match the Raft log; checking it again";
-        projection.refused(now, text.into(), out);
+        projection.refuse(now, text.into(), out);
     }
 
     /// Why history is not being written, if a reason is known.
@@ -119,11 +119,11 @@ impl HistorySync {
 
     /// Whether the node runs with `--history none`.
     pub(in crate::leader) fn is_disabled(&self) -> bool {
-        self.projection.as_ref().is_some_and(Projection::is_nowhere)
+        self.projection.as_ref().is_some_and(Projection::is_disabled)
     }
 
     pub(in crate::leader) fn next_deadline(&self) -> Option<Instant> {
-        self.projection.as_ref()?.next()
+        self.projection.as_ref()?.next_deadline()
     }
 
     pub(in crate::leader) fn end_turn(
@@ -133,7 +133,7 @@ impl HistorySync {
         out: &mut Outbox<Effect>,
     ) {
         if let Some(projection) = &mut self.projection {
-            projection.offer(now, state, out);
+            projection.poll(now, state, out);
         }
     }
 
@@ -141,14 +141,14 @@ impl HistorySync {
         &mut self,
         at: Timestamp,
         state: &State,
-        terms: &Terms,
+        terms: &LeaderConfig,
         drafts: &mut Drafts,
         out: &mut Outbox<Effect>,
     ) {
-        self.plan_nowhere(state, terms);
+        self.evict_without_database(state, terms);
         self.plan_dropped(at, state, terms, drafts);
         self.plan_stored(at, state, drafts);
-        self.plan_heir(at, state, drafts, out);
+        self.plan_superseded(at, state, drafts, out);
     }
 
     fn plan_stored(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
@@ -156,14 +156,14 @@ impl HistorySync {
             let mut from = self.stored_through.max(state.stored());
             // P9.2: names the new database in the log, even without progress.
             if through <= from && epoch != state.history_epoch() {
-                drafts.push(at, &Command::HistoryStored { epoch, through }, Origin::Stored);
+                drafts.push(at, &Command::HistoryStored { epoch, through }, Origin::HistoryStored);
             }
             // P1.5: one command touches a limited number of rows.
             while from < through {
                 from = through.min(from + STORED_STEP);
                 let command = Command::HistoryStored { epoch, through: from };
-                drafts.reaches(limits::ROWS_PER_COMMAND_MAX);
-                drafts.push(at, &command, Origin::Stored);
+                drafts.reserve_records(limits::ROWS_PER_COMMAND_MAX);
+                drafts.push(at, &command, Origin::HistoryStored);
             }
             self.stored_through = from;
         }
@@ -172,7 +172,13 @@ impl HistorySync {
     /// P9.5: history never blocks an accepted run. When the backlog nears its limit, the oldest
     /// changes are dropped unstored and counted. Each gap makes the database rewrite all tasks, so
     /// dropping starts at 95% and continues down to 90%, which gives the database time to catch up.
-    fn plan_dropped(&mut self, at: Timestamp, state: &State, terms: &Terms, drafts: &mut Drafts) {
+    fn plan_dropped(
+        &mut self,
+        at: Timestamp,
+        state: &State,
+        terms: &LeaderConfig,
+        drafts: &mut Drafts,
+    ) {
         let percent = if self.dropping { 90 } else { 95 };
         self.dropping = state.outbox_bytes() > terms.outbox_bytes_max / 100 * percent;
         if !self.dropping
@@ -182,24 +188,24 @@ impl HistorySync {
             return;
         }
         let through = state.changes().min(state.stored() + STORED_STEP);
-        drafts.push(at, &Command::HistoryDropped { through }, Origin::Dropped);
+        drafts.push(at, &Command::HistoryDropped { through }, Origin::HistoryDropped);
         self.stored_through = through;
     }
 
     /// P9.5: without a database, the oldest finished tasks leave memory when there are more than
     /// `finished_kept`, or before their size would cause new work to be refused.
-    fn plan_nowhere(&mut self, state: &State, terms: &Terms) {
+    fn evict_without_database(&mut self, state: &State, terms: &LeaderConfig) {
         // One step at a time, because its effect is known only after it is applied.
         if !self.is_disabled() || self.stored_through > state.stored() {
             return;
         }
-        let (kept, ended) = (terms.ended_kept, state.ended_in_memory());
+        let (kept, finished) = (terms.finished_kept, state.finished_in_memory());
         // A change frees at most one run and its task, so a step leaves at least `kept`. The 10%
         // slack batches the steps.
-        let many = ended > kept + kept / 10;
+        let many = finished > kept + kept / 10;
         let heavy = state.outbox_bytes() > terms.outbox_bytes_max / 2;
         if many || heavy {
-            let step = if many { (ended - kept).clamp(1, STORED_STEP) } else { STORED_STEP };
+            let step = if many { (finished - kept).clamp(1, STORED_STEP) } else { STORED_STEP };
             self.stored.push((0, state.changes().min(state.stored() + step)));
         }
     }
@@ -208,30 +214,35 @@ impl HistorySync {
     /// a restore has taken it over. Any other is a wrong address. The host repeats this on every
     /// try.
     pub(crate) fn on_foreign(&mut self, owner: ClusterId, epoch: u64, state: &State) {
-        self.heir = (epoch == state.history_epoch()).then_some(owner);
+        self.successor = (epoch == state.history_epoch()).then_some(owner);
     }
 
     /// Pauses this cluster if a restored one has replaced it. Upholds S30.
-    fn plan_heir(
+    fn plan_superseded(
         &mut self,
         at: Timestamp,
         state: &State,
         drafts: &mut Drafts,
         out: &mut Outbox<Effect>,
     ) {
-        let Some(heir) = self.heir.take().filter(|_| !Bug::SupersededClusterRuns.is_on()) else {
+        let Some(successor) = self.successor.take().filter(|_| !Bug::SupersededClusterRuns.is_on())
+        else {
             return;
         };
-        let note = stored_text::superseded_note(heir);
+        let note = stored_text::superseded_note(successor);
         if state.pause_of("").is_none_or(|pause| *pause.note != note) {
             let text = format!(
                 "pausing the cluster: its history database now belongs to cluster {:016x}, which \
                  was restored from a backup of this one. Stop this cluster. If this is the restored \
                  cluster, the database was rolled back; see docs/operations/backup-restore.md",
-                heir.0
+                successor.0
             );
-            out.push(Effect::Note(Note::Warning { text }));
-            drafts.push(at, &Command::Valve { queue: "", pause: Some(&note) }, Origin::Heir);
+            out.push(Effect::Note(LogEvent::Warning { text }));
+            drafts.push(
+                at,
+                &Command::SetQueuePause { queue: "", pause: Some(&note) },
+                Origin::Superseded,
+            );
         }
     }
 }

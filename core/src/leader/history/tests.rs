@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use crate::effect::Effect;
 use crate::id::{Slot, Token};
-use crate::leader::tests::{at, by, create, leading, one_attempt, profile};
+use crate::leader::tests::{at, create, leading, one_attempt, profile, schedule_with};
 use crate::leader::{HistoryCursor, Leader};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::spec::{AttemptOutcome, Rule};
+use crate::spec::{AttemptOutcome, RecurrenceRule};
 use crate::state::command::entry::{EntryBuilder, EntryRef};
 use crate::state::outbox::HistoryBatch;
 use crate::state::view::BackfillView;
@@ -32,31 +32,31 @@ fn apply(state: &mut State, command: Command<'_>) {
 
 /// The history effect that one turn emitted.
 #[derive(Debug, PartialEq)]
-enum Asked {
+enum HistoryEffect {
     Nothing,
     Open,
     Store(Box<HistoryBatch>),
 }
 
-fn turn(leader: &mut Leader, now: Now, state: &State) -> Asked {
+fn turn(leader: &mut Leader, now: Now, state: &State) -> HistoryEffect {
     let mut out = Outbox::new();
     leader.end_turn(now, state, &mut out);
     let asked = out.drain().find_map(|effect| match effect {
-        Effect::OpenHistory { .. } => Some(Asked::Open),
-        Effect::StoreHistory(batch) => Some(Asked::Store(batch)),
+        Effect::OpenHistory { .. } => Some(HistoryEffect::Open),
+        Effect::StoreHistory(batch) => Some(HistoryEffect::Store(batch)),
         _ => None,
     });
-    asked.unwrap_or(Asked::Nothing)
+    asked.unwrap_or(HistoryEffect::Nothing)
 }
 
 fn stores(leader: &mut Leader, now: Now, state: &State) -> Box<HistoryBatch> {
     match turn(leader, now, state) {
-        Asked::Store(batch) => batch,
+        HistoryEffect::Store(batch) => batch,
         other => panic!("{other:?} instead of a batch"),
     }
 }
 
-fn ended(state: &mut State) {
+fn finish_attempt(state: &mut State) {
     let close = Close {
         slot: Slot(0),
         token: Token(1),
@@ -78,13 +78,13 @@ fn without_a_database_finished_attempts_are_counted_once() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
     leader.history.on_ready(at(1).mono, cursor(0, 0), &state, &mut Outbox::new());
-    assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
-    ended(&mut state);
+    assert_eq!(turn(&mut leader, at(2), &state), HistoryEffect::Nothing);
+    finish_attempt(&mut state);
     let batch = stores(&mut leader, at(3), &state);
     let outcomes: Vec<_> = batch.attempts.iter().map(|row| row.view.outcome).collect();
     assert_eq!((batch.epoch, outcomes), (0, [Some(AttemptOutcome::Succeeded)].to_vec()));
     assert!(batch.tasks.is_empty() && batch.attempts[0].view.output.is_empty());
-    assert_eq!(turn(&mut leader, at(4), &state), Asked::Nothing);
+    assert_eq!(turn(&mut leader, at(4), &state), HistoryEffect::Nothing);
 }
 
 #[test]
@@ -92,16 +92,16 @@ fn silent_database_is_opened_again() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
     // The `OpenHistory` effect from the start of the term is lost.
-    assert_eq!(turn(&mut leader, at(60), &state), Asked::Nothing);
-    assert_eq!(turn(&mut leader, at(121), &state), Asked::Open);
+    assert_eq!(turn(&mut leader, at(60), &state), HistoryEffect::Nothing);
+    assert_eq!(turn(&mut leader, at(121), &state), HistoryEffect::Open);
     let mut out = Outbox::new();
     leader.history.on_ready(at(122).mono, cursor(EPOCH, 0), &state, &mut out);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
     turn(&mut leader, at(122), &state);
     stores(&mut leader, at(123), &state);
     // The batch, or its acknowledgement, is lost too.
-    assert_eq!(turn(&mut leader, at(200), &state), Asked::Nothing);
-    assert_eq!(turn(&mut leader, at(250), &state), Asked::Open);
+    assert_eq!(turn(&mut leader, at(200), &state), HistoryEffect::Nothing);
+    assert_eq!(turn(&mut leader, at(250), &state), HistoryEffect::Open);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn no_row_goes_to_a_database_that_the_log_does_not_name() {
     let mut leader = leading(&state);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 1 });
     leader.history.on_ready(at(1).mono, cursor(EPOCH + 1, 0), &state, &mut Outbox::new());
-    assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
+    assert_eq!(turn(&mut leader, at(2), &state), HistoryEffect::Nothing);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH + 1, through: 0 });
     let batch = stores(&mut leader, at(3), &state);
     let gap = batch.gap.expect("the previous database's changes are missing");
@@ -129,7 +129,7 @@ fn changes_dropped_while_the_gap_is_stored_cost_only_the_tasks_that_they_touched
     let batch = stores(&mut leader, at(2), &state);
     assert!(batch.gap.is_some() && batch.tasks.len() == 2, "{batch:?}");
     // One task finishes and is dropped before the acknowledgement. The other is unchanged.
-    ended(&mut state);
+    finish_attempt(&mut state);
     let through = state.changes();
     apply(&mut state, Command::HistoryDropped { through });
     leader.history.on_stored(at(2).mono, cursor(EPOCH, batch.through), &state, &mut Outbox::new());
@@ -159,7 +159,7 @@ fn task_created_behind_a_rewrite_is_written_by_the_next() {
     let mut batch = stores(&mut leader, at(2), &state);
     assert!(batch.gap.is_none(), "the rewrite is not finished");
     // A new task takes the first slot, which the rewrite has passed, and that change is dropped.
-    ended(&mut state);
+    finish_attempt(&mut state);
     drop_all(&mut state);
     apply(&mut state, Command::Create(create("new", None)));
     drop_all(&mut state);
@@ -171,7 +171,7 @@ fn task_created_behind_a_rewrite_is_written_by_the_next() {
             &state,
             &mut Outbox::new(),
         );
-        let Asked::Store(next) = turn(&mut leader, at(second), &state) else { break };
+        let HistoryEffect::Store(next) = turn(&mut leader, at(second), &state) else { break };
         written.extend(next.tasks.iter().map(|row| row.view.id.clone()));
         batch = next;
     }
@@ -182,15 +182,15 @@ fn task_created_behind_a_rewrite_is_written_by_the_next() {
 #[test]
 fn dropping_starts_at_95_percent_and_stops_at_90() {
     let mut state = one_attempt();
-    ended(&mut state);
+    finish_attempt(&mut state);
     let mut leader = leading(&state);
     let mut drops = |percent: u64| {
-        leader.terms.outbox_bytes_max = state.outbox_bytes() * 100 / percent;
+        leader.config.outbox_bytes_max = state.outbox_bytes() * 100 / percent;
         leader.history.stored_through = 0;
         leader.plan(at(1), &state, &mut Vec::new(), &mut Outbox::new());
         let mut drops = false;
         while let Some(data) = leader.next_proposal() {
-            leader.proposed(2, 1);
+            leader.on_proposed(2, 1);
             let entry = EntryRef::parse(&data).expect("it was just written");
             let mut commands = entry.commands().flatten();
             drops |= commands.any(|command| matches!(command, Command::HistoryDropped { .. }));
@@ -204,21 +204,22 @@ fn dropping_starts_at_95_percent_and_stops_at_90() {
 fn a_backfill_waits_until_history_has_room() {
     let mut state = one_attempt();
     let second = Timestamp::from_seconds;
-    let recurrence = Box::new(by(Rule::Every { period_ms: 60_000, start: None }));
+    let recurrence =
+        Box::new(schedule_with(RecurrenceRule::Every { period_ms: 60_000, start: None }));
     let start = Start::Recurring { recurrence, next: Some(second(1_060)) };
     apply(&mut state, Command::Create(Create { start, ..create("r", None) }));
     let target = state.find("r").expect("it was just made");
-    let hand = Some(BackfillView { next: second(400), end: second(520), parallel: 100 });
-    apply(&mut state, Command::Backfill(Backfill { target, revision: 1, hand, key: None }));
-    ended(&mut state);
+    let cursor = Some(BackfillView { next: second(400), end: second(520), parallel: 100 });
+    apply(&mut state, Command::Backfill(Backfill { target, revision: 1, cursor, key: None }));
+    finish_attempt(&mut state);
     let mut leader = leading(&state);
     // The backlog refuses new work, but nothing is dropped yet.
-    leader.terms.outbox_bytes_max = state.outbox_bytes() / 85 * 100;
+    leader.config.outbox_bytes_max = state.outbox_bytes() / 85 * 100;
     assert_eq!(
         (backfilled(&mut leader, &state), leader.next_due(&state)),
         (0, Some(second(1_060)))
     );
-    leader.terms.outbox_bytes_max = limits::OUTBOX_BYTES_MAX;
+    leader.config.outbox_bytes_max = limits::OUTBOX_BYTES_MAX;
     assert_eq!(leader.next_due(&state), Some(state.at()));
     assert_eq!(backfilled(&mut leader, &state), 1);
 }
@@ -228,6 +229,6 @@ fn backfilled(leader: &mut Leader, state: &State) -> usize {
     leader.plan(at(1), state, &mut Vec::new(), &mut Outbox::new());
     let Some(data) = leader.next_proposal() else { return 0 };
     let entry = EntryRef::parse(&data).expect("it was just written");
-    let again = |command: &Command<'_>| matches!(command, Command::Fire(fire) if fire.again);
+    let again = |command: &Command<'_>| matches!(command, Command::Fire(fire) if fire.is_backfill);
     entry.commands().filter(|command| command.as_ref().is_ok_and(again)).count()
 }

@@ -4,8 +4,8 @@
 use core::time::Duration;
 
 use super::Workers;
-use super::leases::Due;
-use crate::effect::{Effect, Note};
+use super::leases::AttemptExpiry;
+use crate::effect::{Effect, LogEvent};
 use crate::frame::LeaderFrame;
 use crate::id::{InstanceId, SessionId, Token};
 use crate::leader::draft::Drafts;
@@ -13,7 +13,7 @@ use crate::leader::origin::Origin;
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
-use crate::spec::{AttemptOutcome, StopWhy};
+use crate::spec::{AttemptOutcome, StopReason};
 use crate::state::{Changes, Close, Command, State};
 use crate::stored_text;
 use crate::time::{Instant, Now, Timestamp};
@@ -52,7 +52,7 @@ impl Workers {
         out: &mut Outbox<Effect>,
     ) {
         for (token, target, instance) in &changes.opened {
-            self.follow.opened(*target, *token);
+            self.output.opened(*target, *token);
             let Some(attempt) =
                 state.open_attempt(*token).filter(|_| *instance != InstanceId::SCHEDULER)
             else {
@@ -63,30 +63,30 @@ impl Workers {
             self.leases.start(now.mono, *token, *target, lease, timeout);
             self.sessions.opened(&attempt);
             self.send_attempt(now.mono, state, *token, *target);
-            self.tell_of_readers(*token, *instance);
+            self.send_subscriptions(*token, *instance);
         }
         for (token, instance, why) in &changes.stops {
-            if *why == StopWhy::Terminated {
-                self.hurry(now.mono, state, *token);
+            if *why == StopReason::Terminated {
+                self.send_now(now.mono, state, *token);
             }
             self.stop(now.mono, *token, *instance, *why);
         }
         for (token, instance) in &changes.closed {
             self.leases.close(*token);
-            self.handout.forget(*instance, *token);
+            self.deliveries.forget(*instance, *token);
             self.sessions.closed(*instance, *token);
-            if !self.follow.is_empty() {
+            if !self.output.is_empty() {
                 let tail = bytes::Bytes::copy_from_slice(state.tail_of(*token));
-                self.follow.closed(*token, &tail, out);
+                self.output.closed(*token, &tail, out);
             }
         }
     }
 
     /// Starts a committed stop. The worker is told now or when it reconnects, and its report
     /// decides the outcome (P7.6).
-    fn stop(&mut self, now: Instant, token: Token, instance: InstanceId, why: StopWhy) {
+    fn stop(&mut self, now: Instant, token: Token, instance: InstanceId, why: StopReason) {
         self.leases.stop(now, token, why);
-        if let Some(session) = self.sessions.of(instance) {
+        if let Some(session) = self.sessions.id_of(instance) {
             self.sessions.send(session, LeaderFrame::Stop { token, why });
         }
     }
@@ -100,9 +100,9 @@ impl Workers {
         drafts: &mut Drafts,
         out: &mut Outbox<Effect>,
     ) {
-        for due in self.leases.due(now, DUE_MAX) {
+        for due in self.leases.take_expired(now, DUE_MAX) {
             match due {
-                Due::Lost(token, target) => {
+                AttemptExpiry::Lease(token, target) => {
                     let close = Close {
                         slot: target.slot,
                         token,
@@ -116,14 +116,14 @@ impl Workers {
                         tail: &[],
                         again_after_ms: None,
                     };
-                    drafts.push(at, &Command::Close(close), Origin::Lost { token });
+                    drafts.push(at, &Command::Close(close), Origin::LeaseExpired { token });
                     let attempt = state.open_attempt(token);
                     let worker = attempt.and_then(|attempt| state.instance(attempt.instance));
                     let task = state.run_of(target).map(|(task, _)| task).unwrap_or_default();
                     let worker = worker.unwrap_or_default().into();
-                    out.push(Effect::Note(Note::LeaseExpired { token, task, worker }));
+                    out.push(Effect::Note(LogEvent::LeaseExpired { token, task, worker }));
                 }
-                Due::TimedOut(token, target) => {
+                AttemptExpiry::TimedOut(token, target) => {
                     drafts.push(at, &Command::TimeOut { token, target }, Origin::TimeOut);
                 }
             }
@@ -145,7 +145,7 @@ impl Workers {
     ) {
         self.leases.reopen(token);
         if self.sessions.session(session).is_some() {
-            self.sessions.gone(session);
+            self.sessions.disconnect(session);
             out.push(Effect::CloseSession { session });
         }
     }

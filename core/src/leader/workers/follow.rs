@@ -9,17 +9,17 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::ask::Reply;
+use crate::api::Reply;
 use crate::effect::Effect;
-use crate::frame::{Kept, LeaderFrame, Pipe};
+use crate::frame::{AttachedChunk, LeaderFrame, Pipe};
 use crate::id::{RecordRef, Ticket, Token};
 use crate::machine::Outbox;
 use crate::tail;
 
 /// The clients that follow live output, indexed by the attempt or run that they follow.
 #[derive(Debug, Default)]
-pub(super) struct Follow {
-    readers: BTreeMap<Ticket, Reader>,
+pub(super) struct OutputRelay {
+    readers: BTreeMap<Ticket, OutputReader>,
     /// The readers of each open attempt.
     watched: BTreeMap<Token, Vec<Ticket>>,
     /// The readers of each run whose next attempt has not started yet.
@@ -28,25 +28,25 @@ pub(super) struct Follow {
 
 /// One client's position in the output of a run.
 #[derive(Debug)]
-struct Reader {
+struct OutputReader {
     token: Option<Token>,
     target: RecordRef,
     /// The offset up to which output was sent to the reader.
     next: u64,
     /// The offset up to which an attached reader has consumed output. `None` for other readers.
-    taken: Option<u64>,
+    consumed: Option<u64>,
 }
 
 /// A chunk of live output from a worker.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Said<'a> {
+pub(super) struct OutputChunk<'a> {
     pub(super) offset: u64,
     pub(super) data: &'a Bytes,
     /// Set if the chunk is meant for attached readers.
-    pub(super) attached: Option<Kept>,
+    pub(super) attached: Option<AttachedChunk>,
 }
 
-impl Follow {
+impl OutputRelay {
     pub(super) fn is_empty(&self) -> bool {
         self.readers.is_empty()
     }
@@ -60,8 +60,9 @@ impl Follow {
         token: Token,
         (offset, attached): (u64, bool),
     ) {
-        let taken = attached.then_some(offset);
-        self.readers.insert(ticket, Reader { token: Some(token), target, next: offset, taken });
+        let consumed = attached.then_some(offset);
+        self.readers
+            .insert(ticket, OutputReader { token: Some(token), target, next: offset, consumed });
         self.watched.entry(token).or_default().push(ticket);
     }
 
@@ -71,8 +72,8 @@ impl Follow {
         target: RecordRef,
         (offset, attached): (u64, bool),
     ) {
-        let taken = attached.then_some(offset);
-        self.readers.insert(ticket, Reader { token: None, target, next: offset, taken });
+        let consumed = attached.then_some(offset);
+        self.readers.insert(ticket, OutputReader { token: None, target, next: offset, consumed });
         self.awaiting.entry(target).or_default().push(ticket);
     }
 
@@ -89,23 +90,27 @@ impl Follow {
 
     /// The frames that make an attempt's worker send output for its readers, also after a
     /// reconnection.
-    pub(super) fn signs(&self, token: Token) -> impl Iterator<Item = LeaderFrame> {
+    pub(super) fn subscriptions(&self, token: Token) -> impl Iterator<Item = LeaderFrame> {
         let readers = |attached| {
             let tickets = self.watched.get(&token).into_iter().flatten();
             let readers = tickets.filter_map(|ticket| self.readers.get(ticket));
-            readers.filter(move |reader| reader.taken.is_some() == attached)
+            readers.filter(move |reader| reader.consumed.is_some() == attached)
         };
         let begin = |attached| {
             let offset = readers(attached).map(|reader| reader.next).min();
             offset.map(|offset| LeaderFrame::Follow { token, offset, attached })
         };
-        [begin(false), begin(true), self.taken_by_all(token)].into_iter().flatten()
+        [begin(false), begin(true), self.consumed_by_all(token)].into_iter().flatten()
     }
 
     /// Records an attached reader's progress. If it has advanced, returns the frame for the worker.
-    pub(super) fn taken(&mut self, ticket: Ticket, offset: u64) -> Option<(Token, LeaderFrame)> {
+    pub(super) fn on_consumed(
+        &mut self,
+        ticket: Ticket,
+        offset: u64,
+    ) -> Option<(Token, LeaderFrame)> {
         let reader = self.readers.get_mut(&ticket)?;
-        let taken = reader.taken.as_mut()?;
+        let taken = reader.consumed.as_mut()?;
         // A reader cannot have consumed more than it was sent.
         let has = offset.min(reader.next);
         if has <= *taken {
@@ -113,28 +118,35 @@ impl Follow {
         }
         *taken = has;
         let token = reader.token?;
-        Some((token, self.taken_by_all(token)?))
+        Some((token, self.consumed_by_all(token)?))
     }
 
-    fn taken_by_all(&self, token: Token) -> Option<LeaderFrame> {
+    fn consumed_by_all(&self, token: Token) -> Option<LeaderFrame> {
         let tickets = self.watched.get(&token)?;
-        let taken = tickets.iter().filter_map(|ticket| self.readers.get(ticket)?.taken);
+        let taken = tickets.iter().filter_map(|ticket| self.readers.get(ticket)?.consumed);
         taken.min().map(|offset| LeaderFrame::Taken { token, offset })
     }
 
     /// Forwards a chunk. Each reader gets only the part that it lacks, because the worker may have
     /// rewound for another reader.
-    pub(super) fn output(&mut self, token: Token, said: Said<'_>, out: &mut Outbox<Effect>) {
-        let Said { offset, data, attached } = said;
+    pub(super) fn output(
+        &mut self,
+        token: Token,
+        chunk: OutputChunk<'_>,
+        out: &mut Outbox<Effect>,
+    ) {
+        let OutputChunk { offset, data, attached } = chunk;
         let end = offset.saturating_add(data.len() as u64);
         for ticket in self.watched.get(&token).into_iter().flatten() {
             let Some(reader) = self.readers.get_mut(ticket) else { continue };
-            if end <= reader.next || reader.taken.is_some() != attached.is_some() {
+            if end <= reader.next || reader.consumed.is_some() != attached.is_some() {
                 continue;
             }
             // Upholds S28. This chunk was in flight for another reader when this one arrived. The
             // worker was asked to rewind to `next`, and still has that output.
-            if attached.is_some_and(|kept| kept.from <= reader.next && reader.next < offset) {
+            if attached
+                .is_some_and(|kept| kept.retained_from <= reader.next && reader.next < offset)
+            {
                 continue;
             }
             // Any other chunk beyond `next` means that the worker has lost the output in between.
@@ -145,7 +157,7 @@ impl Follow {
             reader.next = end;
             let stderr = attached.is_some_and(|kept| kept.pipe == Pipe::Stderr);
             let reply = Reply::Output { token, offset: from, data: piece, end: false, stderr };
-            out.push(Effect::Answer { ticket: *ticket, reply });
+            out.push(Effect::Reply { ticket: *ticket, reply });
         }
     }
 
@@ -153,8 +165,8 @@ impl Follow {
     pub(super) fn closed(&mut self, token: Token, tail: &Bytes, out: &mut Outbox<Effect>) {
         for ticket in self.watched.remove(&token).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
-                let place = (reader.next, reader.taken.is_some());
-                out.push(last_piece(ticket, token, tail, place));
+                let position = (reader.next, reader.consumed.is_some());
+                out.push(final_chunk(ticket, token, tail, position));
             }
         }
     }
@@ -163,8 +175,8 @@ impl Follow {
     pub(super) fn finished(&mut self, target: RecordRef, out: &mut Outbox<Effect>) {
         for ticket in self.awaiting.remove(&target).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
-                let place = (reader.next, reader.taken.is_some());
-                out.push(last_piece(ticket, Token(0), &Bytes::new(), place));
+                let position = (reader.next, reader.consumed.is_some());
+                out.push(final_chunk(ticket, Token(0), &Bytes::new(), position));
             }
         }
     }
@@ -182,9 +194,9 @@ impl Follow {
         };
         let tickets = self.watched.get_mut(&token)?;
         tickets.retain(|other| *other != ticket);
-        let attached = reader.taken.is_some();
+        let attached = reader.consumed.is_some();
         let like = |other: &Ticket| {
-            self.readers.get(other).is_some_and(|other| other.taken.is_some() == attached)
+            self.readers.get(other).is_some_and(|other| other.consumed.is_some() == attached)
         };
         let left = tickets.iter().any(like);
         if tickets.is_empty() {
@@ -193,7 +205,7 @@ impl Follow {
         let frame = match (left, attached) {
             (false, _) => LeaderFrame::Unfollow { token, attached },
             // This reader may have been the slowest, so the worker needs the others' progress.
-            (true, true) => self.taken_by_all(token)?,
+            (true, true) => self.consumed_by_all(token)?,
             (true, false) => return None,
         };
         Some((token, frame))
@@ -206,7 +218,7 @@ impl Follow {
 
 /// The final chunk for a reader at offset `next`: the part of `tail` after that offset. An attached
 /// reader gets only the end offset, because a tail does not separate stdout from stderr.
-pub(super) fn last_piece(
+pub(super) fn final_chunk(
     ticket: Ticket,
     token: Token,
     tail: &Bytes,
@@ -217,10 +229,7 @@ pub(super) fn last_piece(
     let offset = if attached { end } else { begin }.max(next);
     let skip = usize::try_from(offset - begin).unwrap_or(usize::MAX).min(kept.len());
     let data = kept.slice(skip..);
-    Effect::Answer {
-        ticket,
-        reply: Reply::Output { token, offset, data, end: true, stderr: false },
-    }
+    Effect::Reply { ticket, reply: Reply::Output { token, offset, data, end: true, stderr: false } }
 }
 
 #[cfg(test)]
@@ -232,15 +241,18 @@ mod tests {
     fn worker_gets_the_remaining_progress_when_the_slowest_reader_leaves() {
         let (token, target) = (Token(1), RecordRef { slot: Slot(0), serial: Serial(1) });
         let (dead, alive) = (Ticket(1), Ticket(2));
-        let mut follow = Follow::default();
+        let mut follow = OutputRelay::default();
         follow.watch(dead, target, token, (0, true));
         follow.watch(alive, target, token, (0, true));
         let data = Bytes::from_static(b"0123456789");
-        let said =
-            Said { offset: 0, data: &data, attached: Some(Kept { pipe: Pipe::Stdout, from: 0 }) };
-        follow.output(token, said, &mut Outbox::new());
+        let chunk = OutputChunk {
+            offset: 0,
+            data: &data,
+            attached: Some(AttachedChunk { pipe: Pipe::Stdout, retained_from: 0 }),
+        };
+        follow.output(token, chunk, &mut Outbox::new());
         let taken = |offset| Some((token, LeaderFrame::Taken { token, offset }));
-        assert_eq!(follow.taken(alive, 10), taken(0));
+        assert_eq!(follow.on_consumed(alive, 10), taken(0));
         assert_eq!(follow.abandon(dead), taken(10));
         let over = LeaderFrame::Unfollow { token, attached: true };
         assert_eq!(follow.abandon(alive), Some((token, over)));

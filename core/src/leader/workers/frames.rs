@@ -15,13 +15,13 @@ pub(super) fn open_frames(opens: Vec<Assignment>) -> Vec<LeaderFrame> {
     let mut frame = Vec::new();
     let mut bytes = 0;
     for assignment in opens {
-        let weight = assignment.weight();
-        let full = frame.len() >= OPENS_PER_FRAME_MAX || bytes + weight > OPEN_BYTES_PER_FRAME_MAX;
+        let size = assignment.size_bytes();
+        let full = frame.len() >= OPENS_PER_FRAME_MAX || bytes + size > OPEN_BYTES_PER_FRAME_MAX;
         if full && !frame.is_empty() {
             frames.push(LeaderFrame::Open(core::mem::take(&mut frame)));
             bytes = 0;
         }
-        bytes += weight;
+        bytes += size;
         frame.push(assignment);
     }
     if !frame.is_empty() {

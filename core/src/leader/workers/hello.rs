@@ -6,7 +6,7 @@ use crate::frame::Hello;
 use crate::limits;
 
 /// Why the worker must be refused permanently, or `None` if its `Hello` is within the limits.
-pub(super) fn objection(hello: &Hello) -> Option<Box<str>> {
+pub(super) fn refusal_reason(hello: &Hello) -> Option<Box<str>> {
     let name_chars = hello.name.chars().count();
     if name_chars == 0 || name_chars > limits::NAME_CHARS_MAX {
         return Some(

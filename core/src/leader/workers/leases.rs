@@ -6,20 +6,20 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use crate::ask::ProgressView;
+use crate::api::ProgressView;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::spec::StopWhy;
+use crate::spec::StopReason;
 use crate::time::Instant;
 
 /// How long a lease can still be extended after a stop: the worker's grace period, its report and a
 /// margin for a slow disk (P7.6).
-const STOP_PATIENCE: Duration = Duration::from_secs(3 * limits::STOP_GRACE.as_secs());
+const STOP_TIMEOUT: Duration = Duration::from_secs(3 * limits::STOP_GRACE.as_secs());
 /// The leader's run timeout is only a backstop, so it expires this long after the worker's (P6.4).
 const BACKSTOP_SLACK: Duration = limits::STOP_GRACE;
 /// A longer gap between steps means that the process was paused (P7.8).
-const GAP: Duration = Duration::from_millis(5 * limits::TICK.as_millis() as u64);
+const PAUSE_MIN: Duration = Duration::from_millis(5 * limits::TICK.as_millis() as u64);
 
 /// A worker's time-limited right to run one open attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub struct Lease {
 
 /// A deadline of an attempt that has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
-    Lost(Token, RecordRef),
+pub enum AttemptExpiry {
+    Lease(Token, RecordRef),
     TimedOut(Token, RecordRef),
 }
 
@@ -54,20 +54,20 @@ pub struct Leases {
     progress: BTreeMap<Token, ProgressView>,
     /// The next deadline of each lease. An entry may be too early, or belong to a closed attempt.
     heap: BinaryHeap<Reverse<(Instant, Token)>>,
-    last_turn: Instant,
+    last_step: Instant,
 }
 
 impl Leases {
     pub fn new(now: Instant) -> Self {
-        Self { last_turn: now, ..Self::default() }
+        Self { last_step: now, ..Self::default() }
     }
 
     /// Records the time of a step. A long gap since the previous one means that this process was
     /// paused and could not hear its workers (P7.8).
-    pub fn notice(&mut self, now: Instant) {
-        let gap = now.since(self.last_turn);
-        self.last_turn = now;
-        if gap > GAP {
+    pub fn on_step(&mut self, now: Instant) {
+        let gap = now.since(self.last_step);
+        self.last_step = now;
+        if gap > PAUSE_MIN {
             self.add_gap(gap);
         }
     }
@@ -94,7 +94,7 @@ impl Leases {
             stop_by: None,
         };
         self.open.insert(token, lease);
-        self.heap.push(Reverse((lease.next(), token)));
+        self.heap.push(Reverse((lease.next_deadline(), token)));
     }
 
     /// Renews a lease. Returns `false` if `instance` does not hold it, or it is closed, expired or
@@ -112,10 +112,10 @@ impl Leases {
     /// Records a stop, which cancels the run timeout and limits further renewals. A terminated
     /// attempt gets no renewal at all, so its replacement can start when the lease expires,
     /// whatever the worker does.
-    pub fn stop(&mut self, now: Instant, token: Token, why: StopWhy) {
+    pub fn stop(&mut self, now: Instant, token: Token, why: StopReason) {
         let by = match why {
-            StopWhy::Cancelled | StopWhy::TimedOut => now + STOP_PATIENCE,
-            StopWhy::Terminated => now,
+            StopReason::Cancelled | StopReason::TimedOut => now + STOP_TIMEOUT,
+            StopReason::Terminated => now,
         };
         if let Some(lease) = self.open.get_mut(&token) {
             lease.timeout = None;
@@ -128,7 +128,7 @@ impl Leases {
         if let Some(lease) = self.open.get_mut(&token) {
             lease.closing = false;
             lease.lost = false;
-            self.heap.push(Reverse((lease.next(), token)));
+            self.heap.push(Reverse((lease.next_deadline(), token)));
         }
     }
 
@@ -142,7 +142,7 @@ impl Leases {
     }
 
     /// Stores an attempt's progress if `instance` holds its lease.
-    pub fn progressed(&mut self, instance: InstanceId, view: ProgressView) {
+    pub fn set_progress(&mut self, instance: InstanceId, view: ProgressView) {
         if self.open.get(&view.token).is_some_and(|lease| lease.instance == instance) {
             self.progress.insert(view.token, view);
         }
@@ -175,7 +175,7 @@ impl Leases {
 
     /// Returns up to `max` passed deadlines. An expired lease is never extended again, and a run
     /// timeout is returned only once.
-    pub fn due(&mut self, now: Instant, max: usize) -> Vec<Due> {
+    pub fn take_expired(&mut self, now: Instant, max: usize) -> Vec<AttemptExpiry> {
         let mut due = Vec::new();
         while due.len() < max {
             let Some(&Reverse((at, token))) = self.heap.peek() else { break };
@@ -188,26 +188,29 @@ impl Leases {
                 // A pending report closes the attempt by itself.
                 if !lease.closing && !lease.lost {
                     lease.lost = true;
-                    due.push(Due::Lost(token, lease.target));
+                    due.push(AttemptExpiry::Lease(token, lease.target));
                 }
                 continue;
             } else if lease.timeout.is_some_and(|timeout| timeout <= now) {
                 lease.timeout = None;
-                due.push(Due::TimedOut(token, lease.target));
+                due.push(AttemptExpiry::TimedOut(token, lease.target));
             }
-            self.heap.push(Reverse((lease.next().max(now + limits::TICK), token)));
+            self.heap.push(Reverse((lease.next_deadline().max(now + limits::TICK), token)));
         }
         due
     }
 
     /// When to call [`Leases::take_expired`] next. The time may be too early.
-    pub fn next(&self) -> Option<Instant> {
+    pub fn next_deadline(&self) -> Option<Instant> {
         self.heap.peek().map(|Reverse((at, _))| *at)
     }
 
     fn rebuild(&mut self) {
-        self.heap =
-            self.open.iter().map(|(token, lease)| Reverse((lease.next(), *token))).collect();
+        self.heap = self
+            .open
+            .iter()
+            .map(|(token, lease)| Reverse((lease.next_deadline(), *token)))
+            .collect();
     }
 }
 
@@ -218,7 +221,7 @@ impl Lease {
         self.lost || self.expires <= now || self.stop_by.is_some_and(|by| by <= now)
     }
 
-    fn next(&self) -> Instant {
+    fn next_deadline(&self) -> Instant {
         self.timeout.map_or(self.expires, |timeout| timeout.min(self.expires))
     }
 }
@@ -246,22 +249,22 @@ mod tests {
     #[test]
     fn silent_worker_loses_its_attempt_after_a_full_ttl() {
         let mut leases = one_lease();
-        assert!(leases.due(at(14), 10).is_empty());
-        assert_eq!(leases.due(at(15), 10), [Due::Lost(Token(1), TARGET)]);
+        assert!(leases.take_expired(at(14), 10).is_empty());
+        assert_eq!(leases.take_expired(at(15), 10), [AttemptExpiry::Lease(Token(1), TARGET)]);
     }
 
     #[test]
     fn renewed_lease_lasts_a_full_ttl_from_the_renewal() {
         let mut leases = one_lease();
         assert!(leases.extend(at(10), Token(1), WORKER));
-        assert!(leases.due(at(24), 10).is_empty());
-        assert_eq!(leases.due(at(25), 10), [Due::Lost(Token(1), TARGET)]);
+        assert!(leases.take_expired(at(24), 10).is_empty());
+        assert_eq!(leases.take_expired(at(25), 10), [AttemptExpiry::Lease(Token(1), TARGET)]);
     }
 
     #[test]
     fn ended_lease_is_not_extended() {
         let mut leases = one_lease();
-        leases.due(at(15), 10);
+        leases.take_expired(at(15), 10);
         assert!(!leases.extend(at(15), Token(1), WORKER));
     }
 
@@ -274,14 +277,14 @@ mod tests {
     fn gap_between_turns_is_added_to_every_lease() {
         let mut leases = one_lease();
         leases.add_gap(Duration::from_secs(20));
-        assert!(leases.due(at(34), 10).is_empty());
-        assert_eq!(leases.due(at(35), 10).len(), 1);
+        assert!(leases.take_expired(at(34), 10).is_empty());
+        assert_eq!(leases.take_expired(at(35), 10).len(), 1);
     }
 
     #[test]
     fn stopped_attempt_is_extended_only_for_the_grace() {
         let mut leases = one_lease();
-        leases.stop(at(1), Token(1), StopWhy::Cancelled);
+        leases.stop(at(1), Token(1), StopReason::Cancelled);
         assert!(leases.extend(at(10), Token(1), WORKER));
         assert!(!leases.extend(at(16), Token(1), WORKER));
     }
@@ -289,17 +292,17 @@ mod tests {
     #[test]
     fn terminated_attempt_is_not_renewed() {
         let mut leases = one_lease();
-        leases.stop(at(1), Token(1), StopWhy::Cancelled);
-        leases.stop(at(2), Token(1), StopWhy::Terminated);
+        leases.stop(at(1), Token(1), StopReason::Cancelled);
+        leases.stop(at(2), Token(1), StopReason::Terminated);
         assert!(!leases.extend(at(3), Token(1), WORKER));
-        assert_eq!(leases.due(at(15), 10), [Due::Lost(Token(1), TARGET)]);
+        assert_eq!(leases.take_expired(at(15), 10), [AttemptExpiry::Lease(Token(1), TARGET)]);
     }
 
     #[test]
     fn run_timeout_expires_once() {
         let mut leases = Leases::default();
         leases.start(at(0), Token(1), TARGET, (WORKER, TTL), Duration::from_secs(5));
-        assert_eq!(leases.due(at(10), 10), [Due::TimedOut(Token(1), TARGET)]);
-        assert!(leases.due(at(11), 10).is_empty());
+        assert_eq!(leases.take_expired(at(10), 10), [AttemptExpiry::TimedOut(Token(1), TARGET)]);
+        assert!(leases.take_expired(at(11), 10).is_empty());
     }
 }

@@ -2,10 +2,10 @@
 //! wait for a ReadIndex round, reports become log commands, and live output goes to its readers.
 
 mod attempts;
-pub mod crews;
+mod delivery;
 mod follow;
 mod frames;
-mod handout;
+pub mod groups;
 mod hello;
 pub mod leases;
 mod readers;
@@ -17,21 +17,21 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::confirm::Confirm;
+use super::confirm::Unconfirmed;
 use super::draft::Drafts;
-use crate::ask::{ProgressView, Rejection, Reply};
-use crate::effect::{Effect, Note};
-use crate::frame::{LeaderFrame, Progress, Report, WorkerFrame};
+use crate::api::{ProgressView, Rejection, Reply};
+use crate::effect::{Effect, LogEvent};
+use crate::frame::{AttemptReport, LeaderFrame, Progress, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::state::{Applied, State};
 use crate::time::{Instant, Now, Timestamp};
-use follow::{Follow, Said};
-use handout::Handout;
+use delivery::PendingDeliveries;
+use follow::{OutputChunk, OutputRelay};
 use leases::{Lease, Leases};
-use registry::Registry;
+use registry::InstanceRegistry;
 use reports::Reports;
 use sessions::Sessions;
 
@@ -40,26 +40,26 @@ use sessions::Sessions;
 #[derive(Debug)]
 pub(crate) struct Workers {
     heartbeat: Duration,
-    handout_bytes_max: usize,
+    delivery_bytes_max: usize,
     sessions: Sessions,
-    registry: Registry,
+    registry: InstanceRegistry,
     leases: Leases,
-    handout: Handout,
+    deliveries: PendingDeliveries,
     reports: Reports,
-    follow: Follow,
+    output: OutputRelay,
 }
 
 impl Workers {
-    pub(super) fn new(heartbeat: Duration, handout_bytes_max: usize, now: Instant) -> Self {
+    pub(super) fn new(heartbeat: Duration, delivery_bytes_max: usize, now: Instant) -> Self {
         Self {
             heartbeat,
-            handout_bytes_max,
+            delivery_bytes_max,
             sessions: Sessions::default(),
-            registry: Registry::default(),
+            registry: InstanceRegistry::default(),
             leases: Leases::new(now),
-            handout: Handout::default(),
+            deliveries: PendingDeliveries::default(),
             reports: Reports::default(),
-            follow: Follow::default(),
+            output: OutputRelay::default(),
         }
     }
 
@@ -71,7 +71,7 @@ impl Workers {
         &mut self.sessions
     }
 
-    pub(super) const fn registry(&self) -> &Registry {
+    pub(super) const fn registry(&self) -> &InstanceRegistry {
         &self.registry
     }
 
@@ -81,12 +81,12 @@ impl Workers {
 
     /// Whether attempts are left to be sent, so that another turn must follow immediately.
     pub(super) fn has_unsent(&self) -> bool {
-        self.handout.is_behind()
+        self.deliveries.has_unsent()
     }
 
     /// Must be called for every input of the node, to detect a paused process (P7.8).
     pub(crate) fn on_step(&mut self, now: Instant) {
-        self.leases.notice(now);
+        self.leases.on_step(now);
     }
 
     /// Drafts the commands that never wait: reports, registrations and retirements.
@@ -112,7 +112,7 @@ impl Workers {
         not_leader: &LeaderFrame,
         out: &mut Outbox<Effect>,
     ) {
-        for ticket in self.follow.into_readers() {
+        for ticket in self.output.into_readers() {
             out.push(Effect::reject(ticket, why.clone()));
         }
         for (session, _) in self.sessions.iter() {
@@ -133,19 +133,19 @@ impl Workers {
     }
 
     /// Handles a frame from a worker. Returns it if it needs a ReadIndex round first.
-    pub(crate) fn hear(
+    pub(crate) fn on_frame(
         &mut self,
         now: Now,
         id: SessionId,
         frame: WorkerFrame,
         state: &State,
         out: &mut Outbox<Effect>,
-    ) -> Option<Confirm> {
+    ) -> Option<Unconfirmed> {
         if let WorkerFrame::Hello(hello) = frame {
             if self.sessions.session(id).is_some() {
                 // P7.2, P7.3: a session belongs to one instance and is confirmed after its one
                 // `Hello`, so a second `Hello` violates the protocol.
-                self.hang_up(now, id);
+                self.on_disconnect(now, id);
                 out.push(Effect::CloseSession { session: id });
                 return None;
             }
@@ -156,10 +156,10 @@ impl Workers {
             if state.instance(instance).is_none() {
                 self.registry.enqueue(instance);
             }
-            return Some(Confirm::Hello(id));
+            return Some(Unconfirmed::Hello(id));
         }
         let session = self.sessions.session_mut(id)?;
-        session.heard = now.mono;
+        session.last_seen = now.mono;
         match frame {
             WorkerFrame::Hello(_) | WorkerFrame::Started(_) => None,
             WorkerFrame::Save { token, data } => {
@@ -176,25 +176,25 @@ impl Workers {
                 None
             }
             WorkerFrame::Heartbeat { seq, tokens } => {
-                Some(Confirm::Heartbeat { session: id, seq, tokens })
+                Some(Unconfirmed::Heartbeat { session: id, seq, tokens })
             }
             WorkerFrame::Reports(reports) => {
-                self.reported(id, reports, out);
+                self.on_reports(id, reports, out);
                 None
             }
             WorkerFrame::Output { token, offset, data, end: _, attached } => {
                 let instance = session.hello.instance;
                 let owns = |lease: &Lease| lease.instance == instance;
                 if self.leases.lease(token).is_some_and(owns) {
-                    let said = Said { offset, data: &data, attached };
-                    self.follow.output(token, said, out);
+                    let chunk = OutputChunk { offset, data: &data, attached };
+                    self.output.output(token, chunk, out);
                 }
                 None
             }
             WorkerFrame::Progress(list) => {
                 for (token, Progress { percent, note }) in list {
                     let view = ProgressView { token, percent, note, at: now.wall };
-                    self.leases.progressed(session.hello.instance, view);
+                    self.leases.set_progress(session.hello.instance, view);
                 }
                 None
             }
@@ -210,11 +210,11 @@ impl Workers {
     }
 
     /// Ends a worker's session. Its leases run on until they expire.
-    pub(crate) fn hang_up(&mut self, now: Now, id: SessionId) {
+    pub(crate) fn on_disconnect(&mut self, now: Now, id: SessionId) {
         if let Some(session) = self.sessions.session(id) {
             let instance = session.hello.instance;
-            self.sessions.gone(id);
-            self.registry.left(now.mono, instance);
+            self.sessions.disconnect(id);
+            self.registry.on_disconnect(now.mono, instance);
         }
     }
 
@@ -225,7 +225,7 @@ impl Workers {
         }
     }
 
-    pub(super) fn registered(
+    pub(super) fn on_registered(
         &mut self,
         now: Now,
         instance: InstanceId,
@@ -233,11 +233,11 @@ impl Workers {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let Some(session) = self.sessions.of(instance) else { return };
+        let Some(session) = self.sessions.id_of(instance) else { return };
         if matches!(answer, Applied::Refused(_)) {
             // The registry is full until instances are retired. The worker will reconnect.
             out.push(Effect::CloseSession { session });
-            self.sessions.gone(session);
+            self.sessions.disconnect(session);
             self.registry.make_room(now.mono);
             return;
         }
@@ -282,7 +282,7 @@ impl Workers {
         // A draining worker may exit after this renewal. Delay it until all attempts reserved for
         // the worker are delivered, or they would be stuck until their leases expire.
         if session.hello.draining
-            && (self.sessions.load(instance).promised > 0 || self.owes(instance))
+            && (self.sessions.load(instance).reserved > 0 || self.has_unsent_for(instance))
         {
             return;
         }
@@ -298,7 +298,7 @@ impl Workers {
         for token in tokens {
             // The worker has this attempt, so it was delivered before the connection became
             // congested.
-            self.handout.forget(instance, *token);
+            self.deliveries.forget(instance, *token);
         }
         let leases = &mut self.leases;
         tokens.iter().copied().filter(|token| leases.extend(now, *token, instance)).collect()
@@ -315,12 +315,12 @@ impl Workers {
         state: &State,
     ) {
         let held: BTreeSet<Token> = held.iter().copied().collect();
-        let its = |(_, lease): &(Token, &Lease)| lease.instance == instance;
+        let is_own = |(_, lease): &(Token, &Lease)| lease.instance == instance;
         let named = held.iter().filter_map(|token| Some((*token, self.leases.lease(*token)?)));
-        let mut own: Vec<_> = named.filter(its).collect();
+        let mut own: Vec<_> = named.filter(is_own).collect();
         // Usually `held` is complete, so 10,000 reconnecting workers do not each scan every lease.
         if own.len() < self.sessions.load(instance).running as usize {
-            own = self.leases.iter().filter(its).collect();
+            own = self.leases.iter().filter(is_own).collect();
         }
         let own: Vec<_> = own
             .into_iter()
@@ -334,21 +334,21 @@ impl Workers {
                 self.leases.extend(now, token, instance);
                 self.send_attempt(now, state, token, target);
             }
-            self.resend_signs(token, grace == Duration::ZERO, state);
+            self.resend_control_frames(token, grace == Duration::ZERO, state);
         }
     }
 
     /// Resends an attempt's stop and output subscriptions after a reconnection.
-    fn resend_signs(&mut self, token: Token, reconnected: bool, state: &State) {
+    fn resend_control_frames(&mut self, token: Token, reconnected: bool, state: &State) {
         let Some(attempt) = state.open_attempt(token).filter(|_| reconnected) else { return };
-        let Some(session) = self.sessions.of(attempt.instance) else { return };
+        let Some(session) = self.sessions.id_of(attempt.instance) else { return };
         if let Some(why) = attempt.stop {
             self.sessions.send(session, LeaderFrame::Stop { token, why });
         }
-        self.tell_of_readers(token, attempt.instance);
+        self.send_subscriptions(token, attempt.instance);
     }
 
-    fn reported(&mut self, id: SessionId, reports: Vec<Report>, out: &mut Outbox<Effect>) {
+    fn on_reports(&mut self, id: SessionId, reports: Vec<AttemptReport>, out: &mut Outbox<Effect>) {
         let Some(session) = self.sessions.session(id) else { return };
         // Reports before `Welcome` are ignored, because this node may be deposed.
         if !session.active {
@@ -370,7 +370,7 @@ impl Workers {
                 // changes nothing (P7.8).
                 None => {
                     self.sessions.send_ack(id, token);
-                    out.push(Effect::Note(Note::Fenced { token }));
+                    out.push(Effect::Note(LogEvent::Fenced { token }));
                 }
             }
         }

@@ -18,39 +18,43 @@ const RETIRE_AFTER: Duration = Duration::from_secs(300);
 
 /// How long the previous leader's workers may take to find this one, if that leader was frozen or
 /// cut off.
-const GATHERING: Duration = Duration::from_secs(15);
+const RECONNECT_WINDOW: Duration = Duration::from_secs(15);
 
 /// The worker instances that are waiting to be registered or retired.
 #[derive(Debug, Default)]
-pub(in crate::leader) struct Registry {
+pub(in crate::leader) struct InstanceRegistry {
     /// The instances that the next plan registers.
     arriving: Vec<InstanceId>,
     /// When each disconnected instance lost its session.
     idle: BTreeMap<InstanceId, Instant>,
     /// When to scan `idle` next. The time may be too early.
-    look: Option<Instant>,
+    next_scan: Option<Instant>,
     /// A registration was refused, so the next scan retires idle instances without waiting.
     full: bool,
     /// Until this time, the previous leader's workers may still be reconnecting.
-    gathers: Option<Instant>,
+    reconnect_until: Option<Instant>,
 }
 
-impl Registry {
+impl InstanceRegistry {
     /// Starts the term, and marks each registered instance without a session as idle.
     pub(super) fn wake(&mut self, now: Instant, state: &State, sessions: &Sessions) {
-        self.gathers = Some(now + GATHERING);
+        self.reconnect_until = Some(now + RECONNECT_WINDOW);
         for (instance, ..) in state.instances() {
-            if sessions.of(instance).is_none() {
-                self.left(now, instance);
+            if sessions.id_of(instance).is_none() {
+                self.on_disconnect(now, instance);
             }
         }
     }
 
     /// Whether the previous leader's workers have reconnected, or had time to. A broadcast that
     /// began earlier would leave them out.
-    pub(in crate::leader) fn has_gathered(&self, now: Instant, sessions: &Sessions) -> bool {
-        let here = |instance: &InstanceId| sessions.of(*instance).is_some();
-        self.gathers.is_none_or(|until| until <= now)
+    pub(in crate::leader) fn have_workers_reconnected(
+        &self,
+        now: Instant,
+        sessions: &Sessions,
+    ) -> bool {
+        let here = |instance: &InstanceId| sessions.id_of(*instance).is_some();
+        self.reconnect_until.is_none_or(|until| until <= now)
             || self.idle.keys().all(here) && sessions.iter().all(|(_, it)| it.active)
     }
 
@@ -60,20 +64,20 @@ impl Registry {
         self.full = true;
         // Wait one tick, so that many refusals do not cause a full scan in every turn.
         let soon = now + limits::TICK;
-        self.look = Some(self.look.map_or(soon, |look| look.min(soon)));
+        self.next_scan = Some(self.next_scan.map_or(soon, |look| look.min(soon)));
     }
 
-    pub(in crate::leader) const fn next(&self) -> Option<Instant> {
-        self.look
+    pub(in crate::leader) const fn next_deadline(&self) -> Option<Instant> {
+        self.next_scan
     }
 
-    fn retiring(&mut self, now: Instant, sessions: &Sessions) -> Vec<InstanceId> {
-        if self.look.is_none_or(|look| look > now) {
+    fn take_retirable(&mut self, now: Instant, sessions: &Sessions) -> Vec<InstanceId> {
+        if self.next_scan.is_none_or(|look| look > now) {
             return Vec::new();
         }
         let (mut retiring, full) = (Vec::new(), core::mem::take(&mut self.full));
         self.idle.retain(|instance, since| {
-            if sessions.of(*instance).is_some() {
+            if sessions.id_of(*instance).is_some() {
                 return false;
             }
             let load = sessions.load(*instance);
@@ -83,13 +87,13 @@ impl Registry {
             }
             !due
         });
-        self.look = (!self.idle.is_empty()).then_some(now + RETIRE_AFTER);
+        self.next_scan = (!self.idle.is_empty()).then_some(now + RETIRE_AFTER);
         retiring
     }
 
-    pub(super) fn left(&mut self, now: Instant, instance: InstanceId) {
+    pub(super) fn on_disconnect(&mut self, now: Instant, instance: InstanceId) {
         self.idle.insert(instance, now);
-        self.look.get_or_insert(now + RETIRE_AFTER);
+        self.next_scan.get_or_insert(now + RETIRE_AFTER);
     }
 
     pub(super) fn enqueue(&mut self, instance: InstanceId) {
@@ -105,14 +109,14 @@ impl Registry {
         drafts: &mut Drafts,
     ) {
         for instance in core::mem::take(&mut self.arriving) {
-            let Some(session) = sessions.of(instance) else { continue };
+            let Some(session) = sessions.id_of(instance) else { continue };
             let Some(session) = sessions.session(session) else { continue };
             let (name, lease) = (session.hello.name.clone(), session.hello.lease);
             let lease_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
             let command = Command::RegisterInstance { instance, name: &name, lease_ms };
             drafts.push(at, &command, Origin::Register { instance });
         }
-        for instance in self.retiring(now, sessions) {
+        for instance in self.take_retirable(now, sessions) {
             if state.instance(instance).is_some() {
                 drafts.push(at, &Command::RetireInstance { instance }, Origin::Retire { instance });
             }

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::leases::Leases;
-use crate::frame::Report;
+use crate::frame::AttemptReport;
 use crate::id::{SessionId, Token};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 use crate::spec::AttemptOutcome;
 use crate::state::{Close, Command, State};
 use crate::time::Timestamp;
@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 /// The reports and checkpoints that workers have sent since the last plan.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    reports: Vec<(SessionId, Report)>,
+    reports: Vec<(SessionId, AttemptReport)>,
     /// The latest checkpoint of each attempt.
     saves: BTreeMap<Token, Bytes>,
 }
@@ -28,7 +28,7 @@ impl Reports {
         self.saves.insert(token, data);
     }
 
-    pub(super) fn push(&mut self, session: SessionId, report: Report) {
+    pub(super) fn push(&mut self, session: SessionId, report: AttemptReport) {
         self.saves.extend(report.saved.clone().map(|data| (report.token, data)));
         self.reports.push((session, report));
     }
@@ -47,7 +47,7 @@ impl Reports {
         for (session, report) in core::mem::take(&mut self.reports) {
             let token = report.token;
             let Some(lease) = leases.lease(token) else { continue };
-            let retry_after_ms = report.retry_after_ms.filter(|_| state.level() >= SECOND);
+            let retry_after_ms = report.retry_after_ms.filter(|_| state.level() >= LEVEL_2);
             let close = Close {
                 slot: lease.target.slot,
                 token,
@@ -61,7 +61,7 @@ impl Reports {
                 tail: &report.tail,
                 again_after_ms: report.again_after_ms.or(retry_after_ms),
             };
-            drafts.reaches(state.awaiting(lease.target));
+            drafts.reserve_records(state.dependents_len(lease.target));
             drafts.push(at, &Command::Close(close), Origin::Report { session, token });
         }
     }
@@ -72,7 +72,7 @@ impl Reports {
 /// `apply` runs such a task again only if the `Close` has no start time. A report can lack one for other
 /// reasons, for example when a watchdog speaks for a dead worker. So unless the worker asserts that it never
 /// invoked the handler, the attempt counts as started when it was opened. Upholds S37.
-fn assumed_start(report: &Report, state: &State) -> Option<Timestamp> {
+fn assumed_start(report: &AttemptReport, state: &State) -> Option<Timestamp> {
     if report.outcome != AttemptOutcome::Interrupted || report.not_started {
         return None;
     }

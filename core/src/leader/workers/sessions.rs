@@ -7,17 +7,17 @@ use alloc::vec::Vec;
 use core::cell::Cell;
 use core::time::Duration;
 
-use super::crews::{CrewId, Crews, Offer};
 use super::frames::{open_frames, ranges};
-use super::hello::objection;
-use crate::ask::WorkerView;
+use super::groups::{Capabilities, WorkerGroupId, WorkerGroups};
+use super::hello::refusal_reason;
+use crate::api::WorkerView;
 use crate::effect::Effect;
 use crate::frame::{Assignment, Hello, LeaderFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
-use crate::spec::Needs;
+use crate::spec::WorkerRequirements;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::state::OpenAttempt;
 use crate::time::Instant;
@@ -34,18 +34,18 @@ const SILENCE_MAX: Duration =
 
 /// One connection of a worker to this leader.
 #[derive(Debug)]
-pub struct Session {
+pub struct WorkerSession {
     /// The worker's introduction. `hello.tokens` is emptied when `Welcome` is sent.
     pub hello: Hello,
     /// `Welcome` was sent, so the worker may get attempts.
     pub active: bool,
     /// A ReadIndex round that began after the `Hello` has completed (P7.3).
     pub confirmed: bool,
-    pub heard: Instant,
+    pub last_seen: Instant,
     /// An operator has dismissed the worker. It gets no new attempts, even before it is told.
     pub dismissed: bool,
-    pub behind: bool,
-    pub crew: CrewId,
+    pub congested: bool,
+    pub group: WorkerGroupId,
     /// The value of `Sessions::arrivals` when this session began, counted from 1.
     arrival: u64,
     opens: Vec<Assignment>,
@@ -56,22 +56,22 @@ pub struct Session {
 /// The slots in use on one worker instance. It is kept while the instance has attempts or a
 /// session.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Load {
+pub struct WorkerLoad {
     pub running: u32,
-    more: u32,
+    extra_slots: u32,
     /// The slots reserved for commands in flight (P2.3).
-    pub promised: u32,
+    pub reserved: u32,
     /// The instance is listed in `Sessions::changed_loads`.
-    noted: bool,
+    changed: bool,
 }
 
-impl Load {
+impl WorkerLoad {
     const fn used_slots(&self) -> u32 {
-        self.running.saturating_add(self.more)
+        self.running.saturating_add(self.extra_slots)
     }
 
     pub const fn is_idle(&self) -> bool {
-        self.running == 0 && self.promised == 0
+        self.running == 0 && self.reserved == 0
     }
 }
 
@@ -79,23 +79,23 @@ impl Load {
 /// only those.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    sessions: BTreeMap<SessionId, Session>,
-    crews: Crews,
+    sessions: BTreeMap<SessionId, WorkerSession>,
+    groups: WorkerGroups,
     /// The newest session of each instance.
     by_instance: BTreeMap<InstanceId, SessionId>,
-    loads: BTreeMap<InstanceId, Load>,
+    loads: BTreeMap<InstanceId, WorkerLoad>,
     /// The `Hello` and last contact of disconnected instances that still have attempts, so that
     /// worker lists show them.
-    away: BTreeMap<InstanceId, (Hello, Instant)>,
+    disconnected: BTreeMap<InstanceId, (Hello, Instant)>,
     /// The extra slots of each open attempt that takes more than 1.
     large: BTreeMap<Token, u32>,
     /// The number of sessions ever opened.
     arrivals: u64,
     by_arrival: BTreeMap<u64, SessionId>,
     /// The sessions that have queued frames, each listed once.
-    talkative: Vec<SessionId>,
-    stirred: BTreeMap<SessionId, CrewId>,
-    reloaded: Vec<InstanceId>,
+    pending_output: Vec<SessionId>,
+    changed_sessions: BTreeMap<SessionId, WorkerGroupId>,
+    changed_loads: Vec<InstanceId>,
     /// How many sessions [`Sessions::scan`] has visited in this turn.
     scanned: Cell<usize>,
 }
@@ -110,7 +110,7 @@ impl Sessions {
         hello: Hello,
         out: &mut Outbox<Effect>,
     ) -> bool {
-        if let Some(reason) = objection(&hello) {
+        if let Some(reason) = refusal_reason(&hello) {
             out.push(Effect::ToWorker { session: id, frame: LeaderFrame::Refused { reason } });
             out.push(Effect::CloseSession { session: id });
             return false;
@@ -118,9 +118,9 @@ impl Sessions {
         // The limit does not apply to a reconnecting worker, which can arrive before its old
         // session is seen to end. Others are only disconnected, because a refused worker aborts its
         // attempts.
-        let returns =
+        let is_reconnect =
             self.by_instance.contains_key(&hello.instance) || self.load(hello.instance).running > 0;
-        if !returns && self.sessions.len() >= limits::WORKERS_MAX {
+        if !is_reconnect && self.sessions.len() >= limits::WORKERS_MAX {
             out.push(Effect::CloseSession { session: id });
             return false;
         }
@@ -130,18 +130,18 @@ impl Sessions {
         {
             out.push(Effect::CloseSession { session: older });
         }
-        self.away.remove(&hello.instance);
-        let crew = self.crews.join(Offer::of(&hello));
+        self.disconnected.remove(&hello.instance);
+        let group = self.groups.join(Capabilities::of(&hello));
         self.arrivals += 1;
         self.by_arrival.insert(self.arrivals, id);
-        let session = Session {
+        let session = WorkerSession {
             hello,
             active: false,
             confirmed: false,
-            heard: now,
+            last_seen: now,
             dismissed: false,
-            behind: false,
-            crew,
+            congested: false,
+            group,
             arrival: self.arrivals,
             opens: Vec::new(),
             acks: Vec::new(),
@@ -152,7 +152,7 @@ impl Sessions {
     }
 
     /// Removes a session whose connection has closed. Its leases run on until they expire.
-    pub fn gone(&mut self, id: SessionId) {
+    pub fn disconnect(&mut self, id: SessionId) {
         if let Some(session) = self.remove(id)
             && self.by_instance.get(&session.hello.instance) == Some(&id)
         {
@@ -161,61 +161,62 @@ impl Sessions {
             if self.load(instance).is_idle() {
                 self.loads.remove(&instance);
             } else {
-                self.away.insert(instance, (session.hello, session.heard));
+                self.disconnected.insert(instance, (session.hello, session.last_seen));
             }
         }
     }
 
-    fn remove(&mut self, id: SessionId) -> Option<Session> {
+    fn remove(&mut self, id: SessionId) -> Option<WorkerSession> {
         let session = self.sessions.remove(&id)?;
-        self.crews.leave(session.crew);
+        self.groups.leave(session.group);
         self.by_arrival.remove(&session.arrival);
-        self.stirred.insert(id, session.crew);
+        self.changed_sessions.insert(id, session.group);
         Some(session)
     }
 
-    pub const fn crews(&self) -> &Crews {
-        &self.crews
+    pub const fn groups(&self) -> &WorkerGroups {
+        &self.groups
     }
 
-    pub fn session(&self, id: SessionId) -> Option<&Session> {
+    pub fn session(&self, id: SessionId) -> Option<&WorkerSession> {
         self.sessions.get(&id)
     }
 
     /// Returns a session for modification, and marks it as changed.
-    pub fn session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+    pub fn session_mut(&mut self, id: SessionId) -> Option<&mut WorkerSession> {
         let session = self.sessions.get_mut(&id)?;
-        self.stirred.insert(id, session.crew);
+        self.changed_sessions.insert(id, session.group);
         Some(session)
     }
 
     /// Sets whether a session is congested, and returns the previous value.
-    pub fn set_behind(&mut self, id: SessionId, behind: bool) -> bool {
-        self.sessions.get_mut(&id).is_some_and(|it| core::mem::replace(&mut it.behind, behind))
+    pub fn set_congested(&mut self, id: SessionId, behind: bool) -> bool {
+        self.sessions.get_mut(&id).is_some_and(|it| core::mem::replace(&mut it.congested, behind))
     }
 
     /// Removes the next session whose free slots may have changed since the last plan.
-    pub fn next_stirred(&mut self) -> Option<(SessionId, CrewId)> {
-        while let Some(instance) = self.reloaded.pop() {
-            self.loads.entry(instance).and_modify(|load| load.noted = false);
-            if let Some(found) = self.of(instance).and_then(|id| Some((id, self.session(id)?.crew)))
+    pub fn next_changed(&mut self) -> Option<(SessionId, WorkerGroupId)> {
+        while let Some(instance) = self.changed_loads.pop() {
+            self.loads.entry(instance).and_modify(|load| load.changed = false);
+            if let Some(found) =
+                self.id_of(instance).and_then(|id| Some((id, self.session(id)?.group)))
             {
                 return Some(found);
             }
         }
-        self.stirred.pop_last()
+        self.changed_sessions.pop_last()
     }
 
-    pub fn of(&self, instance: InstanceId) -> Option<SessionId> {
+    pub fn id_of(&self, instance: InstanceId) -> Option<SessionId> {
         self.by_instance.get(&instance).copied()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (SessionId, &Session)> {
+    pub fn iter(&self) -> impl Iterator<Item = (SessionId, &WorkerSession)> {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
 
     /// Iterates over the sessions and charges each one to this turn's scan budget.
-    pub fn scan(&self) -> impl Iterator<Item = &Session> {
+    pub fn scan(&self) -> impl Iterator<Item = &WorkerSession> {
         self.sessions.values().inspect(|_| self.scanned.update(|count| count + 1))
     }
 
@@ -225,7 +226,7 @@ impl Sessions {
         self.scanned.get() < SCANNED_MAX
     }
 
-    pub fn load(&self, instance: InstanceId) -> Load {
+    pub fn load(&self, instance: InstanceId) -> WorkerLoad {
         self.loads.get(&instance).copied().unwrap_or_default()
     }
 
@@ -234,87 +235,91 @@ impl Sessions {
     }
 
     /// The sessions that opened since [`Self::arrivals`] returned `arrivals`.
-    pub fn arrived_after(&self, arrivals: u64) -> impl Iterator<Item = &Session> {
+    pub fn arrived_after(&self, arrivals: u64) -> impl Iterator<Item = &WorkerSession> {
         self.by_arrival.range(arrivals + 1..).filter_map(|(_, id)| self.session(*id))
     }
 
     /// The sessions that accept new attempts of this queue and type.
-    pub fn serving(&self, queue: &str, kind: &str) -> impl Iterator<Item = &Session> {
-        self.sessions.values().filter(move |it| it.takes_more() && self.serves(it, queue, kind))
+    pub fn serving(&self, queue: &str, kind: &str) -> impl Iterator<Item = &WorkerSession> {
+        self.sessions.values().filter(move |it| it.accepts_work() && self.serves(it, queue, kind))
     }
 
-    pub fn serves(&self, session: &Session, queue: &str, kind: &str) -> bool {
-        self.crews.offer(session.crew).serves(queue, kind)
+    pub fn serves(&self, session: &WorkerSession, queue: &str, kind: &str) -> bool {
+        self.groups.capabilities(session.group).serves(queue, kind)
     }
 
     pub fn opened(&mut self, attempt: &OpenAttempt) {
         let load = self.load_mut(attempt.instance);
         load.running += 1;
         if attempt.more_slots > 0 {
-            load.more = load.more.saturating_add(attempt.more_slots);
+            load.extra_slots = load.extra_slots.saturating_add(attempt.more_slots);
             self.large.insert(attempt.token, attempt.more_slots);
         }
     }
 
     pub fn closed(&mut self, instance: InstanceId, token: Token) {
         let more = self.large.remove(&token).unwrap_or(0);
-        self.change(instance, |load| {
+        self.update_load(instance, |load| {
             load.running = load.running.saturating_sub(1);
-            load.more = load.more.saturating_sub(more);
+            load.extra_slots = load.extra_slots.saturating_sub(more);
         });
     }
 
     /// Reserves slots for a command until [`Self::release`] is called.
-    pub fn promise(&mut self, instance: InstanceId, slots: u32) {
-        self.load_mut(instance).promised += slots;
+    pub fn reserve(&mut self, instance: InstanceId, slots: u32) {
+        self.load_mut(instance).reserved += slots;
     }
 
     pub fn started(&mut self, instance: InstanceId) {
-        let session = self.of(instance).and_then(|id| self.sessions.get(&id));
-        if let Some(crew) = session.map(|session| session.crew) {
-            self.crews.started(crew);
+        let session = self.id_of(instance).and_then(|id| self.sessions.get(&id));
+        if let Some(group) = session.map(|session| session.group) {
+            self.groups.started(group);
         }
     }
 
-    pub fn unpromise(&mut self, instance: InstanceId, slots: u32) {
-        self.change(instance, |load| load.promised = load.promised.saturating_sub(slots));
+    pub fn release(&mut self, instance: InstanceId, slots: u32) {
+        self.update_load(instance, |load| load.reserved = load.reserved.saturating_sub(slots));
     }
 
     /// The slots that can be assigned now. An unresponsive worker has none, because its leases are
     /// about to expire.
-    pub fn free(&self, now: Instant, session: &Session) -> u32 {
-        if !session.takes_more() || session.silent_from() <= now {
+    pub fn free_slots(&self, now: Instant, session: &WorkerSession) -> u32 {
+        if !session.accepts_work() || session.unresponsive_at() <= now {
             return 0;
         }
         let load = self.load(session.hello.instance);
-        session.hello.slots.saturating_sub(load.running + load.promised).saturating_sub(load.more)
+        session
+            .hello
+            .slots
+            .saturating_sub(load.running + load.reserved)
+            .saturating_sub(load.extra_slots)
     }
 
     pub fn send_open(&mut self, id: SessionId, assignment: Assignment) {
-        self.say(id, |session| session.opens.push(assignment));
+        self.queue(id, |session| session.opens.push(assignment));
     }
 
     pub fn send_ack(&mut self, id: SessionId, token: Token) {
-        self.say(id, |session| session.acks.push(token));
+        self.queue(id, |session| session.acks.push(token));
     }
 
     /// Queues a frame, which is sent after the turn's attempts and acknowledgements.
     pub fn send(&mut self, id: SessionId, frame: LeaderFrame) {
-        self.say(id, |session| session.frames.push(frame));
+        self.queue(id, |session| session.frames.push(frame));
     }
 
     /// Tells the workers with this name to finish their attempts and exit.
     pub fn dismiss(&mut self, name: &str) {
         let named = self.sessions.iter_mut().filter(|(_, session)| *session.hello.name == *name);
-        let mut told = Vec::new();
+        let mut to_notify = Vec::new();
         for (id, session) in named {
             session.dismissed = true;
-            self.stirred.insert(*id, session.crew);
+            self.changed_sessions.insert(*id, session.group);
             if session.active && !session.hello.draining {
-                told.push(*id);
+                to_notify.push(*id);
             }
         }
-        for id in told {
+        for id in to_notify {
             self.send_dismissal(id);
         }
     }
@@ -328,7 +333,7 @@ impl Sessions {
     /// Emits all queued frames, and resets the scan budget.
     pub fn flush(&mut self, out: &mut Outbox<Effect>) {
         self.scanned.set(0);
-        for id in core::mem::take(&mut self.talkative) {
+        for id in core::mem::take(&mut self.pending_output) {
             let Some(session) = self.sessions.get_mut(&id) else { continue };
             // `Welcome` establishes the session, so it must be the first frame.
             let welcome = |frame: &LeaderFrame| matches!(frame, LeaderFrame::Welcome { .. });
@@ -354,9 +359,9 @@ impl Sessions {
 
     /// The workers that are connected or still have attempts, sorted by name.
     pub fn views(&self, now: Instant) -> Vec<WorkerView> {
-        let here = self.sessions.values().map(|session| (&session.hello, session.heard, true));
-        let away = self.away.values().map(|(hello, heard)| (hello, *heard, false));
-        let share = LIST_BYTES_MAX / (self.sessions.len() + self.away.len()).max(1);
+        let here = self.sessions.values().map(|session| (&session.hello, session.last_seen, true));
+        let away = self.disconnected.values().map(|(hello, heard)| (hello, *heard, false));
+        let share = LIST_BYTES_MAX / (self.sessions.len() + self.disconnected.len()).max(1);
         let mut views: Vec<WorkerView> = here
             .chain(away)
             .map(|(hello, heard, connected)| WorkerView {
@@ -365,9 +370,9 @@ impl Sessions {
                 slots: hello.slots,
                 running: self.load(hello.instance).running,
                 used_slots: self.load(hello.instance).used_slots(),
-                kinds: within(share, &hello.kinds),
-                queues: within(share, &hello.queues),
-                labels: within(share, &hello.labels),
+                kinds: truncate_names(share, &hello.kinds),
+                queues: truncate_names(share, &hello.queues),
+                labels: truncate_names(share, &hello.labels),
                 draining: hello.draining,
                 connected,
                 unresponsive: connected && now.since(heard) >= SILENCE_MAX,
@@ -378,52 +383,52 @@ impl Sessions {
         views
     }
 
-    fn say(&mut self, id: SessionId, add: impl FnOnce(&mut Session)) {
+    fn queue(&mut self, id: SessionId, add: impl FnOnce(&mut WorkerSession)) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let silent =
             session.opens.is_empty() && session.acks.is_empty() && session.frames.is_empty();
         add(session);
         if silent {
-            self.talkative.push(id);
+            self.pending_output.push(id);
         }
     }
 
-    fn load_mut(&mut self, instance: InstanceId) -> &mut Load {
+    fn load_mut(&mut self, instance: InstanceId) -> &mut WorkerLoad {
         let load = self.loads.entry(instance).or_default();
-        if !core::mem::replace(&mut load.noted, true) {
-            self.reloaded.push(instance);
+        if !core::mem::replace(&mut load.changed, true) {
+            self.changed_loads.push(instance);
         }
         load
     }
 
-    fn change(&mut self, instance: InstanceId, change: impl FnOnce(&mut Load)) {
+    fn update_load(&mut self, instance: InstanceId, change: impl FnOnce(&mut WorkerLoad)) {
         let load = self.load_mut(instance);
         change(load);
         if load.is_idle() && !self.by_instance.contains_key(&instance) {
             self.loads.remove(&instance);
-            self.away.remove(&instance);
+            self.disconnected.remove(&instance);
         }
     }
 }
 
-impl Session {
+impl WorkerSession {
     /// When the worker counts as unresponsive, unless another frame arrives first.
-    pub fn silent_from(&self) -> Instant {
-        self.heard + SILENCE_MAX
+    pub fn unresponsive_at(&self) -> Instant {
+        self.last_seen + SILENCE_MAX
     }
 
-    pub fn takes_more(&self) -> bool {
+    pub fn accepts_work(&self) -> bool {
         self.active
             && (!self.hello.draining || Bug::DrainingWorkerGetsWork.is_on())
             && !self.dismissed
     }
 
     /// Whether the worker has a run's required labels, and enough slots in total.
-    pub fn meets(&self, needs: &Needs) -> bool {
-        needs.slots() <= self.hello.slots && needs.require.iter().all(|label| self.has(label))
+    pub fn meets(&self, needs: &WorkerRequirements) -> bool {
+        needs.slots() <= self.hello.slots && needs.require.iter().all(|label| self.has_label(label))
     }
 
-    pub fn has(&self, label: &str) -> bool {
+    pub fn has_label(&self, label: &str) -> bool {
         match label.strip_prefix(WORKER_LABEL) {
             Some(name) => *name == *self.hello.name,
             None => self.hello.labels.iter().any(|own| **own == *label),
@@ -432,7 +437,7 @@ impl Session {
 }
 
 /// As many `names` as fit into `bytes`, followed by `…` if some are left out.
-fn within(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
+fn truncate_names(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
     let mut fits = |len: usize| bytes.checked_sub(len + 3).map(|left| bytes = left).is_some();
     let mut shown: Vec<_> = names.iter().take_while(|name| fits(name.len())).cloned().collect();
     shown.extend((shown.len() < names.len()).then(|| "…".into()));

@@ -52,11 +52,11 @@ fn worker_without_a_connection_is_shown_until_its_attempts_have_ended() {
     };
     sessions.hello(now, SessionId(1), hello(7), &mut out);
     sessions.loads.entry(InstanceId(7)).or_default().running += 1;
-    sessions.gone(SessionId(1));
+    sessions.disconnect(SessionId(1));
     assert_eq!(shown(&sessions), [(false, 1, 7_000)]);
     sessions.hello(later, SessionId(2), hello(7), &mut out);
     assert_eq!(shown(&sessions), [(true, 1, 0)]);
-    sessions.gone(SessionId(2));
+    sessions.disconnect(SessionId(2));
     sessions.closed(InstanceId(7), Token(1));
     assert!(shown(&sessions).is_empty());
 }
@@ -72,9 +72,9 @@ fn neighbouring_tokens_are_acknowledged_as_ranges() {
 fn slot_pool_tracks_load_silence_and_disconnects() {
     let (now, id) = (Instant::from_micros(0), SessionId(1));
     let (mut sessions, mut floor) =
-        (Sessions::default(), crate::leader::dispatch::Floor::default());
+        (Sessions::default(), crate::leader::dispatch::SlotPool::default());
     let mut has_room = |now, sessions: &mut Sessions| {
-        floor.renew(now, sessions);
+        floor.refresh(now, sessions);
         floor.take_unwanted("default", "exec").is_some()
     };
     sessions.hello(
@@ -87,19 +87,19 @@ fn slot_pool_tracks_load_silence_and_disconnects() {
     sessions.session_mut(id).expect("the session exists").active = true;
     assert!(has_room(now, &mut sessions));
     assert!(has_room(now, &mut sessions), "an unreserved slot is free again");
-    sessions.promise(InstanceId(7), 1);
+    sessions.reserve(InstanceId(7), 1);
     assert!(!has_room(now, &mut sessions));
-    sessions.unpromise(InstanceId(7), 1);
+    sessions.release(InstanceId(7), 1);
     assert!(has_room(now, &mut sessions));
     let mut is_full = |now, sessions: &mut Sessions| {
-        floor.renew(now, sessions);
+        floor.refresh(now, sessions);
         floor.is_full()
     };
     let later = now + SILENCE_MAX;
     assert!(!is_full(now, &mut sessions) && is_full(later, &mut sessions));
-    sessions.session_mut(id).expect("it is still there").heard = later;
+    sessions.session_mut(id).expect("it is still there").last_seen = later;
     assert!(!is_full(later, &mut sessions));
-    sessions.gone(id);
+    sessions.disconnect(id);
     assert!(is_full(later, &mut sessions));
 }
 
@@ -108,7 +108,7 @@ fn draining_worker_gets_nothing_from_a_new_leader() {
     let (now, id, mut sessions) = (Instant::from_micros(0), SessionId(1), Sessions::default());
     sessions.hello(now, id, Hello { draining: true, ..hello(7) }, &mut Outbox::new());
     sessions.session_mut(id).expect("the session exists").active = true;
-    assert_eq!(sessions.session(id).map(|session| sessions.free(now, session)), Some(0));
+    assert_eq!(sessions.session(id).map(|session| sessions.free_slots(now, session)), Some(0));
 }
 
 #[test]

@@ -5,12 +5,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::disk::Disk;
-use super::model::{IDENTITY, Model, members, owner};
+use super::disk::CrashDisk;
+use super::model::{IDENTITY, LogModel, members, owner};
 use crate::consensus::SnapshotMeta;
 use crate::cursor::Put;
 use crate::id::ClusterId;
-use crate::log::{DiskOp, File, Found, LegacyLog, RecoverError, Writer, conversion, recover};
+use crate::log::{
+    DataFile, DiskOp, LegacyLog, LogWriter, RecoverError, RecoveredLog, conversion, recover,
+};
 use crate::rng::Rng;
 
 const SEGMENT: u64 = 10_000;
@@ -23,35 +25,35 @@ fn convert_entry(data: &[u8]) -> Bytes {
     [data, b"+"].concat().into()
 }
 
-fn perform(disk: &mut Disk, ops: &[DiskOp]) {
+fn perform(disk: &mut CrashDisk, ops: &[DiskOp]) {
     ops.iter().for_each(|op| disk.perform(op));
 }
 
-fn recovered(disk: &Disk) -> Result<Option<Found>, RecoverError> {
+fn recovered(disk: &CrashDisk) -> Result<Option<RecoveredLog>, RecoverError> {
     recover(&owner(), &disk.segments(), &disk.others())
 }
 
 /// Builds a directory of format 1, and returns it with the contents expected after the conversion.
 /// Records without a snapshot fact are the same in both formats, so only headers are rewritten.
-fn legacy_directory(records: u64, rng: &mut Rng) -> (Disk, Model) {
-    let mut disk = Disk::default();
+fn legacy_directory(records: u64, rng: &mut Rng) -> (CrashDisk, LogModel) {
+    let mut disk = CrashDisk::default();
     let meta = SnapshotMeta { index: SNAPSHOT_INDEX, term: 1, members: members(&[1, 2, 3]) };
     let founders = meta.members.nodes.iter().map(|node| (node.id, node.incarnation)).collect();
     perform(&mut disk, &conversion(None, Some((SNAPSHOT_INDEX, &[OLD_SNAPSHOT.into()]))));
-    perform(&mut disk, &Writer::restore(IDENTITY, (ClusterId(9), founders), meta, SEGMENT));
+    perform(&mut disk, &LogWriter::restore(IDENTITY, (ClusterId(9), founders), meta, SEGMENT));
     let found = recovered(&disk).expect("the log is intact").expect("there is a log");
-    let mut model = Model::of(&found.recovered);
-    let (mut writer, mut ops) = Writer::open(&found, SEGMENT);
+    let mut model = LogModel::of(&found.recovered);
+    let (mut writer, mut ops) = LogWriter::open(&found, SEGMENT);
     for n in 0..records {
         let persist = model.next(n, rng);
-        if persist.fact.is_none() {
-            model.take(&persist);
+        if persist.metadata.is_none() {
+            model.apply(&persist);
             writer.append(&[persist], &mut ops);
         }
     }
     perform(&mut disk, &ops);
     for (number, segment) in disk.segments() {
-        let (file, bytes) = (File::Segment(number), legacy_header(&segment));
+        let (file, bytes) = (DataFile::Segment(number), legacy_header(&segment));
         perform(&mut disk, &[DiskOp::Write { file, offset: 0, bytes }, DiskOp::Sync { file }]);
     }
     disk.perform(&DiskOp::SyncDir);
@@ -74,7 +76,7 @@ fn legacy_header(segment: &[u8]) -> Bytes {
 }
 
 /// Starts as a node does, but stops after `budget` operations. Returns whether it finished.
-fn start(disk: &mut Disk, expected: &Model, budget: usize) -> bool {
+fn start(disk: &mut CrashDisk, expected: &LogModel, budget: usize) -> bool {
     let log = match recovered(disk) {
         Err(RecoverError::Version { version: LegacyLog::VERSION, .. }) => {
             LegacyLog::recover(&owner(), &disk.segments(), &disk.others(), convert_entry)
@@ -82,7 +84,7 @@ fn start(disk: &mut Disk, expected: &Model, budget: usize) -> bool {
         }
         _ => None,
     };
-    let snapshot = disk.read(File::Snapshot(SNAPSHOT_INDEX));
+    let snapshot = disk.read(DataFile::Snapshot(SNAPSHOT_INDEX));
     let is_old = snapshot == OLD_SNAPSHOT;
     assert!(is_old || snapshot == NEW_SNAPSHOT, "the snapshot is torn");
     assert!(is_old || log.is_none(), "a33e213 would find its log beside a new snapshot");
@@ -91,10 +93,10 @@ fn start(disk: &mut Disk, expected: &Model, budget: usize) -> bool {
     perform(disk, &ops[..budget.min(ops.len())]);
     let Some(budget) = budget.checked_sub(ops.len()) else { return false };
     let found = recovered(disk).expect("the new log is intact").expect("there is a log");
-    assert_eq!(Model::of(&found.recovered), *expected);
+    assert_eq!(LogModel::of(&found.recovered), *expected);
     assert_eq!(found.recovered.incarnation, IDENTITY.incarnation);
-    assert!(found.recovered.life >= 2, "the boot count of a33e213 is not used again");
-    let (_, ops) = Writer::open(&found, SEGMENT);
+    assert!(found.recovered.boot_count >= 2, "the boot count of a33e213 is not used again");
+    let (_, ops) = LogWriter::open(&found, SEGMENT);
     perform(disk, &ops[..budget.min(ops.len())]);
     budget >= ops.len()
 }
@@ -118,8 +120,8 @@ fn crash_at_any_step_of_the_conversion_loses_nothing() {
             }
             assert!(start(&mut disk, &expected, usize::MAX));
             assert_eq!(disk.segments().len(), 1, "the old segments are removed");
-            assert_eq!(disk.others(), vec![File::Snapshot(SNAPSHOT_INDEX)]);
-            assert_eq!(disk.read(File::Snapshot(SNAPSHOT_INDEX)), NEW_SNAPSHOT);
+            assert_eq!(disk.others(), vec![DataFile::Snapshot(SNAPSHOT_INDEX)]);
+            assert_eq!(disk.read(DataFile::Snapshot(SNAPSHOT_INDEX)), NEW_SNAPSHOT);
         }
     }
 }
@@ -132,8 +134,8 @@ fn damage_to_the_last_converted_entry_is_reported() {
     let (number, segment) = disk.segments().pop_last().expect("the converted segment");
     // The last record is empty and 80 bytes long, so this byte belongs to the record before it.
     let end = segment.iter().rposition(|byte| *byte != 0).expect("it has records");
-    let (file, offset) = (File::Segment(number), end - 90);
+    let (file, offset) = (DataFile::Segment(number), end - 90);
     let bytes = vec![!segment[offset]].into();
     disk.perform(&DiskOp::Write { file, offset: offset as u64, bytes });
-    assert!(matches!(recovered(&disk), Err(RecoverError::Damaged { .. })));
+    assert!(matches!(recovered(&disk), Err(RecoverError::Corrupt { .. })));
 }

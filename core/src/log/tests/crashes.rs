@@ -4,22 +4,27 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::disk::Disk;
-use super::model::{IDENTITY, Model, owner};
-use crate::log::{DiskOp, Found, LogFact, Writer, recover};
+use super::disk::CrashDisk;
+use super::model::{IDENTITY, LogModel, owner};
+use crate::log::{DiskOp, LogMetadata, LogWriter, RecoveredLog, recover};
 use crate::rng::Rng;
 
 const SEGMENT: u64 = 10_000;
 
-fn reopen(disk: &Disk) -> Option<Found> {
+fn reopen(disk: &CrashDisk) -> Option<RecoveredLog> {
     recover(&owner(), &disk.segments(), &disk.others()).expect("nothing is damaged")
 }
 
 /// Opens the log and appends `groups` batches, but stops after `budget` disk operations. Returns
 /// the states that recovery may find, starting with the acknowledged one, and the operations used.
-fn live(disk: &mut Disk, rng: &mut Rng, groups: usize, mut budget: usize) -> (Vec<Model>, usize) {
+fn run_boot(
+    disk: &mut CrashDisk,
+    rng: &mut Rng,
+    groups: usize,
+    mut budget: usize,
+) -> (Vec<LogModel>, usize) {
     let mut spent = 0;
-    let mut perform = |disk: &mut Disk, ops: &[DiskOp]| {
+    let mut perform = |disk: &mut CrashDisk, ops: &[DiskOp]| {
         for op in ops {
             if budget == 0 {
                 return false;
@@ -31,12 +36,12 @@ fn live(disk: &mut Disk, rng: &mut Rng, groups: usize, mut budget: usize) -> (Ve
         true
     };
     let Some(found) = reopen(disk) else {
-        perform(disk, &Writer::create(IDENTITY, SEGMENT));
-        return ([Model::default()].into(), spent);
+        perform(disk, &LogWriter::create(IDENTITY, SEGMENT));
+        return ([LogModel::default()].into(), spent);
     };
-    let mut states: Vec<Model> = [Model::of(&found.recovered)].into();
-    let (mut writer, ops) = Writer::open(&found, SEGMENT);
-    assert_eq!(writer.life(), found.recovered.life);
+    let mut states: Vec<LogModel> = [LogModel::of(&found.recovered)].into();
+    let (mut writer, ops) = LogWriter::open(&found, SEGMENT);
+    assert_eq!(writer.boot_count(), found.recovered.boot_count);
     if !perform(disk, &ops) {
         return (states, spent);
     }
@@ -48,10 +53,11 @@ fn live(disk: &mut Disk, rng: &mut Rng, groups: usize, mut budget: usize) -> (Ve
         for _ in 0..1 + rng.below(3) {
             n += 1;
             let persist = model.next(n, rng);
-            if let Some(LogFact::Compacted(meta) | LogFact::Reset(meta)) = &persist.fact {
+            if let Some(LogMetadata::Compacted(meta) | LogMetadata::Reset(meta)) = &persist.metadata
+            {
                 disk.save_snapshot(meta.index);
             }
-            model.take(&persist);
+            model.apply(&persist);
             states.push(model.clone());
             group.push(persist);
         }
@@ -67,24 +73,24 @@ fn live(disk: &mut Disk, rng: &mut Rng, groups: usize, mut budget: usize) -> (Ve
     (states, spent)
 }
 
-fn lives(seed: u64, count: usize) {
+fn run_boots(seed: u64, count: usize) {
     let mut rng = Rng::new(seed);
-    let mut disk = Disk::default();
-    let mut life = 0;
+    let mut disk = CrashDisk::default();
+    let mut boot_count = 0;
     for _ in 0..count {
         let budget = rng.below(120) as usize;
-        let (states, _) = live(&mut disk, &mut rng, 12, budget);
+        let (states, _) = run_boot(&mut disk, &mut rng, 12, budget);
         disk.crash(&mut rng);
         match reopen(&disk) {
-            None => assert_eq!(states, [Model::default()], "a made log does not vanish"),
+            None => assert_eq!(states, [LogModel::default()], "a made log does not vanish"),
             Some(found) => {
-                let recovered = Model::of(&found.recovered);
+                let recovered = LogModel::of(&found.recovered);
                 assert!(
                     states.contains(&recovered),
                     "seed {seed}: recovered {recovered:?}, none of {states:?}"
                 );
-                assert!(found.recovered.life >= life, "the boot count increases");
-                life = found.recovered.life;
+                assert!(found.recovered.boot_count >= boot_count, "the boot count increases");
+                boot_count = found.recovered.boot_count;
             }
         }
     }
@@ -95,7 +101,7 @@ proptest! {
 
     #[test]
     fn crashes_keep_what_was_acknowledged(seed: u64) {
-        lives(seed, 8);
+        run_boots(seed, 8);
     }
 }
 
@@ -104,10 +110,10 @@ fn repeatedly_interrupted_creation_leaves_a_valid_log() {
     // Each attempt renames the same temporary file that an earlier attempt may have left torn.
     for seed in 0..2_000 {
         let mut rng = Rng::new(seed);
-        let mut disk = Disk::default();
+        let mut disk = CrashDisk::default();
         for _ in 0..4 {
             let budget = rng.below(8) as usize;
-            live(&mut disk, &mut rng, 0, budget);
+            run_boot(&mut disk, &mut rng, 0, budget);
             disk.crash(&mut rng);
             reopen(&disk);
         }
@@ -117,16 +123,16 @@ fn repeatedly_interrupted_creation_leaves_a_valid_log() {
 #[test]
 fn a_crash_after_each_single_operation_keeps_what_was_acknowledged() {
     for seed in 0..6 {
-        let mut first = Disk::default();
-        live(&mut first, &mut Rng::new(seed), 0, usize::MAX);
-        let (_, total) = live(&mut first.clone(), &mut Rng::new(seed), 20, usize::MAX);
+        let mut first = CrashDisk::default();
+        run_boot(&mut first, &mut Rng::new(seed), 0, usize::MAX);
+        let (_, total) = run_boot(&mut first.clone(), &mut Rng::new(seed), 20, usize::MAX);
         for budget in 0..=total {
             let mut disk = first.clone();
             let mut rng = Rng::new(seed);
-            let (states, _) = live(&mut disk, &mut rng, 20, budget);
+            let (states, _) = run_boot(&mut disk, &mut rng, 20, budget);
             disk.crash(&mut rng);
             let found = reopen(&disk).expect("made before");
-            assert!(states.contains(&Model::of(&found.recovered)), "seed {seed}, {budget} ops");
+            assert!(states.contains(&LogModel::of(&found.recovered)), "seed {seed}, {budget} ops");
         }
     }
 }
@@ -136,11 +142,11 @@ fn truncated_records_of_an_earlier_boot_do_not_reappear() {
     // 1. Boot 1 writes a and b in one batch. The sector of a is lost, but that of b is not.
     // 2. Boot 2 truncates before a, and writes a' of the same length in its position.
     // 3. b is still intact after a', at its correct offset. It must not be recovered.
-    let mut disk = Disk::default();
+    let mut disk = CrashDisk::default();
     let mut rng = Rng::new(3);
-    live(&mut disk, &mut rng, 0, usize::MAX);
+    run_boot(&mut disk, &mut rng, 0, usize::MAX);
     let found = reopen(&disk).expect("made");
-    let (mut writer, ops) = Writer::open(&found, SEGMENT);
+    let (mut writer, ops) = LogWriter::open(&found, SEGMENT);
     ops.iter().for_each(|op| disk.perform(op));
     writer.synced();
     let entry = |index, byte: u8| crate::consensus::LogEntry {
@@ -151,7 +157,7 @@ fn truncated_records_of_an_earlier_boot_do_not_reappear() {
     };
     let hard_state = crate::consensus::HardState { term: 1, vote: 1, commit: 0 };
     let persist =
-        |n, entry| crate::log::Persist { n, hard_state, entries: [entry].into(), fact: None };
+        |n, entry| crate::log::Persist { n, hard_state, entries: [entry].into(), metadata: None };
     let mut group = Vec::new();
     writer.append(&[persist(1, entry(1, b'a')), persist(2, entry(2, b'b'))], &mut group);
     let DiskOp::Write { file, offset, bytes } = &group[0] else { panic!("a write comes first") };
@@ -165,7 +171,7 @@ fn truncated_records_of_an_earlier_boot_do_not_reappear() {
 
     let found = reopen(&disk).expect("made");
     assert!(found.recovered.entries.is_empty(), "a torn group is cut");
-    let (mut writer, ops) = Writer::open(&found, SEGMENT);
+    let (mut writer, ops) = LogWriter::open(&found, SEGMENT);
     ops.iter().for_each(|op| disk.perform(op));
     writer.synced();
     let mut ops = Vec::new();

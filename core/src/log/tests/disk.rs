@@ -4,33 +4,33 @@ use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::log::{DiskOp, File};
+use crate::log::{DataFile, DiskOp};
 use crate::rng::Rng;
 
 const SECTOR: usize = 512;
 
 #[derive(Clone, Default)]
-struct Inode {
+struct CrashInode {
     now: Vec<u8>,
     synced: Vec<u8>,
 }
 
 #[derive(Clone)]
 enum NameOp {
-    Add(File, usize),
-    Rename(File, File),
-    Remove(File),
+    Add(DataFile, usize),
+    Rename(DataFile, DataFile),
+    Remove(DataFile),
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Disk {
-    inodes: Vec<Inode>,
-    names: BTreeMap<File, usize>,
-    synced_names: BTreeMap<File, usize>,
+pub(super) struct CrashDisk {
+    inodes: Vec<CrashInode>,
+    names: BTreeMap<DataFile, usize>,
+    synced_names: BTreeMap<DataFile, usize>,
     unsynced: Vec<NameOp>,
 }
 
-impl Disk {
+impl CrashDisk {
     pub(super) fn perform(&mut self, op: &DiskOp) {
         match op {
             // An existing file is emptied (O_TRUNC), not replaced by another of its name.
@@ -38,7 +38,7 @@ impl Disk {
                 self.inodes[self.names[file]].now = vec![0; *len as usize];
             }
             DiskOp::Create { file, len } => {
-                self.inodes.push(Inode { now: vec![0; *len as usize], synced: Vec::new() });
+                self.inodes.push(CrashInode { now: vec![0; *len as usize], synced: Vec::new() });
                 self.name(NameOp::Add(*file, self.inodes.len() - 1));
             }
             DiskOp::Write { file, offset, bytes } => {
@@ -68,10 +68,10 @@ impl Disk {
 
     /// Adds a durable snapshot file, as the host does before the log refers to it.
     pub(super) fn save_snapshot(&mut self, index: u64) {
-        self.inodes.push(Inode::default());
+        self.inodes.push(CrashInode::default());
         let id = self.inodes.len() - 1;
-        self.names.insert(File::Snapshot(index), id);
-        self.synced_names.insert(File::Snapshot(index), id);
+        self.names.insert(DataFile::Snapshot(index), id);
+        self.synced_names.insert(DataFile::Snapshot(index), id);
     }
 
     fn name(&mut self, op: NameOp) {
@@ -110,22 +110,24 @@ impl Disk {
         self.names
             .iter()
             .filter_map(|(file, id)| match file {
-                File::Segment(number) => Some((*number, content(id))),
-                File::SegmentTemp(_) | File::Snapshot(_) | File::SnapshotTemp(_) => None,
+                DataFile::Segment(number) => Some((*number, content(id))),
+                DataFile::SegmentTemp(_) | DataFile::Snapshot(_) | DataFile::SnapshotTemp(_) => {
+                    None
+                }
             })
             .collect()
     }
 
-    pub(super) fn read(&self, file: File) -> &[u8] {
+    pub(super) fn read(&self, file: DataFile) -> &[u8] {
         &self.inodes[self.names[&file]].now
     }
 
-    pub(super) fn others(&self) -> Vec<File> {
-        self.names.keys().copied().filter(|file| !matches!(file, File::Segment(_))).collect()
+    pub(super) fn others(&self) -> Vec<DataFile> {
+        self.names.keys().copied().filter(|file| !matches!(file, DataFile::Segment(_))).collect()
     }
 }
 
-fn apply(names: &mut BTreeMap<File, usize>, op: &NameOp) {
+fn apply(names: &mut BTreeMap<DataFile, usize>, op: &NameOp) {
     match op {
         NameOp::Add(file, id) => {
             names.insert(*file, *id);

@@ -1,7 +1,7 @@
 //! Tests of the log under crashes, corruption and format conversion.
 
 mod conversion;
+mod corruption;
 mod crashes;
-mod damage;
 mod disk;
 mod model;

@@ -7,32 +7,32 @@ use bytes::Bytes;
 
 use crate::consensus::{HardState, LogEntry, Membership, SnapshotMeta};
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
-use crate::log::{Identity, LogFact, Owner, Persist, Recovered};
+use crate::log::{ExpectedOwner, LogIdentity, LogMetadata, Persist, Recovered};
 use crate::rng::Rng;
 
-pub(super) const IDENTITY: Identity =
-    Identity { group: GroupId(1), node: NodeId(2), incarnation: Incarnation(77) };
+pub(super) const IDENTITY: LogIdentity =
+    LogIdentity { group: GroupId(1), node: NodeId(2), incarnation: Incarnation(77) };
 
-pub(super) fn owner() -> Owner {
-    Owner { group: GroupId(1), node: NodeId(2), others: vec![NodeId(1), NodeId(3)] }
+pub(super) fn owner() -> ExpectedOwner {
+    ExpectedOwner { group: GroupId(1), node: NodeId(2), others: vec![NodeId(1), NodeId(3)] }
 }
 
 /// The initial membership of a cluster with these founders.
 pub(super) fn members(ids: &[u64]) -> Membership {
     let founders = ids.iter().map(|id| (NodeId(*id), Incarnation(70 + id)));
-    Membership::founded(&founders.collect::<Vec<_>>())
+    Membership::from_founders(&founders.collect::<Vec<_>>())
 }
 
 /// The content that the log should have after the records applied so far.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Model {
+pub(super) struct LogModel {
     pub(super) formed: Option<(ClusterId, Vec<(NodeId, Incarnation)>)>,
     pub(super) hard_state: HardState,
     pub(super) meta: Option<SnapshotMeta>,
     pub(super) entries: Vec<LogEntry>,
 }
 
-impl Model {
+impl LogModel {
     pub(super) fn of(recovered: &Recovered) -> Self {
         Self {
             formed: recovered.formed.clone(),
@@ -50,17 +50,17 @@ impl Model {
         self.entries.last().map_or(self.snapshot_index(), |entry| entry.index)
     }
 
-    pub(super) fn take(&mut self, persist: &Persist) {
-        match &persist.fact {
+    pub(super) fn apply(&mut self, persist: &Persist) {
+        match &persist.metadata {
             None => {}
-            Some(LogFact::Formed { cluster, voters }) => {
+            Some(LogMetadata::Formed { cluster, voters }) => {
                 self.formed = Some((*cluster, voters.clone()));
             }
-            Some(LogFact::Compacted(meta)) => {
+            Some(LogMetadata::Compacted(meta)) => {
                 self.entries.retain(|entry| entry.index > meta.index);
                 self.meta = Some(meta.clone());
             }
-            Some(LogFact::Reset(meta)) => {
+            Some(LogMetadata::Reset(meta)) => {
                 self.entries.clear();
                 self.meta = Some(meta.clone());
             }
@@ -76,18 +76,18 @@ impl Model {
     pub(super) fn next(&self, n: u64, rng: &mut Rng) -> Persist {
         let mut hard_state = self.hard_state;
         let mut entries = Vec::new();
-        let mut fact = None;
+        let mut metadata = None;
         let kind = if self.formed.is_none() { 0 } else { 1 + rng.below(12) };
         match kind {
             0 => {
                 let voters = (1..=3).map(|id| (NodeId(id), Incarnation(70 + id))).collect();
-                fact = Some(LogFact::Formed { cluster: ClusterId(9), voters });
+                metadata = Some(LogMetadata::Formed { cluster: ClusterId(9), voters });
             }
             1 => (hard_state.term, hard_state.vote) = (hard_state.term + 1, 1 + rng.below(3)),
             2 if hard_state.commit > self.snapshot_index() => {
                 let index = rng.range(self.snapshot_index() + 1, hard_state.commit + 1);
                 let term = self.term_at(index);
-                fact = Some(LogFact::Compacted(SnapshotMeta {
+                metadata = Some(LogMetadata::Compacted(SnapshotMeta {
                     index,
                     term,
                     members: members(&[1, 2, 3]),
@@ -98,7 +98,7 @@ impl Model {
                 hard_state.term += 1;
                 hard_state.commit = index;
                 let term = hard_state.term;
-                fact = Some(LogFact::Reset(SnapshotMeta {
+                metadata = Some(LogMetadata::Reset(SnapshotMeta {
                     index,
                     term,
                     members: members(&[1, 2, 3]),
@@ -117,7 +117,7 @@ impl Model {
                 hard_state.commit = rng.range(low, last + 1);
             }
         }
-        Persist { n, hard_state, entries, fact }
+        Persist { n, hard_state, entries, metadata }
     }
 
     fn term_at(&self, index: u64) -> u64 {

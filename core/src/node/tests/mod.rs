@@ -9,14 +9,14 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Input, Node, NodeConfig};
-use crate::ask::{Mutation, Rejection, Reply, Request};
-use crate::consensus::{Body, Envelope, Membership, RaftMessage, SnapshotMeta};
-use crate::effect::{Effect, Note};
+use crate::api::{Mutation, Rejection, Reply, Request};
+use crate::consensus::{Envelope, EnvelopeBody, Membership, RaftMessage, SnapshotMeta};
+use crate::effect::{Effect, LogEvent};
+use crate::grant::{Role, TokenGrant};
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId, Ticket};
 use crate::log::Recovered;
 use crate::machine::{Machine as _, Outbox};
-use crate::pass::{Pass, Role};
-use crate::spec::{Draft, NewTask};
+use crate::spec::{NewTask, TaskDraft};
 use crate::state::command::entry::EntryBuilder;
 use crate::state::{Changes, Command};
 use crate::time::{Instant, Now, Timestamp};
@@ -33,20 +33,24 @@ fn config() -> NodeConfig {
 }
 
 /// Node 1 with a manual clock. `new` makes it a follower in a cluster of 3.
-struct Alone {
+struct TestNode {
     node: Node,
     now: Now,
 }
 
 fn task(id: &str, cron: Option<&str>) -> NewTask {
-    Draft { id, kind: "a", cron, ..Draft::default() }.check().expect("the task is valid")
+    TaskDraft { id, kind: "a", cron, ..TaskDraft::default() }.check().expect("the task is valid")
 }
 
-impl Alone {
+impl TestNode {
     fn new() -> Self {
         let formed = Some((CLUSTER, VOTERS.to_vec()));
-        let disk =
-            Recovered { life: 1, incarnation: Incarnation(11), formed, ..Recovered::default() };
+        let disk = Recovered {
+            boot_count: 1,
+            incarnation: Incarnation(11),
+            formed,
+            ..Recovered::default()
+        };
         let now = Now { mono: Instant::from_micros(1), wall: Timestamp::from_seconds(1_000) };
         Self { node: Node::new(config(), disk), now }
     }
@@ -55,7 +59,8 @@ impl Alone {
     fn leading(change: impl FnOnce(&mut NodeConfig)) -> Self {
         let mut config = NodeConfig::new(NodeId(1), alloc::vec![NodeId(1)], Incarnation(11), 1);
         change(&mut config);
-        let disk = Recovered { life: 1, incarnation: Incarnation(11), ..Recovered::default() };
+        let disk =
+            Recovered { boot_count: 1, incarnation: Incarnation(11), ..Recovered::default() };
         let mut sole = Self { node: Node::new(config, disk), ..Self::new() };
         sole.turns(50);
         sole
@@ -66,9 +71,9 @@ impl Alone {
         let mut all = Vec::new();
         for _ in 0..count {
             self.now.mono = self.now.mono + crate::limits::TICK;
-            for effect in self.tell(Input::Flush) {
+            for effect in self.step(Input::Flush) {
                 if let Effect::Persist(persist) = &effect {
-                    self.tell(Input::Persisted { n: persist.n });
+                    self.step(Input::Persisted { n: persist.n });
                 }
                 all.push(effect);
             }
@@ -76,52 +81,52 @@ impl Alone {
         all
     }
 
-    fn ask(&mut self, ticket: u64, request: Request) -> Vec<Effect> {
-        self.tell(Input::Ask { ticket: Ticket(ticket), request, by: None })
+    fn send_request(&mut self, ticket: u64, request: Request) -> Vec<Effect> {
+        self.step(Input::Request { ticket: Ticket(ticket), request, by: None })
     }
 
     fn submit(&mut self, ticket: u64, id: &str) {
-        self.ask(ticket, Request::Submit(alloc::vec![task(id, None)]));
+        self.send_request(ticket, Request::Submit(alloc::vec![task(id, None)]));
     }
 
-    fn tell(&mut self, input: Input) -> Vec<Effect> {
+    fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut out = Outbox::new();
         self.node.step(self.now, input, &mut out);
         out.drain().collect()
     }
 
-    fn hear(&mut self, body: Body) -> Vec<Effect> {
+    fn receive(&mut self, body: EnvelopeBody) -> Vec<Effect> {
         let (group, cluster) = (GroupId(1), Some(CLUSTER));
         let envelope =
             Envelope { group, cluster, from: VOTERS[1], to: NodeId(1), body, vitals: None };
-        self.tell(Input::Peer(envelope.into()))
+        self.step(Input::Peer(envelope.into()))
     }
 
     /// Delivers the leader's `MsgSnapshot` for `index`.
-    fn hear_of(&mut self, index: u64) {
-        let members = Membership::founded(&VOTERS);
+    fn receive_snapshot_message(&mut self, index: u64) {
+        let members = Membership::from_founders(&VOTERS);
         let snapshot = Some(SnapshotMeta { index, term: TERM, members });
         let kind = MSG_SNAPSHOT;
         let word = RaftMessage { kind, term: TERM, snapshot, ..RaftMessage::default() };
-        self.hear(Body::Raft([word].into()));
+        self.receive(EnvelopeBody::Raft([word].into()));
     }
 
-    fn notes(&mut self, input: Input) -> Vec<Note> {
+    fn log_events(&mut self, input: Input) -> Vec<LogEvent> {
         let note = |effect| if let Effect::Note(note) = effect { Some(note) } else { None };
-        self.tell(input).into_iter().filter_map(note).collect()
+        self.step(input).into_iter().filter_map(note).collect()
     }
 }
 
 #[test]
 fn diverged_node_serves_only_its_cluster_view() {
-    let mut follower = Alone::new();
+    let mut follower = TestNode::new();
     follower.node.diverge(7, &mut Outbox::new());
-    let ask = |request| Input::Ask { ticket: Ticket(1), request, by: None };
-    let stale = follower.tell(ask(Request::Queues { stale: true }));
+    let ask = |request| Input::Request { ticket: Ticket(1), request, by: None };
+    let stale = follower.step(ask(Request::Queues { stale: true }));
     let refused = Reply::Rejected(Rejection::NoLeader);
-    assert_eq!(stale, [Effect::Answer { ticket: Ticket(1), reply: refused }]);
-    let [Effect::Answer { reply: Reply::Cluster(_), .. }] =
-        &follower.tell(ask(Request::Cluster))[..]
+    assert_eq!(stale, [Effect::Reply { ticket: Ticket(1), reply: refused }]);
+    let [Effect::Reply { reply: Reply::Cluster(_), .. }] =
+        &follower.step(ask(Request::Cluster))[..]
     else {
         panic!("expected the cluster view")
     };
@@ -129,52 +134,52 @@ fn diverged_node_serves_only_its_cluster_view() {
 
 #[test]
 fn read_without_a_leader_times_out() {
-    let mut follower = Alone::new();
+    let mut follower = TestNode::new();
     let request = Request::Queues { stale: false };
-    follower.tell(Input::Ask { ticket: Ticket(1), request, by: None });
-    let refused = Effect::Answer { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
+    follower.step(Input::Request { ticket: Ticket(1), request, by: None });
+    let refused = Effect::Reply { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
     follower.now.mono = follower.now.mono + Duration::from_millis(2_900);
-    assert!(!follower.tell(Input::Flush).contains(&refused));
+    assert!(!follower.step(Input::Flush).contains(&refused));
     follower.now.mono = follower.now.mono + Duration::from_millis(100);
-    assert!(follower.tell(Input::Flush).contains(&refused));
+    assert!(follower.step(Input::Flush).contains(&refused));
 }
 
 #[test]
 fn halted_node_emits_nothing() {
-    let mut follower = Alone::new();
-    follower.hear_of(5);
+    let mut follower = TestNode::new();
+    follower.receive_snapshot_message(5);
     let reason = "this node refuses to go on".into();
     follower.node.halt(reason, &mut Outbox::new());
-    assert_eq!(follower.tell(Input::Flush), []);
+    assert_eq!(follower.step(Input::Flush), []);
     assert_eq!(follower.node.next_deadline(), None);
 }
 
 /// An entry that revokes a token may be on the node's disk without being known as committed.
 #[test]
 fn new_leader_refuses_writes_until_grants_are_current() {
-    let mut follower = Alone::new();
-    follower.node.lead(follower.now, 2);
+    let mut follower = TestNode::new();
+    follower.node.become_leader(follower.now, 2);
     let claim = Request::Mutate(Mutation::Claim { request: "r".into(), content: 1 });
-    let ask = || Input::Ask { ticket: Ticket(1), request: claim.clone(), by: None };
-    assert_eq!(follower.tell(ask()), [], "it waits until the leader wakes");
-    let made_at = Timestamp::default();
+    let ask = || Input::Request { ticket: Ticket(1), request: claim.clone(), by: None };
+    assert_eq!(follower.step(ask()), [], "it waits until the leader wakes");
+    let created_at = Timestamp::default();
     let (kinds, queues) = (Vec::new(), Vec::new());
-    let pass = Pass {
+    let pass = TokenGrant {
         hash: [1; 32],
         role: Role::Submit,
         kinds,
         queues,
-        inside: false,
-        made_at,
-        until: None,
+        namespaced: false,
+        created_at,
+        expires_at: None,
     };
-    let mut entry = EntryBuilder::new(1, made_at);
-    entry.push(&Command::Pass { name: "ci", pass: Some(Box::new(pass)) });
+    let mut entry = EntryBuilder::new(1, created_at);
+    entry.push(&Command::SetGrant { name: "ci", grant: Some(Box::new(pass)) });
     follower
         .node
         .state
         .apply(1, &entry.finish(), &mut Changes::default())
         .expect("the level is supported");
-    let refused = Effect::Answer { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
-    assert_eq!(follower.tell(ask()), [refused]);
+    let refused = Effect::Reply { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
+    assert_eq!(follower.step(ask()), [refused]);
 }

@@ -3,10 +3,10 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Alone, task};
-use crate::ask::Request;
-use crate::effect::{Effect, Note};
-use crate::frame::{Hello, Report, WorkerFrame};
+use super::{TestNode, task};
+use crate::api::Request;
+use crate::effect::{Effect, LogEvent};
+use crate::frame::{AttemptReport, Hello, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::machine::Outbox;
 use crate::node::Input;
@@ -22,18 +22,18 @@ const FAILED_AFTER_3_S: AttemptEvent = AttemptEvent::Finished {
 
 fn events(effects: Vec<Effect>) -> Vec<(Token, AttemptEvent)> {
     let samples = effects.into_iter().filter_map(|effect| {
-        if let Effect::Note(Note::Attempts(samples)) = effect { Some(samples) } else { None }
+        if let Effect::Note(LogEvent::Attempts(samples)) = effect { Some(samples) } else { None }
     });
     samples.flatten().map(|sample| (sample.token, sample.event)).collect()
 }
 
-fn tell(sole: &mut Alone, frame: WorkerFrame) {
-    sole.tell(Input::Worker { session: SessionId(1), frame });
+fn tell(sole: &mut TestNode, frame: WorkerFrame) {
+    sole.step(Input::Worker { session: SessionId(1), frame });
 }
 
 /// Submits a task and connects a worker for it.
-fn start(sole: &mut Alone) -> Vec<(Token, AttemptEvent)> {
-    sole.ask(1, Request::Submit(alloc::vec![task("one", None)]));
+fn start(sole: &mut TestNode) -> Vec<(Token, AttemptEvent)> {
+    sole.send_request(1, Request::Submit(alloc::vec![task("one", None)]));
     sole.turns(3);
     sole.now.wall = sole.now.wall + Duration::from_secs(7);
     sole.now.mono = sole.now.mono + Duration::from_secs(7);
@@ -45,9 +45,9 @@ fn start(sole: &mut Alone) -> Vec<(Token, AttemptEvent)> {
     events(sole.turns(10))
 }
 
-fn fail(sole: &mut Alone, token: Token) {
+fn fail(sole: &mut TestNode, token: Token) {
     let (output, error, tail) = Default::default();
-    let report = Report {
+    let report = AttemptReport {
         token,
         outcome: AttemptOutcome::Failed,
         started_at: Some(Timestamp::from_seconds(1_007)),
@@ -67,7 +67,7 @@ fn fail(sole: &mut Alone, token: Token) {
 
 #[test]
 fn leader_measures_the_wait_at_the_start_and_the_duration_at_the_end() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let started = start(&mut sole);
     let [(token, AttemptEvent::Started { wait })] = started[..] else { panic!("{started:?}") };
     assert_eq!(wait.as_secs(), 7);
@@ -77,7 +77,7 @@ fn leader_measures_the_wait_at_the_start_and_the_duration_at_the_end() {
 
 #[test]
 fn entry_is_counted_by_its_proposer_even_after_it_has_stepped_down() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let (token, _) = start(&mut sole)[0];
     fail(&mut sole, token);
     assert_eq!(events(sole.turns(1)), [], "the entry is proposed, but not yet applied");
@@ -87,7 +87,7 @@ fn entry_is_counted_by_its_proposer_even_after_it_has_stepped_down() {
 
 #[test]
 fn process_that_did_not_lead_the_term_of_an_entry_counts_nothing() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     // As after a restart and a new election.
     sole.node.sampler = Sampler::default();
     sole.node.sampler.lead(sole.node.role.term + 1);

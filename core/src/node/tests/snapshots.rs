@@ -4,17 +4,17 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Alone, TERM, VOTERS, config};
-use crate::ask::Request;
-use crate::consensus::{Body, SnapshotPiece};
-use crate::effect::{Effect, Note};
+use super::{TERM, TestNode, VOTERS, config};
+use crate::api::Request;
+use crate::consensus::{EnvelopeBody, SnapshotChunk};
+use crate::effect::{Effect, LogEvent};
 use crate::id::Ticket;
 use crate::node::snapshots::decode;
 use crate::node::{Input, start};
 use crate::state::Changes;
 
 /// The state after `index` empty entries, in 2 chunks.
-fn snapshot(index: u64) -> [Body; 2] {
+fn snapshot(index: u64) -> [EnvelopeBody; 2] {
     let mut state = start::new_state(&config(), &VOTERS);
     for next in 1..=index {
         state.apply(next, &[], &mut Changes::default()).expect("an empty entry applies");
@@ -24,39 +24,45 @@ fn snapshot(index: u64) -> [Body; 2] {
     assert!(all.done);
     let half = all.data.len() / 2;
     let piece = |offset: usize, data: Bytes, last| {
-        Body::Snapshot(SnapshotPiece { index, term: TERM, offset: offset as u64, data, last })
+        EnvelopeBody::Snapshot(SnapshotChunk {
+            index,
+            term: TERM,
+            offset: offset as u64,
+            data,
+            last,
+        })
     };
     [piece(0, all.data.slice(..half), false), piece(half, all.data.slice(half..), true)]
 }
 
 #[test]
 fn a_snapshot_is_installed_before_the_first_piece_of_the_next_one() {
-    let mut follower = Alone::new();
+    let mut follower = TestNode::new();
     for piece in snapshot(5) {
-        follower.hear(piece);
+        follower.receive(piece);
     }
-    assert!(follower.tell(Input::Flush).contains(&Effect::SnapshotFinish { index: 5 }));
-    follower.hear_of(5);
+    assert!(follower.step(Input::Flush).contains(&Effect::SnapshotFinish { index: 5 }));
+    follower.receive_snapshot_message(5);
     // In one turn, the file becomes durable and the leader, which timed out, starts to send a newer
     // snapshot.
-    follower.tell(Input::SnapshotSaved { index: 5 });
+    follower.step(Input::SnapshotSaved { index: 5 });
     let [first, rest] = snapshot(9);
-    follower.hear(first);
-    assert!(follower.notes(Input::Flush).contains(&Note::SnapshotInstalled { index: 5 }));
+    follower.receive(first);
+    assert!(follower.log_events(Input::Flush).contains(&LogEvent::SnapshotInstalled { index: 5 }));
     assert_eq!(follower.node.state().applied_index(), 5);
-    follower.hear(rest);
-    assert!(follower.tell(Input::Flush).contains(&Effect::SnapshotFinish { index: 9 }));
+    follower.receive(rest);
+    assert!(follower.step(Input::Flush).contains(&Effect::SnapshotFinish { index: 9 }));
 }
 
 #[test]
 fn a_damaged_snapshot_is_aborted_and_leaves_the_state() {
-    let mut follower = Alone::new();
+    let mut follower = TestNode::new();
     let [first, _] = snapshot(5);
     let [_, rest] = snapshot(6);
-    let Body::Snapshot(rest) = rest else { panic!("a piece") };
-    follower.hear(first);
-    follower.hear(Body::Snapshot(SnapshotPiece { index: 5, ..rest }));
-    let effects = follower.tell(Input::Flush);
+    let EnvelopeBody::Snapshot(rest) = rest else { panic!("a piece") };
+    follower.receive(first);
+    follower.receive(EnvelopeBody::Snapshot(SnapshotChunk { index: 5, ..rest }));
+    let effects = follower.step(Input::Flush);
     assert!(effects.contains(&Effect::SnapshotAbort { index: 5 }), "{effects:?}");
     assert!(!effects.contains(&Effect::SnapshotFinish { index: 5 }), "{effects:?}");
     assert_eq!(follower.node.state().applied_index(), 0);
@@ -71,18 +77,18 @@ fn written(effects: &[Effect]) -> Vec<Bytes> {
 
 #[test]
 fn snapshot_waits_for_the_disk_and_is_point_in_time() {
-    let mut sole = Alone::leading(|config| config.snapshot_ahead_bytes_max = 40);
+    let mut sole = TestNode::leading(|config| config.snapshot_ahead_bytes_max = 40);
     sole.submit(1, "before");
     sole.turns(3);
     let (index, digest) = (sole.node.state().applied_index(), sole.node.state().digest());
-    sole.ask(2, Request::Backup);
+    sole.send_request(2, Request::Backup);
     let mut effects = sole.turns(2);
     sole.submit(3, "meanwhile");
     effects.extend(sole.turns(3));
     assert_eq!(written(&effects).concat().len(), 40);
-    assert!(!sole.node.snapshots.is_walking(), "the snapshot must wait for the disk");
+    assert!(!sole.node.snapshots.has_work(), "the snapshot must wait for the disk");
     for bytes in (1..200).map(|pieces| pieces * 40) {
-        sole.tell(Input::SnapshotWritten { bytes });
+        sole.step(Input::SnapshotWritten { bytes });
         effects.extend(sole.turns(1));
     }
     assert!(effects.contains(&Effect::SnapshotFinish { index }));
@@ -95,16 +101,17 @@ fn snapshot_waits_for_the_disk_and_is_point_in_time() {
 #[test]
 fn backup_goes_to_remaining_clients_once_its_file_is_saved() {
     let copies = |effects: Vec<Effect>| -> Vec<Ticket> {
-        let to =
-            |effect| if let Effect::Copy { ticket, .. } = effect { Some(ticket) } else { None };
+        let to = |effect| {
+            if let Effect::SendBackup { ticket, .. } = effect { Some(ticket) } else { None }
+        };
         effects.into_iter().filter_map(to).collect()
     };
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let index = sole.node.state().applied_index();
-    sole.ask(1, Request::Backup);
-    sole.ask(2, Request::Backup);
+    sole.send_request(1, Request::Backup);
+    sole.send_request(2, Request::Backup);
     assert_eq!(copies(sole.turns(10)), []);
-    sole.tell(Input::Abandon { ticket: Ticket(1) });
-    sole.tell(Input::SnapshotSaved { index });
+    sole.step(Input::Abandon { ticket: Ticket(1) });
+    sole.step(Input::SnapshotSaved { index });
     assert_eq!(copies(sole.turns(1)), [Ticket(2)]);
 }

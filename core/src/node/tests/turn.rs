@@ -2,20 +2,20 @@
 
 use alloc::vec::Vec;
 
-use super::{Alone, task};
-use crate::ask::{Mutation, Rejection, Reply, Request};
+use super::{TestNode, task};
+use crate::api::{Mutation, Rejection, Reply, Request};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
+use crate::grant::Principal;
 use crate::id::{InstanceId, SessionId, Ticket};
-use crate::machine::{Machine as _, Outbox, When};
+use crate::machine::{Machine as _, Outbox, WakeTime};
 use crate::node::Input;
-use crate::pass::Asker;
 use crate::spec::{Conditions, NewTask};
 use crate::time::Timestamp;
 
 fn answers(effects: &[Effect]) -> Vec<(u64, &Reply)> {
     let answers = effects.iter().filter_map(|effect| {
-        if let Effect::Answer { ticket, reply } = effect { Some((ticket.0, reply)) } else { None }
+        if let Effect::Reply { ticket, reply } = effect { Some((ticket.0, reply)) } else { None }
     });
     answers.collect()
 }
@@ -27,25 +27,25 @@ fn writes(effects: &[Effect]) -> Vec<u64> {
 
 #[test]
 fn requests_of_one_turn_share_an_entry_and_wait_for_its_sync() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let before = sole.node.state().applied_index();
     sole.submit(1, "one");
     sole.submit(2, "two");
-    let planned = sole.tell(Input::Flush);
+    let planned = sole.step(Input::Flush);
     let [n] = writes(&planned)[..] else { panic!("one write: {planned:?}") };
     assert_eq!(answers(&planned), []);
-    assert_eq!(answers(&sole.tell(Input::Flush)), [], "the entry is not durable yet");
-    sole.tell(Input::Persisted { n });
-    let applied = sole.tell(Input::Flush);
+    assert_eq!(answers(&sole.step(Input::Flush)), [], "the entry is not durable yet");
+    sole.step(Input::Persisted { n });
+    let applied = sole.step(Input::Flush);
     assert_eq!(answers(&applied).iter().map(|(ticket, _)| *ticket).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(sole.node.state().applied_index(), before + 1);
 }
 
 #[test]
 fn step_down_distinguishes_proposed_from_queued_requests() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     sole.submit(1, "proposed");
-    sole.tell(Input::Flush);
+    sole.step(Input::Flush);
     sole.submit(2, "waits");
     let mut out = Outbox::new();
     sole.node.step_down(&mut out);
@@ -58,17 +58,17 @@ fn step_down_distinguishes_proposed_from_queued_requests() {
 
 #[test]
 fn cron_heavy_mutations_are_spread_over_turns() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let request = Request::Submit(alloc::vec![task("night", Some("0 0 * * *"))]);
-    sole.tell(Input::Ask { ticket: Ticket(0), request, by: None });
+    sole.step(Input::Request { ticket: Ticket(0), request, by: None });
     sole.turns(3);
     for ticket in (1..=80).map(Ticket) {
         let (from, to) = (Timestamp::default(), Timestamp::MAX);
-        let range = Some(crate::ask::Stretch { from, to, parallel: 1, dry_run: true });
+        let range = Some(crate::api::BackfillRange { from, to, parallel: 1, dry_run: true });
         let id = "night".into();
         let request =
             Request::Mutate(Mutation::Backfill { id, range, request: None, retry: false });
-        sole.tell(Input::Ask { ticket, request, by: None });
+        sole.step(Input::Request { ticket, request, by: None });
     }
     let turns =
         [(); 3].map(|()| sole.turns(1)).map(|turn| (answers(&turn).len(), writes(&turn).len()));
@@ -77,10 +77,14 @@ fn cron_heavy_mutations_are_spread_over_turns() {
 
 #[test]
 fn batch_of_schedules_does_not_delay_a_plain_task() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let batch = (0..300).map(|n| task(&alloc::format!("{n}"), Some("* 2 * 3 0L; 0 0 * * *")));
     for (ticket, tasks) in [(1, batch.collect()), (2, alloc::vec![task("plain", None)])] {
-        sole.tell(Input::Ask { ticket: Ticket(ticket), request: Request::Submit(tasks), by: None });
+        sole.step(Input::Request {
+            ticket: Ticket(ticket),
+            request: Request::Submit(tasks),
+            by: None,
+        });
     }
     let live = [(); 7].map(|()| {
         sole.turns(1);
@@ -94,37 +98,37 @@ fn batch_of_schedules_does_not_delay_a_plain_task() {
 /// To authorize such a task, every node reads the workflow steps of all its upstream tasks.
 #[test]
 fn costly_authorization_is_limited_per_entry_not_per_turn() {
-    let mut sole = Alone::leading(|_| ());
+    let mut sole = TestNode::leading(|_| ());
     let mut follower = task("follower", None);
     let after = (0..64).map(|n| alloc::format!("{n}").into()).collect();
     follower.profile.conditions = Some(Conditions { after, ..Conditions::default() }.into());
-    let by = Some(Asker { name: "ci".into(), hash: Some([1; 32]) }.into());
+    let by = Some(Principal { name: "ci".into(), hash: Some([1; 32]) }.into());
     let request = Request::Submit(alloc::vec![follower; 6]);
-    sole.tell(Input::Ask { ticket: Ticket(1), request, by });
-    let hasty: Vec<_> = (0..10).flat_map(|_| sole.tell(Input::Flush)).collect();
+    sole.step(Input::Request { ticket: Ticket(1), request, by });
+    let hasty: Vec<_> = (0..10).flat_map(|_| sole.step(Input::Flush)).collect();
     let [n] = writes(&hasty)[..] else { panic!("one write: {hasty:?}") };
-    sole.tell(Input::Persisted { n });
+    sole.step(Input::Persisted { n });
     let answered = [(); 3].map(|()| answers(&sole.turns(1)).len());
     assert_eq!(answered, [0, 0, 1]);
 }
 
 #[test]
 fn large_attempts_are_delivered_over_consecutive_turns() {
-    let mut sole = Alone::leading(|config| config.handout_bytes_max = 1_500);
+    let mut sole = TestNode::leading(|config| config.delivery_bytes_max = 1_500);
     let heavy = |n| NewTask { payload: alloc::vec![0; 1_000].into(), ..task(n, None) };
-    sole.ask(1, Request::Submit(["a", "b", "c", "d", "e", "f", "g"].map(heavy).into()));
+    sole.send_request(1, Request::Submit(["a", "b", "c", "d", "e", "f", "g"].map(heavy).into()));
     sole.turns(3);
     let (queues, labels, tokens, draining) = Default::default();
     let (name, instance, kinds) = ("w".into(), InstanceId(1), alloc::vec!["a".into()]);
     let lease = crate::limits::LEASE_TTL;
     let hello = Hello { name, instance, slots: 7, kinds, queues, labels, tokens, draining, lease };
-    sole.tell(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
+    sole.step(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
     let mut sent = Vec::new();
     for _ in 0..10 {
         for effect in sole.turns(1) {
             if let Effect::ToWorker { frame: LeaderFrame::Open(attempts), .. } = effect {
                 let next = sole.node.next_deadline().map(|deadline| deadline.at);
-                sent.push((attempts.len(), next == Some(When::Mono(sole.now.mono))));
+                sent.push((attempts.len(), next == Some(WakeTime::Mono(sole.now.mono))));
             }
         }
     }

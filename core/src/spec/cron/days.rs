@@ -5,23 +5,23 @@
 
 use chrono::{Datelike, NaiveDate};
 
-use super::field::{Field, Term};
+use super::field::{CronField, CronTerm};
 
 /// The day-of-month and day-of-week fields of an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Days {
-    pub(super) of_month: Field,
-    pub(super) of_week: Field,
+pub(super) struct DayFields {
+    pub(super) of_month: CronField,
+    pub(super) of_week: CronField,
 }
 
 /// A month's length and the weekday of its first day (0 is Sunday).
 #[derive(Clone, Copy)]
-struct Shape {
+struct MonthShape {
     days: u32,
     first: u32,
 }
 
-impl Days {
+impl DayFields {
     /// Whether a day must match both fields instead of either.
     pub(super) fn both_needed(&self) -> bool {
         self.of_month.starred || self.of_week.starred
@@ -29,18 +29,18 @@ impl Days {
 
     /// The matching days of a month, as a bit set in which bit `d` is day `d`.
     pub(super) fn of(&self, year: i32, month: u32) -> u32 {
-        let Some(shape) = Shape::of(year, month) else { return 0 };
+        let Some(shape) = MonthShape::of(year, month) else { return 0 };
         let of_month = fold(&self.of_month, |term| shape.of_month(term));
         let of_week = fold(&self.of_week, |term| shape.of_week(term));
         if self.both_needed() { of_month & of_week } else { of_month | of_week }
     }
 }
 
-fn fold(field: &Field, days: impl Fn(Term) -> u32) -> u32 {
+fn fold(field: &CronField, days: impl Fn(CronTerm) -> u32) -> u32 {
     field.terms.iter().fold(0, |bits, term| bits | days(*term))
 }
 
-impl Shape {
+impl MonthShape {
     fn of(year: i32, month: u32) -> Option<Self> {
         let first = NaiveDate::from_ymd_opt(year, month, 1)?;
         Some(Self {
@@ -58,16 +58,16 @@ impl Shape {
         (1..=self.days).filter(|day| named(*day)).fold(0, |bits, day| bits | 1 << day)
     }
 
-    fn of_month(self, term: Term) -> u32 {
+    fn of_month(self, term: CronTerm) -> u32 {
         match term {
-            Term::Every { from, to, step } => {
+            CronTerm::Every { from, to, step } => {
                 self.bits(|day| from <= day && day <= to && (day - from).is_multiple_of(step))
             }
-            Term::Last { before } => self.bits(|day| day + before == self.days),
-            Term::LastWeekday => 1 << self.nearest_weekday(self.days),
-            Term::NearestWeekday { day } if day <= self.days => 1 << self.nearest_weekday(day),
+            CronTerm::Last { before } => self.bits(|day| day + before == self.days),
+            CronTerm::LastWeekday => 1 << self.nearest_weekday(self.days),
+            CronTerm::NearestWeekday { day } if day <= self.days => 1 << self.nearest_weekday(day),
             // The month has no such day, or the term belongs to the other field.
-            Term::NearestWeekday { .. } | Term::Nth { .. } | Term::LastOf { .. } => 0,
+            CronTerm::NearestWeekday { .. } | CronTerm::Nth { .. } | CronTerm::LastOf { .. } => 0,
         }
     }
 
@@ -82,24 +82,24 @@ impl Shape {
         }
     }
 
-    fn of_week(self, term: Term) -> u32 {
+    fn of_week(self, term: CronTerm) -> u32 {
         match term {
             // A range may end with 7, Sunday.
-            Term::Every { from, to, step } => self.bits(|day| {
+            CronTerm::Every { from, to, step } => self.bits(|day| {
                 let named = |weekday: u32| {
                     from <= weekday && weekday <= to && (weekday - from).is_multiple_of(step)
                 };
                 let weekday = self.weekday(day);
                 named(weekday) || (weekday == 0 && named(7))
             }),
-            Term::Nth { weekday, nth } => {
+            CronTerm::Nth { weekday, nth } => {
                 self.bits(|day| self.weekday(day) == weekday && day.div_ceil(7) == nth)
             }
-            Term::LastOf { weekday } => {
+            CronTerm::LastOf { weekday } => {
                 self.bits(|day| self.weekday(day) == weekday && day + 7 > self.days)
             }
             // These terms belong to the other field.
-            Term::Last { .. } | Term::LastWeekday | Term::NearestWeekday { .. } => 0,
+            CronTerm::Last { .. } | CronTerm::LastWeekday | CronTerm::NearestWeekday { .. } => 0,
         }
     }
 }

@@ -5,8 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::error::CronError;
-use super::expression::Expression;
-use super::field::{Field, MONTHS, Part, Term, WEEKDAYS};
+use super::expression::CronExpression;
+use super::field::{CronField, CronFieldKind, CronTerm, MONTHS, WEEKDAYS};
 use super::union::check;
 
 /// Up to this many times of day are listed individually. More are described by their fields.
@@ -21,7 +21,7 @@ pub fn explain(source: &str) -> Result<String, CronError> {
 }
 
 fn sentence(source: &str) -> Result<String, CronError> {
-    let expression = Expression::parse(source)?;
+    let expression = CronExpression::parse(source)?;
     let mut text = clock_times(&expression).unwrap_or_else(|| clock_fields(&expression));
     if let Some(days) = days(&expression) {
         text.push_str(", ");
@@ -41,7 +41,7 @@ fn sentence(source: &str) -> Result<String, CronError> {
 }
 
 /// Describes an expression with only a few times of day, as in `at 09:00 and 17:30`.
-fn clock_times(expression: &Expression) -> Option<String> {
+fn clock_times(expression: &CronExpression) -> Option<String> {
     let hours = single_values(&expression.hour)?;
     let minutes = single_values(&expression.minute)?;
     let seconds = single_values(&expression.second)?;
@@ -64,17 +64,17 @@ fn clock_times(expression: &Expression) -> Option<String> {
 }
 
 /// The sorted values of a field, if it lists only single values.
-fn single_values(field: &Field) -> Option<Vec<u32>> {
+fn single_values(field: &CronField) -> Option<Vec<u32>> {
     let mut values = Vec::new();
     for term in &field.terms {
         match *term {
-            Term::Every { from, to, .. } if from == to => values.push(from),
-            Term::Every { .. }
-            | Term::Last { .. }
-            | Term::LastWeekday
-            | Term::NearestWeekday { .. }
-            | Term::Nth { .. }
-            | Term::LastOf { .. } => return None,
+            CronTerm::Every { from, to, .. } if from == to => values.push(from),
+            CronTerm::Every { .. }
+            | CronTerm::Last { .. }
+            | CronTerm::LastWeekday
+            | CronTerm::NearestWeekday { .. }
+            | CronTerm::Nth { .. }
+            | CronTerm::LastOf { .. } => return None,
         }
     }
     values.sort_unstable();
@@ -83,13 +83,13 @@ fn single_values(field: &Field) -> Option<Vec<u32>> {
 }
 
 /// Describes the second, minute and hour fields, as in `every 5th minute of hours 9 through 17`.
-fn clock_fields(expression: &Expression) -> String {
+fn clock_fields(expression: &CronExpression) -> String {
     let mut pieces = Vec::new();
     let plain_seconds = single_values(&expression.second).is_some_and(|values| values == [0]);
     if !plain_seconds {
         pieces.push(units(&expression.second));
     }
-    let repeats = |field: &Field| field.starred && uneven_steps(field).is_none();
+    let repeats = |field: &CronField| field.starred && uneven_steps(field).is_none();
     if !expression.minute.is_any() || plain_seconds || !repeats(&expression.second) {
         pieces.push(units(&expression.minute));
     }
@@ -105,14 +105,14 @@ fn clock_fields(expression: &Expression) -> String {
 
 /// The values of a step that does not divide its field. `*/45` restarts every hour, so it fires at
 /// minutes 0 and 45 and not every 45 minutes.
-fn uneven_steps(field: &Field) -> Option<Vec<String>> {
-    let [Term::Every { from, to, step }] = *field.terms.as_slice() else { return None };
+fn uneven_steps(field: &CronField) -> Option<Vec<String>> {
+    let [CronTerm::Every { from, to, step }] = *field.terms.as_slice() else { return None };
     let is_uneven = (from, to) == field.part.bounds() && !(to + 1).is_multiple_of(step);
     is_uneven.then(|| (from..=to).step_by(step as usize).map(|it| format!("{it}")).collect())
 }
 
 /// Describes one field, as in `every minute`, `every 5th minute` or `minutes 3 and 7`.
-fn units(field: &Field) -> String {
+fn units(field: &CronField) -> String {
     let name = field.part.name();
     let (first, last) = field.part.bounds();
     if let Some(values) = uneven_steps(field) {
@@ -120,16 +120,16 @@ fn units(field: &Field) -> String {
     }
     match field.terms.as_slice() {
         _ if field.is_any() => format!("every {name}"),
-        [Term::Every { from, to, step }] if *step > 1 && (*from, *to) == (first, last) => {
+        [CronTerm::Every { from, to, step }] if *step > 1 && (*from, *to) == (first, last) => {
             format!("every {} {name}", ordinal(*step))
         }
-        [Term::Every { from, to, .. }] if from == to => format!("{name} {from}"),
+        [CronTerm::Every { from, to, .. }] if from == to => format!("{name} {from}"),
         _ => format!("{name}s {}", list(field, "and")),
     }
 }
 
 /// Describes the day fields, as in `on the 1st and the 15th of the month or on Friday`.
-fn days(expression: &Expression) -> Option<String> {
+fn days(expression: &CronExpression) -> Option<String> {
     let of_month = &expression.days.of_month;
     let of_week = &expression.days.of_week;
     let month = || format!("on {} of the month", list(of_month, "and"));
@@ -145,50 +145,56 @@ fn days(expression: &Expression) -> Option<String> {
     }
 }
 
-fn list(field: &Field, last: &str) -> String {
+fn list(field: &CronField, last: &str) -> String {
     let pieces: Vec<String> = field.terms.iter().map(|term| piece(field.part, *term)).collect();
     join(&pieces, last)
 }
 
-fn piece(part: Part, term: Term) -> String {
+fn piece(part: CronFieldKind, term: CronTerm) -> String {
     match term {
-        Term::Every { from, to, step } if from == to || step > to - from => value(part, from),
-        Term::Every { from, to, step: 1 } => {
+        CronTerm::Every { from, to, step } if from == to || step > to - from => value(part, from),
+        CronTerm::Every { from, to, step: 1 } => {
             format!("{} through {}", value(part, from), value(part, to))
         }
-        Term::Every { from, to, step } => {
+        CronTerm::Every { from, to, step } => {
             format!(
                 "every {} {} from {} through {}",
                 ordinal(step),
                 match part {
-                    Part::DayOfMonth | Part::DayOfWeek => "day",
-                    Part::Second | Part::Minute | Part::Hour | Part::Month | Part::Year =>
-                        part.name(),
+                    CronFieldKind::DayOfMonth | CronFieldKind::DayOfWeek => "day",
+                    CronFieldKind::Second
+                    | CronFieldKind::Minute
+                    | CronFieldKind::Hour
+                    | CronFieldKind::Month
+                    | CronFieldKind::Year => part.name(),
                 },
                 value(part, from),
                 value(part, to)
             )
         }
-        Term::Last { before: 0 } => String::from("the last day"),
-        Term::Last { before: 1 } => String::from("the day before the last day"),
-        Term::Last { before } => format!("the day {before} days before the last day"),
-        Term::LastWeekday => String::from("the last weekday (Monday to Friday)"),
-        Term::NearestWeekday { day } => {
+        CronTerm::Last { before: 0 } => String::from("the last day"),
+        CronTerm::Last { before: 1 } => String::from("the day before the last day"),
+        CronTerm::Last { before } => format!("the day {before} days before the last day"),
+        CronTerm::LastWeekday => String::from("the last weekday (Monday to Friday)"),
+        CronTerm::NearestWeekday { day } => {
             format!("the weekday (Monday to Friday) nearest the {}", ordinal(day))
         }
-        Term::Nth { weekday, nth } => {
+        CronTerm::Nth { weekday, nth } => {
             format!("the {} {} of the month", ordinal(nth), value(part, weekday))
         }
-        Term::LastOf { weekday } => format!("the last {} of the month", value(part, weekday)),
+        CronTerm::LastOf { weekday } => format!("the last {} of the month", value(part, weekday)),
     }
 }
 
-fn value(part: Part, value: u32) -> String {
+fn value(part: CronFieldKind, value: u32) -> String {
     match part {
-        Part::DayOfMonth => format!("the {}", ordinal(value)),
-        Part::Month => String::from(MONTHS[(value as usize + 11) % 12]),
-        Part::DayOfWeek => String::from(WEEKDAYS[value as usize % 7]),
-        Part::Second | Part::Minute | Part::Hour | Part::Year => format!("{value}"),
+        CronFieldKind::DayOfMonth => format!("the {}", ordinal(value)),
+        CronFieldKind::Month => String::from(MONTHS[(value as usize + 11) % 12]),
+        CronFieldKind::DayOfWeek => String::from(WEEKDAYS[value as usize % 7]),
+        CronFieldKind::Second
+        | CronFieldKind::Minute
+        | CronFieldKind::Hour
+        | CronFieldKind::Year => format!("{value}"),
     }
 }
 

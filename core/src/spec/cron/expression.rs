@@ -11,28 +11,28 @@ use core::str::FromStr as _;
 use chrono::{DateTime, Datelike, NaiveDate, Utc};
 use cron::TimeUnitSpec as _;
 
-use super::days::Days;
+use super::days::DayFields;
 use super::error::CronError;
-use super::field::{Fault, Field, Part, words};
+use super::field::{CronField, CronFieldKind, TermError, split_fields};
 use super::foreign;
 use crate::limits::CRON_CHARS_MAX;
 
 /// A valid cron expression. It works in civil seconds: local time, counted from 1970-01-01T00:00:00
 /// as if it were UTC.
 #[derive(Clone, Debug)]
-pub struct Expression {
+pub struct CronExpression {
     source: Box<str>,
-    pub(super) second: Field,
-    pub(super) minute: Field,
-    pub(super) hour: Field,
-    pub(super) days: Days,
-    pub(super) month: Field,
-    pub(super) year: Field,
+    pub(super) second: CronField,
+    pub(super) minute: CronField,
+    pub(super) hour: CronField,
+    pub(super) days: DayFields,
+    pub(super) month: CronField,
+    pub(super) year: CronField,
     clock: cron::Schedule,
 }
 
 /// The `@` shorthands and their expansions.
-const NICKNAMES: [(&str, &str); 7] = [
+const SHORTHANDS: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
     ("@monthly", "0 0 1 * *"),
@@ -42,7 +42,7 @@ const NICKNAMES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
 ];
 
-impl Expression {
+impl CronExpression {
     /// Parses five fields (minute to day of week), six (second first), seven (year last) or an `@`
     /// shorthand. Fails on the first invalid field, or if no date ever matches.
     pub fn parse(source: &str) -> Result<Self, CronError> {
@@ -63,7 +63,7 @@ impl Expression {
             return Err(whole(detail, "replace long lists with ranges"));
         }
         let text = source.trim();
-        let text = match NICKNAMES.iter().find(|(name, _)| text.eq_ignore_ascii_case(name)) {
+        let text = match SHORTHANDS.iter().find(|(name, _)| text.eq_ignore_ascii_case(name)) {
             Some((_, fields)) => fields,
             None if text.starts_with('@') => {
                 let hint = "use @hourly, @daily, @weekly, @monthly or @yearly; for a fixed interval, use \
@@ -72,7 +72,7 @@ impl Expression {
             }
             None => source,
         };
-        let words = words(text);
+        let words = split_fields(text);
         let with_seconds = words.len() >= 6;
         if !(5..=7).contains(&words.len()) {
             let detail = format!("the expression has {} fields, not 5, 6 or 7", words.len());
@@ -80,7 +80,7 @@ impl Expression {
                  and the year last";
             return Err(whole(detail, hint));
         }
-        let field = |part: Part| parse_part(&words, with_seconds, part);
+        let field = |part: CronFieldKind| parse_part(&words, with_seconds, part);
         let expression = Self::assemble(source.trim().into(), field)?;
         if expression.first_day(NaiveDate::MIN).is_none() {
             return Err(whole(
@@ -93,21 +93,24 @@ impl Expression {
 
     fn assemble(
         source: Box<str>,
-        field: impl Fn(Part) -> Result<Field, CronError>,
+        field: impl Fn(CronFieldKind) -> Result<CronField, CronError>,
     ) -> Result<Self, CronError> {
-        let (second, minute, hour) =
-            (field(Part::Second)?, field(Part::Minute)?, field(Part::Hour)?);
-        let of_month = field(Part::DayOfMonth)?;
-        let month = field(Part::Month)?;
-        let of_week = field(Part::DayOfWeek)?;
-        let year = field(Part::Year)?;
+        let (second, minute, hour) = (
+            field(CronFieldKind::Second)?,
+            field(CronFieldKind::Minute)?,
+            field(CronFieldKind::Hour)?,
+        );
+        let of_month = field(CronFieldKind::DayOfMonth)?;
+        let month = field(CronFieldKind::Month)?;
+        let of_week = field(CronFieldKind::DayOfWeek)?;
+        let year = field(CronFieldKind::Year)?;
         let spelled = format!(
             "{} {} {} * {} ? {}",
-            second.spelled_out(),
-            minute.spelled_out(),
-            hour.spelled_out(),
-            month.spelled_out(),
-            year.spelled_out()
+            second.expanded(),
+            minute.expanded(),
+            hour.expanded(),
+            month.expanded(),
+            year.expanded()
         );
         let clock = cron::Schedule::from_str(&spelled).map_err(|error| CronError {
             part: None,
@@ -115,7 +118,7 @@ impl Expression {
             detail: format!("the expression does not parse: {error}"),
             hint: String::from("check each field against its range"),
         })?;
-        let days = Days { of_month, of_week };
+        let days = DayFields { of_month, of_week };
         Ok(Self { source, second, minute, hour, days, month, year, clock })
     }
 
@@ -137,20 +140,20 @@ impl Expression {
         let today = DateTime::<Utc>::from_timestamp(civil.checked_add(1)?, 0)?.date_naive();
         let day = self.first_day(today)?;
         if day == today
-            && let Some(moment) = self.clock.after(&from).next()
-            && moment.date_naive() == today
+            && let Some(time) = self.clock.after(&from).next()
+            && time.date_naive() == today
         {
-            return Some(moment.timestamp());
+            return Some(time.timestamp());
         }
         let day = if day == today { self.first_day(today.succ_opt()?)? } else { day };
         let before = day.and_hms_opt(0, 0, 0)?.and_utc().timestamp() - 1;
-        let moment = self.clock.after(&DateTime::<Utc>::from_timestamp(before, 0)?).next()?;
-        Some(moment.timestamp())
+        let time = self.clock.after(&DateTime::<Utc>::from_timestamp(before, 0)?).next()?;
+        Some(time.timestamp())
     }
 
     /// The first matching day on or after `from`.
     fn first_day(&self, from: NaiveDate) -> Option<NaiveDate> {
-        let (first, last) = Part::Year.bounds();
+        let (first, last) = CronFieldKind::Year.bounds();
         let start = from.year().max(first as i32);
         for year in start..=last as i32 {
             if !self.clock.years().includes(year as u32) {
@@ -172,24 +175,28 @@ impl Expression {
     }
 }
 
-fn parse_part(words: &[(usize, &str)], with_seconds: bool, part: Part) -> Result<Field, CronError> {
+fn parse_part(
+    words: &[(usize, &str)],
+    with_seconds: bool,
+    part: CronFieldKind,
+) -> Result<CronField, CronError> {
     let at = match (part, with_seconds) {
-        (Part::Second, false) => None,
-        (Part::Second, true) => Some(0),
-        (Part::Year, _) => (words.len() == 7).then_some(6),
-        (Part::Minute, _) => Some(usize::from(with_seconds)),
-        (Part::Hour, _) => Some(1 + usize::from(with_seconds)),
-        (Part::DayOfMonth, _) => Some(2 + usize::from(with_seconds)),
-        (Part::Month, _) => Some(3 + usize::from(with_seconds)),
-        (Part::DayOfWeek, _) => Some(4 + usize::from(with_seconds)),
+        (CronFieldKind::Second, false) => None,
+        (CronFieldKind::Second, true) => Some(0),
+        (CronFieldKind::Year, _) => (words.len() == 7).then_some(6),
+        (CronFieldKind::Minute, _) => Some(usize::from(with_seconds)),
+        (CronFieldKind::Hour, _) => Some(1 + usize::from(with_seconds)),
+        (CronFieldKind::DayOfMonth, _) => Some(2 + usize::from(with_seconds)),
+        (CronFieldKind::Month, _) => Some(3 + usize::from(with_seconds)),
+        (CronFieldKind::DayOfWeek, _) => Some(4 + usize::from(with_seconds)),
     };
-    let (place, word) = match at {
+    let (offset, word) = match at {
         Some(at) => words[at],
-        None => (0, if part == Part::Second { "0" } else { "*" }),
+        None => (0, if part == CronFieldKind::Second { "0" } else { "*" }),
     };
-    Field::parse(part, word).map_err(|Fault { detail, hint }| CronError {
+    CronField::parse(part, word).map_err(|TermError { detail, hint }| CronError {
         part: Some(part),
-        span: place..place + word.len(),
+        span: offset..offset + word.len(),
         detail: format!("{} (field {}): {detail}", part.name(), at.unwrap_or(0) + 1),
         hint,
     })

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 /// The fields of a cron expression, in the order of the seven-field form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum CronFieldKind {
     Second,
     Minute,
     Hour,
@@ -19,7 +19,7 @@ pub enum Part {
 
 /// One comma-separated item of a field. Days of the week count from Sunday as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Term {
+pub(super) enum CronTerm {
     /// A range with a step: `*`, `a`, `a-b`, `a/n`, `*/n` or `a-b/n`.
     Every { from: u32, to: u32, step: u32 },
     /// `L`, `L-3`: a number of days before the last day of the month.
@@ -36,9 +36,9 @@ pub(super) enum Term {
 
 /// One parsed field of a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Field {
-    pub(super) part: Part,
-    pub(super) terms: Vec<Term>,
+pub(super) struct CronField {
+    pub(super) part: CronFieldKind,
+    pub(super) terms: Vec<CronTerm>,
     /// The field starts with `*` or is `?`. This affects how the day fields combine, and the `auto`
     /// daylight saving policy.
     pub(super) starred: bool,
@@ -46,7 +46,7 @@ pub(super) struct Field {
 
 /// An error within one field, with advice on how to fix it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Fault {
+pub(super) struct TermError {
     pub(super) detail: String,
     pub(super) hint: String,
 }
@@ -68,7 +68,7 @@ pub(super) const MONTHS: [&str; 12] = [
 pub(super) const WEEKDAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-impl Part {
+impl CronFieldKind {
     /// The field's name in error messages.
     pub const fn name(self) -> &'static str {
         match self {
@@ -130,12 +130,12 @@ impl Part {
     }
 }
 
-impl Field {
-    pub(super) fn parse(part: Part, text: &str) -> Result<Self, Fault> {
+impl CronField {
+    pub(super) fn parse(part: CronFieldKind, text: &str) -> Result<Self, TermError> {
         let starred = text.starts_with('*') || text == "?";
-        let day = matches!(part, Part::DayOfMonth | Part::DayOfWeek);
+        let day = matches!(part, CronFieldKind::DayOfMonth | CronFieldKind::DayOfWeek);
         let terms = if text == "?" && day {
-            Vec::from([whole(part)])
+            Vec::from([full_range(part)])
         } else {
             text.split(',').map(|piece| parse_term(part, piece)).collect::<Result<_, _>>()?
         };
@@ -144,31 +144,31 @@ impl Field {
 
     /// Whether the field matches every value.
     pub(super) fn is_any(&self) -> bool {
-        self.terms.contains(&whole(self.part))
+        self.terms.contains(&full_range(self.part))
     }
 
     /// Whether a range term matches `value`.
-    pub(super) fn names(&self, value: u32) -> bool {
+    pub(super) fn contains(&self, value: u32) -> bool {
         self.terms.iter().any(|term| match *term {
-            Term::Every { from, to, step } => {
+            CronTerm::Every { from, to, step } => {
                 from <= value && value <= to && (value - from).is_multiple_of(step)
             }
-            Term::Last { .. }
-            | Term::LastWeekday
-            | Term::NearestWeekday { .. }
-            | Term::Nth { .. }
-            | Term::LastOf { .. } => false,
+            CronTerm::Last { .. }
+            | CronTerm::LastWeekday
+            | CronTerm::NearestWeekday { .. }
+            | CronTerm::Nth { .. }
+            | CronTerm::LastOf { .. } => false,
         })
     }
 
     /// The field as an explicit list of values, for the `cron` crate.
-    pub(super) fn spelled_out(&self) -> String {
+    pub(super) fn expanded(&self) -> String {
         if self.is_any() {
             return String::from("*");
         }
         let (min, max) = self.part.span();
         let values: Vec<String> = (min..=max)
-            .filter(|value| self.names(*value))
+            .filter(|value| self.contains(*value))
             .map(|value| format!("{value}"))
             .collect();
         values.join(",")
@@ -176,20 +176,20 @@ impl Field {
 }
 
 /// Splits an expression into fields, each with its byte offset.
-pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
+pub(super) fn split_fields(text: &str) -> Vec<(usize, &str)> {
     text.split_whitespace()
         .map(|word| (word.as_ptr() as usize - text.as_ptr() as usize, word))
         .collect()
 }
 
-fn whole(part: Part) -> Term {
+fn full_range(part: CronFieldKind) -> CronTerm {
     let (from, to) = part.span();
-    Term::Every { from, to, step: 1 }
+    CronTerm::Every { from, to, step: 1 }
 }
 
-fn parse_term(part: Part, piece: &str) -> Result<Term, Fault> {
+fn parse_term(part: CronFieldKind, piece: &str) -> Result<CronTerm, TermError> {
     if piece.is_empty() {
-        return Err(Fault { detail: String::from("a value is missing"), hint: part.hint() });
+        return Err(TermError { detail: String::from("a value is missing"), hint: part.hint() });
     }
     if let Some(term) = special_day(part, piece)? {
         return Ok(term);
@@ -209,23 +209,23 @@ fn parse_term(part: Part, piece: &str) -> Result<Term, Fault> {
         }
     };
     let (from, to) = sunday(part, from, to);
-    Ok(Term::Every { from, to, step: step.unwrap_or(1) })
+    Ok(CronTerm::Every { from, to, step: step.unwrap_or(1) })
 }
 
 /// Normalizes a leading 7 (Sunday) to 0. A 7 at the end of a range stays, and `days.rs` handles it.
-fn sunday(part: Part, from: u32, to: u32) -> (u32, u32) {
-    if part == Part::DayOfWeek && from == 7 { (0, to % 7) } else { (from, to) }
+fn sunday(part: CronFieldKind, from: u32, to: u32) -> (u32, u32) {
+    if part == CronFieldKind::DayOfWeek && from == 7 { (0, to % 7) } else { (from, to) }
 }
 
-fn parse_range(part: Part, from: &str, to: &str) -> Result<(u32, u32), Fault> {
+fn parse_range(part: CronFieldKind, from: &str, to: &str) -> Result<(u32, u32), TermError> {
     let (first, mut last) = (parse_value(part, from)?, parse_value(part, to)?);
-    let first = if part == Part::DayOfWeek && first == 7 && last < 7 { 0 } else { first };
-    if part == Part::DayOfWeek && last == 0 && first > 0 {
+    let first = if part == CronFieldKind::DayOfWeek && first == 7 && last < 7 { 0 } else { first };
+    if part == CronFieldKind::DayOfWeek && last == 0 && first > 0 {
         last = 7;
     }
     if first > last {
         let (min, max) = part.span();
-        return Err(Fault {
+        return Err(TermError {
             detail: format!("the range {from}-{to} runs backwards"),
             hint: format!("write {first}-{max},{min}-{last}"),
         });
@@ -233,29 +233,30 @@ fn parse_range(part: Part, from: &str, to: &str) -> Result<(u32, u32), Fault> {
     Ok((first, last))
 }
 
-fn parse_step(part: Part, text: &str) -> Result<u32, Fault> {
+fn parse_step(part: CronFieldKind, text: &str) -> Result<u32, TermError> {
     let (min, max) = part.span();
-    let most = max - min;
-    let fault = |detail: String| Fault { detail, hint: format!("use a step from 1 to {most}") };
+    let max_step = max - min;
+    let error =
+        |detail: String| TermError { detail, hint: format!("use a step from 1 to {max_step}") };
     match number(text) {
-        None => Err(fault(format!("the step {text:?} is not a number"))),
-        Some(0) => Err(fault(String::from("the step must not be 0"))),
-        Some(step) if step > most => Err(Fault {
+        None => Err(error(format!("the step {text:?} is not a number"))),
+        Some(0) => Err(error(String::from("the step must not be 0"))),
+        Some(step) if step > max_step => Err(TermError {
             detail: format!("the step {step} is larger than the field's range"),
-            hint: format!("use a step from 1 to {most}, or use `every` for a fixed interval"),
+            hint: format!("use a step from 1 to {max_step}, or use `every` for a fixed interval"),
         }),
         Some(step) => Ok(step),
     }
 }
 
-fn parse_value(part: Part, text: &str) -> Result<u32, Fault> {
+fn parse_value(part: CronFieldKind, text: &str) -> Result<u32, TermError> {
     let (min, max) = part.bounds();
     if let Some(value) = number(text) {
         if value < min || value > max {
             let side = if value < min { "below" } else { "above" };
             let bound = if value < min { min } else { max };
             let detail = format!("{text} is {side} {bound}");
-            return Err(Fault { detail, hint: part.hint() });
+            return Err(TermError { detail, hint: part.hint() });
         }
         return Ok(value);
     }
@@ -264,7 +265,9 @@ fn parse_value(part: Part, text: &str) -> Result<u32, Fault> {
     });
     match known {
         Some(at) => Ok(at as u32 + part.span().0),
-        None => Err(Fault { detail: format!("{text:?} is not a valid value"), hint: part.hint() }),
+        None => {
+            Err(TermError { detail: format!("{text:?} is not a valid value"), hint: part.hint() })
+        }
     }
 }
 
@@ -277,20 +280,20 @@ fn number(text: &str) -> Option<u32> {
 }
 
 /// Parses the `L`, `W` and `#` forms of the two day fields.
-fn special_day(part: Part, piece: &str) -> Result<Option<Term>, Fault> {
+fn special_day(part: CronFieldKind, piece: &str) -> Result<Option<CronTerm>, TermError> {
     let upper = piece.to_ascii_uppercase();
     match part {
-        Part::DayOfMonth => {
+        CronFieldKind::DayOfMonth => {
             if upper == "L" {
-                return Ok(Some(Term::Last { before: 0 }));
+                return Ok(Some(CronTerm::Last { before: 0 }));
             }
             if upper == "LW" || upper == "WL" {
-                return Ok(Some(Term::LastWeekday));
+                return Ok(Some(CronTerm::LastWeekday));
             }
             if let Some(before) = upper.strip_prefix("L-") {
                 return match number(before) {
-                    Some(before) if before <= 30 => Ok(Some(Term::Last { before })),
-                    _ => Err(Fault {
+                    Some(before) if before <= 30 => Ok(Some(CronTerm::Last { before })),
+                    _ => Err(TermError {
                         detail: format!(
                             "{piece:?} is not a valid offset from the last day of the month"
                         ),
@@ -299,23 +302,23 @@ fn special_day(part: Part, piece: &str) -> Result<Option<Term>, Fault> {
                 };
             }
             if let Some(day) = upper.strip_suffix('W') {
-                return parse_value(part, day).map(|day| Some(Term::NearestWeekday { day }));
+                return parse_value(part, day).map(|day| Some(CronTerm::NearestWeekday { day }));
             }
             Ok(None)
         }
-        Part::DayOfWeek => {
+        CronFieldKind::DayOfWeek => {
             if let Some((weekday, nth)) = upper.split_once('#') {
                 let weekday = parse_value(part, weekday)? % 7;
                 return match number(nth) {
-                    Some(nth) if (1..=5).contains(&nth) => Ok(Some(Term::Nth { weekday, nth })),
-                    _ => Err(Fault {
+                    Some(nth) if (1..=5).contains(&nth) => Ok(Some(CronTerm::Nth { weekday, nth })),
+                    _ => Err(TermError {
                         detail: format!("{piece:?} is not a valid week of the month"),
                         hint: String::from("write #1 to #5, or 5L for the last Friday"),
                     }),
                 };
             }
             if upper == "L" {
-                return Err(Fault {
+                return Err(TermError {
                     detail: String::from("L must follow a day of the week"),
                     hint: String::from("write 5L for the last Friday, or sat for Saturday"),
                 });
@@ -323,11 +326,15 @@ fn special_day(part: Part, piece: &str) -> Result<Option<Term>, Fault> {
             match upper.strip_suffix('L') {
                 Some(weekday) => {
                     let weekday = parse_value(part, weekday)? % 7;
-                    Ok(Some(Term::LastOf { weekday }))
+                    Ok(Some(CronTerm::LastOf { weekday }))
                 }
                 None => Ok(None),
             }
         }
-        Part::Second | Part::Minute | Part::Hour | Part::Month | Part::Year => Ok(None),
+        CronFieldKind::Second
+        | CronFieldKind::Minute
+        | CronFieldKind::Hour
+        | CronFieldKind::Month
+        | CronFieldKind::Year => Ok(None),
     }
 }

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::error::CronError;
-use super::field::{Field, Part, words};
+use super::field::{CronField, CronFieldKind, split_fields};
 use crate::limits::CRON_CHARS_MAX;
 use crate::spec::zone;
 
@@ -14,7 +14,7 @@ pub(super) fn diagnose(source: &str) -> Option<CronError> {
     if source.len() > CRON_CHARS_MAX {
         return None;
     }
-    let words = words(source);
+    let words = split_fields(source);
     let error = |span, detail: &str, hint: &str| {
         Some(CronError { part: None, span, detail: detail.into(), hint: String::from(hint) })
     };
@@ -46,7 +46,7 @@ pub(super) fn diagnose(source: &str) -> Option<CronError> {
         // A single unknown word is more likely a misspelled weekday.
         let is_program = words.len() > 7
             && word.starts_with(char::is_alphabetic)
-            && Field::parse(Part::DayOfWeek, word).is_err();
+            && CronField::parse(CronFieldKind::DayOfWeek, word).is_err();
         if follows_fields && (is_path || is_program) {
             let hint = "remove it; the command belongs in the payload";
             return error(at..source.len(), "the expression is followed by a command", hint);

@@ -4,8 +4,8 @@
 //! the zone's periods of constant offset. It applies the daylight saving policies to local times
 //! that do not exist (the spring gap) or occur twice (the autumn fold).
 
-mod clocks;
 mod days;
+mod dst;
 mod error;
 mod explain;
 mod expression;
@@ -15,12 +15,12 @@ mod union;
 
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
-pub use clocks::{Mark, Marked, MarkedFire, Reading};
+pub use dst::{AnnotatedFire, AnnotatedFires, DstEffect, LocalTime};
 pub use error::CronError;
 pub use explain::explain;
-pub use expression::Expression;
-pub use field::Part;
-pub use union::{Calendars, EXCLUDED_MAX, check, count, end_of_excluded};
+pub use expression::CronExpression;
+pub use field::CronFieldKind;
+pub use union::{CronUnion, EXCLUDED_MAX, check, count, end_of_excluded};
 
 use super::error::FieldError;
 use super::task::{DstFold, DstGap};
@@ -39,8 +39,8 @@ const STEPS_MAX: usize = 1_000;
 /// One cron expression with its time zone and daylight saving policies. A search takes microseconds
 /// and parsing takes tens of them, so the leader caches it.
 #[derive(Clone, Debug)]
-pub struct Calendar {
-    expression: Expression,
+pub struct CronSchedule {
+    expression: CronExpression,
     zone: TimeZone,
     /// Whether matches in a gap fire once at the end of the gap.
     gap_fires: bool,
@@ -50,7 +50,7 @@ pub struct Calendar {
 }
 
 /// The position of a search within a period of constant UTC offset.
-struct Place {
+struct SearchPosition {
     /// An instant in the period, which ends at the next transition.
     instant: i64,
     /// The period's UTC offset in seconds.
@@ -60,16 +60,16 @@ struct Place {
 }
 
 /// A change of the zone's UTC offset, with the new offset.
-struct Transition {
+struct ZoneTransition {
     at: i64,
     offset: i64,
 }
 
-impl Calendar {
+impl CronSchedule {
     /// Parses an expression and a zone, and resolves the `auto` policies. Fails with `CRON_INVALID`
     /// or `TIMEZONE_UNKNOWN`.
     pub fn parse(expr: &str, zone: &str, gap: DstGap, fold: DstFold) -> Result<Self, FieldError> {
-        let expression = Expression::parse(expr)?;
+        let expression = CronExpression::parse(expr)?;
         let zone = zone::find("timezone", zone)?;
         let real_time = expression.follows_real_time();
         let gap_fires = match gap {
@@ -86,7 +86,7 @@ impl Calendar {
         Ok(Self { expression, zone, gap_fires, first_pass, second_pass })
     }
 
-    pub fn expression(&self) -> &Expression {
+    pub fn expression(&self) -> &CronExpression {
         &self.expression
     }
 
@@ -103,66 +103,77 @@ impl Calendar {
 
     /// The fire times after `after`, in order.
     pub fn after(&self, after: Timestamp) -> impl Iterator<Item = Timestamp> + '_ {
-        core::iter::successors(self.next_after(after), |moment| self.next_after(*moment))
+        core::iter::successors(self.next_after(after), |time| self.next_after(*time))
     }
 
     fn next_second(&self, after: i64) -> Option<i64> {
         let offset = self.offset_at(after)?;
-        let mut place = Place { instant: after, offset, civil: after.checked_add(offset)? };
+        let mut position =
+            SearchPosition { instant: after, offset, civil: after.checked_add(offset)? };
         for _ in 0..STEPS_MAX {
-            let candidate = self.expression.next_after(place.civil).unwrap_or(NEVER);
-            let end = self.transition_after(place.instant);
+            let candidate = self.expression.next_after(position.civil).unwrap_or(NEVER);
+            let end = self.transition_after(position.instant);
             let end_at = end.as_ref().map_or(NEVER, |end| end.at);
-            if candidate - place.offset < end_at {
-                match self.pass_denied(candidate, &place, end_at) {
+            if candidate - position.offset < end_at {
+                match self.skip_excluded_fold(candidate, &position, end_at) {
                     None if candidate == NEVER => return None,
-                    None => return Some(candidate - place.offset),
-                    Some(civil) => place.civil = civil,
+                    None => return Some(candidate - position.offset),
+                    Some(civil) => position.civil = civil,
                 }
                 continue;
             }
             let end = end?;
-            if self.gap_fires && end.offset > place.offset && candidate <= end.at + end.offset {
+            if self.gap_fires && end.offset > position.offset && candidate <= end.at + end.offset {
                 return Some(end.at);
             }
-            place = self.beyond(&end, candidate, &place)?;
+            position = self.next_period(&end, candidate, &position)?;
         }
         None
     }
 
     /// The next position to search after a period ends at `end` without a match.
-    fn beyond(&self, end: &Transition, candidate: i64, place: &Place) -> Option<Place> {
+    fn next_period(
+        &self,
+        end: &ZoneTransition,
+        candidate: i64,
+        position: &SearchPosition,
+    ) -> Option<SearchPosition> {
         // Nothing before `candidate` matches, and no local time is repeated after `end`. Jump close
         // to the candidate, over years of transitions if necessary.
         let near = candidate - AHEAD_MAX;
-        if place.civil < end.at + end.offset && near > end.at {
+        if position.civil < end.at + end.offset && near > end.at {
             if candidate == NEVER {
                 return None;
             }
             let offset = self.offset_at(near)?;
-            return Some(Place { instant: near, offset, civil: near + offset });
+            return Some(SearchPosition { instant: near, offset, civil: near + offset });
         }
-        Some(Place { instant: end.at, offset: end.offset, civil: end.at + end.offset - 1 })
+        Some(SearchPosition { instant: end.at, offset: end.offset, civil: end.at + end.offset - 1 })
     }
 
     /// If `civil` is in a fold and the policy excludes this occurrence, returns the fold's last
     /// civil time, after which the search continues.
-    fn pass_denied(&self, civil: i64, place: &Place, end_at: i64) -> Option<i64> {
+    fn skip_excluded_fold(
+        &self,
+        civil: i64,
+        position: &SearchPosition,
+        end_at: i64,
+    ) -> Option<i64> {
         if self.first_pass && self.second_pass {
             return None;
         }
-        let moment = civil_moment(civil)?;
+        let time = civil_datetime(civil)?;
         let AmbiguousOffset::Fold { before, after } =
-            self.zone.to_ambiguous_timestamp(moment).offset()
+            self.zone.to_ambiguous_timestamp(time).offset()
         else {
             return None;
         };
         let (before, after) = (i64::from(before.seconds()), i64::from(after.seconds()));
-        if place.offset == before && !self.first_pass {
+        if position.offset == before && !self.first_pass {
             // The fold is at the end of this period.
             return Some(end_at + before - 1);
         }
-        if place.offset == after && !self.second_pass {
+        if position.offset == after && !self.second_pass {
             // The fold is at the start of this period.
             let begin = self.transition_until(civil - after)?;
             return Some(begin + before - 1);
@@ -175,10 +186,10 @@ impl Calendar {
         Some(seconds(self.zone.to_offset(stamp)))
     }
 
-    fn transition_after(&self, instant: i64) -> Option<Transition> {
+    fn transition_after(&self, instant: i64) -> Option<ZoneTransition> {
         let stamp = jiff::Timestamp::from_second(instant).ok()?;
         let next = self.zone.following(stamp).next()?;
-        Some(Transition { at: next.timestamp().as_second(), offset: seconds(next.offset()) })
+        Some(ZoneTransition { at: next.timestamp().as_second(), offset: seconds(next.offset()) })
     }
 
     /// The latest transition not after `instant`.
@@ -193,6 +204,6 @@ fn seconds(offset: Offset) -> i64 {
 }
 
 /// Converts a civil second to jiff's `DateTime`.
-fn civil_moment(civil: i64) -> Option<jiff::civil::DateTime> {
+fn civil_datetime(civil: i64) -> Option<jiff::civil::DateTime> {
     jiff::Timestamp::from_second(civil).ok().map(|stamp| Offset::UTC.to_datetime(stamp))
 }

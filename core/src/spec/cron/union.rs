@@ -9,24 +9,24 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::tz::TimeZone;
 
-use super::{Calendar, CronError, Expression};
+use super::{CronError, CronExpression, CronSchedule};
 use crate::limits::EXPRESSIONS_MAX;
-use crate::spec::details::Day;
+use crate::spec::details::ExcludedDate;
 use crate::spec::error::FieldError;
 use crate::spec::task::{DstFold, DstGap};
 use crate::spec::zone;
 use crate::time::Timestamp;
 
-const JOINT: char = ';';
+const SEPARATOR: char = ';';
 /// The most excluded days between two fire times. This covers every listed date, every day of a
 /// year, and the years in which only a leap day is left.
 pub const EXCLUDED_MAX: usize = 1_000;
 
 /// The union of one or more cron expressions in the same time zone.
 #[derive(Clone, Debug)]
-pub struct Calendars {
+pub struct CronUnion {
     /// There is at least one expression.
-    each: Vec<Remembering>,
+    each: Vec<CachedCron>,
     zone: TimeZone,
 }
 
@@ -34,50 +34,50 @@ pub struct Calendars {
 /// takes decades to search. Next to one that fires every second, that search would be repeated for
 /// every fire time.
 #[derive(Debug)]
-struct Remembering {
-    calendar: Calendar,
+struct CachedCron {
+    calendar: CronSchedule,
     /// Two Unix seconds, packed into an atomic so that the schedule can be shared: the start of the
     /// search (high half) and the fire time that it found (low half).
-    quiet: AtomicU64,
+    last_search: AtomicU64,
 }
 
 /// The cached result for "no further fire time". Schedules end in 2099, which is earlier.
 const NEVER: u32 = u32::MAX;
 
-impl Remembering {
-    const fn new(calendar: Calendar) -> Self {
-        Self { calendar, quiet: AtomicU64::new(0) }
+impl CachedCron {
+    const fn new(calendar: CronSchedule) -> Self {
+        Self { calendar, last_search: AtomicU64::new(0) }
     }
 
     fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         let second = |at: Timestamp| u32::try_from(at.as_micros().div_euclid(1_000_000)).ok();
         let Some(asked) = second(after) else { return self.calendar.next_after(after) };
-        let quiet = self.quiet.load(Ordering::Relaxed);
-        let (from, until) = ((quiet >> 32) as u32, quiet as u32);
+        let last_search = self.last_search.load(Ordering::Relaxed);
+        let (from, until) = ((last_search >> 32) as u32, last_search as u32);
         if (from..until).contains(&asked) {
             return (until != NEVER).then(|| Timestamp::from_seconds(until.into()));
         }
         let next = self.calendar.next_after(after);
         let until = next.and_then(second).unwrap_or(NEVER);
-        self.quiet.store(u64::from(asked) << 32 | u64::from(until), Ordering::Relaxed);
+        self.last_search.store(u64::from(asked) << 32 | u64::from(until), Ordering::Relaxed);
         next
     }
 }
 
-impl Clone for Remembering {
+impl Clone for CachedCron {
     fn clone(&self) -> Self {
         Self::new(self.calendar.clone())
     }
 }
 
-impl Calendars {
+impl CronUnion {
     /// Parses one or more expressions and their zone. Fails like [`CronSchedule::parse`], or if
     /// there are too many.
     pub fn parse(expr: &str, zone: &str, gap: DstGap, fold: DstFold) -> Result<Self, FieldError> {
         check(expr)?;
         let each = expr
-            .split(JOINT)
-            .map(|expr| Calendar::parse(expr, zone, gap, fold).map(Remembering::new));
+            .split(SEPARATOR)
+            .map(|expr| CronSchedule::parse(expr, zone, gap, fold).map(CachedCron::new));
         Ok(Self { each: each.collect::<Result<_, _>>()?, zone: zone::find("timezone", zone)? })
     }
 
@@ -98,7 +98,7 @@ impl Calendars {
     }
 
     /// Like `next_after`, but skips fire times whose local date is in `except`.
-    pub fn next_but(&self, after: Timestamp, except: &[Day]) -> Option<Timestamp> {
+    pub fn next_except(&self, after: Timestamp, except: &[ExcludedDate]) -> Option<Timestamp> {
         let mut after = after;
         for _ in 0..EXCLUDED_MAX {
             let next = self.next_after(after)?;
@@ -110,18 +110,22 @@ impl Calendars {
 
     /// The fire times after `after`, in order.
     pub fn after(&self, after: Timestamp) -> impl Iterator<Item = Timestamp> + '_ {
-        core::iter::successors(self.next_after(after), |moment| self.next_after(*moment))
+        core::iter::successors(self.next_after(after), |time| self.next_after(*time))
     }
 }
 
 /// If the local date of `time` is in `except`, returns the start of the next local day.
-pub fn end_of_excluded(moment: Timestamp, zone: &TimeZone, except: &[Day]) -> Option<Timestamp> {
+pub fn end_of_excluded(
+    time: Timestamp,
+    zone: &TimeZone,
+    except: &[ExcludedDate],
+) -> Option<Timestamp> {
     if except.is_empty() {
         return None;
     }
-    let stamp = jiff::Timestamp::from_microsecond(moment.as_micros()).ok()?;
+    let stamp = jiff::Timestamp::from_microsecond(time.as_micros()).ok()?;
     let date = zone.to_datetime(stamp).date();
-    if !except.iter().any(|day| day.is(date)) {
+    if !except.iter().any(|day| day.matches(date)) {
         return None;
     }
     let midnight = date.tomorrow().ok()?.to_datetime(jiff::civil::Time::midnight());
@@ -132,7 +136,7 @@ pub fn end_of_excluded(moment: Timestamp, zone: &TimeZone, except: &[Day]) -> Op
 /// Validates one or more expressions and their number. An error's span refers to the whole text.
 pub fn check(expr: &str) -> Result<(), CronError> {
     let mut begin = 0;
-    for (number, part) in expr.split(JOINT).enumerate() {
+    for (number, part) in expr.split(SEPARATOR).enumerate() {
         if number == EXPRESSIONS_MAX {
             return Err(CronError {
                 part: None,
@@ -141,18 +145,18 @@ pub fn check(expr: &str) -> Result<(), CronError> {
                 hint: String::from("combine them with lists and ranges, or submit a second task"),
             });
         }
-        Expression::parse(part).map_err(|error| CronError {
+        CronExpression::parse(part).map_err(|error| CronError {
             span: begin + error.span.start..begin + error.span.end,
             ..error
         })?;
-        begin += part.len() + JOINT.len_utf8();
+        begin += part.len() + SEPARATOR.len_utf8();
     }
     Ok(())
 }
 
 /// The number of expressions in `expr`.
 pub fn count(expr: &str) -> u32 {
-    expr.split(JOINT).count() as u32
+    expr.split(SEPARATOR).count() as u32
 }
 
 #[cfg(test)]
@@ -162,8 +166,8 @@ mod tests {
     #[test]
     fn cached_result_equals_a_fresh_search() {
         for expr in ["30 2 * * *", "* 2 * 3 0L", "0 0 0 1 1 * 2027", "* * * * * *"] {
-            let calendar = Calendar::parse(expr, "Europe/Paris", DstGap::Auto, DstFold::Auto);
-            let kept = Remembering::new(calendar.expect("it is legal"));
+            let calendar = CronSchedule::parse(expr, "Europe/Paris", DstGap::Auto, DstFold::Auto);
+            let kept = CachedCron::new(calendar.expect("it is legal"));
             let mut at = Timestamp::from_seconds(1_790_000_000);
             for _ in 0..50 {
                 let next = kept.calendar.next_after(at).unwrap_or(at);

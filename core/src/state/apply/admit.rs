@@ -9,32 +9,32 @@ use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 use crate::state::State;
 use crate::state::apply::Changes;
-use crate::state::index::keys::Member;
+use crate::state::index::keys::KeyedRun;
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::{Hold, NONE, Phase, Record, RunHead, flag};
-use crate::state::rows::schedules::Series;
+use crate::state::rows::schedules::RunSeries;
 use crate::state::view::RunCause;
 
 impl State {
     /// Returns what keeps a due run out of its ready queue, if anything does.
     pub(in crate::state) fn hold_of(&self, slot: u32, record: &Record) -> Option<Hold> {
         let upstream =
-            self.courses.at(slot).is_some_and(|it| it.head.waits).then_some(Hold::Upstream);
+            self.run_conditions.get(slot).is_some_and(|it| it.head.waits).then_some(Hold::Upstream);
         if !record.has(flag::RUN) {
             let paused = record.has(flag::EXTRAS) && self.is_paused(slot);
             return paused.then_some(Hold::Pause).or(upstream);
         }
         let head = record.body.run_head();
-        if self.rests(&head) {
+        if self.is_held_by_pause(&head) {
             return Some(Hold::Pause);
         }
-        upstream.or_else(|| self.previous(slot, record, &head).map(Hold::Previous))
+        upstream.or_else(|| self.blocking_predecessor(slot, record, &head).map(Hold::Previous))
     }
 
     /// Whether the task's pause applies to this run. It does not apply to manual runs, because
     /// operators pause a schedule in order to test it manually.
-    fn rests(&self, head: &RunHead<'_>) -> bool {
-        !is_by_hand(head.cause) && self.is_paused(head.parent.slot.0)
+    fn is_held_by_pause(&self, head: &RunHead<'_>) -> bool {
+        !is_manual_cause(head.cause) && self.is_paused(head.parent.slot.0)
     }
 
     fn is_paused(&self, task: u32) -> bool {
@@ -44,33 +44,38 @@ impl State {
     /// The slot of the run that this run must wait for. Upholds S35: unless the overlap policy
     /// allows more, one run of a task is queued or started and the others wait. A started run never
     /// waits.
-    fn previous(&self, slot: u32, record: &Record, head: &RunHead<'_>) -> Option<u32> {
-        let schedule = self.schedules.at(head.parent.slot.0)?;
-        let alone = schedule.live.len() <= 1 || record.attempts > 0 || head.beside;
-        if alone || schedule.allows_overlap() { None } else { self.first_up(schedule, Some(slot)) }
+    fn blocking_predecessor(&self, slot: u32, record: &Record, head: &RunHead<'_>) -> Option<u32> {
+        let schedule = self.schedules.get(head.parent.slot.0)?;
+        let alone = schedule.live.len() <= 1 || record.attempts > 0 || head.concurrent;
+        if alone || schedule.allows_overlap() {
+            None
+        } else {
+            self.first_active_run(schedule, Some(slot))
+        }
     }
 
     /// The first run of a task that is queued, waits for its concurrency key or has started, other
     /// than the one in slot `except`.
-    fn first_up(&self, schedule: &Series, beside: Option<u32>) -> Option<u32> {
-        let mut others = self.group(schedule).filter(|(slot, run)| {
-            Some(*slot) != beside && !(Bug::RunOverlapsStoppingRun.is_on() && run.has(flag::CANCEL))
+    fn first_active_run(&self, schedule: &RunSeries, except: Option<u32>) -> Option<u32> {
+        let mut others = self.exclusive_runs(schedule).filter(|(slot, run)| {
+            Some(*slot) != except && !(Bug::RunOverlapsStoppingRun.is_on() && run.has(flag::CANCEL))
         });
-        others.find(|(_, run)| run.is_up() || self.goes_on(run)).map(|(slot, _)| slot)
+        others.find(|(_, run)| run.is_runnable() || self.is_in_progress(run)).map(|(slot, _)| slot)
     }
 
     /// Whether a run has started and is not held by a pause. A paused retry blocks no other run.
-    fn goes_on(&self, run: &Record) -> bool {
-        run.phase == Phase::Running || run.attempts > 0 && !self.rests(&run.body.run_head())
+    fn is_in_progress(&self, run: &Record) -> bool {
+        run.phase == Phase::Running
+            || run.attempts > 0 && !self.is_held_by_pause(&run.body.run_head())
     }
 
     /// The unfinished runs of a task that are subject to its overlap policy, oldest first.
-    pub(super) fn group<'a>(
+    pub(super) fn exclusive_runs<'a>(
         &'a self,
-        schedule: &'a Series,
+        schedule: &'a RunSeries,
     ) -> impl DoubleEndedIterator<Item = (u32, &'a Record)> {
-        let runs = schedule.live.values().filter_map(|&slot| Some((slot, self.slab.at(slot)?)));
-        runs.filter(|(_, run)| !run.body.run_head().beside)
+        let runs = schedule.live.values().filter_map(|&slot| Some((slot, self.slab.get(slot)?)));
+        runs.filter(|(_, run)| !run.body.run_head().concurrent)
     }
 
     /// Moves a touched, unlinked run to its ready queue, unless something holds it. If the worker
@@ -81,48 +86,48 @@ impl State {
         open: Option<InstanceId>,
         changes: &mut Changes,
     ) -> Option<Token> {
-        let record = self.slab.at(slot)?;
+        let record = self.slab.get(slot)?;
         if self.hold_of(slot, record).is_some() {
-            self.slab.at_mut(slot)?.phase = Phase::Held;
+            self.slab.get_mut(slot)?.phase = Phase::Held;
             return None;
         }
-        let held = self.profiles.at(record.profile)?;
-        let (class, open) = (held.class, open.filter(|_| held.plain));
-        let member = self.keyed(slot);
+        let interned = self.profiles.get(record.profile)?;
+        let (class, open) = (interned.class, open.filter(|_| interned.plain));
+        let member = self.keyed_run(slot);
         // The run must not overtake a queued run with the same concurrency key.
-        let alone = |run: Member| self.classes.keys.standing(run.key).next().is_none();
+        let alone = |run: KeyedRun| self.classes.keys.queued(run.key).next().is_none();
         let open = open.filter(|_| member.is_none_or(alone));
-        if let Some(member) = member.filter(|member| self.is_behind(member)) {
-            self.slab.at_mut(slot)?.phase = Phase::Behind;
-            self.classes.keys.wait(member);
+        if let Some(member) = member.filter(|member| self.must_wait_for_key(member)) {
+            self.slab.get_mut(slot)?.phase = Phase::BehindKey;
+            self.classes.keys.add_waiter(member);
             return None;
         }
         if let Some(instance) = open
             && self.instances.accepts(instance)
-            && self.room_for(class, self.meta.at) > 0
+            && self.class_capacity(class, self.meta.at) > 0
         {
             return Some(self.start_attempt(slot, instance, changes));
         }
         let sequence = self.meta.next_sequence;
         self.meta.next_sequence += 1;
-        self.slab.at_mut(slot)?.phase = Phase::Ready { sequence, prev: NONE, next: NONE };
+        self.slab.get_mut(slot)?.phase = Phase::Ready { sequence, prev: NONE, next: NONE };
         self.classes.push(&mut self.slab, class, slot);
         if let Some(member) = member {
-            self.classes.keys.stand(member);
+            self.classes.keys.add_queued(member);
         }
         None
     }
 
     /// Moves a touched run that was just queued to the front of its ready queue (P17.5). Runs with
     /// a concurrency key stay in place, which preserves the round-robin order of keys.
-    pub(super) fn step_to_front(&mut self, slot: u32) {
-        if let Some(Phase::Ready { sequence, .. }) = self.slab.at(slot).map(|run| run.phase)
+    pub(super) fn move_to_front(&mut self, slot: u32) {
+        if let Some(Phase::Ready { sequence, .. }) = self.slab.get(slot).map(|run| run.phase)
             && let Some(front) =
                 (2 * FIRST_SEQUENCE - 1).checked_sub(sequence).filter(|front| *front < sequence)
-            && let Some(class) = self.class_at(slot).filter(|_| self.keyed(slot).is_none())
+            && let Some(class) = self.class_at(slot).filter(|_| self.keyed_run(slot).is_none())
         {
             self.unlink(slot);
-            if let Some(run) = self.slab.at_mut(slot) {
+            if let Some(run) = self.slab.get_mut(slot) {
                 run.phase = Phase::Ready { sequence: front, prev: NONE, next: NONE };
             }
             self.classes.push_front(&mut self.slab, class, slot);
@@ -130,16 +135,16 @@ impl State {
     }
 
     /// Admits the oldest held run of a touched task, once no other run blocks it.
-    pub(super) fn step_up(&mut self, task: u32, changes: &mut Changes) {
-        let Some(schedule) = self.schedules.at(task) else { return };
-        let stops = self.slab.at(task).is_none_or(|task| task.has(flag::CANCEL));
-        if stops || schedule.allows_overlap() || self.first_up(schedule, None).is_some() {
+    pub(super) fn admit_next_run(&mut self, task: u32, changes: &mut Changes) {
+        let Some(schedule) = self.schedules.get(task) else { return };
+        let stops = self.slab.get(task).is_none_or(|task| task.has(flag::CANCEL));
+        if stops || schedule.allows_overlap() || self.first_active_run(schedule, None).is_some() {
             return;
         }
         let free = |(slot, run): &(u32, &Record)| {
             run.phase == Phase::Held && self.hold_of(*slot, run).is_none()
         };
-        let next = self.group(schedule).find(free).map(|(slot, _)| slot);
+        let next = self.exclusive_runs(schedule).find(free).map(|(slot, _)| slot);
         if let Some(next) = next {
             self.touch_run(next);
             self.admit(next, None, changes);
@@ -147,19 +152,19 @@ impl State {
     }
 
     /// Whether the overlap policy would let a new run of the task start immediately.
-    pub(in crate::state) fn starts_at_once(&self, schedule: &Series) -> bool {
-        schedule.allows_overlap() || self.group(schedule).next().is_none()
+    pub(in crate::state) fn starts_at_once(&self, schedule: &RunSeries) -> bool {
+        schedule.allows_overlap() || self.exclusive_runs(schedule).next().is_none()
     }
 }
 
-impl Series {
+impl RunSeries {
     pub(in crate::state) fn allows_overlap(&self) -> bool {
         self.recurrence.as_ref().is_none_or(|it| it.overlap == Overlap::Allow)
     }
 }
 
 /// Whether a client requested the run: a trigger, a retry or a backfill.
-pub(super) const fn is_by_hand(cause: RunCause) -> bool {
+pub(super) const fn is_manual_cause(cause: RunCause) -> bool {
     match cause {
         RunCause::Submit | RunCause::Schedule => false,
         RunCause::Trigger | RunCause::Retry | RunCause::Backfill => true,

@@ -8,30 +8,30 @@ use bytes::Bytes;
 use super::conditions::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 use crate::rng::mix;
 use crate::seeded_bugs::Bug;
-use crate::spec::{AttemptOutcome, Backoff, Profile, Retry};
+use crate::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy};
 use crate::state::apply::Changes;
-use crate::state::outbox::Change;
-use crate::state::rows::attempts::{Attempt, Ending};
-use crate::state::rows::course::Why;
+use crate::state::outbox::ChangeRef;
+use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Phase, Record, flag};
+use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Close, Open, Refusal, State, digest};
 use crate::stored_text;
 
 /// How many times an interrupted run is requeued without delay. After that it backs off, so that a
 /// worker that declines everything cannot make it spin (P17.5).
-const HAND_BACKS_FREE: u16 = 3;
+const REQUEUES_WITHOUT_BACKOFF: u16 = 3;
 /// The shortest delay that a handler can request before it runs again.
 const AGAIN_MS_MIN: u64 = 100;
 
 /// What happens to a run after an attempt.
-enum Next {
+enum AfterAttempt {
     Finish(TaskStatus),
     /// The run fails because of one of its conditions.
-    Fail(Why),
+    Fail(FinishReason),
     /// Another attempt follows after `wait` microseconds. `counts` is true if it uses up a retry.
     Retry {
         wait: i64,
@@ -42,7 +42,7 @@ enum Next {
 impl State {
     pub(super) fn open(&mut self, open: &Open, changes: &mut Changes) -> Result<Applied, Refusal> {
         let slot = self.check_start(open.target)?;
-        let record = self.slab.at(slot);
+        let record = self.slab.get(slot);
         let has_steps = !self.profiles.are_plain()
             && self.profile_of(open.target).is_some_and(Profile::has_steps);
         let attempts = record.map_or(0, |record| record.attempts);
@@ -60,13 +60,13 @@ impl State {
 
     /// Checks that a run is queued and may start, and returns its slot.
     pub(super) fn check_start(&self, target: RecordRef) -> Result<u32, Refusal> {
-        let (slot, phase, _) = self.named(target)?;
+        let (slot, phase, _) = self.locate(target)?;
         match phase {
             Phase::Ready { .. } => {}
             Phase::Done(_) => return Err(Refusal::Terminal),
             Phase::Waiting { .. }
             | Phase::Held
-            | Phase::Behind
+            | Phase::BehindKey
             | Phase::Running
             | Phase::Scheduled => {
                 return Err(Refusal::Stale);
@@ -74,17 +74,19 @@ impl State {
         }
         // Upholds S44 and S21: the command may have been planned before the queue was paused, or
         // before the queue or the concurrency key reached its limit.
-        let record = self.slab.at(slot);
-        let held = record.and_then(|record| self.profiles.at(record.profile));
-        let held = held.filter(|_| !(Bug::OpenIgnoresPause.is_on() && self.pause_of("").is_some()));
-        if held.is_some_and(|it| {
-            self.room_for(it.class, self.meta.at) == 0 || self.is_key_full(it.key)
+        let record = self.slab.get(slot);
+        let interned = record.and_then(|record| self.profiles.get(record.profile));
+        let interned =
+            interned.filter(|_| !(Bug::OpenIgnoresPause.is_on() && self.pause_of("").is_some()));
+        if interned.is_some_and(|it| {
+            self.class_capacity(it.class, self.meta.at) == 0 || self.is_key_full(it.key)
         }) {
             return Err(Refusal::Paused);
         }
         // Upholds S41: a run must not start after its deadline. The alarm at the end of this entry
         // would be too late to prevent that.
-        let deadline = record.zip(held).and_then(|(run, held)| deadline(run, &held.profile));
+        let deadline =
+            record.zip(interned).and_then(|(run, interned)| deadline(run, &interned.profile));
         if deadline.is_some_and(|at| at <= self.meta.at) { Err(Refusal::Stale) } else { Ok(slot) }
     }
 
@@ -94,13 +96,13 @@ impl State {
         if data.len() > limits::SAVED_BYTES_MAX {
             return Err(Refusal::Malformed);
         }
-        if self.overflows(slot)
-            && data.len() > self.courses.at(slot).map_or(0, |it| it.head.saved.len())
+        if self.is_at_hard_quota(slot)
+            && data.len() > self.run_conditions.get(slot).map_or(0, |it| it.head.checkpoint.len())
         {
             return Err(Refusal::NamespaceFull);
         }
         let data = if Bug::CheckpointLost.is_on() { &[] } else { data };
-        self.amend(slot, |head| head.saved = Bytes::copy_from_slice(data));
+        self.edit_conditions_head(slot, |head| head.checkpoint = Bytes::copy_from_slice(data));
         Ok(Applied::Done)
     }
 
@@ -130,17 +132,17 @@ impl State {
         };
         changes.closed.push((close.token, instance));
         let target = self.reference(slot);
-        let retried = match self.follows(slot, &bounded) {
-            Next::Finish(status) => {
+        let retried = match self.after_attempt(slot, &bounded) {
+            AfterAttempt::Finish(status) => {
                 self.finish(slot, status, changes);
                 false
             }
-            Next::Fail(why) => {
-                self.give_up(slot, TaskStatus::Failed, why, changes);
+            AfterAttempt::Fail(why) => {
+                self.finish_with_reason(slot, TaskStatus::Failed, why, changes);
                 false
             }
-            Next::Retry { wait, counts } => {
-                if let Some(record) = self.slab.at_mut(slot)
+            AfterAttempt::Retry { wait, counts } => {
+                if let Some(record) = self.slab.get_mut(slot)
                     && counts
                 {
                     record.failures += 1;
@@ -150,12 +152,12 @@ impl State {
                 } else {
                     self.admit(slot, None, changes);
                     if !counts && close.started_at.is_some() {
-                        self.step_to_front(slot);
+                        self.move_to_front(slot);
                     }
                 }
                 // A paused retry no longer blocks a manual run of the same task.
                 if let Some(task) = self.parent_of(slot) {
-                    self.step_up(task.slot.0, changes);
+                    self.admit_next_run(task.slot.0, changes);
                 }
                 true
             }
@@ -164,7 +166,7 @@ impl State {
     }
 
     /// Moves an attempt from the open table to the closed one.
-    fn end_attempt(&mut self, token: u64, close: &Bounded<'_>) -> Option<InstanceId> {
+    fn end_attempt(&mut self, token: u64, close: &BoundedClose<'_>) -> Option<InstanceId> {
         self.keep_attempt_image(token);
         let mut attempt = self.attempts.take_open(token)?;
         if let Some(class) = self.class_at(attempt.slot)
@@ -172,7 +174,7 @@ impl State {
         {
             self.classes.closed(class);
         }
-        if let Some(member) = self.keyed(attempt.slot) {
+        if let Some(member) = self.keyed_run(attempt.slot) {
             self.classes.keys.closed(member.key, attempt.slot);
         }
         let row = self.digest.attempt(token, &attempt);
@@ -183,18 +185,18 @@ impl State {
             | AttemptOutcome::Failed
             | AttemptOutcome::TimedOut
             | AttemptOutcome::Cancelled
-            | AttemptOutcome::Interrupted => close.told.finished_at,
+            | AttemptOutcome::Interrupted => close.reported.finished_at,
         };
-        let times = (close.told.started_at, finished_at);
+        let times = (close.reported.started_at, finished_at);
         let texts = (close.error, close.output, close.tail);
-        let ending = Ending::new(close.outcome, times, close.told.exit_code, texts);
+        let ending = AttemptEnd::new(close.outcome, times, close.reported.exit_code, texts);
         self.held_bytes += ending.bytes();
-        self.pinned.add_attempt(ending.bytes());
-        attempt.ending = Some(Box::new(ending));
-        attempt.change = self.outbox.push(Change::Attempt { token });
+        self.backlog.add_attempt(ending.bytes());
+        attempt.result = Some(Box::new(ending));
+        attempt.change = self.outbox.push(ChangeRef::Attempt { token });
         let instance = attempt.instance;
         self.add_attempt(token, attempt);
-        if let Some(instance) = self.instances.at_mut(instance) {
+        if let Some(instance) = self.instances.get_mut(instance) {
             instance.open -= 1;
         }
         Some(instance)
@@ -207,104 +209,112 @@ impl State {
     }
 
     /// Decides what follows an attempt, from replicated state only. Upholds S13 and S14.
-    fn follows(&self, slot: u32, close: &Bounded<'_>) -> Next {
-        let Some(record) = self.slab.at(slot) else { return Next::Finish(TaskStatus::Failed) };
-        let Some(profile) = self.profiles.at(record.profile).map(|held| &held.profile) else {
-            return Next::Finish(TaskStatus::Failed);
+    fn after_attempt(&self, slot: u32, close: &BoundedClose<'_>) -> AfterAttempt {
+        let Some(record) = self.slab.get(slot) else {
+            return AfterAttempt::Finish(TaskStatus::Failed);
         };
-        let next = self.by_retries(record, profile, close);
+        let Some(profile) = self.profiles.get(record.profile).map(|interned| &interned.profile)
+        else {
+            return AfterAttempt::Finish(TaskStatus::Failed);
+        };
+        let next = self.after_attempt_by_retry_policy(record, profile, close);
         let Some(conditions) = profile.conditions.as_deref().filter(|_| !record.has(flag::CANCEL))
         else {
             return next;
         };
         // Upholds S37: an interrupted handler may have done its work, unless it asked to run again.
-        let Close { started_at, again_after_ms, .. } = close.told;
-        let broken_off = close.outcome == AttemptOutcome::Interrupted
+        let Close { started_at, again_after_ms, .. } = close.reported;
+        let was_interrupted = close.outcome == AttemptOutcome::Interrupted
             && started_at.is_some()
             && again_after_ms.is_none();
-        if conditions.at_most_once && (broken_off || close.outcome == AttemptOutcome::Lost) {
-            return Next::Fail(Why::OutcomeUnknown);
+        if conditions.at_most_once && (was_interrupted || close.outcome == AttemptOutcome::Lost) {
+            return AfterAttempt::Fail(FinishReason::OutcomeUnknown);
         }
         let wait = match next {
-            Next::Retry { wait, .. } => wait,
-            Next::Finish(_) if close.outcome == AttemptOutcome::TimedOut => 0,
-            Next::Finish(_) | Next::Fail(_) => return next,
+            AfterAttempt::Retry { wait, .. } => wait,
+            AfterAttempt::Finish(_) if close.outcome == AttemptOutcome::TimedOut => 0,
+            AfterAttempt::Finish(_) | AfterAttempt::Fail(_) => return next,
         };
         let too_late =
             deadline(record, profile).is_some_and(|at| at <= self.meta.at.plus_micros(wait));
-        if too_late { Next::Fail(Why::Deadline) } else { next }
+        if too_late { AfterAttempt::Fail(FinishReason::Deadline) } else { next }
     }
 
     /// Decides what follows an attempt by the retry policy, ignoring the run's conditions.
-    fn by_retries(&self, record: &Record, profile: &Profile, close: &Bounded<'_>) -> Next {
+    fn after_attempt_by_retry_policy(
+        &self,
+        record: &Record,
+        profile: &Profile,
+        close: &BoundedClose<'_>,
+    ) -> AfterAttempt {
         let stopped = record.has(flag::CANCEL);
         let spent = record.failures >= profile.retry.max_retries;
         let again = |at_least: i64| {
             let backoff =
                 self.backoff(&profile.retry, record.serial, record.failures, record.attempts);
-            Next::Retry { wait: backoff.max(at_least), counts: true }
+            AfterAttempt::Retry { wait: backoff.max(at_least), counts: true }
         };
         match close.outcome {
             // If the attempt finished before the stop reached it, its real outcome counts.
-            AttemptOutcome::Succeeded => Next::Finish(TaskStatus::Succeeded),
-            AttemptOutcome::Cancelled => Next::Finish(TaskStatus::Cancelled),
+            AttemptOutcome::Succeeded => AfterAttempt::Finish(TaskStatus::Succeeded),
+            AttemptOutcome::Cancelled => AfterAttempt::Finish(TaskStatus::Cancelled),
             AttemptOutcome::Failed => {
                 let exits = &profile.retry.no_retry_exit;
-                let final_exit = close.told.exit_code.is_some_and(|code| exits.contains(&code));
+                let final_exit = close.reported.exit_code.is_some_and(|code| exits.contains(&code));
                 if spent || final_exit || !close.retryable {
-                    Next::Finish(TaskStatus::Failed)
+                    AfterAttempt::Finish(TaskStatus::Failed)
                 } else if stopped {
-                    Next::Finish(TaskStatus::Cancelled)
+                    AfterAttempt::Finish(TaskStatus::Cancelled)
                 } else {
-                    again(self.requested_wait(&profile.retry, close.told))
+                    again(self.requested_wait(&profile.retry, close.reported))
                 }
             }
             AttemptOutcome::TimedOut | AttemptOutcome::Lost => {
                 // Upholds S17: no attempt starts after a cancel.
                 if stopped {
-                    Next::Finish(TaskStatus::Cancelled)
+                    AfterAttempt::Finish(TaskStatus::Cancelled)
                 } else if spent {
-                    Next::Finish(TaskStatus::Failed)
+                    AfterAttempt::Finish(TaskStatus::Failed)
                 } else if Bug::LostAttemptSkipsBackoff.is_on()
                     && close.outcome == AttemptOutcome::Lost
                 {
-                    Next::Retry { wait: 0, counts: true }
+                    AfterAttempt::Retry { wait: 0, counts: true }
                 } else {
                     again(0)
                 }
             }
-            AttemptOutcome::Interrupted if stopped => Next::Finish(TaskStatus::Cancelled),
+            AttemptOutcome::Interrupted if stopped => AfterAttempt::Finish(TaskStatus::Cancelled),
             AttemptOutcome::Interrupted => {
                 let beyond = record
                     .attempts
                     .saturating_sub(record.failures)
-                    .checked_sub(HAND_BACKS_FREE + 1);
-                let wait_ms = match close.told.again_after_ms {
+                    .checked_sub(REQUEUES_WITHOUT_BACKOFF + 1);
+                let wait_ms = match close.reported.again_after_ms {
                     Some(asked) => asked.clamp(AGAIN_MS_MIN, limits::DURATION_MS_MAX),
                     None => beyond.map_or(0, |beyond| (1_000 << beyond.min(6)).min(60_000)),
                 };
-                Next::Retry { wait: wait_ms as i64 * 1_000, counts: false }
+                AfterAttempt::Retry { wait: wait_ms as i64 * 1_000, counts: false }
             }
         }
     }
 
     /// The shortest wait that a failed attempt asked for, in microseconds, capped by `backoff_max`.
-    fn requested_wait(&self, retry: &Retry, close: &Close<'_>) -> i64 {
+    fn requested_wait(&self, retry: &RetryPolicy, close: &Close<'_>) -> i64 {
         // The outcome that was reported: an oversized result turns any other into `Failed`.
-        let applies = self.meta.level >= SECOND && close.outcome == AttemptOutcome::Failed;
+        let applies = self.meta.level >= LEVEL_2 && close.outcome == AttemptOutcome::Failed;
         let millis = close.again_after_ms.filter(|_| applies).unwrap_or(0);
         millis.min(retry.backoff_max_ms).min(limits::DURATION_MS_MAX) as i64 * 1_000
     }
 
     /// The delay before a retry, in microseconds. It is deterministic: the arithmetic is integer,
     /// and the jitter comes from a keyed hash (P2.1).
-    fn backoff(&self, retry: &Retry, serial: u64, failures: u16, attempt: u16) -> i64 {
-        let most = retry.backoff_max_ms.max(retry.backoff_base_ms);
+    fn backoff(&self, retry: &RetryPolicy, serial: u64, failures: u16, attempt: u16) -> i64 {
+        let max_ms = retry.backoff_max_ms.max(retry.backoff_base_ms);
         let micros = match retry.backoff {
             Backoff::Fixed => retry.backoff_base_ms.saturating_mul(1_000),
             Backoff::Exponential => {
                 let factor = 1_u64.checked_shl(u32::from(failures)).unwrap_or(u64::MAX);
-                let full = retry.backoff_base_ms.saturating_mul(factor).min(most);
+                let full = retry.backoff_base_ms.saturating_mul(factor).min(max_ms);
                 let half = full.saturating_mul(1_000) / 2;
                 let key = digest::seed(self.key);
                 let draw = mix(mix(key ^ serial).wrapping_add(u64::from(attempt)));
@@ -316,8 +326,8 @@ impl State {
 }
 
 /// A `Close` command whose result, error and output tail are within their size limits.
-struct Bounded<'a> {
-    told: &'a Close<'a>,
+struct BoundedClose<'a> {
+    reported: &'a Close<'a>,
     outcome: AttemptOutcome,
     retryable: bool,
     error: &'a str,
@@ -327,11 +337,11 @@ struct Bounded<'a> {
 
 /// Truncates a worker's report, which is never refused for its size. An oversized result fails the
 /// attempt permanently, but the output tail is kept (P7.8).
-fn bounded<'a>(close: &'a Close<'a>) -> Bounded<'a> {
+fn bounded<'a>(close: &'a Close<'a>) -> BoundedClose<'a> {
     let tail = &close.tail[close.tail.len().saturating_sub(limits::OUTPUT_TAIL_BYTES_MAX)..];
     if close.output.len() > limits::RESULT_BYTES_MAX {
-        return Bounded {
-            told: close,
+        return BoundedClose {
+            reported: close,
             outcome: AttemptOutcome::Failed,
             retryable: false,
             error: stored_text::RESULT_TOO_LARGE,
@@ -339,8 +349,8 @@ fn bounded<'a>(close: &'a Close<'a>) -> Bounded<'a> {
             tail,
         };
     }
-    Bounded {
-        told: close,
+    BoundedClose {
+        reported: close,
         outcome: close.outcome,
         retryable: close.retryable,
         error: &close.error[..close.error.floor_char_boundary(limits::ERROR_BYTES_MAX)],

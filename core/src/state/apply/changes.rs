@@ -4,8 +4,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
-use crate::member::Levels;
-use crate::spec::StopWhy;
+use crate::member::FeatureLevels;
+use crate::spec::StopReason;
 use crate::state::apply::Applied;
 use crate::state::view::TaskStatus;
 
@@ -26,7 +26,7 @@ pub enum ApplyError {
     Level {
         index: u64,
         needed: u32,
-        known: Levels,
+        known: FeatureLevels,
         /// The first release that supports `needed`.
         release: Box<str>,
     },
@@ -39,16 +39,16 @@ pub struct Changes {
     pub answers: Vec<Applied>,
     pub opened: Vec<(Token, RecordRef, InstanceId)>,
     /// Running attempts that must be told to stop.
-    pub stops: Vec<(Token, InstanceId, StopWhy)>,
+    pub stops: Vec<(Token, InstanceId, StopReason)>,
     /// Attempts that finished, which frees their worker slots.
     pub closed: Vec<(Token, InstanceId)>,
     pub finished: Vec<Finished>,
     /// Tasks that the scheduler created: workflow steps and notifications.
-    pub made: Vec<RecordRef>,
+    pub spawned: Vec<RecordRef>,
     /// How many dependencies were resolved. This counts against the entry's work limit.
-    pub told: usize,
+    pub resolved_dependencies: usize,
     /// Whether the token grants changed.
-    pub passes: bool,
+    pub grants_changed: bool,
 }
 
 impl Changes {
@@ -59,9 +59,9 @@ impl Changes {
         self.stops.clear();
         self.closed.clear();
         self.finished.clear();
-        self.made.clear();
-        self.told = 0;
-        self.passes = false;
+        self.spawned.clear();
+        self.resolved_dependencies = 0;
+        self.grants_changed = false;
     }
 }
 

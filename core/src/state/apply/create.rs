@@ -11,11 +11,11 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
-use crate::spec::steps::Work;
+use crate::spec::steps::StepTask;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
-use crate::state::rows::record::{Body, NONE, Phase, Record, flag};
-use crate::state::rows::schedules::Series;
+use crate::state::rows::record::{NONE, PackedBody, Phase, Record, flag};
+use crate::state::rows::schedules::RunSeries;
 use crate::state::rows::tags::start;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Create, Refusal, Start, State, digest};
@@ -38,12 +38,12 @@ impl State {
         let profile = table.resolve(self, create.profile)?;
         let hash = id_hash(self.key, create.id.as_bytes());
         // Upholds S9: an id has one task, and a repeated submit gets the same reply.
-        let deleted = match self.earlier(create, profile, hash) {
-            Earlier::Answer(answer) => return answer,
-            Earlier::Free { deleted } => deleted,
+        let deleted = match self.look_up_id(create, profile, hash) {
+            IdLookup::Taken(answer) => return answer,
+            IdLookup::Free { deleted } => deleted,
         };
         // Upholds S9: the original submit may have run and then been evicted from the dedup table.
-        if create.retry && self.forgets_too_soon() {
+        if create.is_resend && self.has_evicted_early() {
             return Err(Refusal::Forgotten);
         }
         if self.live_tasks >= limits::LIVE_TASKS_MAX
@@ -51,33 +51,33 @@ impl State {
         {
             return Err(Refusal::Full);
         }
-        self.check_share(profile)?;
+        self.check_quota(profile)?;
         let upstreams =
             match self.profiles.are_plain() || matches!(create.start, Start::Recurring { .. }) {
                 true => None,
-                false => Some(self.upstreams(profile, &create.recalled)?),
+                false => Some(self.resolve_upstreams(profile, &create.archived_upstreams)?),
             };
         if let Some(deleted) = deleted {
             self.release_id(deleted);
         }
         let slot = self.insert_task(create, profile, hash)?;
         if let Some(upstreams) = upstreams {
-            self.come_after(slot, upstreams);
+            self.hold_for_upstreams(slot, upstreams);
         }
         self.start_task(slot, create, changes)
     }
 
     /// Creates a workflow step or a notification, under an id that no client can submit. It results
     /// from accepted work, so the limit on live tasks does not apply.
-    pub(super) fn make_task(
+    pub(super) fn spawn_task(
         &mut self,
         (id, name): (&str, &str),
-        work: &Work,
+        work: &StepTask,
         changes: &mut Changes,
     ) -> Result<RecordRef, Refusal> {
         Self::check_names(id, name)?;
-        self.check_room()?;
-        if self.slot_of(id.as_bytes()).is_some() || self.ended(id).is_some() {
+        self.check_record_limit()?;
+        if self.slot_of(id.as_bytes()).is_some() || self.finished_task(id).is_some() {
             return Err(Refusal::IdConflict);
         }
         let mut bytes = Vec::new();
@@ -90,33 +90,33 @@ impl State {
             payload: &work.payload,
             profile: 0,
             priority: work.priority,
-            retry: false,
+            is_resend: false,
             start: Start::Ready,
             open: None,
-            recalled: Vec::new(),
+            archived_upstreams: Vec::new(),
             trace: "",
         };
         let slot = self.insert_task(&create, profile, id_hash(self.key, id.as_bytes()));
         self.release_profile(profile);
         let made = self.reference(slot?);
         self.admit(made.slot.0, None, changes);
-        changes.made.push(made);
+        changes.spawned.push(made);
         Ok(made)
     }
 
     /// Upholds P12.10: a full namespace accepts no new work, and other namespaces are unaffected.
-    pub(super) fn check_share(&self, profile: u32) -> Result<(), Refusal> {
-        if self.is_full(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
+    pub(super) fn check_quota(&self, profile: u32) -> Result<(), Refusal> {
+        if self.is_at_quota(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
     }
 
     /// Checks the namespace quota of the task in this slot.
-    pub(super) fn check_share_of(&self, task: u32) -> Result<(), Refusal> {
-        self.slab.at(task).map_or(Ok(()), |task| self.check_share(task.profile))
+    pub(super) fn check_quota_of(&self, task: u32) -> Result<(), Refusal> {
+        self.slab.get(task).map_or(Ok(()), |task| self.check_quota(task.profile))
     }
 
     /// Whether ids were evicted from the dedup table that are still within their window (P8.2).
-    pub(super) fn forgets_too_soon(&self) -> bool {
-        let forgot = self.meta.forgot;
+    pub(super) fn has_evicted_early(&self) -> bool {
+        let forgot = self.meta.evicted_through;
         forgot != Timestamp::default() && self.meta.at < forgot + limits::DEDUP_WINDOW
     }
 
@@ -128,39 +128,39 @@ impl State {
 
     /// Compares a submit with earlier submits of the same id. A deleted task's id is free
     /// immediately (P8.2). Otherwise the reply would be "accepted" and nothing would ever run.
-    fn earlier(&self, create: &Create<'_>, profile: u32, hash: u64) -> Earlier {
-        let held = self.ids.live(hash, |slot| {
-            self.slab.at(slot).is_some_and(|held| held.body.id_bytes() == create.id.as_bytes())
+    fn look_up_id(&self, create: &Create<'_>, profile: u32, hash: u64) -> IdLookup {
+        let stored = self.ids.live(hash, |slot| {
+            self.slab.get(slot).is_some_and(|stored| stored.body.id_bytes() == create.id.as_bytes())
         });
-        let known = match held.and_then(|slot| Some((slot, self.slab.at(slot)?))) {
+        let known = match stored.and_then(|slot| Some((slot, self.slab.get(slot)?))) {
             Some((slot, record)) => {
                 // Compare lengths first, so that a small submit cannot make us hash 1 MiB.
-                let alike = record.body.payload().len() == create.payload.len();
-                let spec = alike.then(|| self.spec_hash(slot, record));
+                let same_len = record.body.payload().len() == create.payload.len();
+                let spec = same_len.then(|| self.spec_hash(slot, record));
                 let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);
-                Some(((spec, first), record.has(flag::DELETED), Some(record.named(slot))))
+                Some(((spec, first), record.has(flag::DELETED), Some(record.reference(slot))))
             }
-            None => self.ids.ended(hash).map(|it| ((Some(it.spec), None), it.deleted, None)),
+            None => self.ids.finished(hash).map(|it| ((Some(it.spec), None), it.deleted, None)),
         };
         let Some(((known, first), deleted, live)) = known else {
-            return Earlier::Free { deleted: None };
+            return IdLookup::Free { deleted: None };
         };
         let texts = (create.id, create.name, create.payload);
         let spec = self.spec_hash_of(texts, create.priority, profile, &create.start);
         // Upholds S9: the task may have been edited since it was accepted.
         let same = known == Some(spec) || first == Some(spec);
         if same && !deleted {
-            return Earlier::Answer(Ok(Applied::Repeated { live }));
+            return IdLookup::Taken(Ok(Applied::Repeated { live }));
         }
         // The original submit was accepted and its task deleted, even if the id has a new task.
-        let is_resend = create.retry && !Bug::ResendCreatesSecondTask.is_on();
+        let is_resend = create.is_resend && !Bug::ResendCreatesSecondTask.is_on();
         if is_resend && (same || self.ids.was_deleted(hash, spec)) {
-            return Earlier::Answer(Err(Refusal::Deleted));
+            return IdLookup::Taken(Err(Refusal::Deleted));
         }
         if deleted {
-            return Earlier::Free { deleted: held };
+            return IdLookup::Free { deleted: stored };
         }
-        Earlier::Answer(Err(Refusal::IdConflict))
+        IdLookup::Taken(Err(Refusal::IdConflict))
     }
 
     fn insert_task(
@@ -182,7 +182,7 @@ impl State {
             updated_at: at,
             scheduled_for,
             last_token: 0,
-            body: Body::task(create.id, create.name, create.trace, create.payload),
+            body: PackedBody::task(create.id, create.name, create.trace, create.payload),
             phase: Phase::Scheduled,
             profile,
             attempts: 0,
@@ -190,7 +190,7 @@ impl State {
             priority: create.priority,
             flags,
         })?;
-        self.ids.enter(hash, slot);
+        self.ids.insert_task(hash, slot);
         self.live_tasks += 1;
         Ok(slot)
     }
@@ -204,9 +204,9 @@ impl State {
         let task = self.reference(slot);
         let mut opened = None;
         match &create.start {
-            Start::Ready | Start::At(_) => opened = self.start_once(slot, create.open, changes),
+            Start::Ready | Start::At(_) => opened = self.start_one_off(slot, create.open, changes),
             Start::Recurring { recurrence, next } => {
-                let schedule = Series::new(Some(Recurrence::clone(recurrence)), *next);
+                let schedule = RunSeries::new(Some(Recurrence::clone(recurrence)), *next);
                 self.add_schedule(slot, task.serial.0, schedule);
                 if next.is_none() {
                     // The rule has no fire time, so the task finishes immediately as skipped.
@@ -218,14 +218,14 @@ impl State {
     }
 
     /// Debounces a new one-off task, and then admits it or makes it wait until it is due.
-    fn start_once(
+    fn start_one_off(
         &mut self,
         slot: u32,
         open: Option<InstanceId>,
         changes: &mut Changes,
     ) -> Option<Token> {
-        let due = self.slab.at(slot)?.scheduled_for;
-        match self.meet(slot, changes) {
+        let due = self.slab.get(slot)?.scheduled_for;
+        match self.apply_debounce(slot, changes) {
             None => self.finish(slot, TaskStatus::Skipped, changes),
             Some(latest) if due.min(latest) > self.meta.at => {
                 self.make_wait(slot, due.min(latest), false);
@@ -238,13 +238,13 @@ impl State {
     /// Stores a record under the next serial and marks it as touched.
     pub(super) fn insert_record(&mut self, mut record: Record) -> Result<u32, Refusal> {
         record.serial = self.meta.next_serial;
-        let slot = self.insert_known(record)?;
+        let slot = self.insert_with_serial(record)?;
         self.meta.next_serial += 1;
         Ok(slot)
     }
 
     /// Stores a record under its existing serial and marks it as touched.
-    pub(super) fn insert_known(&mut self, mut record: Record) -> Result<u32, Refusal> {
+    pub(super) fn insert_with_serial(&mut self, mut record: Record) -> Result<u32, Refusal> {
         let serial = record.serial;
         record.flags |= flag::TOUCHED;
         let profile = record.profile;
@@ -252,8 +252,8 @@ impl State {
         let slot = self.store_record(record).ok_or(Refusal::Full)?;
         self.profiles.retain_number(profile);
         self.held_bytes += bytes;
-        let change = self.outbox.push(crate::state::outbox::Change::Record { slot, serial });
-        if let Some(record) = self.slab.at_mut(slot) {
+        let change = self.outbox.push(crate::state::outbox::ChangeRef::Record { slot, serial });
+        if let Some(record) = self.slab.get_mut(slot) {
             record.change = change;
             let row = self.digest.body(slot, serial, &record.body);
             self.digest.add(row);
@@ -263,18 +263,20 @@ impl State {
     }
 
     pub(super) fn reference(&self, slot: u32) -> RecordRef {
-        match self.slab.at(slot) {
-            Some(record) => record.named(slot),
+        match self.slab.get(slot) {
+            Some(record) => record.reference(slot),
             None => RecordRef { slot: crate::id::Slot(NONE), serial: crate::id::Serial(0) },
         }
     }
 
     /// The hash of every field that the client submitted.
     pub(in crate::state) fn spec_hash(&self, slot: u32, record: &Record) -> u64 {
-        let when = match self.schedules.at(slot) {
-            Some(Series { recurrence: Some(recurrence), .. }) => When::Recurring(recurrence),
-            Some(_) | None if record.has(flag::HAS_AT) => When::At(record.scheduled_for),
-            Some(_) | None => When::Now,
+        let when = match self.schedules.get(slot) {
+            Some(RunSeries { recurrence: Some(recurrence), .. }) => {
+                SpecTiming::Recurring(recurrence)
+            }
+            Some(_) | None if record.has(flag::HAS_AT) => SpecTiming::At(record.scheduled_for),
+            Some(_) | None => SpecTiming::Now,
         };
         let texts = (own_name(record.body.id_bytes(), record.body.name()), record.body.payload());
         self.hash_spec(texts, record.priority, record.profile, &when)
@@ -294,18 +296,24 @@ impl State {
         start: &Start,
     ) -> u64 {
         let when = match start {
-            Start::Ready => When::Now,
-            Start::At(at) => When::At(*at),
-            Start::Recurring { recurrence, .. } => When::Recurring(recurrence),
+            Start::Ready => SpecTiming::Now,
+            Start::At(at) => SpecTiming::At(*at),
+            Start::Recurring { recurrence, .. } => SpecTiming::Recurring(recurrence),
         };
         self.hash_spec((own_name(id.as_bytes(), name), payload), priority, profile, &when)
     }
 
-    fn hash_spec(&self, texts: (&str, &[u8]), priority: u8, profile: u32, when: &When<'_>) -> u64 {
+    fn hash_spec(
+        &self,
+        texts: (&str, &[u8]),
+        priority: u8,
+        profile: u32,
+        when: &SpecTiming<'_>,
+    ) -> u64 {
         let seed = digest::seed(self.key);
         let payload = xxh3_128_with_seed(texts.1, seed);
-        let profile = self.profiles.at(profile).map_or(0, |held| held.hash);
-        if let ("", When::Now) = (texts.0, when) {
+        let profile = self.profiles.get(profile).map_or(0, |stored| stored.hash);
+        if let ("", SpecTiming::Now) = (texts.0, when) {
             // A fast path for plain tasks: the same bytes as below, without an allocation.
             let mut row = [0; 36];
             row[2..18].copy_from_slice(&payload.to_le_bytes());
@@ -319,12 +327,12 @@ impl State {
         row.put_u8(priority);
         row.put_u128(profile);
         match when {
-            When::Now => row.put_u8(start::READY),
-            When::At(at) => {
+            SpecTiming::Now => row.put_u8(start::READY),
+            SpecTiming::At(at) => {
                 row.put_u8(start::AT);
                 row.put_time(*at);
             }
-            When::Recurring(recurrence) => {
+            SpecTiming::Recurring(recurrence) => {
                 row.put_u8(start::RECURRING);
                 put_recurrence(&mut row, recurrence);
             }
@@ -334,9 +342,9 @@ impl State {
 }
 
 /// What earlier submits mean for the id of a new task.
-enum Earlier {
+enum IdLookup {
     /// A current or recent task has the id, which decides the result.
-    Answer(Result<Applied, Refusal>),
+    Taken(Result<Applied, Refusal>),
     /// The id is available. `deleted` is the slot of a deleted task that still holds it.
     Free { deleted: Option<u32> },
 }
@@ -346,7 +354,7 @@ fn own_name<'a>(id: &[u8], name: &'a str) -> &'a str {
     if name.as_bytes() == id { "" } else { name }
 }
 
-enum When<'a> {
+enum SpecTiming<'a> {
     Now,
     At(Timestamp),
     Recurring(&'a Recurrence),

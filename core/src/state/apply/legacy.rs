@@ -11,13 +11,13 @@ use bytes::Bytes;
 
 use super::{Changes, EntryProfiles};
 use crate::cursor::{Cursor, DecodeError, Put};
-use crate::member::FIRST;
+use crate::member::LEVEL_1;
 use crate::spec::AttemptOutcome;
 use crate::state::command::codec::read_command;
-use crate::state::command::entry::{EntryRef, Head};
+use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::index::table::id_hash;
-use crate::state::rows::meta::Dropped;
-use crate::state::rows::record::{Body, flag};
+use crate::state::rows::meta::DroppedRows;
+use crate::state::rows::record::{PackedBody, flag};
 use crate::state::rows::tags::command;
 use crate::state::view::RunCause;
 use crate::state::{Applied, Close, Command, Refusal, State};
@@ -28,7 +28,7 @@ const MARKER: u32 = 0x0a33_e213;
 
 /// Returns whether `entry` is a converted entry of a33e213.
 pub(super) fn is_converted(entry: &[u8]) -> bool {
-    Head::of(entry) == Some(Head { version: Head::VERSION, level: MARKER })
+    EntryHeader::of(entry) == Some(EntryHeader { version: EntryHeader::VERSION, level: MARKER })
 }
 
 impl State {
@@ -46,7 +46,7 @@ impl State {
         self.meta.applied = index;
         let newest = self.outbox.newest();
         self.wake(changes);
-        self.forget_ended();
+        self.evict_dedup_entries();
         if let Some(entry) = &entry {
             let mut table = EntryProfiles::new(entry.profile_bytes());
             self.ignores_quotas = true;
@@ -61,11 +61,11 @@ impl State {
             self.release_table(table);
         }
         for slot in self.dirty.clone() {
-            if self.slab.at(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
+            if self.slab.get(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
                 self.normalize_legacy_record(slot);
             }
         }
-        self.settle();
+        self.rehash_touched();
     }
 
     fn apply_legacy_command(
@@ -88,7 +88,9 @@ impl State {
                 fire.skip = fire.skip.or(Some("overlap"));
             }
             // A manual run never waited for the other runs of its task.
-            Command::Trigger { rerun, .. } | Command::Again { rerun, .. } => rerun.beside = true,
+            Command::Trigger { rerun, .. } | Command::Rerun { rerun, .. } => {
+                rerun.concurrent = true
+            }
             Command::HistoryStored { epoch, through } => {
                 // No other database could take over, not even an empty one.
                 if *epoch != 0 && self.meta.epoch != 0 && self.meta.epoch != *epoch {
@@ -96,26 +98,27 @@ impl State {
                 }
                 // The counters started again from zero after each gap.
                 if (self.outbox.stored()..=newest).contains(through) {
-                    self.meta.dropped = Dropped::default();
+                    self.meta.dropped = DroppedRows::default();
                 }
             }
             _ => {}
         }
         let answer = self.apply_command(&command, table, newest, changes);
-        if let Command::Again { past, .. } | Command::DeletePast { past, .. } = &command {
-            self.forget_first_spec(past.id);
+        if let Command::Rerun { archived, .. } | Command::DeleteArchived { archived, .. } = &command
+        {
+            self.forget_first_spec(archived.id);
         }
         answer
     }
 
     fn is_reserved(&self, id: &str) -> bool {
         self.slot_of(id.as_bytes()).is_some()
-            || self.ids.ended(id_hash(self.key, id.as_bytes())).is_some()
+            || self.ids.finished(id_hash(self.key, id.as_bytes())).is_some()
     }
 
     /// Returns whether the task in `slot` forbids overlapping runs and has an unfinished one.
     fn has_exclusive_run(&self, slot: u32) -> bool {
-        self.schedules.at(slot).is_some_and(|task| !task.allows_overlap() && !task.live.is_empty())
+        self.schedules.get(slot).is_some_and(|task| !task.allows_overlap() && !task.live.is_empty())
     }
 
     /// Closes an interrupted attempt. Its run goes to the back of the queue, without a backoff.
@@ -140,7 +143,7 @@ impl State {
         if self.extras.contains_key(&slot) {
             self.touch(slot);
             self.extras.remove(&slot);
-            if let Some(record) = self.slab.at_mut(slot) {
+            if let Some(record) = self.slab.get_mut(slot) {
                 record.flags &= !flag::EXTRAS;
             }
         }
@@ -148,12 +151,12 @@ impl State {
 
     /// Removes from a touched record what a snapshot of a33e213 could not have stored.
     fn normalize_legacy_record(&mut self, slot: u32) {
-        if let Some(run) = self.schedules.at_mut(slot).and_then(|task| task.last_run.as_mut()) {
+        if let Some(run) = self.schedules.get_mut(slot).and_then(|task| task.last_run.as_mut()) {
             (run.token, run.started_at, run.finished_at) = (None, None, None);
             run.cause = legacy_cause(run.cause);
         }
         self.mark_concurrent_runs(slot);
-        if self.slab.at(slot).is_some_and(|record| record.has(flag::RUN) && record.is_done()) {
+        if self.slab.get(slot).is_some_and(|record| record.has(flag::RUN) && record.is_done()) {
             self.rewrite_run(slot, false);
             self.adopt_attempts(slot);
         }
@@ -162,9 +165,9 @@ impl State {
     /// Sets `concurrent` on those queued runs of the task in `slot` that level 1 would hold back
     /// behind another run, and clears it on all others. In a33e213 these manual runs did not wait.
     pub(in crate::state) fn mark_concurrent_runs(&mut self, slot: u32) {
-        let Some(task) = self.schedules.at(slot) else { return };
+        let Some(task) = self.schedules.get(slot) else { return };
         let exclusive = !task.allows_overlap();
-        let has_started = |run: u32| self.slab.at(run).is_some_and(|record| record.attempts > 0);
+        let has_started = |run: u32| self.slab.get(run).is_some_and(|record| record.attempts > 0);
         let runs: Vec<_> = task.live.values().map(|&run| (run, has_started(run))).collect();
         let any_started = runs.iter().any(|(_, started)| *started);
         for (position, (run, started)) in runs.into_iter().enumerate() {
@@ -174,15 +177,15 @@ impl State {
 
     /// Rewrites a run's cause and `concurrent` flag. The body keeps its length and is a digest row
     /// of its own, so the record takes no change number.
-    fn rewrite_run(&mut self, slot: u32, beside: bool) {
-        let Some(record) = self.slab.at(slot) else { return };
+    fn rewrite_run(&mut self, slot: u32, concurrent: bool) {
+        let Some(record) = self.slab.get(slot) else { return };
         let head = record.body.run_head();
         let cause = legacy_cause(head.cause);
-        if (head.beside, head.cause) == (beside, cause) {
+        if (head.concurrent, head.cause) == (concurrent, cause) {
             return;
         }
-        let body = Body::run(head.parent, head.number, (cause, head.retry_of), head.reason);
-        let body = if beside { body.beside() } else { body };
+        let body = PackedBody::run(head.parent, head.number, (cause, head.retry_of), head.reason);
+        let body = if concurrent { body.concurrent() } else { body };
         let before = self.digest.body(slot, record.serial, &record.body);
         let after = self.digest.body(slot, record.serial, &body);
         self.keep_record_image(slot);
@@ -196,8 +199,8 @@ impl State {
     /// When the first run of a one-off task became a record of its own, all its attempts moved to
     /// that record. Level 1 moves only the last one.
     fn adopt_attempts(&mut self, slot: u32) {
-        let Some(record) = self.slab.at(slot) else { return };
-        let (run, chain) = (record.named(slot), self.attempts.chain(record.last_token));
+        let Some(record) = self.slab.get(slot) else { return };
+        let (run, chain) = (record.reference(slot), self.attempts.chain(record.last_token));
         let left: Vec<u64> =
             chain.filter(|(_, attempt)| attempt.slot != slot).map(|(token, _)| token).collect();
         for token in left {
@@ -215,7 +218,7 @@ fn convert_entry(entry: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let mut from = Cursor::new(entry);
     let mut out = Vec::with_capacity(entry.len());
     match from.u8()? {
-        Head::VERSION => out.put_u8(Head::VERSION),
+        EntryHeader::VERSION => out.put_u8(EntryHeader::VERSION),
         other => return Err(DecodeError::Version(other)),
     }
     let _level = from.u32()?;
@@ -240,7 +243,7 @@ fn put_command(out: &mut Vec<u8>, command: &[u8]) {
     match (command.first(), command.split_last_chunk::<8>()) {
         // The node's range of feature levels was added at the end.
         (Some(&command::SET_ADDRESSES), _) => {
-            out.put_bytes(&[command, &FIRST.to_le_bytes(), &FIRST.to_le_bytes()].concat());
+            out.put_bytes(&[command, &LEVEL_1.to_le_bytes(), &LEVEL_1.to_le_bytes()].concat());
         }
         // The optional last run, which precedes the final 8 bytes, gained a fencing token and two
         // optional times. A command without a last run decodes as it is.

@@ -4,28 +4,28 @@
 //! and the entry. A command that does not fit the current state is refused and changes nothing.
 
 mod admit;
-mod again;
-mod answer;
 mod attempt;
 mod changes;
 mod conditions;
 mod create;
 mod edit;
-mod holds;
+mod flow_control;
+mod history;
 mod legacy;
-mod life;
-mod parties;
-mod recall;
+mod lifecycle;
+mod outcome;
+mod participants;
+mod reconcile;
 mod requests;
+mod rerun;
 mod revive;
 mod schedules;
 mod settings;
 mod stop;
-mod stored;
 
-pub use answer::{Applied, Refusal};
 pub use changes::{ApplyError, Changes, Finished};
-pub use recall::{Recall, Recalled, Survivor, Tail};
+pub use outcome::{Applied, Refusal};
+pub use reconcile::{HistoryPosition, ReconcileReport, Reconciler, UncommittedTail};
 
 use alloc::vec::Vec;
 
@@ -57,7 +57,7 @@ impl State {
             self.apply_legacy(index, data, changes);
             return Ok(());
         }
-        self.check_head(index, data)?;
+        self.check_entry_header(index, data)?;
         let entry = if data.is_empty() { None } else { EntryRef::parse(data).ok() };
         if let Some(entry) = &entry {
             self.check_raise(index, entry)?;
@@ -68,21 +68,21 @@ impl State {
         let newest = self.outbox.newest();
         self.close_notify_window(changes);
         self.wake(changes);
-        self.settle_keys();
-        self.forget_ended();
+        self.promote_touched_keys();
+        self.evict_dedup_entries();
         if let Some(entry) = &entry {
             let mut table = EntryProfiles::new(entry.profile_bytes());
             let mut caller = None;
-            for (place, command) in entry.commands().enumerate() {
+            for (position, command) in entry.commands().enumerate() {
                 let answer = match (command, &caller) {
-                    (Ok(Command::RaiseLevel(_)), _) if place > 0 => {
+                    (Ok(Command::RaiseLevel(_)), _) if position > 0 => {
                         Applied::Refused(Refusal::Malformed)
                     }
                     // Upholds S24: a node of the older release cannot decode it, and refuses it too.
                     (Ok(command), _) if command.level() > self.meta.level => {
                         Applied::Refused(Refusal::Malformed)
                     }
-                    (Ok(Command::By(by)), _) => {
+                    (Ok(Command::OnBehalfOf(by)), _) => {
                         caller = by;
                         Applied::Done
                     }
@@ -90,18 +90,18 @@ impl State {
                         self.apply_command(&command, &mut table, newest, changes)
                     }
                     (Ok(command), Some(by)) => {
-                        self.apply_for(by, &command, &mut table, newest, changes)
+                        self.apply_on_behalf_of(by, &command, &mut table, newest, changes)
                     }
                     (Err(_), _) => Applied::Refused(Refusal::Malformed),
                 };
-                self.settle_keys();
+                self.promote_touched_keys();
                 changes.answers.push(answer);
             }
             self.release_table(table);
         }
-        self.ring(changes);
+        self.run_alarms(changes);
         self.rehearse();
-        self.settle();
+        self.rehash_touched();
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl State {
             Command::Create(create) => self.create(create, table, changes),
             Command::Open(open) => self.open(open, changes),
             Command::Close(close) => self.close(close, changes),
-            Command::Fire(fire) if fire.again => self.fire_again(fire, changes),
+            Command::Fire(fire) if fire.is_backfill => self.fire_backfill(fire, changes),
             Command::Fire(fire) => self.fire(fire, changes),
             Command::Reschedule(reschedule) => self.reschedule(reschedule),
             Command::Backfill(backfill) => self.backfill(backfill, changes),
@@ -124,11 +124,13 @@ impl State {
             Command::Claim { request, content } => self.claim(request, *content),
             Command::TimeOut { token, target } => self.time_out(*token, *target, changes),
             Command::Trigger { target, rerun } => self.rerun(*target, *rerun, changes),
-            Command::Again { past, rerun } => self.again(past, *rerun, table, changes),
-            Command::DeletePast { past, cancel } => self
-                .come_back(past, None, table)
+            Command::Rerun { archived, rerun } => {
+                self.rerun_archived(archived, *rerun, table, changes)
+            }
+            Command::DeleteArchived { archived, cancel } => self
+                .load_archived(archived, None, table)
                 .and_then(|target| self.delete(target, *cancel, changes)),
-            Command::Revive { past, next } => self.revive(past, *next, table),
+            Command::Revive { archived, next } => self.revive(archived, *next, table),
             Command::Delete { target, cancel } => self.delete(*target, *cancel, changes),
             Command::RegisterInstance { instance, name, lease_ms } => {
                 self.register(*instance, name, *lease_ms)
@@ -143,18 +145,20 @@ impl State {
             }
             Command::Update(update) => self.update(update, table, changes),
             Command::Pause { target, note } => self.pause(*target, note, changes),
-            Command::Resume { target, onward } => self.resume(*target, *onward, changes),
-            Command::Valve { queue, pause } => self.set_valve(queue, *pause),
+            Command::Resume { target, resume_point } => {
+                self.resume(*target, *resume_point, changes)
+            }
+            Command::SetQueuePause { queue, pause } => self.set_queue_pause(queue, *pause),
             Command::SkipAhead => self.skip_ahead(),
             Command::Limit { queue, new } => self.set_limits(queue, new),
-            Command::Pass { name, pass } => self.set_pass(name, pass.as_deref(), changes),
+            Command::SetGrant { name, grant } => self.set_grant(name, grant.as_deref(), changes),
             Command::Settings(update) => Ok(self.update_settings(update)),
             Command::Fault { fault, active, text } => {
                 self.set_fault(*fault, *active, text, changes)
             }
-            Command::Begin { target, workers } => self.begin(*target, workers, changes),
+            Command::Begin { target, workers } => self.begin_workflow(*target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),
-            Command::By(_) => Ok(Applied::Done),
+            Command::OnBehalfOf(_) => Ok(Applied::Done),
             Command::RaiseLevel(raise) => self.raise_level(raise),
         };
         answer.unwrap_or_else(Applied::Refused)
@@ -174,23 +178,23 @@ impl State {
     }
 
     /// Evicts a limited number of dedup entries that exceed the table's size or window (P8.2).
-    fn forget_ended(&mut self) {
+    fn evict_dedup_entries(&mut self) {
         for _ in 0..limits::ROWS_PER_COMMAND_MAX {
-            if !self.ids.is_over(self.meta.ended_max, self.meta.at) {
+            if !self.ids.needs_eviction(self.meta.dedup_capacity, self.meta.at) {
                 return;
             }
-            self.keep_ended_image();
-            let Some((number, gone)) = self.ids.forget() else { return };
-            if !gone.is_out_of_window(self.meta.at) {
-                self.meta.forgot = self.meta.forgot.max(gone.ended_at);
+            self.keep_dedup_image();
+            let Some((number, removed)) = self.ids.evict_oldest() else { return };
+            if !removed.is_out_of_window(self.meta.at) {
+                self.meta.evicted_through = self.meta.evicted_through.max(removed.finished_at);
             }
-            let row = self.digest.ended(number, &gone);
+            let row = self.digest.dedup_entry(number, &removed);
             self.digest.subtract(row);
         }
     }
 
     fn release_table(&mut self, table: EntryProfiles<'_>) {
-        for number in table.held.into_iter().flatten() {
+        for number in table.interned.into_iter().flatten() {
             self.release_profile(number);
         }
     }
@@ -200,9 +204,9 @@ impl State {
     }
 
     /// The slot, phase and flags of a command's target, if the slot still holds that incarnation.
-    fn named(&self, target: crate::id::RecordRef) -> Result<(u32, Phase, u8), Refusal> {
+    fn locate(&self, target: crate::id::RecordRef) -> Result<(u32, Phase, u8), Refusal> {
         let slot = target.slot.0;
-        match self.slab.at(slot) {
+        match self.slab.get(slot) {
             Some(record) if record.serial == target.serial.0 => {
                 Ok((slot, record.phase, record.flags))
             }
@@ -215,24 +219,24 @@ impl State {
 /// released at the end of the entry, so no profile number outlives it (P5.2).
 pub(super) struct EntryProfiles<'a> {
     bytes: &'a [&'a [u8]],
-    held: Vec<Option<u32>>,
+    interned: Vec<Option<u32>>,
 }
 
 impl<'a> EntryProfiles<'a> {
     fn new(bytes: &'a [&'a [u8]]) -> Self {
-        Self { bytes, held: alloc::vec![None; bytes.len()] }
+        Self { bytes, interned: alloc::vec![None; bytes.len()] }
     }
 
     /// Maps the entry's profile `number` to the state's.
     fn resolve(&mut self, state: &mut State, number: u16) -> Result<u32, Refusal> {
-        let place = self.held.get_mut(usize::from(number)).ok_or(Refusal::Malformed)?;
-        if let Some(held) = *place {
+        let position = self.interned.get_mut(usize::from(number)).ok_or(Refusal::Malformed)?;
+        if let Some(held) = *position {
             return Ok(held);
         }
         let bytes = self.bytes.get(usize::from(number)).ok_or(Refusal::Malformed)?;
         let held =
             state.profiles.retain(bytes, &mut state.classes).map_err(|_| Refusal::Malformed)?;
-        *place = Some(held);
+        *position = Some(held);
         Ok(held)
     }
 }

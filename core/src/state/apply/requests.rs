@@ -8,22 +8,22 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
-use crate::state::rows::ended::Ended;
+use crate::state::rows::dedup::DedupEntry;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, RequestId, State};
 
 impl State {
     /// The result for a request id that was seen before: `Repeated`, or a refusal if the content
     /// differs (P8.3). It does not depend on what happened to the task since.
-    pub fn asked_before(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
-        let RequestId { request, content, retry } =
+    pub fn repeated_request(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
+        let RequestId { request, content, is_resend } =
             key.filter(|_| !Bug::RequestIdForgotten.is_on())?;
         if request.is_empty() || request.len() > limits::REQUEST_ID_BYTES_MAX {
             return Some(Err(Refusal::Malformed));
         }
-        let Some(known) = self.ids.ended(self.request_hash(request)) else {
+        let Some(known) = self.ids.finished(self.request_hash(request)) else {
             // Upholds S9: the original request may have been applied and then evicted.
-            let lost = retry && self.forgets_too_soon();
+            let lost = is_resend && self.has_evicted_early();
             return lost.then_some(Err(Refusal::Forgotten));
         };
         let same = known.spec == content;
@@ -37,7 +37,7 @@ impl State {
         key: Option<RequestId<'_>>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        if let Some(answer) = self.asked_before(key) {
+        if let Some(answer) = self.repeated_request(key) {
             return answer;
         }
         let answer = self.cancel(target, changes)?;
@@ -48,8 +48,8 @@ impl State {
     /// Records a request id. The tasks created for it are deduplicated by their own ids, so a claim
     /// whose tasks were lost is harmless: the resent request creates them.
     pub(super) fn claim(&mut self, request: &str, content: u64) -> Result<Applied, Refusal> {
-        let key = Some(RequestId { request, content, retry: false });
-        if let Some(answer) = self.asked_before(key) {
+        let key = Some(RequestId { request, content, is_resend: false });
+        if let Some(answer) = self.repeated_request(key) {
             return answer;
         }
         self.remember_request(key);
@@ -59,17 +59,17 @@ impl State {
     pub(super) fn remember_request(&mut self, key: Option<RequestId<'_>>) {
         let Some(key) = key else { return };
         let at = self.meta.at;
-        let entry = Ended {
+        let entry = DedupEntry {
             id: self.request_hash(key.request),
             spec: key.content,
             serial: 0,
             created_at: at,
-            ended_at: at,
+            finished_at: at,
             status: TaskStatus::Running,
             deleted: false,
         };
         let number = self.ids.push(entry);
-        let row = self.digest.ended(number, &entry);
+        let row = self.digest.dedup_entry(number, &entry);
         self.digest.add(row);
     }
 

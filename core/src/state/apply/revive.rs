@@ -2,55 +2,55 @@
 
 use super::EntryProfiles;
 use crate::state::rows::record::{Phase, flag};
-use crate::state::{Applied, Past, Refusal, State};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, State};
 use crate::time::Timestamp;
 
 impl State {
     pub(super) fn revive(
         &mut self,
-        past: &Past<'_>,
+        archived: &ArchivedTaskRef<'_>,
         next: Timestamp,
         table: &mut EntryProfiles<'_>,
     ) -> Result<Applied, Refusal> {
         // History does not keep how many of `max_runs` were used.
-        if past.recurrence.as_ref().is_none_or(|rule| rule.details.max_runs.is_some()) {
+        if archived.recurrence.as_ref().is_none_or(|rule| rule.details.max_runs.is_some()) {
             return Err(Refusal::Malformed);
         }
         // A refused command changes nothing, so these checks come before the task returns to memory.
         if next <= self.meta.at {
             return Err(Refusal::Stale);
         }
-        let profile = table.resolve(self, past.profile)?;
-        self.check_share(profile)?;
-        self.check_live()?;
-        let task = self.come_back(past, None, table)?;
-        let (slot, phase, flags) = self.named(task)?;
+        let profile = table.resolve(self, archived.profile)?;
+        self.check_quota(profile)?;
+        self.check_live_task_limit()?;
+        let task = self.load_archived(archived, None, table)?;
+        let (slot, phase, flags) = self.locate(task)?;
         if flags & flag::DELETED != 0 {
             return Err(Refusal::NotFound);
         }
         if !self.has_stopped_firing(task) {
             return Ok(Applied::Done);
         }
-        if self.revision(slot) != past.revision {
+        if self.revision(slot) != archived.revision {
             return Err(Refusal::Stale);
         }
-        self.check_clock(slot, Some(next))?;
+        self.check_next_fire(slot, Some(next))?;
         self.touch(slot);
         let at = self.meta.at;
-        let Some(record) = self.slab.at_mut(slot) else { return Err(Refusal::NotFound) };
+        let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
         record.phase = Phase::Scheduled;
         record.updated_at = at;
         // Runs that are still stopping have their own flag, and stay cancelled.
         record.flags &= !flag::CANCEL;
         if matches!(phase, Phase::Done(_)) {
-            self.pinned.remove_record(record.body.bytes().len() as u64);
+            self.backlog.remove_record(record.body.bytes().len() as u64);
             self.live_tasks += 1;
         }
         // History does not keep these, so they must not depend on whether the task had left memory.
-        if let Some(schedule) = self.schedules.at_mut(slot) {
+        if let Some(schedule) = self.schedules.get_mut(slot) {
             schedule.notified = Default::default();
         }
-        self.set_clock(slot, Some(next));
+        self.reset_next_fire(slot, Some(next));
         Ok(Applied::Done)
     }
 }

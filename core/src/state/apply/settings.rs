@@ -1,7 +1,7 @@
 //! Applies updates of the cluster's settings (P17.10).
 
 use crate::spec::conditions::KEEP_FOREVER;
-use crate::spec::{Conditions, Event, SettingsUpdate};
+use crate::spec::{Conditions, NotifyEvent, SettingsUpdate};
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
 use crate::state::{Applied, State};
@@ -27,7 +27,7 @@ impl State {
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Applied {
         let (at, next_serial) = (self.meta.at, self.meta.next_serial);
         let late = |row: &SettingsRow| {
-            row.values.notify.url(Event::Late).map(|_| row.values.late_after_ms)
+            row.values.notify.url(NotifyEvent::Late).map(|_| row.values.late_after_ms)
         };
         self.edit_settings(|row| {
             let (late_before, had_retention) = (late(row), row.retention().is_some());

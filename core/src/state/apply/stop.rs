@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 
 use crate::id::{InstanceId, RecordRef, Token};
-use crate::spec::StopWhy;
+use crate::spec::StopReason;
 use crate::state::apply::Changes;
-use crate::state::outbox::Change;
+use crate::state::outbox::ChangeRef;
 use crate::state::rows::record::{Phase, flag};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, State};
@@ -16,11 +16,11 @@ impl State {
         target: RecordRef,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let (slot, phase, _) = self.named(target)?;
+        let (slot, phase, _) = self.locate(target)?;
         if matches!(phase, Phase::Done(_)) {
             return Err(Refusal::Terminal);
         }
-        Ok(self.stop(slot, target, StopWhy::Cancelled, changes))
+        Ok(self.stop(slot, target, StopReason::Cancelled, changes))
     }
 
     pub(super) fn time_out(
@@ -38,7 +38,7 @@ impl State {
         }
         if attempt.stop.is_none() {
             self.touch_run(target.slot.0);
-            self.stop_attempt(token.0, StopWhy::TimedOut, changes);
+            self.stop_attempt(token.0, StopReason::TimedOut, changes);
         }
         Ok(Applied::Stopping { target, token })
     }
@@ -49,7 +49,7 @@ impl State {
         cancel: bool,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let (slot, phase, flags) = self.named(target)?;
+        let (slot, phase, flags) = self.locate(target)?;
         if flags & flag::RUN != 0 {
             return Err(Refusal::Malformed);
         }
@@ -61,25 +61,29 @@ impl State {
             return Err(Refusal::Running);
         }
         self.touch(slot);
-        if let Some(record) = self.slab.at_mut(slot) {
+        if let Some(record) = self.slab.get_mut(slot) {
             record.flags |= flag::DELETED;
         }
-        Ok(if done { Applied::Done } else { self.stop(slot, target, StopWhy::Cancelled, changes) })
+        Ok(if done {
+            Applied::Done
+        } else {
+            self.stop(slot, target, StopReason::Cancelled, changes)
+        })
     }
 
     fn has_running(&self, slot: u32, phase: Phase) -> bool {
         let running = |slot: u32| {
-            self.slab.at(slot).is_some_and(|record| matches!(record.phase, Phase::Running))
+            self.slab.get(slot).is_some_and(|record| matches!(record.phase, Phase::Running))
         };
         match phase {
             Phase::Running => true,
             Phase::Scheduled => self
                 .schedules
-                .at(slot)
+                .get(slot)
                 .is_some_and(|schedule| schedule.live.values().any(|&run| running(run))),
             Phase::Waiting { .. }
             | Phase::Held
-            | Phase::Behind
+            | Phase::BehindKey
             | Phase::Ready { .. }
             | Phase::Done(_) => false,
         }
@@ -91,17 +95,17 @@ impl State {
         &mut self,
         slot: u32,
         target: RecordRef,
-        why: StopWhy,
+        why: StopReason,
         changes: &mut Changes,
     ) -> Applied {
         self.touch_run(slot);
-        if let Some(record) = self.slab.at_mut(slot) {
+        if let Some(record) = self.slab.get_mut(slot) {
             record.flags |= flag::CANCEL;
         }
-        let phase = self.slab.at(slot).map(|record| (record.phase, record.last_token));
+        let phase = self.slab.get(slot).map(|record| (record.phase, record.last_token));
         match phase {
             Some((
-                Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. },
+                Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. },
                 _,
             )) => {
                 self.unlink(slot);
@@ -120,32 +124,32 @@ impl State {
     /// Stops a schedule. `UNFINISHED_RUNS_MAX` keeps the work within the limit of P1.5.
     fn stop_recurring(&mut self, slot: u32, target: RecordRef, changes: &mut Changes) -> Applied {
         self.schedules.set_next(slot, target.serial.0, None);
-        self.drop_hand(target);
-        let runs: Vec<u32> = match self.schedules.at(slot) {
+        self.stop_backfill(target);
+        let runs: Vec<u32> = match self.schedules.get(slot) {
             Some(schedule) => schedule.live.values().copied().collect(),
             None => Vec::new(),
         };
         let mut answer = Applied::Done;
         for run in runs {
             let named = self.reference(run);
-            let stopped = self.stop(run, named, StopWhy::Cancelled, changes);
+            let stopped = self.stop(run, named, StopReason::Cancelled, changes);
             if matches!(stopped, Applied::Stopping { .. }) {
                 answer = stopped;
             }
         }
-        self.end_schedule_if_over(slot, changes);
+        self.finish_schedule_if_done(slot, changes);
         answer
     }
 
     /// Records a stop request for an open attempt, unless it has the same one. A cancel replaces a
     /// timeout, so that the run is not retried. Nothing replaces `Terminated`.
-    pub(super) fn stop_attempt(&mut self, token: u64, why: StopWhy, changes: &mut Changes) {
-        let agreed = |stop| stop == why || stop == StopWhy::Terminated;
-        if self.attempts.open(token).is_none_or(|attempt| attempt.stop.is_some_and(agreed)) {
+    pub(super) fn stop_attempt(&mut self, token: u64, why: StopReason, changes: &mut Changes) {
+        let is_recorded = |stop| stop == why || stop == StopReason::Terminated;
+        if self.attempts.open(token).is_none_or(|attempt| attempt.stop.is_some_and(is_recorded)) {
             return;
         }
         self.keep_attempt_image(token);
-        let change = self.outbox.push(Change::Attempt { token });
+        let change = self.outbox.push(ChangeRef::Attempt { token });
         let Some(attempt) = self.attempts.open_mut(token) else { return };
         let old = self.digest.attempt(token, attempt);
         attempt.stop = Some(why);
@@ -155,7 +159,7 @@ impl State {
         self.digest.subtract(old);
         self.digest.add(new);
         if instance == InstanceId::SCHEDULER {
-            self.stir(slot);
+            self.alarm_now(slot);
         } else {
             changes.stops.push((Token(token), instance, why));
         }

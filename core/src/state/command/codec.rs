@@ -7,12 +7,13 @@ use super::limits::put_limits;
 use crate::cursor::Put;
 use crate::id::{InstanceId, RecordRef};
 use crate::spec::codec::put_recurrence;
-use crate::spec::upstream::put_recalled;
-use crate::state::rows::codec::{put_hand, put_lease, put_run};
-use crate::state::rows::passes::put_pass;
+use crate::spec::upstream::put_archived_upstreams;
+use crate::state::rows::codec::{put_backfill, put_lease, put_run};
+use crate::state::rows::grants::put_grant;
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::{
-    Close, Command, Create, Fire, Passed, Past, RequestId, Rerun, Start, Update, Wish,
+    ArchivedTaskRef, Close, Command, Create, Fire, RequestId, Rerun, RerunKind, SkippedFires,
+    Start, Update,
 };
 
 pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
@@ -41,7 +42,7 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         Command::Cancel { target, key } => {
             out.put_u8(command::CANCEL);
             put_record(out, *target);
-            out.put_option(*key, put_key);
+            out.put_option(*key, put_request_id);
         }
         Command::TimeOut { token, target } => {
             out.put_u8(command::TIME_OUT);
@@ -53,14 +54,14 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             put_record(out, *target);
             put_rerun(out, *rerun);
         }
-        Command::Again { past, rerun } => {
-            put_past(out, past, archived::RERUN, |out| put_rerun(out, *rerun))
+        Command::Rerun { archived, rerun } => {
+            put_archived(out, archived, archived::RERUN, |out| put_rerun(out, *rerun))
         }
-        Command::DeletePast { past, cancel } => {
-            put_past(out, past, archived::DELETE, |out| out.put_flag(*cancel))
+        Command::DeleteArchived { archived, cancel } => {
+            put_archived(out, archived, archived::DELETE, |out| out.put_flag(*cancel))
         }
-        Command::Revive { past, next } => {
-            put_past(out, past, archived::REVIVE, |out| out.put_time(*next))
+        Command::Revive { archived, next } => {
+            put_archived(out, archived, archived::REVIVE, |out| out.put_time(*next))
         }
         Command::Claim { request, content } => {
             out.put_u8(command::CLAIM);
@@ -91,32 +92,32 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_u64(node.0);
             out.put_text(grpc);
             out.put_text(http);
-            out.put_u32(levels.from);
-            out.put_u32(levels.to);
+            out.put_u32(levels.min);
+            out.put_u32(levels.max);
         }
         Command::Update(update) => put_update(out, update),
         Command::Backfill(backfill) => {
             out.put_u8(command::BACKFILL);
             put_record(out, backfill.target);
             out.put_u32(backfill.revision);
-            out.put_option(backfill.hand.as_ref(), put_hand);
-            out.put_option(backfill.key, put_key);
+            out.put_option(backfill.cursor.as_ref(), put_backfill);
+            out.put_option(backfill.key, put_request_id);
         }
         Command::Pause { target, note } => {
             out.put_u8(command::PAUSE);
             put_record(out, *target);
             out.put_text(note);
         }
-        Command::Resume { target, onward } => {
+        Command::Resume { target, resume_point } => {
             out.put_u8(command::RESUME);
             put_record(out, *target);
-            out.put_option(*onward, |out, onward| {
-                out.put_u32(onward.revision);
-                out.put_option(onward.next, Vec::put_time);
-                put_passed(out, onward.passed);
+            out.put_option(*resume_point, |out, resume_point| {
+                out.put_u32(resume_point.revision);
+                out.put_option(resume_point.next, Vec::put_time);
+                put_skipped_fires(out, resume_point.skipped);
             });
         }
-        Command::Valve { queue, pause } => {
+        Command::SetQueuePause { queue, pause } => {
             out.put_u8(command::SET_QUEUE_PAUSE);
             out.put_text(queue);
             out.put_option(*pause, Vec::put_text);
@@ -127,10 +128,10 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_text(queue);
             put_limits(out, new);
         }
-        Command::Pass { name, pass } => {
+        Command::SetGrant { name, grant } => {
             out.put_u8(command::SET_GRANT);
             out.put_text(name);
-            out.put_option(pass.as_deref(), put_pass);
+            out.put_option(grant.as_deref(), put_grant);
         }
         Command::Settings(update) => {
             out.put_u8(command::SETTINGS);
@@ -152,7 +153,7 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_u64(token.0);
             out.put_bytes(data);
         }
-        Command::By(by) => {
+        Command::OnBehalfOf(by) => {
             out.put_u8(command::ON_BEHALF_OF);
             out.put_option(*by, |out, by| {
                 out.put_text(by.name);
@@ -177,7 +178,7 @@ fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
     out.put_text(create.name);
     out.put_bytes(create.payload);
     out.put_u16(create.profile);
-    let priority = create.priority | if create.retry { priority::RESEND } else { 0 };
+    let priority = create.priority | if create.is_resend { priority::RESEND } else { 0 };
     if create.trace.is_empty() {
         out.put_u8(priority);
     } else {
@@ -186,7 +187,7 @@ fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
     }
     put_instance(out, create.open);
     put_start(out, &create.start);
-    put_recalled(out, &create.recalled);
+    put_archived_upstreams(out, &create.archived_upstreams);
 }
 
 fn put_update(out: &mut Vec<u8>, update: &Update<'_>) {
@@ -198,10 +199,10 @@ fn put_update(out: &mut Vec<u8>, update: &Update<'_>) {
     out.put_u16(update.profile);
     out.put_u8(update.priority);
     put_start(out, &update.start);
-    out.put_option(update.passed, put_passed);
+    out.put_option(update.skipped, put_skipped_fires);
 }
 
-fn put_passed(out: &mut Vec<u8>, passed: Passed) {
+fn put_skipped_fires(out: &mut Vec<u8>, passed: SkippedFires) {
     out.put_time(passed.due);
     out.put_u32(passed.also_missed);
 }
@@ -222,12 +223,17 @@ fn put_start(out: &mut Vec<u8>, start: &Start) {
 }
 
 /// Encodes a command on an archived task. The operation's tag and fields follow the id and serial.
-fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut Vec<u8>)) {
+fn put_archived(
+    out: &mut Vec<u8>,
+    past: &ArchivedTaskRef<'_>,
+    tag: u8,
+    put_operation: impl FnOnce(&mut Vec<u8>),
+) {
     out.put_u8(command::ARCHIVED);
     out.put_text(past.id);
     out.put_u64(past.serial.0);
     out.put_u8(tag);
-    deed(out);
+    put_operation(out);
     out.put_text(past.name);
     out.put_bytes(past.payload);
     out.put_u16(past.profile);
@@ -235,7 +241,7 @@ fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut 
     out.put_option(past.at, Vec::put_time);
     out.put_option(past.recurrence.as_deref(), put_recurrence);
     out.put_time(past.created_at);
-    out.put_time(past.ended_at);
+    out.put_time(past.finished_at);
     out.put_u8(past.status as u8);
     out.put_u32(past.revision);
     out.put_u32(past.runs);
@@ -249,10 +255,10 @@ fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut 
     }
 }
 
-fn put_key(out: &mut Vec<u8>, key: RequestId<'_>) {
+fn put_request_id(out: &mut Vec<u8>, key: RequestId<'_>) {
     out.put_text(key.request);
     out.put_u64(key.content);
-    out.put_flag(key.retry);
+    out.put_flag(key.is_resend);
 }
 
 fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
@@ -263,25 +269,25 @@ fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
         out.put_option(original.payload, Vec::put_bytes);
         out.put_u32(original.revision);
     }
-    if !rerun.recalled.is_empty() {
+    if !rerun.archived_upstreams.is_empty() {
         out.put_u8(rerun::ARCHIVED_UPSTREAMS);
-        out.put_bytes(rerun.recalled);
+        out.put_bytes(rerun.archived_upstreams);
     }
-    if rerun.beside || rerun.payload.is_some() {
+    if rerun.concurrent || rerun.payload.is_some() {
         out.put_u8(rerun::OWN);
-        out.put_flag(rerun.beside);
+        out.put_flag(rerun.concurrent);
         out.put_option(rerun.payload, Vec::put_bytes);
     }
-    put_wish(out, rerun.wish);
-    out.put_option(rerun.key, put_key);
+    put_rerun_kind(out, rerun.kind);
+    out.put_option(rerun.key, put_request_id);
     put_instance(out, rerun.open);
 }
 
-pub(crate) fn put_wish(out: &mut Vec<u8>, wish: Wish) {
-    match wish {
-        Wish::Trigger => out.put_u8(rerun::TRIGGER),
-        Wish::RetryLatest => out.put_u8(rerun::RETRY_LATEST),
-        Wish::Retry(run) => {
+pub(crate) fn put_rerun_kind(out: &mut Vec<u8>, kind: RerunKind) {
+    match kind {
+        RerunKind::Trigger => out.put_u8(rerun::TRIGGER),
+        RerunKind::RetryLatest => out.put_u8(rerun::RETRY_LATEST),
+        RerunKind::Retry(run) => {
             out.put_u8(rerun::RETRY);
             out.put_u32(run.0);
         }
@@ -315,7 +321,7 @@ fn put_fire(out: &mut Vec<u8>, fire: &Fire<'_>) {
     out.put_u32(fire.also_missed);
     put_instance(out, fire.open);
     // This last field is omitted when false, so entries from before backfills stay valid.
-    if fire.again {
+    if fire.is_backfill {
         out.put_flag(true);
     }
 }

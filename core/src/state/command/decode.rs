@@ -6,18 +6,18 @@ use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
-use crate::member::Levels;
+use crate::member::FeatureLevels;
 use crate::spec::SettingsUpdate;
-use crate::spec::Trace;
+use crate::spec::TraceContext;
 use crate::spec::codec::{read_outcome, read_recurrence};
-use crate::spec::upstream::read_recalled;
-use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
-use crate::state::rows::passes::read_pass;
-use crate::state::rows::settings::Fault;
+use crate::spec::upstream::read_archived_upstreams;
+use crate::state::rows::codec::{read_backfill, read_lease, read_run, read_status};
+use crate::state::rows::grants::read_grant;
+use crate::state::rows::settings::ClusterFault;
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::{
-    Backfill, By, Close, Command, Create, Fire, Onward, Open, Original, Passed, Past, RaiseLevel,
-    RequestId, Rerun, Start, Update, Wish,
+    ArchivedTaskRef, Backfill, Close, Command, Create, Fire, Open, OriginalRun, PrincipalRef,
+    RaiseLevel, RequestId, Rerun, RerunKind, ResumePoint, SkippedFires, Start, Update,
 };
 
 /// Decodes a command.
@@ -40,7 +40,7 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             Command::HistoryStored { epoch: from.u64()?, through: from.u64()? }
         }
         command::CANCEL => {
-            Command::Cancel { target: read_record(&mut from)?, key: from.option(read_key)? }
+            Command::Cancel { target: read_record(&mut from)?, key: from.option(read_request_id)? }
         }
         command::TIME_OUT => {
             Command::TimeOut { token: Token(from.u64()?), target: read_record(&mut from)? }
@@ -61,10 +61,10 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             node: NodeId(from.u64()?),
             grpc: from.text()?,
             http: from.text()?,
-            levels: Levels { from: from.u32()?, to: from.u32()? },
+            levels: FeatureLevels { min: from.u32()?, max: from.u32()? },
         },
         command::HISTORY_DROPPED => Command::HistoryDropped { through: from.u64()? },
-        command::ARCHIVED => read_again(&mut from)?,
+        command::ARCHIVED => read_archived_command(&mut from)?,
         command::CLAIM => Command::Claim { request: from.text()?, content: from.u64()? },
         command::RAISE_LEVEL => {
             let (to, release, count) = (from.u32()?, from.text()?, from.u16()?);
@@ -73,16 +73,17 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         }
         command::UPDATE => Command::Update(Box::new(read_update(&mut from)?)),
         command::PAUSE => Command::Pause { target: read_record(&mut from)?, note: from.text()? },
-        command::RESUME => {
-            Command::Resume { target: read_record(&mut from)?, onward: from.option(read_onward)? }
-        }
+        command::RESUME => Command::Resume {
+            target: read_record(&mut from)?,
+            resume_point: from.option(read_resume_point)?,
+        },
         command::SET_QUEUE_PAUSE => {
-            Command::Valve { queue: from.text()?, pause: from.option(Cursor::text)? }
+            Command::SetQueuePause { queue: from.text()?, pause: from.option(Cursor::text)? }
         }
         command::SET_GRANT => {
-            Command::Pass { name: from.text()?, pass: from.option(read_pass)?.map(Box::new) }
+            Command::SetGrant { name: from.text()?, grant: from.option(read_grant)?.map(Box::new) }
         }
-        command::ON_BEHALF_OF => Command::By(from.option(read_by)?),
+        command::ON_BEHALF_OF => Command::OnBehalfOf(from.option(read_principal)?),
         command::BEGIN => Command::Begin {
             target: read_record(&mut from)?,
             workers: from.list(limits::STEPS_MAX, Cursor::text)?,
@@ -91,7 +92,7 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         command::SKIP_AHEAD => Command::SkipAhead,
         command::SETTINGS => Command::Settings(Box::new(SettingsUpdate::read(&mut from)?)),
         command::FAULT => Command::Fault {
-            fault: Fault::read(&mut from)?,
+            fault: ClusterFault::read(&mut from)?,
             active: from.flag()?,
             text: from.text()?,
         },
@@ -105,8 +106,8 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         command::BACKFILL => Command::Backfill(Backfill {
             target: read_record(&mut from)?,
             revision: from.u32()?,
-            hand: from.option(read_hand)?,
-            key: from.option(read_key)?,
+            cursor: from.option(read_backfill)?,
+            key: from.option(read_request_id)?,
         }),
         other => return Err(DecodeError::Tag("a command", other)),
     };
@@ -114,14 +115,14 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
     Ok(command)
 }
 
-fn read_by<'a>(from: &mut Cursor<'a>) -> Result<By<'a>, DecodeError> {
+fn read_principal<'a>(from: &mut Cursor<'a>) -> Result<PrincipalRef<'a>, DecodeError> {
     let name = from.text()?;
     let hash = from.option(|from| {
         let mut hash = [0; 32];
         hash.copy_from_slice(from.take(32)?);
         Ok(hash)
     })?;
-    Ok(By { name, hash })
+    Ok(PrincipalRef { name, hash })
 }
 
 fn read_create<'a>(from: &mut Cursor<'a>) -> Result<Create<'a>, DecodeError> {
@@ -133,18 +134,18 @@ fn read_create<'a>(from: &mut Cursor<'a>) -> Result<Create<'a>, DecodeError> {
         payload,
         profile,
         priority: priority & !(priority::RESEND | priority::TRACED),
-        retry: priority & priority::RESEND != 0,
+        is_resend: priority & priority::RESEND != 0,
         trace: if priority & priority::TRACED == 0 { "" } else { read_trace(from)? },
         open: read_instance(from)?,
         start: read_start(from)?,
-        recalled: from.last(read_recalled)?.unwrap_or_default(),
+        archived_upstreams: from.trailing(read_archived_upstreams)?.unwrap_or_default(),
     })
 }
 
 /// Reads a trace context. An empty one is never written.
 fn read_trace<'a>(from: &mut Cursor<'a>) -> Result<&'a str, DecodeError> {
     let trace = from.text()?;
-    let fits = (1..=Trace::BYTES_MAX).contains(&trace.len());
+    let fits = (1..=TraceContext::BYTES_MAX).contains(&trace.len());
     if fits { Ok(trace) } else { Err(DecodeError::Range("a trace context")) }
 }
 
@@ -157,7 +158,7 @@ fn read_update<'a>(from: &mut Cursor<'a>) -> Result<Update<'a>, DecodeError> {
         profile: from.u16()?,
         priority: from.u8()?,
         start: read_start(from)?,
-        passed: from.option(read_passed)?,
+        skipped: from.option(read_skipped_fires)?,
     })
 }
 
@@ -173,32 +174,32 @@ fn read_start(from: &mut Cursor<'_>) -> Result<Start, DecodeError> {
     })
 }
 
-fn read_onward(from: &mut Cursor<'_>) -> Result<Onward, DecodeError> {
+fn read_resume_point(from: &mut Cursor<'_>) -> Result<ResumePoint, DecodeError> {
     let (revision, next) = (from.u32()?, from.option(Cursor::time)?);
-    Ok(Onward { revision, next, passed: read_passed(from)? })
+    Ok(ResumePoint { revision, next, skipped: read_skipped_fires(from)? })
 }
 
-fn read_passed(from: &mut Cursor<'_>) -> Result<Passed, DecodeError> {
-    Ok(Passed { due: from.time()?, also_missed: from.u32()? })
+fn read_skipped_fires(from: &mut Cursor<'_>) -> Result<SkippedFires, DecodeError> {
+    Ok(SkippedFires { due: from.time()?, also_missed: from.u32()? })
 }
 
-fn read_again<'a>(from: &mut Cursor<'a>) -> Result<Command<'a>, DecodeError> {
+fn read_archived_command<'a>(from: &mut Cursor<'a>) -> Result<Command<'a>, DecodeError> {
     let (id, serial) = (from.text()?, Serial(from.u64()?));
-    let past = |from: &mut Cursor<'a>| read_past(id, serial, from).map(Box::new);
+    let past = |from: &mut Cursor<'a>| read_archived(id, serial, from).map(Box::new);
     Ok(match from.u8()? {
-        archived::RERUN => Command::Again { rerun: read_rerun(from)?, past: past(from)? },
-        archived::DELETE => Command::DeletePast { cancel: from.flag()?, past: past(from)? },
-        archived::REVIVE => Command::Revive { next: from.time()?, past: past(from)? },
+        archived::RERUN => Command::Rerun { rerun: read_rerun(from)?, archived: past(from)? },
+        archived::DELETE => Command::DeleteArchived { cancel: from.flag()?, archived: past(from)? },
+        archived::REVIVE => Command::Revive { next: from.time()?, archived: past(from)? },
         other => return Err(DecodeError::Tag("a deed", other)),
     })
 }
 
-fn read_past<'a>(
+fn read_archived<'a>(
     id: &'a str,
     serial: Serial,
     from: &mut Cursor<'a>,
-) -> Result<Past<'a>, DecodeError> {
-    Ok(Past {
+) -> Result<ArchivedTaskRef<'a>, DecodeError> {
+    Ok(ArchivedTaskRef {
         id,
         serial,
         name: from.text()?,
@@ -208,7 +209,7 @@ fn read_past<'a>(
         at: from.option(Cursor::time)?,
         recurrence: from.option(read_recurrence)?.map(Box::new),
         created_at: from.time()?,
-        ended_at: from.time()?,
+        finished_at: from.time()?,
         status: read_status(from)?,
         revision: from.u32()?,
         runs: from.u32()?,
@@ -217,16 +218,16 @@ fn read_past<'a>(
         failures: from.u32()?,
         last_run: from.option(read_run)?,
         as_of: from.u64()?,
-        trace: from.last(read_trace)?.unwrap_or_default(),
+        trace: from.trailing(read_trace)?.unwrap_or_default(),
     })
 }
 
 fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
-    let (mut tag, mut beside, mut payload) = (from.u8()?, false, None);
-    let mut recalled: &[u8] = &[];
+    let (mut tag, mut concurrent, mut payload) = (from.u8()?, false, None);
+    let mut archived_upstreams: &[u8] = &[];
     let mut original = None;
     if tag == rerun::ORIGINAL {
-        original = Some(Original {
+        original = Some(OriginalRun {
             run: RunNumber(from.u32()?),
             scheduled_for: from.time()?,
             payload: from.option(Cursor::bytes)?,
@@ -235,23 +236,23 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
         tag = from.u8()?;
     }
     if tag == rerun::ARCHIVED_UPSTREAMS {
-        (recalled, tag) = (from.bytes()?, from.u8()?);
-        if recalled.is_empty() {
+        (archived_upstreams, tag) = (from.bytes()?, from.u8()?);
+        if archived_upstreams.is_empty() {
             return Err(DecodeError::Range("what is recalled"));
         }
     }
     if tag == rerun::OWN {
-        (beside, payload) = (from.flag()?, from.option(Cursor::bytes)?);
+        (concurrent, payload) = (from.flag()?, from.option(Cursor::bytes)?);
         tag = from.u8()?;
     }
-    let wish = match tag {
-        rerun::TRIGGER => Wish::Trigger,
-        rerun::RETRY_LATEST => Wish::RetryLatest,
-        rerun::RETRY => Wish::Retry(RunNumber(from.u32()?)),
+    let kind = match tag {
+        rerun::TRIGGER => RerunKind::Trigger,
+        rerun::RETRY_LATEST => RerunKind::RetryLatest,
+        rerun::RETRY => RerunKind::Retry(RunNumber(from.u32()?)),
         other => return Err(DecodeError::Tag("a wish", other)),
     };
-    let (key, open) = (from.option(read_key)?, read_instance(from)?);
-    Ok(Rerun { wish, key, open, beside, payload, recalled, original })
+    let (key, open) = (from.option(read_request_id)?, read_instance(from)?);
+    Ok(Rerun { kind, key, open, concurrent, payload, archived_upstreams, original })
 }
 
 fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
@@ -266,7 +267,7 @@ fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
         output: from.bytes()?,
         error: from.text()?,
         tail: from.bytes()?,
-        again_after_ms: from.last(Cursor::u64)?,
+        again_after_ms: from.trailing(Cursor::u64)?,
     })
 }
 
@@ -279,7 +280,7 @@ fn read_fire<'a>(from: &mut Cursor<'a>) -> Result<Fire<'a>, DecodeError> {
         skip: from.option(Cursor::text)?,
         also_missed: from.u32()?,
         open: read_instance(from)?,
-        again: match from.remaining() {
+        is_backfill: match from.remaining() {
             0 => false,
             _ if from.flag()? => true,
             _ => return Err(DecodeError::Range("a second hand")),
@@ -295,6 +296,6 @@ fn read_instance(from: &mut Cursor<'_>) -> Result<Option<InstanceId>, DecodeErro
     from.option(|from| from.u64().map(InstanceId))
 }
 
-fn read_key<'a>(from: &mut Cursor<'a>) -> Result<RequestId<'a>, DecodeError> {
-    Ok(RequestId { request: from.text()?, content: from.u64()?, retry: from.flag()? })
+fn read_request_id<'a>(from: &mut Cursor<'a>) -> Result<RequestId<'a>, DecodeError> {
+    Ok(RequestId { request: from.text()?, content: from.u64()?, is_resend: from.flag()? })
 }

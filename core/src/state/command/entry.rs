@@ -102,14 +102,14 @@ impl EntryBuilder {
 /// The first 5 bytes of every entry. Their layout never changes, so that any release can detect an
 /// entry that it does not support (P15.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct EntryHeader {
     /// The version of the entry's framing.
     pub version: u8,
     /// The feature level that the entry needs.
     pub level: u32,
 }
 
-impl Head {
+impl EntryHeader {
     /// The frame version that this release supports.
     pub const VERSION: u8 = VERSION;
 

@@ -1,19 +1,19 @@
 //! The feature level that each command needs.
 
 use super::{Command, Rerun};
-use crate::member::{FIRST, SECOND};
+use crate::member::{LEVEL_1, LEVEL_2};
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
     pub const fn level(&self) -> u32 {
-        if let Self::Pass { pass: Some(pass), .. } = self
-            && matches!(pass.role, crate::pass::Role::Metrics)
+        if let Self::SetGrant { grant: Some(pass), .. } = self
+            && matches!(pass.role, crate::grant::Role::Metrics)
         {
-            return SECOND;
+            return LEVEL_2;
         }
         let trace = match self {
             Self::Create(create) => create.trace,
-            Self::Again { past, .. } | Self::DeletePast { past, .. } => past.trace,
+            Self::Rerun { archived, .. } | Self::DeleteArchived { archived, .. } => archived.trace,
             _ => "",
         };
         let is_new = matches!(
@@ -22,8 +22,8 @@ impl Command<'_> {
                 | Self::Settings(_)
                 | Self::Fault { .. }
                 | Self::Trigger { rerun: Rerun { original: Some(_), .. }, .. }
-                | Self::Again { rerun: Rerun { original: Some(_), .. }, .. }
+                | Self::Rerun { rerun: Rerun { original: Some(_), .. }, .. }
         );
-        if is_new || !trace.is_empty() { SECOND } else { FIRST }
+        if is_new || !trace.is_empty() { LEVEL_2 } else { LEVEL_1 }
     }
 }

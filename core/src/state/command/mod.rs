@@ -16,17 +16,17 @@ mod tests;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use crate::grant::TokenGrant;
 use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
-use crate::member::Levels;
-use crate::pass::Pass;
-use crate::spec::Recalled;
+use crate::member::FeatureLevels;
+use crate::spec::ArchivedUpstreams;
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
-use crate::state::rows::settings::Fault;
+use crate::state::rows::settings::ClusterFault;
 use crate::state::view::{BackfillView, RunView, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
-pub use limits::{Becomes, NewLimits};
-pub use rerun::{Original, Rerun, Wish};
+pub use limits::{LimitsPatch, Patch};
+pub use rerun::{OriginalRun, Rerun, RerunKind};
 pub use reschedule::Reschedule;
 
 /// A client's idempotency key. A second command with the same key changes nothing (P8.3).
@@ -36,7 +36,7 @@ pub struct RequestId<'a> {
     /// A hash of the request, which distinguishes a resend from a different request with this id.
     pub content: u64,
     /// The client sent this request before and does not know the outcome (P8.2).
-    pub retry: bool,
+    pub is_resend: bool,
 }
 
 /// One operation on the replicated state. It borrows from the log entry that contains it.
@@ -73,19 +73,19 @@ pub enum Command<'a> {
         rerun: Rerun<'a>,
     },
     /// Like [`Self::Trigger`], for an archived task (P8.5). Its finished runs do not change.
-    Again {
-        past: Box<Past<'a>>,
+    Rerun {
+        archived: Box<ArchivedTaskRef<'a>>,
         rerun: Rerun<'a>,
     },
     /// Like [`Self::Delete`], for an archived task. Its history row is marked as deleted.
-    DeletePast {
-        past: Box<Past<'a>>,
+    DeleteArchived {
+        archived: Box<ArchivedTaskRef<'a>>,
         /// Whether to stop the task if it is running again by now.
         cancel: bool,
     },
     /// Lets a cancelled schedule fire again, and keeps its history. Level 2.
     Revive {
-        past: Box<Past<'a>>,
+        archived: Box<ArchivedTaskRef<'a>>,
         /// The next fire time.
         next: Timestamp,
     },
@@ -99,10 +99,10 @@ pub enum Command<'a> {
     Resume {
         target: RecordRef,
         /// Skips the fire times missed during the pause. `None` leaves them to the misfire policy.
-        onward: Option<Onward>,
+        resume_point: Option<ResumePoint>,
     },
     /// Pauses or resumes a queue or the cluster.
-    Valve {
+    SetQueuePause {
         /// The empty name is the whole cluster.
         queue: &'a str,
         /// The note for the pause, or `None` to resume.
@@ -113,7 +113,7 @@ pub enum Command<'a> {
     /// Changes the concurrency, rate or per-key limit of a queue.
     Limit {
         queue: &'a str,
-        new: NewLimits,
+        new: LimitsPatch,
     },
     /// Marks a task as deleted and cancels it if it is unfinished.
     Delete {
@@ -152,26 +152,26 @@ pub enum Command<'a> {
         /// The HTTP address as `host:port`.
         http: &'a str,
         /// The feature levels that the node's binary supports (P15.2).
-        levels: Levels,
+        levels: FeatureLevels,
     },
     /// Creates or revokes the access token with this name (P12.1). The command is idempotent.
-    Pass {
+    SetGrant {
         name: &'a str,
         /// The token's hash and permissions, or `None` to revoke it.
-        pass: Option<Box<Pass>>,
+        grant: Option<Box<TokenGrant>>,
     },
     /// Updates the cluster's settings. Level 2.
     Settings(Box<SettingsUpdate>),
     /// Records the start or end of a fault, and sends a notification if that is a change. Level 2.
     Fault {
-        fault: Fault,
+        fault: ClusterFault,
         /// False if the fault has ended.
         active: bool,
         /// The text of the notification.
         text: &'a str,
     },
     /// Sets the principal for the entry's following commands. `None`, the default, is the leader.
-    By(Option<By<'a>>),
+    OnBehalfOf(Option<PrincipalRef<'a>>),
     /// Raises the feature level (P15.3). It is refused unless it is the first command of its entry.
     RaiseLevel(RaiseLevel<'a>),
     /// Starts a queued workflow or broadcast run (P18.2).
@@ -189,7 +189,7 @@ pub enum Command<'a> {
 
 /// Identifies the authenticated client on whose behalf commands are applied (P12.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct By<'a> {
+pub struct PrincipalRef<'a> {
     /// The name of the access token.
     pub name: &'a str,
     /// The SHA-256 of the access token, or `None` if the client used the cluster key.
@@ -220,13 +220,13 @@ pub struct Create<'a> {
     pub priority: u8,
     /// The client sent this submit before and does not know the outcome. It is refused if the id is
     /// unknown but may have been evicted from the dedup table (P8.2).
-    pub retry: bool,
+    pub is_resend: bool,
     pub start: Start,
     /// The worker on which to start the task if it becomes ready (P2.2). The leader sets it when it
     /// knows a free slot and no compatible run is queued or in flight.
     pub open: Option<InstanceId>,
     /// The outcomes of upstream tasks that only history has.
-    pub recalled: Recalled,
+    pub archived_upstreams: ArchivedUpstreams,
     /// The stored form of the task's trace context, or empty. Level 2.
     pub trace: &'a str,
 }
@@ -247,12 +247,12 @@ pub struct Update<'a> {
     /// A one-off task stays one, and so does a schedule. `next` applies only to a new rule.
     pub start: Start,
     /// The due fire times to skip. With `None`, a change of the rule is refused while one is due.
-    pub passed: Option<Passed>,
+    pub skipped: Option<SkippedFires>,
 }
 
 /// Consecutive fire times that are recorded as one skipped run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Passed {
+pub struct SkippedFires {
     /// The first of them. The command is refused if this is no longer the due fire time (P2.2).
     pub due: Timestamp,
     /// How many later fire times are also skipped.
@@ -261,12 +261,12 @@ pub struct Passed {
 
 /// Where a resumed schedule continues after skipping the fire times that it missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Onward {
+pub struct ResumePoint {
     /// The revision of the spec from which `next` was computed.
     pub revision: u32,
     /// The next fire time, in the future. `None` ends the schedule.
     pub next: Option<Timestamp>,
-    pub passed: Passed,
+    pub skipped: SkippedFires,
 }
 
 /// When a task's first run is due, as computed by the leader.
@@ -286,7 +286,7 @@ pub enum Start {
 
 /// What a resume does with the fire times that passed during the pause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Missed {
+pub enum MissedFires {
     /// They are recorded as one skipped run, and the schedule continues from now.
     #[default]
     Skip,
@@ -297,7 +297,7 @@ pub enum Missed {
 /// A finished task that has left memory, copied from its history row into a command. It has
 /// everything that `apply` needs to recreate the record.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Past<'a> {
+pub struct ArchivedTaskRef<'a> {
     pub id: &'a str,
     /// The task's incarnation. The command is refused if the id now belongs to another one.
     pub serial: Serial,
@@ -311,7 +311,7 @@ pub struct Past<'a> {
     pub at: Option<Timestamp>,
     pub recurrence: Option<Box<Recurrence>>,
     pub created_at: Timestamp,
-    pub ended_at: Timestamp,
+    pub finished_at: Timestamp,
     pub status: TaskStatus,
     pub revision: u32,
     /// The number of runs so far.
@@ -328,7 +328,7 @@ pub struct Past<'a> {
     pub trace: &'a str,
 }
 
-impl<'a> Past<'a> {
+impl<'a> ArchivedTaskRef<'a> {
     /// Borrows a task from its history row. The caller must set `profile`.
     pub fn of(view: &'a TaskView, as_of: u64) -> Self {
         Self {
@@ -342,7 +342,7 @@ impl<'a> Past<'a> {
             at: view.at,
             recurrence: view.recurrence.clone().map(Box::new),
             created_at: view.created_at,
-            ended_at: view.finished_at.unwrap_or(view.updated_at),
+            finished_at: view.finished_at.unwrap_or(view.updated_at),
             status: view.status,
             revision: view.revision,
             runs: view.runs_count,
@@ -408,7 +408,7 @@ pub struct Fire<'a> {
     /// The worker on which to start the run if it becomes ready (P2.2).
     pub open: Option<InstanceId>,
     /// The command advances the backfill cursor instead of the next fire time.
-    pub again: bool,
+    pub is_backfill: bool,
 }
 
 /// Starts or stops a backfill of a schedule's past fire times.
@@ -418,6 +418,6 @@ pub struct Backfill<'a> {
     /// The revision of the spec from which the fire times were computed.
     pub revision: u32,
     /// The initial backfill cursor, or `None` to stop the backfill.
-    pub hand: Option<BackfillView>,
+    pub cursor: Option<BackfillView>,
     pub key: Option<RequestId<'a>>,
 }

@@ -7,19 +7,19 @@ use crate::time::Timestamp;
 /// The parameters of a trigger or a manual retry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rerun<'a> {
-    pub wish: Wish,
+    pub kind: RerunKind,
     /// The client's request id. A second command with it creates no second run (P8.3).
     pub key: Option<RequestId<'a>>,
     /// The worker on which to start the run if it becomes ready.
     pub open: Option<InstanceId>,
     /// The run is exempt from the task's overlap policy.
-    pub beside: bool,
+    pub concurrent: bool,
     /// The payload that replaces the task's.
     pub payload: Option<&'a [u8]>,
     /// The encoded outcomes of archived upstream tasks, as in [`super::Create`]. Usually empty.
-    pub recalled: &'a [u8],
+    pub archived_upstreams: &'a [u8],
     /// The run that a retry repeats. Required from level 2 on, and refused before.
-    pub original: Option<Original<'a>>,
+    pub original: Option<OriginalRun<'a>>,
 }
 
 impl<'a> Rerun<'a> {
@@ -31,7 +31,7 @@ impl<'a> Rerun<'a> {
 
 /// What a retry takes over from the run that it repeats. The leader finds it in memory or in history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Original<'a> {
+pub struct OriginalRun<'a> {
     /// The run's number. The retry is refused if it would repeat another run by now.
     pub run: RunNumber,
     pub scheduled_for: Timestamp,
@@ -44,7 +44,7 @@ pub struct Original<'a> {
 
 /// Whether a manual run is a new run or repeats a finished one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Wish {
+pub enum RerunKind {
     /// A new run. A one-off task that is still waiting starts now instead.
     #[default]
     Trigger,

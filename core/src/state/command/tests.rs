@@ -10,24 +10,25 @@ use proptest::prelude::*;
 
 use super::entry::{EntryBuilder, EntryRef};
 use crate::cursor::DecodeError;
+use crate::grant::{Role, TokenGrant};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
-use crate::member::Levels;
-use crate::pass::{Pass, Role};
-use crate::spec::draft::words;
+use crate::member::FeatureLevels;
+use crate::spec::draft::keywords;
 use crate::spec::{
-    About, AttemptOutcome, Backoff, Day, Debounce, Details, DstFold, DstGap, Profile, Rate,
-    Recurrence, Retry, Rule,
+    AttemptOutcome, Backoff, Debounce, DstFold, DstGap, ExcludedDate, Profile, Rate, Recurrence,
+    RecurrenceRule, RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::state::{
-    Backfill, Becomes, By, Close, Command, Create, Fire, NewLimits, Onward, Open, Passed, Past,
-    RaiseLevel, RequestId, Rerun, Start, Update, Wish,
+    ArchivedTaskRef, Backfill, Close, Command, Create, Fire, LimitsPatch, Open, Patch,
+    PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind, ResumePoint, SkippedFires, Start,
+    Update,
 };
 use crate::time::Timestamp;
 
 /// Random owned values from which a command borrows its fields.
 #[derive(Clone, Debug)]
-struct Material {
+struct CommandParts {
     text: String,
     other: String,
     bytes: Vec<u8>,
@@ -50,7 +51,7 @@ fn profiles() -> impl Strategy<Value = Profile> {
         |(kind, queue, (max_retries, fixed, base, max, timeout), no_retry_exit, about)| Profile {
             kind: kind.into(),
             queue: queue.into(),
-            retry: Retry {
+            retry: RetryPolicy {
                 max_retries,
                 backoff: if fixed { Backoff::Fixed } else { Backoff::Exponential },
                 backoff_base_ms: base,
@@ -65,7 +66,7 @@ fn profiles() -> impl Strategy<Value = Profile> {
                 Some(Debounce::BufferLatest { postpone_max_ms: None }),
                 Some(Debounce::BufferLatest { postpone_max_ms: Some(max) }),
             ][(max % 4) as usize],
-            about: About {
+            about: TaskMetadata {
                 owner: about.0.into(),
                 tags: about
                     .1
@@ -86,30 +87,28 @@ fn recurrences() -> impl Strategy<Value = Recurrence> {
         Just(DstFold::Second),
         Just(DstFold::Both)
     ];
-    let every = any::<(u64, Option<i64>)>().prop_map(|(period_ms, start)| Rule::Every {
+    let every = any::<(u64, Option<i64>)>().prop_map(|(period_ms, start)| RecurrenceRule::Every {
         period_ms,
         start: start.map(Timestamp::from_micros),
     });
-    let cron = (".{0,12}", ".{0,12}", gap, fold).prop_map(|(expr, zone, gap, fold)| Rule::Cron {
-        expr: expr.into(),
-        zone: zone.into(),
-        gap,
-        fold,
+    let cron = (".{0,12}", ".{0,12}", gap, fold).prop_map(|(expr, zone, gap, fold)| {
+        RecurrenceRule::Cron { expr: expr.into(), zone: zone.into(), gap, fold }
     });
     let policies = any::<(prop::sample::Index, prop::sample::Index, u64)>();
     (prop_oneof![every, cron], policies, details()).prop_map(|(rule, policies, details)| {
         let (misfire, overlap, catch_up_ms) = policies;
-        let (_, misfire) = *misfire.get(&words::MISFIRE);
-        let (_, overlap) = *overlap.get(&words::OVERLAP);
+        let (_, misfire) = *misfire.get(&keywords::MISFIRE);
+        let (_, overlap) = *overlap.get(&keywords::OVERLAP);
         Recurrence { rule, misfire, catch_up_ms, overlap, details }
     })
 }
 
 /// Half of the generated values are the default.
-fn details() -> impl Strategy<Value = Details> {
-    let day = any::<(u16, u8, u8)>().prop_map(|(year, month, day)| Day { year, month, day });
+fn details() -> impl Strategy<Value = ScheduleDetails> {
+    let day =
+        any::<(u16, u8, u8)>().prop_map(|(year, month, day)| ExcludedDate { year, month, day });
     let rest = any::<(Option<i64>, Option<i64>, Option<u32>, Option<u32>, u64, bool)>();
-    let some = (vec(day, 0..4), rest).prop_map(|(except, rest)| Details {
+    let some = (vec(day, 0..4), rest).prop_map(|(except, rest)| ScheduleDetails {
         starts_at: rest.0.map(Timestamp::from_micros),
         ends_at: rest.1.map(Timestamp::from_micros),
         except,
@@ -118,10 +117,10 @@ fn details() -> impl Strategy<Value = Details> {
         jitter_ms: rest.4,
         from_finish: rest.5,
     });
-    prop_oneof![Just(Details::default()), some]
+    prop_oneof![Just(ScheduleDetails::default()), some]
 }
 
-fn materials() -> impl Strategy<Value = Material> {
+fn command_parts() -> impl Strategy<Value = CommandParts> {
     (
         (".{0,20}", ".{0,20}", vec(any::<u8>(), 0..40)),
         any::<([u64; 4], [u32; 2], i64, bool, u8)>(),
@@ -132,7 +131,7 @@ fn materials() -> impl Strategy<Value = Material> {
         .prop_map(
             |(texts, (numbers, small, time, flag, which), (later, exit), profile, recurrence)| {
                 let (text, other, bytes) = texts;
-                Material {
+                CommandParts {
                     text,
                     other,
                     bytes,
@@ -150,11 +149,11 @@ fn materials() -> impl Strategy<Value = Material> {
         )
 }
 
-fn command(m: &Material, profile: u16) -> Command<'_> {
+fn command(m: &CommandParts, profile: u16) -> Command<'_> {
     let target = RecordRef { slot: Slot(m.small[0]), serial: Serial(m.numbers[0]) };
     let time = Timestamp::from_micros(m.time);
     let later = m.later.map(Timestamp::from_micros);
-    let passed = Passed { due: later.unwrap_or_default(), also_missed: m.small[0] };
+    let skipped = SkippedFires { due: later.unwrap_or_default(), also_missed: m.small[0] };
     let instance = InstanceId(m.numbers[1]);
     let open = m.flag.then_some(instance);
     let start = match m.numbers[2] % 3 {
@@ -169,10 +168,10 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
             payload: &m.bytes,
             profile,
             priority: m.which % 10,
-            retry: m.which > 127,
+            is_resend: m.which > 127,
             start,
             open,
-            recalled: Vec::new(),
+            archived_upstreams: Vec::new(),
             trace: "",
         }),
         1 => Command::Open(Open { target, attempt: m.small[1] as u16, instance }),
@@ -204,7 +203,7 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
             skip: m.flag.then_some(m.text.as_str()),
             also_missed: m.small[0],
             open,
-            again: m.numbers[3].is_multiple_of(2),
+            is_backfill: m.numbers[3].is_multiple_of(2),
         }),
         4 => Command::HistoryStored { epoch: m.numbers[0], through: m.numbers[1] },
         5 => Command::Cancel { target, key: key(m) },
@@ -214,7 +213,7 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
         9 => Command::RegisterInstance { instance, name: &m.text, lease_ms: m.numbers[1] as u32 },
         10 => Command::RetireInstance { instance },
         11 => Command::HistoryDropped { through: m.numbers[1] },
-        12 => again(m, profile, open),
+        12 => archived_command(m, profile, open),
         13 => Command::Claim { request: &m.other, content: m.numbers[0] },
         14 => Command::RaiseLevel(RaiseLevel {
             to: m.numbers[0] as u32,
@@ -229,80 +228,80 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
             profile,
             priority: m.which,
             start,
-            passed: m.flag.then_some(passed),
+            skipped: m.flag.then_some(skipped),
         })),
         16 => Command::Pause { target, note: &m.text },
         17 => {
-            let onward = Onward { revision: m.small[0], next: later, passed };
-            Command::Resume { target, onward: m.flag.then_some(onward) }
+            let onward = ResumePoint { revision: m.small[0], next: later, skipped };
+            Command::Resume { target, resume_point: m.flag.then_some(onward) }
         }
         18 if m.small[0].is_multiple_of(8) => Command::SkipAhead,
         18 if m.small[0] % 8 == 1 => {
-            let (from, to) = (passed.due, later.unwrap_or_default());
+            let (from, to) = (skipped.due, later.unwrap_or_default());
             Command::Reschedule(super::Reschedule { target, revision: m.small[0], from, to })
         }
-        18 => Command::Valve { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },
+        18 => Command::SetQueuePause { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },
         19 => {
-            let concurrency = if m.flag { Becomes::Is(m.small[0]) } else { Becomes::Lifted };
+            let concurrency = if m.flag { Patch::Set(m.small[0]) } else { Patch::Clear };
             let rate = Rate { starts: m.small[0], period_ms: 1_000 };
-            let rate = [Becomes::Same, Becomes::Lifted, Becomes::Is(rate)][m.small[0] as usize % 3];
-            let per_key = if m.flag { Becomes::Same } else { Becomes::Is(m.small[1]) };
-            Command::Limit { queue: &m.other, new: NewLimits { concurrency, rate, per_key } }
+            let rate = [Patch::Keep, Patch::Clear, Patch::Set(rate)][m.small[0] as usize % 3];
+            let per_key = if m.flag { Patch::Keep } else { Patch::Set(m.small[1]) };
+            Command::Limit { queue: &m.other, new: LimitsPatch { concurrency, rate, per_key } }
         }
         20 => {
             let (revision, parallel) = (m.small[0], m.small[1]);
-            let hand = later.map(|end| BackfillView { next: time, end, parallel });
-            Command::Backfill(Backfill { target, revision, hand, key: key(m) })
+            let cursor = later.map(|end| BackfillView { next: time, end, parallel });
+            Command::Backfill(Backfill { target, revision, cursor, key: key(m) })
         }
         21 => {
             let words = alloc::vec![m.text.as_str().into(); m.small[0] as usize % 3];
-            let pass = Pass {
+            let pass = TokenGrant {
                 hash: [m.which; 32],
                 role: Role::ALL[m.small[1] as usize % 5],
                 kinds: words.clone(),
                 queues: words,
-                inside: m.flag,
-                made_at: time,
-                until: later,
+                namespaced: m.flag,
+                created_at: time,
+                expires_at: later,
             };
-            Command::Pass { name: &m.other, pass: m.flag.then(|| Box::new(pass)) }
+            Command::SetGrant { name: &m.other, grant: m.flag.then(|| Box::new(pass)) }
         }
         22 => {
             let hash = m.flag.then_some([m.which; 32]);
-            Command::By(m.later.map(|_| By { name: &m.text, hash }))
+            Command::OnBehalfOf(m.later.map(|_| PrincipalRef { name: &m.text, hash }))
         }
         _ => Command::SetAddresses {
             node: NodeId(m.numbers[3]),
             grpc: &m.text,
             http: &m.other,
-            levels: Levels { from: m.numbers[0] as u32, to: m.numbers[1] as u32 },
+            levels: FeatureLevels { min: m.numbers[0] as u32, max: m.numbers[1] as u32 },
         },
     }
 }
 
-fn key(m: &Material) -> Option<RequestId<'_>> {
+fn key(m: &CommandParts) -> Option<RequestId<'_>> {
     m.flag.then_some(RequestId {
         request: &m.other,
         content: m.numbers[2],
-        retry: m.which.is_multiple_of(2),
+        is_resend: m.which.is_multiple_of(2),
     })
 }
 
-fn rerun(m: &Material, open: Option<InstanceId>) -> Rerun<'_> {
-    let wish = match m.small[0] % 3 {
-        0 => Wish::Trigger,
-        1 => Wish::RetryLatest,
-        _ => Wish::Retry(RunNumber(m.small[1])),
+fn rerun(m: &CommandParts, open: Option<InstanceId>) -> Rerun<'_> {
+    let kind = match m.small[0] % 3 {
+        0 => RerunKind::Trigger,
+        1 => RerunKind::RetryLatest,
+        _ => RerunKind::Retry(RunNumber(m.small[1])),
     };
     let own = m.small[1].is_multiple_of(3).then_some(m.text.as_bytes());
     Rerun {
-        wish,
+        kind,
         key: key(m),
         open,
-        beside: m.small[0].is_multiple_of(2),
+        concurrent: m.small[0].is_multiple_of(2),
         payload: own,
-        recalled: &[],
-        original: m.small[0].is_multiple_of(3).then_some(crate::state::Original {
+        archived_upstreams: &[],
+        original: m.small[0].is_multiple_of(3).then_some(crate::state::OriginalRun {
             run: RunNumber(m.small[1]),
             scheduled_for: Timestamp::from_seconds(m.small[0].into()),
             payload: m.flag.then_some(m.text.as_bytes()),
@@ -311,7 +310,7 @@ fn rerun(m: &Material, open: Option<InstanceId>) -> Rerun<'_> {
     }
 }
 
-fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
+fn archived_command(m: &CommandParts, profile: u16, open: Option<InstanceId>) -> Command<'_> {
     let time = Timestamp::from_micros(m.numbers[1] as i64);
     let last_run = RunView {
         run: RunNumber(m.small[0]),
@@ -326,7 +325,7 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
         finished_at: Some(time),
     };
     let recurrence = m.recurrence.clone();
-    let past = Past {
+    let past = ArchivedTaskRef {
         id: &m.text,
         serial: Serial(m.numbers[0]),
         name: &m.other,
@@ -336,7 +335,7 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
         at: m.flag.then_some(time),
         recurrence: m.flag.then(|| Box::new(recurrence)),
         created_at: time,
-        ended_at: Timestamp::from_micros(m.numbers[2] as i64),
+        finished_at: Timestamp::from_micros(m.numbers[2] as i64),
         status: TaskStatus::Failed,
         revision: m.small[1],
         runs: m.small[0],
@@ -348,15 +347,15 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
         trace: "",
     };
     match m.small[1] % 2 {
-        0 => Command::Again { past: Box::new(past), rerun: rerun(m, open) },
+        0 => Command::Rerun { archived: Box::new(past), rerun: rerun(m, open) },
         _ if m.small[0].is_multiple_of(2) => {
-            Command::Revive { next: past.ended_at, past: Box::new(past) }
+            Command::Revive { next: past.finished_at, archived: Box::new(past) }
         }
-        _ => Command::DeletePast { past: Box::new(past), cancel: m.flag },
+        _ => Command::DeleteArchived { archived: Box::new(past), cancel: m.flag },
     }
 }
 
-fn build(level: u32, at: i64, materials: &[Material]) -> (bytes::Bytes, Vec<u16>) {
+fn build(level: u32, at: i64, materials: &[CommandParts]) -> (bytes::Bytes, Vec<u16>) {
     let mut builder = EntryBuilder::new(level, Timestamp::from_micros(at));
     let mut numbers = Vec::new();
     for material in materials {
@@ -380,7 +379,7 @@ fn read_all(bytes: &[u8]) -> Result<usize, DecodeError> {
 proptest! {
     #[test]
     fn entries_round_trip(
-        level: u32, at: i64, materials in vec(materials(), 0..12),
+        level: u32, at: i64, materials in vec(command_parts(), 0..12),
     ) {
         let (bytes, numbers) = build(level, at, &materials);
         let entry = EntryRef::parse(&bytes).expect("it was built here");
@@ -394,7 +393,7 @@ proptest! {
     }
 
     #[test]
-    fn every_truncation_is_an_error(materials in vec(materials(), 1..4)) {
+    fn every_truncation_is_an_error(materials in vec(command_parts(), 1..4)) {
         let (bytes, _) = build(1, 2, &materials);
         for len in 0..bytes.len() {
             prop_assert!(EntryRef::parse(&bytes[..len]).is_err(), "{} of {}", len, bytes.len());
@@ -403,7 +402,7 @@ proptest! {
 
     #[test]
     fn flipped_bytes_never_panic(
-        materials in vec(materials(), 1..4), place: prop::sample::Index, value: u8,
+        materials in vec(command_parts(), 1..4), place: prop::sample::Index, value: u8,
     ) {
         let (bytes, _) = build(1, 2, &materials);
         let mut bytes = bytes.to_vec();
@@ -415,7 +414,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(mut bytes in vec(any::<u8>(), 0..200), ours: bool) {
         if let (true, Some(first)) = (ours, bytes.first_mut()) {
-            *first = super::entry::Head::VERSION;
+            *first = super::entry::EntryHeader::VERSION;
         }
         let _ = read_all(&bytes);
         let _ = super::codec::read_command(&bytes);
@@ -428,7 +427,7 @@ fn equal_profiles_share_a_number() {
     let profile = Profile {
         kind: "exec".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 3,
             backoff: Backoff::Fixed,
             backoff_base_ms: 1,
@@ -438,7 +437,7 @@ fn equal_profiles_share_a_number() {
         run_timeout_ms: 3,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     };
     let mut builder = EntryBuilder::new(1, Timestamp::default());

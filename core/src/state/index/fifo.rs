@@ -61,13 +61,13 @@ impl<T: Copy> Fifo<T> {
         Some(element)
     }
 
-    pub(crate) fn at(&self, number: u64) -> Option<T> {
+    pub(crate) fn get(&self, number: u64) -> Option<T> {
         let offset = usize::try_from(number.checked_sub(self.first)?).ok()?;
         if offset >= self.len {
             return None;
         }
-        let place = self.taken + offset;
-        self.chunks.get(place / CHUNK)?.get(place % CHUNK).copied()
+        let index = self.taken + offset;
+        self.chunks.get(index / CHUNK)?.get(index % CHUNK).copied()
     }
 
     /// Replaces an element. Returns false if the number is out of range.
@@ -79,10 +79,10 @@ impl<T: Copy> Fifo<T> {
         if offset >= self.len {
             return false;
         }
-        let place = self.taken + offset;
-        match self.chunks.get_mut(place / CHUNK).and_then(|chunk| chunk.get_mut(place % CHUNK)) {
-            Some(held) => {
-                *held = element;
+        let index = self.taken + offset;
+        match self.chunks.get_mut(index / CHUNK).and_then(|chunk| chunk.get_mut(index % CHUNK)) {
+            Some(stored) => {
+                *stored = element;
                 true
             }
             None => false,

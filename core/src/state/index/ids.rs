@@ -6,43 +6,43 @@
 use alloc::vec::Vec;
 
 use super::fifo::Fifo;
-use super::table::Index;
+use super::table::HashIndex;
 use crate::limits;
-use crate::state::rows::ended::Ended;
+use crate::state::rows::dedup::DedupEntry;
 use crate::time::Timestamp;
 
 /// Marks an index value as a dedup entry. The other bits are the low bits of the entry's number.
 /// Smaller values are slots.
-const ENDED: u32 = 1 << 31;
+const DEDUP_BIT: u32 = 1 << 31;
 
 // A slot never has this bit, and 31 bits distinguish all entries of the dedup table.
-const _: () = assert!(4 * limits::LIVE_TASKS_MAX < ENDED as u64);
-const _: () = assert!((limits::DEDUP_IDS_MAX as u64) < ENDED as u64);
+const _: () = assert!(4 * limits::LIVE_TASKS_MAX < DEDUP_BIT as u64);
+const _: () = assert!((limits::DEDUP_IDS_MAX as u64) < DEDUP_BIT as u64);
 
 /// The id index and the dedup table.
 #[derive(Debug)]
-pub(crate) struct Ids {
+pub(crate) struct IdIndex {
     /// The dedup table, oldest entry first.
-    ended: Fifo<Ended>,
+    finished: Fifo<DedupEntry>,
     /// Keyed by id hash. Derived.
-    index: Index,
+    index: HashIndex,
     /// How many index entries are tasks in memory. Derived.
     live: usize,
     /// How many deleted tasks in memory have released their ids. Derived.
-    nameless: usize,
+    released: usize,
     /// Pending index updates as (hash, slot, entry number). Empty between commands.
-    ending: Vec<(u64, u32, u64)>,
+    pending: Vec<(u64, u32, u64)>,
 }
 
-impl Ids {
+impl IdIndex {
     /// Creates empty tables whose first dedup entry gets the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
         Self {
-            ended: Fifo::starting_at(first),
-            index: Index::default(),
+            finished: Fifo::starting_at(first),
+            index: HashIndex::default(),
             live: 0,
-            nameless: 0,
-            ending: Vec::new(),
+            released: 0,
+            pending: Vec::new(),
         }
     }
 
@@ -53,43 +53,43 @@ impl Ids {
 
     /// The number of tasks in memory.
     pub(crate) const fn tasks_len(&self) -> usize {
-        self.live + self.nameless
+        self.live + self.released
     }
 
     /// Counts a task in memory that has released its id.
-    pub(crate) const fn add_nameless(&mut self) {
-        self.nameless += 1;
+    pub(crate) const fn add_released(&mut self) {
+        self.released += 1;
     }
 
-    pub(crate) const fn remove_nameless(&mut self) {
-        self.nameless -= 1;
+    pub(crate) const fn remove_released(&mut self) {
+        self.released -= 1;
     }
 
     /// The first slot with this id hash that `same` accepts.
     pub(crate) fn live(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
-        debug_assert!(self.ending.is_empty(), "ends were not settled");
-        self.index.find(hash, |number| number < ENDED && same(number))
+        debug_assert!(self.pending.is_empty(), "ends were not settled");
+        self.index.find(hash, |number| number < DEDUP_BIT && same(number))
     }
 
-    pub(crate) fn enter(&mut self, hash: u64, slot: u32) {
+    pub(crate) fn insert_task(&mut self, hash: u64, slot: u32) {
         self.index.insert(hash, slot);
         self.live += 1;
     }
 
-    /// Moves a task's id to the dedup table and returns the entry's number. Call [`Ids::flush`]
+    /// Moves a task's id to the dedup table and returns the entry's number. Call [`IdIndex::flush`]
     /// before the next lookup.
-    pub(crate) fn end(&mut self, slot: u32, ended: Ended) -> u64 {
-        let number = self.ended.end();
-        self.ended.push(ended);
-        self.ending.push((ended.id, slot, number));
+    pub(crate) fn retire(&mut self, slot: u32, ended: DedupEntry) -> u64 {
+        let number = self.finished.end();
+        self.finished.push(ended);
+        self.pending.push((ended.id, slot, number));
         number
     }
 
     /// Applies the pending index updates. They come in thousands and their cache lines are cold, so
     /// prefetching them together overlaps the misses.
-    pub(crate) fn settle(&mut self) {
-        self.index.fetch(self.ending.iter().map(|(hash, ..)| *hash));
-        for (hash, slot, number) in self.ending.drain(..) {
+    pub(crate) fn flush(&mut self) {
+        self.index.prefetch(self.pending.iter().map(|(hash, ..)| *hash));
+        for (hash, slot, number) in self.pending.drain(..) {
             if self.index.replace(hash, slot, mark(number)) {
                 self.live -= 1;
             } else {
@@ -99,39 +99,39 @@ impl Ids {
     }
 
     /// Appends a dedup entry for an id that has no task in memory, and returns its number.
-    pub(crate) fn push(&mut self, ended: Ended) -> u64 {
-        let number = self.ended.end();
-        self.ended.push(ended);
+    pub(crate) fn push(&mut self, ended: DedupEntry) -> u64 {
+        let number = self.finished.end();
+        self.finished.push(ended);
         self.index.insert(ended.id, mark(number));
         number
     }
 
-    pub(crate) const fn ended_len(&self) -> usize {
-        self.ended.len()
+    pub(crate) const fn dedup_len(&self) -> usize {
+        self.finished.len()
     }
 
     /// The numbers of the oldest dedup entry and of the next one.
-    pub(crate) const fn ended_numbers(&self) -> (u64, u64) {
-        (self.ended.first(), self.ended.end())
+    pub(crate) const fn dedup_range(&self) -> (u64, u64) {
+        (self.finished.first(), self.finished.end())
     }
 
-    pub(crate) fn ended_at(&self, number: u64) -> Option<Ended> {
-        self.ended.at(number)
+    pub(crate) fn dedup_at(&self, number: u64) -> Option<DedupEntry> {
+        self.finished.get(number)
     }
 
     /// The newest dedup entry for this id.
-    pub(crate) fn ended(&self, hash: u64) -> Option<Ended> {
+    pub(crate) fn finished(&self, hash: u64) -> Option<DedupEntry> {
         self.newest(hash).map(|(_, ended)| ended)
     }
 
     /// The newest dedup entry for this id, with its number. Each rerun adds an entry (P8.5).
-    pub(crate) fn newest(&self, hash: u64) -> Option<(u64, Ended)> {
+    pub(crate) fn newest(&self, hash: u64) -> Option<(u64, DedupEntry)> {
         let mut newest = None;
         self.index.find(hash, |marked| {
-            if marked >= ENDED {
-                let number = widen(self.ended.first(), marked);
-                if newest.is_none_or(|(held, _)| held < number)
-                    && let Some(ended) = self.ended.at(number).filter(|ended| ended.id == hash)
+            if marked >= DEDUP_BIT {
+                let number = widen(self.finished.first(), marked);
+                if newest.is_none_or(|(stored, _)| stored < number)
+                    && let Some(ended) = self.finished.get(number).filter(|ended| ended.id == hash)
                 {
                     newest = Some((number, ended));
                 }
@@ -144,25 +144,28 @@ impl Ids {
     /// Whether a task with this id and spec was deleted, even if the id was reused since.
     pub(crate) fn was_deleted(&self, hash: u64, spec: u64) -> bool {
         let found = self.index.find(hash, |marked| {
-            marked >= ENDED
+            marked >= DEDUP_BIT
                 && self
-                    .ended
-                    .at(widen(self.ended.first(), marked))
+                    .finished
+                    .get(widen(self.finished.first(), marked))
                     .is_some_and(|it| it.id == hash && it.spec == spec && it.deleted)
         });
         found.is_some()
     }
 
     /// Whether the oldest dedup entry has expired, or there are more than `max` entries.
-    pub(crate) fn is_over(&self, most: u64, at: Timestamp) -> bool {
-        self.ended.len() as u64 > most
-            || self.ended.at(self.ended.first()).is_some_and(|ended| ended.is_out_of_window(at))
+    pub(crate) fn needs_eviction(&self, max: u64, at: Timestamp) -> bool {
+        self.finished.len() as u64 > max
+            || self
+                .finished
+                .get(self.finished.first())
+                .is_some_and(|ended| ended.is_out_of_window(at))
     }
 
     /// Removes the oldest dedup entry.
-    pub(crate) fn forget(&mut self) -> Option<(u64, Ended)> {
-        let number = self.ended.first();
-        let ended = self.ended.pop()?;
+    pub(crate) fn evict_oldest(&mut self) -> Option<(u64, DedupEntry)> {
+        let number = self.finished.first();
+        let ended = self.finished.pop()?;
         self.index.remove(ended.id, mark(number));
         Some((number, ended))
     }
@@ -174,10 +177,10 @@ impl Ids {
 }
 
 const fn mark(number: u64) -> u32 {
-    number as u32 | ENDED
+    number as u32 | DEDUP_BIT
 }
 
 /// Recovers an entry's full number from its low 31 bits. The table holds far fewer than 2^31.
 const fn widen(first: u64, marked: u32) -> u64 {
-    first + (marked.wrapping_sub(first as u32) & !ENDED) as u64
+    first + (marked.wrapping_sub(first as u32) & !DEDUP_BIT) as u64
 }

@@ -20,7 +20,7 @@ pub struct KeyId(pub u32);
 
 /// A concurrency key within one queue.
 #[derive(Debug)]
-pub(crate) struct Key {
+pub(crate) struct ConcurrencyKey {
     pub(crate) queue: QueueId,
     pub(crate) name: Box<str>,
     /// The number of open attempts with this key.
@@ -31,11 +31,11 @@ pub(crate) struct Key {
 }
 
 /// A key, class and priority. At most one run of each group is in the ready queue.
-pub(crate) type Rank = (KeyId, ClassId, u8);
+pub(crate) type KeyGroup = (KeyId, ClassId, u8);
 
 /// A run with a concurrency key, reduced to the fields that order it among the others.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Member {
+pub(crate) struct KeyedRun {
     pub(crate) key: KeyId,
     pub(crate) class: ClassId,
     pub(crate) priority: u8,
@@ -45,16 +45,16 @@ pub(crate) struct Member {
 
 /// All concurrency keys, with their queued, waiting and running runs.
 #[derive(Debug, Default)]
-pub(crate) struct Keys {
-    keys: Vec<Option<Key>>,
+pub(crate) struct KeyIndex {
+    keys: Vec<Option<ConcurrencyKey>>,
     free: Vec<u32>,
     by_name: BTreeMap<(QueueId, Box<str>), KeyId>,
     /// The slot of the queued run of each group.
-    standing: BTreeMap<Rank, u32>,
+    queued: BTreeMap<KeyGroup, u32>,
     /// The slots of the waiting runs of each group, ordered by serial.
-    behind: BTreeMap<(Rank, u64), u32>,
+    waiters: BTreeMap<(KeyGroup, u64), u32>,
     /// Groups with waiting runs but no queued run. A key can have too many groups to scan.
-    vacant: BTreeSet<Rank>,
+    vacant: BTreeSet<KeyGroup>,
     /// The number of waiting runs in each queue.
     waiting: BTreeMap<QueueId, u64>,
     running: BTreeSet<(KeyId, u32)>,
@@ -64,17 +64,17 @@ pub(crate) struct Keys {
     touched: Vec<KeyId>,
 }
 
-impl Keys {
+impl KeyIndex {
     /// Finds or creates a key, and adds a profile's reference to it.
     pub(crate) fn retain(&mut self, queue: QueueId, name: &str) -> KeyId {
         let place = (queue, Box::from(name));
         if let Some(&known) = self.by_name.get(&place) {
-            if let Some(Some(held)) = self.keys.get_mut(known.0 as usize) {
-                held.refs += 1;
+            if let Some(Some(entry)) = self.keys.get_mut(known.0 as usize) {
+                entry.refs += 1;
             }
             return known;
         }
-        let new = Key { queue, name: name.into(), open: 0, touched: false, refs: 1 };
+        let new = ConcurrencyKey { queue, name: name.into(), open: 0, touched: false, refs: 1 };
         let number = self.free.pop().unwrap_or_else(|| {
             self.keys.push(None);
             (self.keys.len() - 1) as u32
@@ -86,48 +86,48 @@ impl Keys {
 
     /// Drops a profile's reference. A key without references has no runs and is removed.
     pub(crate) fn release(&mut self, key: KeyId) {
-        let Some(Some(held)) = self.keys.get_mut(key.0 as usize) else { return };
-        held.refs -= 1;
-        if held.refs > 0 {
+        let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) else { return };
+        entry.refs -= 1;
+        if entry.refs > 0 {
             return;
         }
-        if held.touched {
+        if entry.touched {
             self.touched.retain(|other| *other != key);
         }
         for overlap in [Overlap::BufferOne, Overlap::BufferLatest] {
             self.newest.remove(&(key, overlap));
         }
-        if let Some(gone) = self.keys[key.0 as usize].take() {
-            self.by_name.remove(&(gone.queue, gone.name));
+        if let Some(removed) = self.keys[key.0 as usize].take() {
+            self.by_name.remove(&(removed.queue, removed.name));
             self.free.push(key.0);
         }
     }
 
-    pub(crate) fn at(&self, key: KeyId) -> Option<&Key> {
+    pub(crate) fn get(&self, key: KeyId) -> Option<&ConcurrencyKey> {
         self.keys.get(key.0 as usize)?.as_ref()
     }
 
     /// Whether the run's group has neither a queued nor a waiting run.
-    pub(crate) fn is_clear(&self, run: &Member) -> bool {
-        !self.is_standing(run) && self.behind(run.rank()).next().is_none()
+    pub(crate) fn is_group_empty(&self, run: &KeyedRun) -> bool {
+        !self.has_queued(run) && self.waiters(run.group()).next().is_none()
     }
 
-    pub(crate) fn stand(&mut self, run: Member) {
-        self.standing.insert(run.rank(), run.slot);
-        self.vacant.remove(&run.rank());
+    pub(crate) fn add_queued(&mut self, run: KeyedRun) {
+        self.queued.insert(run.group(), run.slot);
+        self.vacant.remove(&run.group());
     }
 
-    pub(crate) fn wait(&mut self, run: Member) {
-        self.behind.insert((run.rank(), run.serial), run.slot);
-        self.review(&run);
-        if let Some(queue) = self.at(run.key).map(|key| key.queue) {
+    pub(crate) fn add_waiter(&mut self, run: KeyedRun) {
+        self.waiters.insert((run.group(), run.serial), run.slot);
+        self.update_vacancy(&run);
+        if let Some(queue) = self.get(run.key).map(|key| key.queue) {
             *self.waiting.entry(queue).or_default() += 1;
         }
     }
 
-    fn wait_no_more(&mut self, run: &Member) {
-        let waited = self.behind.remove(&(run.rank(), run.serial)).is_some();
-        let Some(queue) = self.at(run.key).map(|key| key.queue).filter(|_| waited) else { return };
+    fn remove_waiter(&mut self, run: &KeyedRun) {
+        let waited = self.waiters.remove(&(run.group(), run.serial)).is_some();
+        let Some(queue) = self.get(run.key).map(|key| key.queue).filter(|_| waited) else { return };
         if let btree_map::Entry::Occupied(mut waiting) = self.waiting.entry(queue) {
             *waiting.get_mut() -= 1;
             if *waiting.get() == 0 {
@@ -142,28 +142,28 @@ impl Keys {
     }
 
     /// Removes a run, whether it is queued or waiting.
-    pub(crate) fn leave(&mut self, run: Member) {
-        if self.standing.get(&run.rank()) == Some(&run.slot) {
-            self.standing.remove(&run.rank());
+    pub(crate) fn remove(&mut self, run: KeyedRun) {
+        if self.queued.get(&run.group()) == Some(&run.slot) {
+            self.queued.remove(&run.group());
         } else {
-            self.wait_no_more(&run);
+            self.remove_waiter(&run);
         }
-        self.review(&run);
+        self.update_vacancy(&run);
         self.touch(run.key);
     }
 
-    fn review(&mut self, run: &Member) {
-        if self.is_standing(run) || self.behind(run.rank()).next().is_none() {
-            self.vacant.remove(&run.rank());
+    fn update_vacancy(&mut self, run: &KeyedRun) {
+        if self.has_queued(run) || self.waiters(run.group()).next().is_none() {
+            self.vacant.remove(&run.group());
         } else {
-            self.vacant.insert(run.rank());
+            self.vacant.insert(run.group());
         }
     }
 
     /// Moves a run from waiting to queued.
-    pub(crate) fn step_up(&mut self, run: Member) {
-        self.wait_no_more(&run);
-        self.stand(run);
+    pub(crate) fn promote(&mut self, run: KeyedRun) {
+        self.remove_waiter(&run);
+        self.add_queued(run);
     }
 
     /// The latest task with this key and debounce policy.
@@ -178,8 +178,8 @@ impl Keys {
     /// Counts an attempt that has started.
     pub(crate) fn opened(&mut self, key: KeyId, slot: u32) {
         self.running.insert((key, slot));
-        if let Some(Some(held)) = self.keys.get_mut(key.0 as usize) {
-            held.open += 1;
+        if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
+            entry.open += 1;
         }
         self.touch(key);
     }
@@ -187,8 +187,8 @@ impl Keys {
     /// Counts an attempt that has finished.
     pub(crate) fn closed(&mut self, key: KeyId, slot: u32) {
         self.running.remove(&(key, slot));
-        if let Some(Some(held)) = self.keys.get_mut(key.0 as usize) {
-            held.open -= 1;
+        if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
+            entry.open -= 1;
         }
         if !Bug::KeyNotWokenOnClose.is_on() {
             self.touch(key);
@@ -197,8 +197,8 @@ impl Keys {
 
     /// Marks a key for re-evaluation at the end of the command.
     pub(crate) fn touch(&mut self, key: KeyId) {
-        if let Some(Some(held)) = self.keys.get_mut(key.0 as usize)
-            && !core::mem::replace(&mut held.touched, true)
+        if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize)
+            && !core::mem::replace(&mut entry.touched, true)
         {
             self.touched.push(key);
         }
@@ -207,8 +207,8 @@ impl Keys {
     pub(crate) fn take_touched(&mut self) -> Vec<KeyId> {
         let touched = core::mem::take(&mut self.touched);
         for key in &touched {
-            if let Some(Some(held)) = self.keys.get_mut(key.0 as usize) {
-                held.touched = false;
+            if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
+                entry.touched = false;
             }
         }
         touched
@@ -220,31 +220,31 @@ impl Keys {
     }
 
     /// The slots of a key's queued runs, one per group.
-    pub(crate) fn standing(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn queued(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
         let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
-        self.standing.range(all).map(|(_, slot)| *slot)
+        self.queued.range(all).map(|(_, slot)| *slot)
     }
 
     /// Whether the run's group has a queued run.
-    pub(crate) fn is_standing(&self, run: &Member) -> bool {
-        self.standing.contains_key(&run.rank())
+    pub(crate) fn has_queued(&self, run: &KeyedRun) -> bool {
+        self.queued.contains_key(&run.group())
     }
 
     /// The first waiting run of each group of this key that has no queued run.
-    pub(crate) fn firsts(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn promotable(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
         let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
-        self.vacant.range(all).filter_map(|rank| self.behind(*rank).next())
+        self.vacant.range(all).filter_map(|rank| self.waiters(*rank).next())
     }
 
     /// The waiting runs of a group, oldest first.
-    pub(crate) fn behind(&self, rank: Rank) -> Behind<'_> {
-        Behind(self.behind.range((rank, 0)..=(rank, u64::MAX)))
+    pub(crate) fn waiters(&self, rank: KeyGroup) -> KeyWaiters<'_> {
+        KeyWaiters(self.waiters.range((rank, 0)..=(rank, u64::MAX)))
     }
 
     /// The slot of a run that blocks this one: a running one, or else the queued one of its group.
-    pub(crate) fn holder(&self, run: &Member) -> Option<u32> {
+    pub(crate) fn blocker(&self, run: &KeyedRun) -> Option<u32> {
         let running = self.running.range((run.key, 0)..=(run.key, u32::MAX)).next();
-        running.map(|(_, slot)| *slot).or_else(|| self.standing.get(&run.rank()).copied())
+        running.map(|(_, slot)| *slot).or_else(|| self.queued.get(&run.group()).copied())
     }
 
     /// The keys that have an open attempt.
@@ -257,8 +257,8 @@ impl Keys {
     /// The keys of a queue that have an open attempt, sorted by name so that all nodes agree.
     pub(crate) fn running_in(&self, queue: QueueId) -> Vec<KeyId> {
         let named = self.running().filter_map(|key| {
-            let held = self.at(key).filter(|held| held.queue == queue)?;
-            Some((&*held.name, key))
+            let entry = self.get(key).filter(|entry| entry.queue == queue)?;
+            Some((&*entry.name, key))
         });
         let named: BTreeMap<&str, KeyId> = named.collect();
         named.into_values().collect()
@@ -266,21 +266,21 @@ impl Keys {
 
     /// The numbers of queued, waiting and running runs, for the consistency check.
     pub(crate) fn counts(&self) -> [usize; 3] {
-        [self.standing.len(), self.behind.len(), self.running.len()]
+        [self.queued.len(), self.waiters.len(), self.running.len()]
     }
 }
 
-impl Member {
-    pub(crate) const fn rank(&self) -> Rank {
+impl KeyedRun {
+    pub(crate) const fn group(&self) -> KeyGroup {
         (self.key, self.class, self.priority)
     }
 }
 
 /// An iterator over the slots of the runs that wait behind others of their key, class and priority.
 #[derive(Clone, Debug)]
-pub struct Behind<'a>(btree_map::Range<'a, (Rank, u64), u32>);
+pub struct KeyWaiters<'a>(btree_map::Range<'a, (KeyGroup, u64), u32>);
 
-impl Iterator for Behind<'_> {
+impl Iterator for KeyWaiters<'_> {
     type Item = u32;
 
     fn next(&mut self) -> Option<u32> {

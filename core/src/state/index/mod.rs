@@ -7,7 +7,7 @@ pub(super) mod keys;
 pub(super) mod profiles;
 pub(super) mod queues;
 pub(super) mod ready;
-pub(super) mod shares;
 pub(super) mod slab;
 pub(super) mod table;
 pub(super) mod timers;
+pub(super) mod usage;

@@ -15,11 +15,11 @@ use crate::spec::{Profile, codec};
 use crate::state::index::keys::KeyId;
 use crate::state::index::queues::ClassId;
 use crate::state::index::ready::Classes;
-use crate::state::index::shares::Weight;
+use crate::state::index::usage::Cost;
 
 /// An interned profile and the values derived from it.
 #[derive(Debug)]
-pub(crate) struct Interned {
+pub(crate) struct InternedProfile {
     pub(crate) profile: Arc<Profile>,
     /// The profile's canonical encoding.
     pub(crate) bytes: Box<[u8]>,
@@ -37,7 +37,7 @@ pub(crate) struct Interned {
 /// The table of interned profiles.
 pub(crate) struct Profiles {
     seed: u64,
-    interned: Vec<Option<Interned>>,
+    interned: Vec<Option<InternedProfile>>,
     free: Vec<u32>,
     by_hash: HashTable<u32>,
     /// How many profiles have conditions or steps.
@@ -55,7 +55,7 @@ impl Profiles {
         Self { seed, interned: Vec::new(), free: Vec::new(), by_hash: HashTable::new(), special: 0 }
     }
 
-    pub(crate) fn at(&self, number: u32) -> Option<&Interned> {
+    pub(crate) fn get(&self, number: u32) -> Option<&InternedProfile> {
         self.interned.get(number as usize)?.as_ref()
     }
 
@@ -85,13 +85,13 @@ impl Profiles {
         }
         let profile = codec::read_profile(bytes)?;
         let class = classes.retain(&profile.queue, &profile.kind, &profile.conditions().needs);
-        classes.shares.add(&profile.queue, Weight::of_profile(bytes.len()));
+        classes.usage.add(&profile.queue, Cost::of_profile(bytes.len()));
         let plain = profile.is_plain();
         self.special += usize::from(!plain);
-        let queue = classes.at(class).map(|held| held.queue).filter(|_| !profile.key.is_empty());
+        let queue = classes.get(class).map(|held| held.queue).filter(|_| !profile.key.is_empty());
         let key = queue.map(|queue| classes.keys.retain(queue, &profile.key));
         let (profile, bytes) = (Arc::new(profile), bytes.into());
-        let new = Interned { profile, bytes, hash, class, key, plain, refs: 1 };
+        let new = InternedProfile { profile, bytes, hash, class, key, plain, refs: 1 };
         let number = match self.free.pop() {
             Some(number) => {
                 self.interned[number as usize] = Some(new);
@@ -111,22 +111,22 @@ impl Profiles {
 
     /// Adds a reference to an interned profile.
     pub(crate) fn retain_number(&mut self, number: u32) {
-        if let Some(Some(held)) = self.interned.get_mut(number as usize) {
-            held.refs += 1;
+        if let Some(Some(interned)) = self.interned.get_mut(number as usize) {
+            interned.refs += 1;
         }
     }
 
     /// Drops a reference. The last one frees the profile and its number.
     pub(crate) fn release(&mut self, number: u32, classes: &mut Classes) {
         let Some(place) = self.interned.get_mut(number as usize) else { return };
-        let Some(held) = place else { return };
-        held.refs -= 1;
-        if held.refs > 0 {
+        let Some(interned) = place else { return };
+        interned.refs -= 1;
+        if interned.refs > 0 {
             return;
         }
-        let (hash, class, key) = (held.hash as u64, held.class, held.key);
-        self.special -= usize::from(!held.plain);
-        classes.shares.subtract(&held.profile.queue, Weight::of_profile(held.bytes.len()));
+        let (hash, class, key) = (interned.hash as u64, interned.class, interned.key);
+        self.special -= usize::from(!interned.plain);
+        classes.usage.subtract(&interned.profile.queue, Cost::of_profile(interned.bytes.len()));
         *place = None;
         if let Ok(entry) = self.by_hash.find_entry(hash, |&other| other == number) {
             entry.remove();
@@ -140,6 +140,6 @@ impl Profiles {
 
     /// The reference count, for the consistency check.
     pub(crate) fn refs(&self, number: u32) -> u32 {
-        self.at(number).map_or(0, |held| held.refs)
+        self.get(number).map_or(0, |interned| interned.refs)
     }
 }

@@ -5,8 +5,8 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::spec::Needs;
-use crate::state::rows::limits::Limits;
+use crate::spec::WorkerRequirements;
+use crate::state::rows::limits::QueueLimits;
 
 /// Identifies a queue on one node. The id is reused once nothing refers to the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,82 +19,82 @@ pub struct ClassId(pub u32);
 
 /// A copy of a queue's replicated pause and limits, so that dispatch needs no lookup by name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Valve {
+pub(crate) struct QueueGate {
     pub(crate) paused: bool,
-    pub(crate) limits: Limits,
+    pub(crate) limits: QueueLimits,
 }
 
 /// The type and worker requirements that distinguish the classes of a queue.
-pub(super) type Sort = (Box<str>, Needs);
+pub(super) type ClassKey = (Box<str>, WorkerRequirements);
 
 /// The derived state of one queue.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct QueueState {
     pub(crate) name: Box<str>,
     /// The number of open attempts.
     pub(crate) open: u32,
-    pub(crate) valve: Valve,
-    kinds: BTreeMap<Sort, ClassId>,
+    pub(crate) gate: QueueGate,
+    classes: BTreeMap<ClassKey, ClassId>,
 }
 
 /// All queues, by id and by name.
 #[derive(Debug, Default)]
-pub(crate) struct Queues {
-    queues: Vec<Option<Queue>>,
+pub(crate) struct QueueIndex {
+    queues: Vec<Option<QueueState>>,
     free: Vec<u32>,
     by_name: BTreeMap<Box<str>, QueueId>,
 }
 
-impl Queues {
+impl QueueIndex {
     pub(crate) fn find(&self, name: &str) -> Option<QueueId> {
         self.by_name.get(name).copied()
     }
 
-    pub(crate) fn at(&self, queue: QueueId) -> Option<&Queue> {
+    pub(crate) fn get(&self, queue: QueueId) -> Option<&QueueState> {
         self.queues.get(queue.0 as usize)?.as_ref()
     }
 
-    pub(crate) fn at_mut(&mut self, queue: QueueId) -> Option<&mut Queue> {
+    pub(crate) fn get_mut(&mut self, queue: QueueId) -> Option<&mut QueueState> {
         self.queues.get_mut(queue.0 as usize)?.as_mut()
     }
 
-    pub(crate) fn set_valve(&mut self, name: &str, valve: Valve) {
-        let queue = self.enter(name);
-        if let Some(held) = self.at_mut(queue) {
-            held.valve = valve;
+    pub(crate) fn set_gate(&mut self, name: &str, valve: QueueGate) {
+        let queue = self.find_or_insert(name);
+        if let Some(entry) = self.get_mut(queue) {
+            entry.gate = valve;
         }
-        self.leave(queue);
+        self.remove_if_unused(queue);
     }
 
-    pub(super) fn class(&self, name: &str, sort: &Sort) -> Option<ClassId> {
-        self.at(self.find(name)?)?.kinds.get(sort).copied()
+    pub(super) fn class(&self, name: &str, key: &ClassKey) -> Option<ClassId> {
+        self.get(self.find(name)?)?.classes.get(key).copied()
     }
 
-    pub(super) fn add_class(&mut self, name: &str, sort: &Sort, class: ClassId) -> QueueId {
-        let queue = self.enter(name);
-        if let Some(held) = self.at_mut(queue) {
-            held.kinds.insert(sort.clone(), class);
+    pub(super) fn add_class(&mut self, name: &str, key: &ClassKey, class: ClassId) -> QueueId {
+        let queue = self.find_or_insert(name);
+        if let Some(entry) = self.get_mut(queue) {
+            entry.classes.insert(key.clone(), class);
         }
         queue
     }
 
-    pub(super) fn remove_class(&mut self, queue: QueueId, sort: &Sort) {
-        if let Some(held) = self.at_mut(queue) {
-            held.kinds.remove(sort);
+    pub(super) fn remove_class(&mut self, queue: QueueId, key: &ClassKey) {
+        if let Some(entry) = self.get_mut(queue) {
+            entry.classes.remove(key);
         }
-        self.leave(queue);
+        self.remove_if_unused(queue);
     }
 
     pub(crate) fn classes(&self, queue: QueueId) -> impl Iterator<Item = ClassId> + '_ {
-        self.at(queue).into_iter().flat_map(|held| held.kinds.values().copied())
+        self.get(queue).into_iter().flat_map(|entry| entry.classes.values().copied())
     }
 
-    fn enter(&mut self, name: &str) -> QueueId {
+    fn find_or_insert(&mut self, name: &str) -> QueueId {
         if let Some(queue) = self.find(name) {
             return queue;
         }
-        let valve = Valve::default();
-        let new = Queue { name: name.into(), open: 0, valve, kinds: BTreeMap::new() };
+        let gate = QueueGate::default();
+        let new = QueueState { name: name.into(), open: 0, gate, classes: BTreeMap::new() };
         let queue = match self.free.pop() {
             Some(number) => {
                 self.queues[number as usize] = Some(new);
@@ -110,13 +110,14 @@ impl Queues {
     }
 
     /// Removes a queue that has no class, pause or limit.
-    fn leave(&mut self, queue: QueueId) {
-        let named = |held: &Queue| !held.kinds.is_empty() || held.valve != Valve::default();
-        if self.at(queue).is_none_or(named) {
+    fn remove_if_unused(&mut self, queue: QueueId) {
+        let named =
+            |entry: &QueueState| !entry.classes.is_empty() || entry.gate != QueueGate::default();
+        if self.get(queue).is_none_or(named) {
             return;
         }
-        if let Some(gone) = self.queues[queue.0 as usize].take() {
-            self.by_name.remove(&gone.name);
+        if let Some(removed) = self.queues[queue.0 as usize].take() {
+            self.by_name.remove(&removed.name);
             self.free.push(queue.0);
         }
     }

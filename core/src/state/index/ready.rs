@@ -8,12 +8,12 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::keys::{KeyId, Keys};
-use super::queues::{ClassId, Queue, QueueId, Queues};
-use super::shares::{Shares, Weight};
+use super::keys::{KeyId, KeyIndex};
+use super::queues::{ClassId, QueueId, QueueIndex, QueueState};
 use super::slab::Slab;
+use super::usage::{Cost, NamespaceUsage};
 use crate::id::RecordRef;
-use crate::spec::Needs;
+use crate::spec::WorkerRequirements;
 use crate::state::rows::record::{NONE, Phase};
 use crate::time::Timestamp;
 
@@ -21,44 +21,49 @@ use crate::time::Timestamp;
 pub(crate) const PRIORITIES: usize = 10;
 
 #[derive(Clone, Copy, Debug)]
-struct Ends {
+struct ListEnds {
     head: u32,
     tail: u32,
 }
 
 /// The ready runs that share a queue, a type and worker requirements.
 #[derive(Debug)]
-pub(crate) struct Class {
+pub(crate) struct MatchClass {
     pub(crate) queue: QueueId,
     pub(crate) kind: Box<str>,
-    pub(crate) needs: Needs,
+    pub(crate) needs: WorkerRequirements,
     pub(crate) len: usize,
     /// Distinguishes this class from earlier ones with the same id. Caches must compare it.
-    pub(crate) born: u64,
-    lists: [Ends; PRIORITIES],
+    pub(crate) generation: u64,
+    lists: [ListEnds; PRIORITIES],
     refs: u32,
 }
 
 /// All match classes, with the indexes that profiles refer to. Derived.
 #[derive(Debug, Default)]
 pub(crate) struct Classes {
-    classes: Vec<Option<Class>>,
+    classes: Vec<Option<MatchClass>>,
     free: Vec<u32>,
-    pub(crate) queues: Queues,
-    pub(crate) keys: Keys,
-    pub(crate) shares: Shares,
+    pub(crate) queues: QueueIndex,
+    pub(crate) keys: KeyIndex,
+    pub(crate) usage: NamespaceUsage,
     nonempty: BTreeSet<ClassId>,
     /// How many classes were ever created.
-    born: u64,
+    generation: u64,
 }
 
 impl Classes {
     /// Finds or creates a class, and adds a profile's reference to it.
-    pub(crate) fn retain(&mut self, queue: &str, kind: &str, needs: &Needs) -> ClassId {
+    pub(crate) fn retain(
+        &mut self,
+        queue: &str,
+        kind: &str,
+        needs: &WorkerRequirements,
+    ) -> ClassId {
         let sort = (kind.into(), needs.clone());
         if let Some(class) = self.queues.class(queue, &sort) {
-            if let Some(held) = self.at_mut(class) {
-                held.refs += 1;
+            if let Some(entry) = self.get_mut(class) {
+                entry.refs += 1;
             }
             return class;
         }
@@ -67,32 +72,33 @@ impl Classes {
             (self.classes.len() - 1) as u32
         });
         let class = ClassId(number);
-        self.shares.add(queue, Weight::CLASS);
+        self.usage.add(queue, Cost::CLASS);
         let queue = self.queues.add_class(queue, &sort, class);
         let (kind, needs) = sort;
-        self.born += 1;
-        let lists = [Ends { head: NONE, tail: NONE }; PRIORITIES];
-        let new = Class { queue, kind, needs, len: 0, born: self.born, lists, refs: 1 };
+        self.generation += 1;
+        let lists = [ListEnds { head: NONE, tail: NONE }; PRIORITIES];
+        let new =
+            MatchClass { queue, kind, needs, len: 0, generation: self.generation, lists, refs: 1 };
         self.classes[number as usize] = Some(new);
         class
     }
 
     /// Drops a profile's reference. A class without references has no runs and is removed.
     pub(crate) fn release(&mut self, class: ClassId) {
-        let Some(held) = self.at_mut(class) else { return };
-        held.refs -= 1;
-        if held.refs > 0 {
+        let Some(entry) = self.get_mut(class) else { return };
+        entry.refs -= 1;
+        if entry.refs > 0 {
             return;
         }
-        if let Some(gone) = self.classes[class.0 as usize].take() {
-            let queue = self.queues.at(gone.queue).map_or("", |queue| &queue.name);
-            self.shares.subtract(queue, Weight::CLASS);
-            self.queues.remove_class(gone.queue, &(gone.kind, gone.needs));
+        if let Some(removed) = self.classes[class.0 as usize].take() {
+            let queue = self.queues.get(removed.queue).map_or("", |queue| &queue.name);
+            self.usage.subtract(queue, Cost::CLASS);
+            self.queues.remove_class(removed.queue, &(removed.kind, removed.needs));
             self.free.push(class.0);
         }
     }
 
-    pub(crate) fn at(&self, class: ClassId) -> Option<&Class> {
+    pub(crate) fn get(&self, class: ClassId) -> Option<&MatchClass> {
         self.classes.get(class.0 as usize)?.as_ref()
     }
 
@@ -107,16 +113,16 @@ impl Classes {
 
     /// Appends a run to its list. Its phase must be `Ready`, with the sequence set.
     pub(crate) fn push(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
-        let Some(record) = slab.at(slot) else { return };
+        let Some(record) = slab.get(slot) else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
-        let Some(held) = self.at_mut(class) else { return };
-        let before = held.lists[priority].tail;
-        held.lists[priority].tail = slot;
+        let Some(entry) = self.get_mut(class) else { return };
+        let before = entry.lists[priority].tail;
+        entry.lists[priority].tail = slot;
         if before == NONE {
-            held.lists[priority].head = slot;
+            entry.lists[priority].head = slot;
         }
-        held.len += 1;
-        if held.len == 1 {
+        entry.len += 1;
+        if entry.len == 1 {
             self.nonempty.insert(class);
         }
         link(slab, before, |_, next| *next = slot);
@@ -125,31 +131,32 @@ impl Classes {
 
     /// Like [`Self::push`], but inserts the run at the front.
     pub(crate) fn push_front(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
-        let Some(record) = slab.at(slot) else { return };
+        let Some(record) = slab.get(slot) else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
-        let Some(held) = self.at_mut(class).filter(|held| held.lists[priority].head != NONE) else {
+        let Some(entry) = self.get_mut(class).filter(|entry| entry.lists[priority].head != NONE)
+        else {
             return self.push(slab, class, slot);
         };
-        let behind = core::mem::replace(&mut held.lists[priority].head, slot);
-        held.len += 1;
+        let behind = core::mem::replace(&mut entry.lists[priority].head, slot);
+        entry.len += 1;
         link(slab, behind, |prev, _| *prev = slot);
         link(slab, slot, |prev, next| (*prev, *next) = (NONE, behind));
     }
 
     /// Removes a run from any position in its list.
     pub(crate) fn remove(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
-        let Some(record) = slab.at(slot) else { return };
+        let Some(record) = slab.get(slot) else { return };
         let Phase::Ready { prev, next, .. } = record.phase else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
-        let Some(held) = self.at_mut(class) else { return };
+        let Some(entry) = self.get_mut(class) else { return };
         if prev == NONE {
-            held.lists[priority].head = next;
+            entry.lists[priority].head = next;
         }
         if next == NONE {
-            held.lists[priority].tail = prev;
+            entry.lists[priority].tail = prev;
         }
-        held.len -= 1;
-        if held.len == 0 {
+        entry.len -= 1;
+        if entry.len == 0 {
             self.nonempty.remove(&class);
         }
         link(slab, prev, |_, link| *link = next);
@@ -164,12 +171,12 @@ impl Classes {
     ) -> impl Iterator<Item = u32> + 'a {
         self.heads(class).into_iter().rev().flat_map(move |head| {
             core::iter::successors((head != NONE).then_some(head), move |&slot| {
-                match slab.at(slot)?.phase {
+                match slab.get(slot)?.phase {
                     Phase::Ready { next, .. } if next != NONE => Some(next),
                     Phase::Ready { .. }
                     | Phase::Waiting { .. }
                     | Phase::Held
-                    | Phase::Behind
+                    | Phase::BehindKey
                     | Phase::Running
                     | Phase::Scheduled
                     | Phase::Done(_) => None,
@@ -180,23 +187,23 @@ impl Classes {
 
     /// The slot of the first run of each priority, indexed by priority.
     pub(crate) fn heads(&self, class: ClassId) -> [u32; PRIORITIES] {
-        self.at(class).map_or([NONE; PRIORITIES], |held| held.lists.map(|list| list.head))
+        self.get(class).map_or([NONE; PRIORITIES], |entry| entry.lists.map(|list| list.head))
     }
 
     /// Whether a queue has a ready run.
-    pub(crate) fn stand_in(&self, queue: QueueId) -> bool {
-        let mut classes = self.queues.classes(queue).filter_map(|class| self.at(class));
+    pub(crate) fn has_ready(&self, queue: QueueId) -> bool {
+        let mut classes = self.queues.classes(queue).filter_map(|class| self.get(class));
         classes.any(|class| class.len > 0)
     }
 
-    pub(crate) fn queue_of(&self, class: ClassId) -> Option<&Queue> {
-        self.queues.at(self.at(class)?.queue)
+    pub(crate) fn queue_of(&self, class: ClassId) -> Option<&QueueState> {
+        self.queues.get(self.get(class)?.queue)
     }
 
     /// Counts a started attempt against the class's queue.
     pub(crate) fn opened(&mut self, class: ClassId) {
         if let Some(queue) =
-            self.at(class).map(|held| held.queue).and_then(|it| self.queues.at_mut(it))
+            self.get(class).map(|entry| entry.queue).and_then(|it| self.queues.get_mut(it))
         {
             queue.open += 1;
         }
@@ -205,13 +212,13 @@ impl Classes {
     /// Releases the count of an attempt that has finished.
     pub(crate) fn closed(&mut self, class: ClassId) {
         if let Some(queue) =
-            self.at(class).map(|held| held.queue).and_then(|it| self.queues.at_mut(it))
+            self.get(class).map(|entry| entry.queue).and_then(|it| self.queues.get_mut(it))
         {
             queue.open -= 1;
         }
     }
 
-    fn at_mut(&mut self, class: ClassId) -> Option<&mut Class> {
+    fn get_mut(&mut self, class: ClassId) -> Option<&mut MatchClass> {
         self.classes.get_mut(class.0 as usize)?.as_mut()
     }
 }
@@ -231,7 +238,7 @@ pub struct ReadyClass<'a> {
     pub queue: &'a str,
     pub kind: &'a str,
     /// The labels and slots that its runs require of a worker.
-    pub needs: &'a Needs,
+    pub needs: &'a WorkerRequirements,
     /// The number of ready runs.
     pub len: usize,
     /// The oldest run of the highest priority.

@@ -48,19 +48,19 @@ impl Slab {
                 return false;
             }
         }
-        if self.at(slot).is_some() {
+        if self.get(slot).is_some() {
             return false;
         }
         self.put(slot, record);
         true
     }
 
-    pub(crate) fn at(&self, slot: u32) -> Option<&Record> {
+    pub(crate) fn get(&self, slot: u32) -> Option<&Record> {
         self.pages.get(slot as usize / PAGE)?.get(slot as usize % PAGE)?.as_ref()
     }
 
     /// Mutable access to a record, which must have been passed to `State::touch` in this entry.
-    pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Record> {
+    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut Record> {
         let record = self.derived_mut(slot)?;
         debug_assert!(
             record.has(flag::TOUCHED),

@@ -22,23 +22,23 @@ const LINE: usize = 7;
 const LINE_MEAN_MAX: usize = 5;
 
 /// A multimap from hashes to numbers.
-pub(crate) struct Index {
+pub(crate) struct HashIndex {
     shards: Box<[Shard]>,
 }
 
-impl core::fmt::Debug for Index {
+impl core::fmt::Debug for HashIndex {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Index").finish_non_exhaustive()
     }
 }
 
-impl Default for Index {
+impl Default for HashIndex {
     fn default() -> Self {
         Self { shards: (0..SHARDS).map(|_| Shard::default()).collect() }
     }
 }
 
-impl Index {
+impl HashIndex {
     /// The first number with this hash that `same` accepts. `same` resolves hash collisions.
     pub(crate) fn find(&self, hash: u64, same: impl FnMut(u32) -> bool) -> Option<u32> {
         let shard = &self.shards[shard(hash)];
@@ -46,7 +46,7 @@ impl Index {
     }
 
     /// Prefetches the cache lines for these hashes.
-    pub(crate) fn fetch(&self, hashes: impl Iterator<Item = u64>) {
+    pub(crate) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
         for hash in hashes {
             let shard = &self.shards[shard(hash)];
             core::hint::black_box(shard.lines.get(shard.home(hash as u32)).map(|line| line.len));
@@ -60,7 +60,7 @@ impl Index {
     /// Replaces `number` with `by`. Returns false if `number` is not present.
     pub(crate) fn replace(&mut self, hash: u64, number: u32, by: u32) -> bool {
         let shard = &mut self.shards[shard(hash)];
-        let Some((line, place)) = shard.place(hash as u32, |held| held == number) else {
+        let Some((line, place)) = shard.place(hash as u32, |stored| stored == number) else {
             return false;
         };
         shard.lines[line].numbers[place] = by;
@@ -85,19 +85,19 @@ const fn shard(hash: u64) -> usize {
 /// An open-addressing table. An entry is in the first line, from its home on, that had room.
 #[derive(Default)]
 struct Shard {
-    lines: Vec<Line>,
+    lines: Vec<CacheLine>,
     len: usize,
 }
 
 #[derive(Clone, Copy, Default)]
 #[repr(align(64))]
-struct Line {
+struct CacheLine {
     halves: [u32; LINE],
     numbers: [u32; LINE],
     /// The number of entries, which fill both arrays from the start.
     len: u32,
     /// How many entries overflowed past this line. If there are none, a search ends here.
-    passed: u32,
+    overflowed: u32,
 }
 
 impl Shard {
@@ -120,7 +120,7 @@ impl Shard {
                     return Some((at, place));
                 }
             }
-            if line.passed == 0 {
+            if line.overflowed == 0 {
                 break;
             }
             at = self.after(at);
@@ -139,7 +139,7 @@ impl Shard {
     fn put(&mut self, half: u32, number: u32) {
         let mut at = self.home(half);
         while self.lines[at].len as usize == LINE {
-            self.lines[at].passed += 1;
+            self.lines[at].overflowed += 1;
             at = self.after(at);
         }
         let line = &mut self.lines[at];
@@ -150,10 +150,12 @@ impl Shard {
     }
 
     fn remove(&mut self, half: u32, number: u32) -> bool {
-        let Some((found, place)) = self.place(half, |held| held == number) else { return false };
+        let Some((found, place)) = self.place(half, |stored| stored == number) else {
+            return false;
+        };
         let mut at = self.home(half);
         while at != found {
-            self.lines[at].passed -= 1;
+            self.lines[at].overflowed -= 1;
             at = self.after(at);
         }
         let line = &mut self.lines[found];
@@ -168,7 +170,7 @@ impl Shard {
     /// Grows by 50%, so that a shard is never much larger than its contents.
     fn grow(&mut self) {
         let lines = self.lines.len() + self.lines.len() / 2 + 1;
-        let before = core::mem::replace(&mut self.lines, alloc::vec![Line::default(); lines]);
+        let before = core::mem::replace(&mut self.lines, alloc::vec![CacheLine::default(); lines]);
         self.len = 0;
         for line in before {
             for place in 0..line.len as usize {
@@ -194,7 +196,7 @@ mod tests {
     use super::*;
 
     /// Maps to a few hashes in one shard, so that lines overflow and hashes collide.
-    fn crowded(hash: u8) -> u64 {
+    fn colliding(hash: u8) -> u64 {
         u64::from(u32::from(hash % 32) << 26 | u32::from(hash))
     }
 
@@ -203,10 +205,10 @@ mod tests {
         fn index_matches_a_set_model(
             steps in prop::collection::vec((0..4_u8, any::<u8>(), 0..6_u32), 0..600),
         ) {
-            let mut index = Index::default();
+            let mut index = HashIndex::default();
             let mut model = BTreeSet::new();
             for (what, hash, number) in steps {
-                let (hash, other) = (crowded(hash), number + 6);
+                let (hash, other) = (colliding(hash), number + 6);
                 match what {
                     0 | 1 => {
                         if model.insert((hash, number)) {
@@ -229,10 +231,10 @@ mod tests {
                 }
                 prop_assert_eq!(index.len(), model.len());
             }
-            for hash in (0..=u8::MAX).map(crowded) {
+            for hash in (0..=u8::MAX).map(colliding) {
                 for number in 0..12 {
-                    let held = index.find(hash, |found| found == number).is_some();
-                    prop_assert_eq!(held, model.contains(&(hash, number)));
+                    let stored = index.find(hash, |found| found == number).is_some();
+                    prop_assert_eq!(stored, model.contains(&(hash, number)));
                 }
             }
         }
@@ -241,7 +243,7 @@ mod tests {
     /// A search for a missing entry must end even if every line has overflowed.
     #[test]
     fn search_ends_when_every_line_has_overflowed() {
-        let mut shard = Shard { lines: alloc::vec![Line::default(); 3], len: 0 };
+        let mut shard = Shard { lines: alloc::vec![CacheLine::default(); 3], len: 0 };
         let home = |line: u64| ((line << 32) / 3 + 1) as u32;
         for number in 0..8 {
             shard.put(home(0), number);
@@ -255,7 +257,7 @@ mod tests {
         for number in 15..22 {
             shard.put(home(2), number);
         }
-        assert!(shard.lines.iter().all(|line| line.passed > 0), "every line has overflowed");
+        assert!(shard.lines.iter().all(|line| line.overflowed > 0), "every line has overflowed");
         assert_eq!(shard.place(home(1), |number| number == 99), None);
     }
 }

@@ -15,19 +15,19 @@ const ARITY: usize = 4;
 const CHUNK: usize = 4_096;
 
 #[derive(Clone, Copy, Debug)]
-struct Timer {
+struct TimerEntry {
     due: Timestamp,
     slot: u32,
 }
 
 /// The min-heap of waiting runs.
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
-    chunks: Vec<Box<[Timer]>>,
+pub(crate) struct TimerHeap {
+    chunks: Vec<Box<[TimerEntry]>>,
     len: usize,
 }
 
-impl Timers {
+impl TimerHeap {
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
@@ -41,10 +41,10 @@ impl Timers {
     pub(crate) fn due(&self, at: Timestamp) -> impl Iterator<Item = u32> + '_ {
         let mut places = alloc::vec![0];
         core::iter::from_fn(move || {
-            while let Some(place) = places.pop() {
-                if place < self.len && self.at(place).due <= at {
-                    places.extend(place * ARITY + 1..=place * ARITY + ARITY);
-                    return Some(self.at(place).slot);
+            while let Some(index) = places.pop() {
+                if index < self.len && self.at(index).due <= at {
+                    places.extend(index * ARITY + 1..=index * ARITY + ARITY);
+                    return Some(self.at(index).slot);
                 }
             }
             None
@@ -57,70 +57,71 @@ impl Timers {
         &'a self,
         slab: &'a Slab,
         after: Option<(Timestamp, u64)>,
-        mut most: usize,
+        mut max: usize,
     ) -> impl Iterator<Item = Option<u32>> + 'a {
-        let key = move |place| {
-            let timer: Timer = self.at(place);
-            (timer.due, slab.at(timer.slot).map_or(0, |record| record.serial))
+        let key = move |index| {
+            let timer: TimerEntry = self.at(index);
+            (timer.due, slab.get(timer.slot).map_or(0, |record| record.serial))
         };
         // `reached` holds visited nodes that were not yet yielded, and `unseen` the nodes to visit.
         let mut reached = BTreeSet::new();
         let mut unseen = alloc::vec![0];
         core::iter::from_fn(move || {
-            while let Some(place) = unseen.pop() {
-                if place >= self.len {
+            while let Some(index) = unseen.pop() {
+                if index >= self.len {
                     continue;
                 }
-                if most == 0 {
+                if max == 0 {
                     // An unvisited node may precede the reached ones, so they cannot be yielded.
                     (reached, unseen) = (BTreeSet::new(), Vec::new());
                     return Some(None);
                 }
-                most -= 1;
-                let key = key(place);
+                max -= 1;
+                let key = key(index);
                 if after.is_some_and(|after| key <= after) {
-                    unseen.extend(place * ARITY + 1..=place * ARITY + ARITY);
+                    unseen.extend(index * ARITY + 1..=index * ARITY + ARITY);
                 } else {
-                    reached.insert((key, place));
+                    reached.insert((key, index));
                 }
             }
-            let (_, place) = reached.pop_first()?;
-            unseen.extend(place * ARITY + 1..=place * ARITY + ARITY);
-            Some(Some(self.at(place).slot))
+            let (_, index) = reached.pop_first()?;
+            unseen.extend(index * ARITY + 1..=index * ARITY + ARITY);
+            Some(Some(self.at(index).slot))
         })
     }
 
     /// Adds a record whose phase is `Waiting`.
     pub(crate) fn insert(&mut self, slab: &mut Slab, slot: u32) {
-        let Some(Phase::Waiting { until, .. }) = slab.at(slot).map(|record| record.phase) else {
+        let Some(Phase::Waiting { until, .. }) = slab.get(slot).map(|record| record.phase) else {
             return;
         };
-        let timer = Timer { due: until, slot };
+        let timer = TimerEntry { due: until, slot };
         if self.len == self.chunks.len() * CHUNK {
-            let blank = Timer { due: Timestamp::MAX, slot: NONE };
+            let blank = TimerEntry { due: Timestamp::MAX, slot: NONE };
             self.chunks.push(alloc::vec![blank; CHUNK].into_boxed_slice());
         }
-        let place = self.len;
+        let index = self.len;
         self.len += 1;
-        self.rise(slab, place, timer);
+        self.sift_up(slab, index, timer);
     }
 
     /// Removes a waiting record from any position in the heap.
     pub(crate) fn remove(&mut self, slab: &mut Slab, slot: u32) {
-        let Some(Phase::Waiting { position, .. }) = slab.at(slot).map(|record| record.phase) else {
+        let Some(Phase::Waiting { position, .. }) = slab.get(slot).map(|record| record.phase)
+        else {
             return;
         };
-        let place = position as usize;
-        if place >= self.len || self.at(place).slot != slot {
+        let index = position as usize;
+        if index >= self.len || self.at(index).slot != slot {
             return;
         }
         self.len -= 1;
         let last = self.at(self.len);
-        if place < self.len {
-            if place > 0 && before(slab, last, self.at((place - 1) / ARITY)) {
-                self.rise(slab, place, last);
+        if index < self.len {
+            if index > 0 && before(slab, last, self.at((index - 1) / ARITY)) {
+                self.sift_up(slab, index, last);
             } else {
-                self.sink(slab, place, last);
+                self.sift_down(slab, index, last);
             }
         }
         // Keep one spare chunk, so that a heap at a chunk boundary does not allocate at every step.
@@ -129,35 +130,35 @@ impl Timers {
         }
     }
 
-    fn at(&self, place: usize) -> Timer {
-        self.chunks[place / CHUNK][place % CHUNK]
+    fn at(&self, index: usize) -> TimerEntry {
+        self.chunks[index / CHUNK][index % CHUNK]
     }
 
-    fn set(&mut self, slab: &mut Slab, place: usize, timer: Timer) {
-        self.chunks[place / CHUNK][place % CHUNK] = timer;
+    fn set(&mut self, slab: &mut Slab, index: usize, timer: TimerEntry) {
+        self.chunks[index / CHUNK][index % CHUNK] = timer;
         if let Some(record) = slab.derived_mut(timer.slot)
             && let Phase::Waiting { position, .. } = &mut record.phase
         {
-            *position = place as u32;
+            *position = index as u32;
         }
     }
 
-    fn rise(&mut self, slab: &mut Slab, mut place: usize, timer: Timer) {
-        while place > 0 {
-            let parent = (place - 1) / ARITY;
+    fn sift_up(&mut self, slab: &mut Slab, mut index: usize, timer: TimerEntry) {
+        while index > 0 {
+            let parent = (index - 1) / ARITY;
             let above = self.at(parent);
             if !before(slab, timer, above) {
                 break;
             }
-            self.set(slab, place, above);
-            place = parent;
+            self.set(slab, index, above);
+            index = parent;
         }
-        self.set(slab, place, timer);
+        self.set(slab, index, timer);
     }
 
-    fn sink(&mut self, slab: &mut Slab, mut place: usize, timer: Timer) {
+    fn sift_down(&mut self, slab: &mut Slab, mut index: usize, timer: TimerEntry) {
         loop {
-            let first = place * ARITY + 1;
+            let first = index * ARITY + 1;
             if first >= self.len {
                 break;
             }
@@ -171,22 +172,22 @@ impl Timers {
             if !before(slab, below, timer) {
                 break;
             }
-            self.set(slab, place, below);
-            place = least;
+            self.set(slab, index, below);
+            index = least;
         }
-        self.set(slab, place, timer);
+        self.set(slab, index, timer);
     }
 
     /// The position, due time and slot of every timer, for the consistency check.
-    pub(crate) fn places(&self) -> impl Iterator<Item = (usize, Timestamp, u32)> + '_ {
-        (0..self.len).map(|place| (place, self.at(place).due, self.at(place).slot))
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (usize, Timestamp, u32)> + '_ {
+        (0..self.len).map(|index| (index, self.at(index).due, self.at(index).slot))
     }
 }
 
-fn before(slab: &Slab, a: Timer, b: Timer) -> bool {
+fn before(slab: &Slab, a: TimerEntry, b: TimerEntry) -> bool {
     if a.due != b.due {
         return a.due < b.due;
     }
-    let serial = |slot| slab.at(slot).map(|record| record.serial);
+    let serial = |slot| slab.get(slot).map(|record| record.serial);
     serial(a.slot) < serial(b.slot)
 }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{ActRow, AttemptRow, Change, HistoryBatch, HistoryGap, RunRow, TaskRow};
+use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow};
 use crate::id::{ClusterId, RecordRef, RunNumber, Token};
 use crate::limits;
 use crate::state::State;
@@ -30,7 +30,7 @@ impl State {
             tasks: Vec::new(),
             runs: Vec::new(),
             attempts: Vec::new(),
-            acts: Vec::new(),
+            audit_entries: Vec::new(),
         };
         // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
         // growing these vectors would take half of this function's time.
@@ -44,9 +44,9 @@ impl State {
             if rows >= max || bytes >= limits::HISTORY_BATCH_BYTES_MAX {
                 break;
             }
-            if let Some(weight) = self.add_row(number, &mut batch) {
+            if let Some(size) = self.add_row(number, &mut batch) {
                 rows += 1;
-                bytes += weight;
+                bytes += size;
             }
             batch.through = number;
         }
@@ -60,21 +60,31 @@ impl State {
         let first = after.max(self.stored());
         let through = self.changes().min(first.saturating_add(max as u64));
         let (cluster, gap) = (ClusterId(0), None);
-        let (tasks, runs, attempts, acts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut batch =
-            HistoryBatch { cluster, epoch: 0, after, through, gap, tasks, runs, attempts, acts };
+        let (tasks, runs, attempts, audit_entries) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut batch = HistoryBatch {
+            cluster,
+            epoch: 0,
+            after,
+            through,
+            gap,
+            tasks,
+            runs,
+            attempts,
+            audit_entries,
+        };
         for number in first + 1..=through {
-            match self.outbox.at(number) {
-                Some(Change::Attempt { token }) => {
-                    batch.attempts.extend(self.ended_attempt(number, token));
+            match self.outbox.get(number) {
+                Some(ChangeRef::Attempt { token }) => {
+                    batch.attempts.extend(self.closed_attempt_row(number, token));
                 }
-                Some(Change::Record { slot, serial }) => {
+                Some(ChangeRef::Record { slot, serial }) => {
                     let ended = |run: &Record| run.has(flag::RUN) && run.is_done();
-                    if self.slab.at(slot).is_some_and(ended) {
+                    if self.slab.get(slot).is_some_and(ended) {
                         self.add_record_row(number, slot, serial, &mut batch);
                     }
                 }
-                Some(Change::Act | Change::Passed) | None => {}
+                Some(ChangeRef::Audit | ChangeRef::Superseded) | None => {}
             }
         }
         batch
@@ -91,7 +101,7 @@ impl State {
     /// Only the last batch moves the cursor past the gap, so a leader change in between only
     /// repeats work. Pass the same gap for all batches: changes that leave memory meanwhile may
     /// affect tasks that were already rewritten, and form a new gap.
-    pub fn history_again(
+    pub fn history_resync(
         &self,
         gap: HistoryGap,
         slot: u64,
@@ -124,7 +134,7 @@ impl State {
             tasks,
             runs: Vec::new(),
             attempts: Vec::new(),
-            acts: Vec::new(),
+            audit_entries: Vec::new(),
         };
         (batch, next)
     }
@@ -142,7 +152,7 @@ impl State {
                 continue;
             }
             let record =
-                self.slot_of(id.as_bytes()).and_then(|slot| Some((slot, self.slab.at(slot)?)));
+                self.slot_of(id.as_bytes()).and_then(|slot| Some((slot, self.slab.get(slot)?)));
             let Some((slot, record)) = record.filter(|(_, record)| record.serial == serial) else {
                 continue;
             };
@@ -150,7 +160,7 @@ impl State {
             if record.change <= batch.through {
                 continue;
             }
-            if let Some(view) = self.stored_view(record.named(slot)) {
+            if let Some(view) = self.stored_view(record.reference(slot)) {
                 let deleted = record.has(flag::DELETED);
                 batch.tasks.push(TaskRow { number: record.change, deleted, view });
             }
@@ -160,18 +170,18 @@ impl State {
     /// Adds the row for a change number, and returns its size including the task row that it may
     /// need. Returns `None` if a later change superseded it.
     fn add_row(&self, number: u64, batch: &mut HistoryBatch) -> Option<usize> {
-        match self.outbox.at(number) {
-            Some(Change::Record { slot, serial }) => {
+        match self.outbox.get(number) {
+            Some(ChangeRef::Record { slot, serial }) => {
                 self.add_record_row(number, slot, serial, batch)
             }
-            Some(Change::Attempt { token }) => self.add_attempt_row(number, token, batch),
-            Some(Change::Act) => {
-                let act = self.acts.get(&number)?.clone();
-                let weight = act.bytes() as usize;
-                batch.acts.push(ActRow { number, act });
-                Some(weight)
+            Some(ChangeRef::Attempt { token }) => self.add_attempt_row(number, token, batch),
+            Some(ChangeRef::Audit) => {
+                let entry = self.audit_log.get(&number)?.clone();
+                let size = entry.bytes() as usize;
+                batch.audit_entries.push(AuditRow { number, entry });
+                Some(size)
             }
-            Some(Change::Passed) | None => Some(0),
+            Some(ChangeRef::Superseded) | None => Some(0),
         }
     }
 
@@ -182,29 +192,30 @@ impl State {
         serial: u64,
         batch: &mut HistoryBatch,
     ) -> Option<usize> {
-        let held = |record: &&Record| record.serial == serial && record.change == number;
-        let record = self.slab.at(slot).filter(held)?;
+        let stored = |record: &&Record| record.serial == serial && record.change == number;
+        let record = self.slab.get(slot).filter(stored)?;
         if !record.has(flag::RUN) {
-            let view = self.stored_view(record.named(slot))?;
+            let view = self.stored_view(record.reference(slot))?;
             batch.tasks.push(TaskRow { number, deleted: record.has(flag::DELETED), view });
             return Some(record.body.bytes().len());
         }
         let task = self.record(record.body.run_head().parent)?;
         let view = self.run_view(slot)?;
         let (task_id, incarnation) = (task.body.id().into(), task.serial);
-        let queue = self.profiles.at(record.profile)?.profile.queue.clone();
+        let queue = self.profiles.get(record.profile)?.profile.queue.clone();
         let payload = self.own_payload(record);
-        let weight = task.body.bytes().len() + payload.bytes();
+        let size = task.body.bytes().len() + payload.bytes();
         batch.runs.push(RunRow { number, task_id, incarnation, queue, view, payload });
-        Some(weight)
+        Some(size)
     }
 
     /// A closed attempt with only the fields that metrics need. The task id is set only for a child
     /// run, so that the caller can find the run's cause.
-    fn ended_attempt(&self, number: u64, token: u64) -> Option<AttemptRow> {
-        let attempt = self.attempts.at(token).filter(|attempt| attempt.change == number)?;
-        let ending = attempt.ending.as_deref()?;
-        let record = self.slab.at(attempt.slot).filter(|held| held.serial == attempt.serial)?;
+    fn closed_attempt_row(&self, number: u64, token: u64) -> Option<AttemptRow> {
+        let attempt = self.attempts.get(token).filter(|attempt| attempt.change == number)?;
+        let ending = attempt.result.as_deref()?;
+        let record =
+            self.slab.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
         let (task_id, run) = match record.has(flag::RUN) {
             true => {
                 let head = record.body.run_head();
@@ -233,12 +244,13 @@ impl State {
     }
 
     fn add_attempt_row(&self, number: u64, token: u64, batch: &mut HistoryBatch) -> Option<usize> {
-        let attempt = self.attempts.at(token).filter(|attempt| attempt.change == number)?;
-        let record = self.slab.at(attempt.slot).filter(|held| held.serial == attempt.serial)?;
-        let task = self.record(self.task_of(record.named(attempt.slot))?)?;
+        let attempt = self.attempts.get(token).filter(|attempt| attempt.change == number)?;
+        let record =
+            self.slab.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
+        let task = self.record(self.task_of(record.reference(attempt.slot))?)?;
         let view = self.attempt_view(token, attempt)?;
-        let queue = self.profiles.at(record.profile)?.profile.queue.clone();
-        let weight = task.body.bytes().len() + view.output.len() + view.tail.len();
+        let queue = self.profiles.get(record.profile)?.profile.queue.clone();
+        let size = task.body.bytes().len() + view.output.len() + view.tail.len();
         batch.attempts.push(AttemptRow {
             number,
             task_id: task.body.id().into(),
@@ -247,7 +259,7 @@ impl State {
             queue,
             view,
         });
-        Some(weight)
+        Some(size)
     }
 
     /// The task's view for history. It includes the next fire time that a cluster pause hides from
@@ -255,7 +267,7 @@ impl State {
     fn stored_view(&self, task: RecordRef) -> Option<TaskView> {
         let mut view = self.task_view(task)?;
         if view.recurrence.is_some() && view.paused.is_none() && self.pause_of("").is_some() {
-            view.next_run_at = self.schedules.at(task.slot.0).and_then(|it| it.next_run_at);
+            view.next_run_at = self.schedules.get(task.slot.0).and_then(|it| it.next_run_at);
         }
         Some(view)
     }

@@ -4,18 +4,18 @@
 //! A reference is skipped unless it is its row's latest change. A short task therefore costs one
 //! write, and a later change is never acknowledged through an earlier reference.
 
+mod backlog;
 mod batch;
-mod pinned;
 mod rows;
 
-pub(super) use pinned::Pinned;
-pub use rows::{ActRow, AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
+pub(super) use backlog::BacklogSize;
+pub use rows::{AttemptRow, AuditRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 
 use crate::state::index::fifo::Fifo;
 
 /// The row that a change number refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum ChangeRef {
     Record {
         slot: u32,
         serial: u64,
@@ -23,15 +23,15 @@ pub(super) enum Change {
     Attempt {
         token: u64,
     },
-    Act,
+    Audit,
     /// The row has changed again or left memory.
-    Passed,
+    Superseded,
 }
 
 /// The changes that history has not stored, by change number.
 #[derive(Debug)]
 pub(super) struct HistoryOutbox {
-    changes: Fifo<Change>,
+    changes: Fifo<ChangeRef>,
 }
 
 impl HistoryOutbox {
@@ -50,23 +50,23 @@ impl HistoryOutbox {
     }
 
     /// Appends a change and returns its number.
-    pub(super) fn push(&mut self, change: Change) -> u64 {
+    pub(super) fn push(&mut self, change: ChangeRef) -> u64 {
         self.changes.push(change);
         self.newest()
     }
 
-    pub(super) fn at(&self, number: u64) -> Option<Change> {
-        self.changes.at(number)
+    pub(super) fn get(&self, number: u64) -> Option<ChangeRef> {
+        self.changes.get(number)
     }
 
     /// Removes the oldest change and returns it with its number.
-    pub(super) fn pop(&mut self) -> Option<(u64, Change)> {
+    pub(super) fn pop(&mut self) -> Option<(u64, ChangeRef)> {
         let number = self.changes.first();
         self.changes.pop().map(|change| (number, change))
     }
 
     /// Sets a reference while a snapshot is loaded. Returns false if `number` is out of range.
-    pub(super) fn restore(&mut self, number: u64, change: Change) -> bool {
+    pub(super) fn restore(&mut self, number: u64, change: ChangeRef) -> bool {
         self.changes.set(number, change)
     }
 }

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 
 use crate::id::{ClusterId, RunNumber};
 use crate::state::OwnPayload;
-use crate::state::rows::acts::Act;
-use crate::state::rows::meta::Dropped;
+use crate::state::rows::audit_log::AuditEntry;
+use crate::state::rows::meta::DroppedRows;
 use crate::state::view::{AttemptView, RunCause, RunView, TaskView};
 
 /// Rows to be stored in one transaction that also moves the cursor from `after` to `through`.
@@ -30,7 +30,7 @@ pub struct HistoryBatch {
     /// Upserted by fencing token.
     pub attempts: Vec<AttemptRow>,
     /// Inserted unless they already exist.
-    pub acts: Vec<ActRow>,
+    pub audit_entries: Vec<AuditRow>,
 }
 
 impl HistoryBatch {
@@ -52,7 +52,7 @@ pub struct HistoryGap {
     pub to: u64,
     /// The total of all rows ever dropped. The database subtracts its earlier gaps. The total
     /// excludes what a lost or restored database once held.
-    pub dropped: Dropped,
+    pub dropped: DroppedRows,
 }
 
 /// A row of `tasks`.
@@ -82,10 +82,10 @@ pub struct RunRow {
 
 /// A row of `dtask_audit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ActRow {
+pub struct AuditRow {
     /// The entry's change number.
     pub number: u64,
-    pub act: Act,
+    pub entry: AuditEntry,
 }
 
 /// A row of `execution_logs`.

@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use crate::frame::Assignment;
 use crate::id::{RecordRef, RunNumber, Token};
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 use crate::namespace;
 use crate::spec::task::defaults;
-use crate::spec::{Rule, Trace, steps};
+use crate::spec::{RecurrenceRule, TraceContext, steps};
 use crate::state::State;
 use crate::state::rows::record::flag;
 
@@ -20,23 +20,23 @@ impl State {
         }
         let record = self.record(run)?;
         let task = self.record(self.task_of(run)?)?;
-        let profile = &self.profiles.at(record.profile)?.profile;
+        let profile = &self.profiles.get(record.profile)?.profile;
         let number =
             if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
         let (id, name) = (task.body.id(), task.body.name());
         let payload = self.payload_of(run.slot.0);
-        let (mut step, mut upstreams, mut whole) = (None, Bytes::new(), None);
-        if !self.courses.is_empty() {
-            step = steps::named_by(id).map(|(_, step)| step);
+        let (mut step, mut upstreams, mut workflow) = (None, Bytes::new(), None);
+        if !self.run_conditions.is_empty() {
+            step = steps::parse_id(id).map(|(_, step)| step);
             upstreams = self.upstreams_of(run, step.is_some()).into();
-            whole = self.run_of_step(id);
+            workflow = self.run_of_step(id);
         }
         // A step has the tags and the trace context of its workflow.
-        let (tagged, traced) = match whole {
-            Some(whole) => (self.profile_of(whole)?, self.record(self.task_of(whole)?)?),
+        let (tagged, traced) = match workflow {
+            Some(workflow) => (self.profile_of(workflow)?, self.record(self.task_of(workflow)?)?),
             None => (&**profile, task),
         };
-        let queue = namespace::short(namespace::of(id), &profile.queue);
+        let queue = namespace::local_name(namespace::of(id), &profile.queue);
         Some(Assignment {
             token,
             task_id: id.into(),
@@ -47,32 +47,36 @@ impl State {
             payload: Bytes::copy_from_slice(payload),
             // A step works on its run's fire time. That time is part of an `http` step's idempotency key,
             // so it must not depend on the release of the leader.
-            scheduled_for: whole
-                .filter(|_| self.meta.level >= SECOND)
-                .and_then(|whole| self.record(whole))
-                .map_or(record.scheduled_for, |whole| whole.scheduled_for),
+            scheduled_for: workflow
+                .filter(|_| self.meta.level >= LEVEL_2)
+                .and_then(|workflow| self.record(workflow))
+                .map_or(record.scheduled_for, |workflow| workflow.scheduled_for),
             run_timeout_ms: profile.run_timeout_ms,
             step: step.unwrap_or_default().into(),
             upstreams,
-            saved: self.courses.at(run.slot.0).map(|it| it.head.saved.clone()).unwrap_or_default(),
-            timezone: self.zone_of(whole.unwrap_or(run)).unwrap_or_default().into(),
+            saved: self
+                .run_conditions
+                .get(run.slot.0)
+                .map(|it| it.head.checkpoint.clone())
+                .unwrap_or_default(),
+            timezone: self.zone_of(workflow.unwrap_or(run)).unwrap_or_default().into(),
             queue: if queue == defaults::QUEUE { "" } else { queue }.into(),
             tags: tagged.about.tags.clone(),
-            trace: Trace::from_stored(traced.body.trace()),
+            trace: TraceContext::from_stored(traced.body.trace()),
         })
     }
 
     /// The run that the step with this task id belongs to.
     fn run_of_step(&self, id: &str) -> Option<RecordRef> {
         let slot = self.attempts.open(steps::run_token(id)?.0)?.slot;
-        Some(self.slab.at(slot)?.named(slot))
+        Some(self.slab.get(slot)?.reference(slot))
     }
 
     /// The time zone of the cron schedule that a run belongs to.
     fn zone_of(&self, run: RecordRef) -> Option<&str> {
         match &self.recurrence(self.parent_of(run.slot.0)?)?.rule {
-            Rule::Cron { zone, .. } => Some(zone),
-            Rule::Every { .. } => None,
+            RecurrenceRule::Cron { zone, .. } => Some(zone),
+            RecurrenceRule::Every { .. } => None,
         }
     }
 }

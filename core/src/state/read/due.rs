@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::upcoming::Moment;
+use super::upcoming::DuePosition;
 use crate::id::{RecordRef, Serial};
 use crate::limits;
 use crate::spec::Recurrence;
@@ -24,17 +24,18 @@ impl State {
 
     /// The earliest due time of a waiting run, an alarm or a notification summary.
     pub fn next_wake(&self) -> Option<Timestamp> {
-        let runs = self.timers.first().into_iter().chain(self.courses.first_alarm());
+        let runs = self.timers.first().into_iter().chain(self.run_conditions.first_alarm());
         runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
     }
 
     /// For each waiting run that is due by `at`, its queue and type if it could start then.
     pub fn waking(&self, at: Timestamp) -> impl Iterator<Item = Option<(&str, &str)>> {
         self.timers.due(at).map(move |slot| {
-            let record = self.slab.at(slot)?;
-            let held = self.profiles.at(record.profile)?;
-            let starts = self.room_for(held.class, at) > 0 && self.hold_of(slot, record).is_none();
-            starts.then_some((&*held.profile.queue, &*held.profile.kind))
+            let record = self.slab.get(slot)?;
+            let interned = self.profiles.get(record.profile)?;
+            let starts =
+                self.class_capacity(interned.class, at) > 0 && self.hold_of(slot, record).is_none();
+            starts.then_some((&*interned.profile.queue, &*interned.profile.kind))
         })
     }
 
@@ -50,7 +51,7 @@ impl State {
 
     fn fires_after(
         &self,
-        place: Option<Moment>,
+        place: Option<DuePosition>,
     ) -> impl Iterator<Item = (Timestamp, RecordRef)> + '_ {
         let paused = self.pause_of("").is_some();
         let next = self.next_schedules(place).take_while(move |_| !paused);
@@ -74,7 +75,7 @@ impl State {
             .filter(|&(_, task)| wanted(task))
             .take(max)
             .filter_map(|(fire_time, task)| {
-                let schedule = self.schedules.at(task.slot.0)?;
+                let schedule = self.schedules.get(task.slot.0)?;
                 let recurrence = schedule.recurrence.clone()?;
                 let starts = self.starts_at_once(schedule) && recurrence.details.jitter_ms == 0;
                 let revision = schedule.revision;
@@ -85,53 +86,53 @@ impl State {
     }
 
     /// The backfills that may create another run. Empty while the cluster is paused.
-    pub fn due_hands(&self) -> impl Iterator<Item = DueHand<'_>> {
+    pub fn due_backfills(&self) -> impl Iterator<Item = DueBackfill<'_>> {
         let paused = self.pause_of("").is_some();
-        let free = self.schedules.hands().take_while(move |_| !paused);
+        let free = self.schedules.backfills().take_while(move |_| !paused);
         free.filter_map(|(slot, schedule)| {
-            Some(DueHand {
-                task: self.slab.at(slot)?.named(slot),
+            Some(DueBackfill {
+                task: self.slab.get(slot)?.reference(slot),
                 revision: schedule.revision,
                 recurrence: schedule.recurrence.as_ref()?,
-                hand: schedule.hand?,
+                cursor: schedule.backfill?,
             })
         })
     }
 
     pub fn unfinished_runs(&self, task: RecordRef) -> usize {
-        self.schedules.at(task.slot.0).map_or(0, |schedule| schedule.live.len())
+        self.schedules.get(task.slot.0).map_or(0, |schedule| schedule.live.len())
     }
 
     /// Whether the overlap policy would let a new run of the task start immediately.
     pub fn would_start(&self, task: RecordRef) -> bool {
-        self.schedules.at(task.slot.0).is_none_or(|schedule| self.starts_at_once(schedule))
+        self.schedules.get(task.slot.0).is_none_or(|schedule| self.starts_at_once(schedule))
     }
 
     pub fn recurrence(&self, task: RecordRef) -> Option<&Recurrence> {
         self.record(task)?;
-        self.schedules.at(task.slot.0)?.recurrence.as_ref()
+        self.schedules.get(task.slot.0)?.recurrence.as_ref()
     }
 
     /// Whether an edit to `new` resets the schedule's next fire time.
-    pub fn sets_clock(&self, task: RecordRef, new: &Recurrence) -> bool {
-        self.schedules.at(task.slot.0).is_some_and(|schedule| schedule.is_set_by(new))
+    pub fn edit_reschedules(&self, task: RecordRef, new: &Recurrence) -> bool {
+        self.schedules.get(task.slot.0).is_some_and(|schedule| schedule.is_rescheduled_by(new))
     }
 
     /// The task's next fire time, if it is due by `at`.
     pub fn due_time(&self, task: RecordRef, at: Timestamp) -> Option<Timestamp> {
         self.record(task)?;
-        self.schedules.at(task.slot.0)?.next_run_at.filter(|due| *due <= at)
+        self.schedules.get(task.slot.0)?.next_run_at.filter(|due| *due <= at)
     }
 
     /// The latest fire time that has fired or was skipped.
     pub fn last_fire_time(&self, task: RecordRef) -> Option<Timestamp> {
         self.record(task)?;
-        self.schedules.at(task.slot.0)?.last_fire_time
+        self.schedules.get(task.slot.0)?.last_fire_time
     }
 
     /// Whether a schedule fires when it is due, because neither it nor the cluster is paused.
-    pub fn is_ticking(&self, task: RecordRef) -> bool {
-        let stands = self.schedules.at(task.slot.0).is_none_or(|schedule| schedule.stands);
+    pub fn is_firing(&self, task: RecordRef) -> bool {
+        let stands = self.schedules.get(task.slot.0).is_none_or(|schedule| schedule.is_paused);
         !stands && self.pause_of("").is_none()
     }
 }
@@ -151,9 +152,9 @@ pub struct DueSchedule {
 
 /// A backfill that may create its next run.
 #[derive(Clone, Copy, Debug)]
-pub struct DueHand<'a> {
+pub struct DueBackfill<'a> {
     pub task: RecordRef,
     pub revision: u32,
     pub recurrence: &'a Recurrence,
-    pub hand: BackfillView,
+    pub cursor: BackfillView,
 }

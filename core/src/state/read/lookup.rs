@@ -4,12 +4,12 @@ use core::time::Duration;
 
 use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
 use crate::limits;
-use crate::member::Member;
-use crate::spec::StopWhy;
+use crate::member::NodeInfo;
+use crate::spec::StopReason;
 use crate::state::State;
 use crate::state::index::table::id_hash;
 use crate::state::rows::attempts::Attempt;
-use crate::state::rows::ended::EndedTask;
+use crate::state::rows::dedup::FinishedTask;
 use crate::state::rows::record::{Record, flag};
 use crate::time::Timestamp;
 
@@ -61,48 +61,48 @@ impl State {
     /// it. A deleted task is not found once it has stopped.
     pub fn find(&self, id: &str) -> Option<RecordRef> {
         let slot = self.slot_of(id.as_bytes())?;
-        let record = self.slab.at(slot)?;
-        (!(record.is_done() && record.has(flag::DELETED))).then(|| record.named(slot))
+        let record = self.slab.get(slot)?;
+        (!(record.is_done() && record.has(flag::DELETED))).then(|| record.reference(slot))
     }
 
     /// The dedup entry of a task that has left memory (P8.2).
-    pub fn ended(&self, id: &str) -> Option<EndedTask> {
-        self.ids.ended(id_hash(self.key, id.as_bytes())).map(|ended| ended.view())
+    pub fn finished_task(&self, id: &str) -> Option<FinishedTask> {
+        self.ids.finished(id_hash(self.key, id.as_bytes())).map(|ended| ended.view())
     }
 
     /// Whether the id's newest dedup entry is incarnation `serial`, finished at `at`, undeleted.
-    pub fn remembers_end(&self, id: &str, serial: u64, at: Timestamp) -> bool {
+    pub fn has_finished_at(&self, id: &str, serial: u64, at: Timestamp) -> bool {
         self.ids.newest(id_hash(self.key, id.as_bytes())).is_some_and(|(_, ended)| {
-            ended.serial == serial && ended.ended_at == at && !ended.deleted
+            ended.serial == serial && ended.finished_at == at && !ended.deleted
         })
     }
 
     /// The number that the next dedup entry gets.
-    pub const fn ended_end(&self) -> u64 {
-        self.ids.ended_numbers().1
+    pub const fn next_dedup_number(&self) -> u64 {
+        self.ids.dedup_range().1
     }
 
     /// Whether this incarnation is in memory.
-    pub fn holds(&self, record: RecordRef) -> bool {
+    pub fn contains(&self, record: RecordRef) -> bool {
         self.record(record).is_some()
     }
 
     /// Whether the newest incarnation of this id was deleted. History may learn of the delete
     /// later, so its row can be older than the reply that the client received.
     pub fn is_deleted(&self, id: &str) -> bool {
-        match self.slot_of(id.as_bytes()).and_then(|slot| self.slab.at(slot)) {
+        match self.slot_of(id.as_bytes()).and_then(|slot| self.slab.get(slot)) {
             Some(record) => record.is_done() && record.has(flag::DELETED),
-            None => self.ended(id).is_some_and(|ended| ended.deleted),
+            None => self.finished_task(id).is_some_and(|ended| ended.deleted),
         }
     }
 
     /// The unfinished child run with this number. For a one-off task, run 1 is the task itself.
     pub fn live_run(&self, task: RecordRef, run: crate::id::RunNumber) -> Option<RecordRef> {
         let record = self.record(task)?;
-        match self.schedules.at(task.slot.0) {
+        match self.schedules.get(task.slot.0) {
             Some(schedule) => {
                 let slot = *schedule.live.get(&run.0)?;
-                self.slab.at(slot).map(|held| held.named(slot))
+                self.slab.get(slot).map(|stored| stored.reference(slot))
             }
             None => (run.0 == 1 && !record.has(flag::RUN)).then_some(task),
         }
@@ -125,10 +125,10 @@ impl State {
         let first = u32::try_from(from).ok()?;
         let end = self.slab.end();
         for slot in (first..end).take(scan) {
-            let Some(record) = self.slab.at(slot) else { continue };
-            let hidden = record.has(flag::RUN | flag::NAMELESS)
+            let Some(record) = self.slab.get(slot) else { continue };
+            let hidden = record.has(flag::RUN | flag::ID_RELEASED)
                 || record.is_done() && record.has(flag::DELETED);
-            if !hidden && !each(record.named(slot)) {
+            if !hidden && !each(record.reference(slot)) {
                 return Some(u64::from(slot) + 1).filter(|&next| next < u64::from(end));
             }
         }
@@ -150,10 +150,10 @@ impl State {
                 return Some(u64::from(slot));
             }
             left -= 1;
-            let Some(record) = self.slab.at(slot) else { continue };
+            let Some(record) = self.slab.get(slot) else { continue };
             let hidden =
-                record.has(flag::NAMELESS) || record.is_done() && record.has(flag::DELETED);
-            if !hidden && !each(record.named(slot)) {
+                record.has(flag::ID_RELEASED) || record.is_done() && record.has(flag::DELETED);
+            if !hidden && !each(record.reference(slot)) {
                 return Some(u64::from(slot) + 1);
             }
         }
@@ -163,7 +163,7 @@ impl State {
     /// The queue and type of a record.
     pub fn class_of(&self, record: RecordRef) -> Option<(&str, &str)> {
         let profile = self.record(record)?.profile;
-        self.profiles.at(profile).map(|held| (&*held.profile.queue, &*held.profile.kind))
+        self.profiles.get(profile).map(|stored| (&*stored.profile.queue, &*stored.profile.kind))
     }
 
     /// The revision of a task's spec, or 0 if the task is not in memory.
@@ -181,27 +181,28 @@ impl State {
     }
 
     fn open_view(&self, token: u64, attempt: &Attempt) -> OpenAttempt {
-        let profile = self.slab.at(attempt.slot).and_then(|held| self.profiles.at(held.profile));
+        let profile =
+            self.slab.get(attempt.slot).and_then(|stored| self.profiles.get(stored.profile));
         OpenAttempt {
             token: Token(token),
             target: RecordRef { slot: Slot(attempt.slot), serial: Serial(attempt.serial) },
             instance: attempt.instance,
             opened_at: attempt.opened_at,
-            run_timeout_ms: profile.map_or(0, |held| held.profile.run_timeout_ms),
+            run_timeout_ms: profile.map_or(0, |stored| stored.profile.run_timeout_ms),
             stop: attempt.stop,
-            more_slots: profile.map_or(0, |held| held.profile.conditions().needs.more_slots),
+            more_slots: profile.map_or(0, |stored| stored.profile.conditions().needs.extra_slots),
         }
     }
 
     /// The name of a registered worker instance.
     pub fn instance(&self, instance: InstanceId) -> Option<&str> {
-        self.instances.at(instance).filter(|known| !known.retired).map(|known| &*known.name)
+        self.instances.get(instance).filter(|known| !known.retired).map(|known| &*known.name)
     }
 
     /// The lease duration of a worker instance. It is replicated, so that a new leader never cuts
     /// short a lease that an earlier one granted.
     pub fn lease_of(&self, instance: InstanceId) -> Duration {
-        match self.instances.at(instance).map_or(0, |known| known.lease_ms) {
+        match self.instances.get(instance).map_or(0, |known| known.lease_ms) {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),
         }
@@ -214,7 +215,7 @@ impl State {
     }
 
     /// The addresses and feature levels that a node announced.
-    pub fn member(&self, node: NodeId) -> Option<&Member> {
+    pub fn member(&self, node: NodeId) -> Option<&NodeInfo> {
         self.members.get(&node)
     }
 
@@ -244,19 +245,19 @@ impl State {
     }
 
     /// The total of rows that left memory without being stored (P9.5).
-    pub const fn dropped(&self) -> crate::state::Dropped {
+    pub const fn dropped(&self) -> crate::state::DroppedRows {
         self.meta.dropped
     }
 
     /// The slot of the task with this id, even if it was deleted.
     pub(crate) fn slot_of(&self, id: &[u8]) -> Option<u32> {
         self.ids.live(id_hash(self.key, id), |slot| {
-            self.slab.at(slot).is_some_and(|held| held.body.id_bytes() == id)
+            self.slab.get(slot).is_some_and(|stored| stored.body.id_bytes() == id)
         })
     }
 
     pub(crate) fn record(&self, record: RecordRef) -> Option<&Record> {
-        self.slab.at(record.slot.0).filter(|held| held.serial == record.serial.0)
+        self.slab.get(record.slot.0).filter(|stored| stored.serial == record.serial.0)
     }
 }
 
@@ -271,7 +272,7 @@ pub struct OpenAttempt {
     /// The run timeout, measured by the worker's clock.
     pub run_timeout_ms: u64,
     /// Set once a stop request is committed (P7.6).
-    pub stop: Option<StopWhy>,
+    pub stop: Option<StopReason>,
     /// The worker slots that the attempt takes beyond the first.
     pub more_slots: u32,
 }

@@ -2,9 +2,9 @@
 
 mod assignment;
 pub(super) mod due;
-pub(super) mod lines;
 pub(super) mod lookup;
 pub(super) mod queues;
+pub(super) mod ready;
 pub(super) mod retries;
 pub(super) mod samples;
 mod steps;

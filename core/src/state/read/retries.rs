@@ -71,7 +71,7 @@ impl State {
     /// The inputs of one run of a task, as far as memory has them.
     pub fn run_input(&self, task: RecordRef, run: RunNumber) -> Option<RunInput> {
         self.record(task)?;
-        let slot = match self.schedules.at(task.slot.0) {
+        let slot = match self.schedules.get(task.slot.0) {
             None => (run.0 == 1).then_some(task.slot.0)?,
             Some(series) => match series.recorded.get(&run.0).or(series.live.get(&run.0)) {
                 Some(&slot) => slot,
@@ -81,20 +81,20 @@ impl State {
                 }
             },
         };
-        let payload = self.own_payload(self.slab.at(slot)?);
+        let payload = self.own_payload(self.slab.get(slot)?);
         Some(RunInput::of(task.serial.0, &self.run_view(slot)?, payload))
     }
 
     /// What a run's record says about its own payload.
     pub(in crate::state) fn own_payload(&self, run: &Record) -> OwnPayload {
         let recorded = run.has(flag::RUN).then(|| run.body.run_head().own_payload).flatten();
-        match recorded.zip(self.profiles.at(run.profile)) {
+        match recorded.zip(self.profiles.get(run.profile)) {
             None => OwnPayload::Unrecorded,
             Some(([], _)) => OwnPayload::Absent,
-            Some((bytes, held)) => OwnPayload::Given {
+            Some((bytes, interned)) => OwnPayload::Given {
                 bytes: Bytes::copy_from_slice(bytes),
-                kind: held.profile.kind.clone(),
-                queue: held.profile.queue.clone(),
+                kind: interned.profile.kind.clone(),
+                queue: interned.profile.queue.clone(),
             },
         }
     }
@@ -102,10 +102,10 @@ impl State {
     /// Whether a task has a schedule that will not fire again: it was cancelled, or has no fire time left.
     pub fn has_stopped_firing(&self, task: RecordRef) -> bool {
         let cancelled = self.record(task).is_some_and(|record| record.has(flag::CANCEL));
-        self.schedules.at(task.slot.0).is_some_and(|series| {
+        self.schedules.get(task.slot.0).is_some_and(|series| {
             series.recurrence.is_some()
                 && series.next_run_at.is_none()
-                && (cancelled || !series.rests)
+                && (cancelled || !series.awaits_run_end)
         })
     }
 }

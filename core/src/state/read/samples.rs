@@ -42,8 +42,8 @@ impl State {
     /// Samples an attempt that has just opened. Only the first attempt of a run has a wait, and
     /// only if the run does not repeat a past fire time, as backfills and manual retries do.
     pub(crate) fn sample_opened(&self, token: Token) -> Option<AttemptSample> {
-        let attempt = self.attempts.at(token.0)?;
-        let run = self.slab.at(attempt.slot).filter(|run| run.serial == attempt.serial)?;
+        let attempt = self.attempts.get(token.0)?;
+        let run = self.slab.get(attempt.slot).filter(|run| run.serial == attempt.serial)?;
         let repeats = run.has(flag::RUN)
             && matches!(run.body.run_head().cause, RunCause::Backfill | RunCause::Retry);
         let event = match attempt.number == 1 && !repeats {
@@ -52,32 +52,33 @@ impl State {
         };
         Some(AttemptSample {
             token,
-            profile: self.profiles.at(run.profile)?.profile.clone(),
+            profile: self.profiles.get(run.profile)?.profile.clone(),
             event,
         })
     }
 
     /// Samples an attempt that has just closed.
     pub(crate) fn sample_closed(&self, token: Token) -> Option<AttemptSample> {
-        let attempt = self.attempts.at(token.0)?;
-        let ending = attempt.ending.as_deref()?;
-        let run = self.slab.at(attempt.slot).filter(|run| run.serial == attempt.serial)?;
+        let attempt = self.attempts.get(token.0)?;
+        let ending = attempt.result.as_deref()?;
+        let run = self.slab.get(attempt.slot).filter(|run| run.serial == attempt.serial)?;
         let duration = ending.started_at.zip(ending.finished_at).map(|(from, to)| to.since(from));
         let event = AttemptEvent::Finished { outcome: ending.outcome, duration };
         Some(AttemptSample {
             token,
-            profile: self.profiles.at(run.profile)?.profile.clone(),
+            profile: self.profiles.get(run.profile)?.profile.clone(),
             event,
         })
     }
 
     /// Adds an [`AttemptEvent::Seen`] for a run, unless the previous sample has the same profile.
     pub(crate) fn sample_seen(&self, token: Token, slot: u32, samples: &mut Vec<AttemptSample>) {
-        let Some(held) = self.slab.at(slot).and_then(|run| self.profiles.at(run.profile)) else {
+        let Some(interned) = self.slab.get(slot).and_then(|run| self.profiles.get(run.profile))
+        else {
             return;
         };
-        if !samples.last().is_some_and(|last| Arc::ptr_eq(&last.profile, &held.profile)) {
-            let (profile, event) = (held.profile.clone(), AttemptEvent::Seen);
+        if !samples.last().is_some_and(|last| Arc::ptr_eq(&last.profile, &interned.profile)) {
+            let (profile, event) = (interned.profile.clone(), AttemptEvent::Seen);
             samples.push(AttemptSample { token, profile, event });
         }
     }

@@ -9,17 +9,17 @@ use crate::id::{RecordRef, Token};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::Profile;
-use crate::spec::steps::{self, Row};
-use crate::spec::text::Json;
+use crate::spec::steps::{self, StepRow};
+use crate::spec::text::JsonString;
 use crate::state::State;
-use crate::state::rows::course::{Course, Part};
 use crate::state::rows::record::flag;
+use crate::state::rows::run_conditions::{Dependency, RunConditions};
 use crate::state::view::{TaskStatus, WaitCode, WaitView};
 use crate::time::Timestamp;
 
 impl State {
     pub fn profile_of(&self, record: RecordRef) -> Option<&Profile> {
-        Some(&self.profiles.at(self.record(record)?.profile)?.profile)
+        Some(&self.profiles.get(self.record(record)?.profile)?.profile)
     }
 
     /// Whether no task has conditions or steps.
@@ -28,75 +28,81 @@ impl State {
     }
 
     /// Whether alarms are due that the last entry could not handle.
-    pub fn is_behind_alarms(&self) -> bool {
-        self.courses.first_alarm().is_some_and(|(at, _)| at <= self.meta.at)
+    pub fn has_overdue_alarms(&self) -> bool {
+        self.run_conditions.first_alarm().is_some_and(|(at, _)| at <= self.meta.at)
     }
 
     /// How many runs wait for this task, or for this run's task, to finish.
-    pub fn awaiting(&self, record: RecordRef) -> usize {
-        if self.courses.is_empty() {
+    pub fn dependents_len(&self, record: RecordRef) -> usize {
+        if self.run_conditions.is_empty() {
             return 0;
         }
         self.task_of(record)
-            .and_then(|task| self.courses.awaiting(task.serial))
+            .and_then(|task| self.run_conditions.dependents(task.serial))
             .map_or(0, BTreeSet::len)
     }
 
     /// The number of steps in a run's workflow.
     pub fn steps_len(&self, run: RecordRef) -> usize {
-        self.rows_of(run.slot.0).len()
+        self.step_rows(run.slot.0).len()
     }
 
     /// The payload that a run uses. Upholds S33: a started run keeps its payload.
     pub(in crate::state) fn payload_of(&self, slot: u32) -> &[u8] {
-        let Some(run) = self.slab.at(slot) else { return &[] };
+        let Some(run) = self.slab.get(slot) else { return &[] };
         if !run.has(flag::RUN) {
             return run.body.payload();
         }
         let head = run.body.run_head();
-        let kept = self.extras.get(&head.parent.slot.0).and_then(|own| own.kept_for(head.number.0));
+        let kept =
+            self.extras.get(&head.parent.slot.0).and_then(|own| own.retained_for(head.number.0));
         let kept = kept.filter(|_| !Bug::EditChangesStartedRun.is_on());
         kept.or_else(|| Some(self.record(head.parent)?.body.payload())).unwrap_or_default()
     }
 
     /// The table of steps of a workflow run. A broadcast has none.
-    pub(in crate::state) fn rows_of(&self, slot: u32) -> Vec<Row<'_>> {
-        let held = self.slab.at(slot).and_then(|run| self.profiles.at(run.profile));
-        let own = held.filter(|held| *held.profile.kind == *steps::KIND);
+    pub(in crate::state) fn step_rows(&self, slot: u32) -> Vec<StepRow<'_>> {
+        let interned = self.slab.get(slot).and_then(|run| self.profiles.get(run.profile));
+        let own = interned.filter(|interned| *interned.profile.kind == *steps::KIND);
         own.and_then(|_| steps::rows(self.payload_of(slot)).ok()).unwrap_or_default()
     }
 
     /// The outcomes of a run's dependencies as JSON, or an empty string if it has none.
     pub(super) fn upstreams_of(&self, run: RecordRef, is_step: bool) -> String {
         let before = match is_step {
-            true => self.before_step(run),
-            false => self.courses.at(run.slot.0).map(|it| it.upstreams().iter().collect()),
+            true => self.step_dependencies(run),
+            false => self.run_conditions.get(run.slot.0).map(|it| it.upstreams().iter().collect()),
         };
-        let told: Vec<String> = before.into_iter().flatten().filter_map(upstream).collect();
-        if told.is_empty() { String::new() } else { format!("{{{}}}", told.join(",")) }
+        let items: Vec<String> = before.into_iter().flatten().filter_map(upstream_json).collect();
+        if items.is_empty() { String::new() } else { format!("{{{}}}", items.join(",")) }
     }
 
     /// The dependencies of a step. A step without predecessors gets those of its workflow.
-    fn before_step(&self, step: RecordRef) -> Option<Vec<&Part>> {
-        let &(slot, place) = self.courses.awaiting(step.serial)?.first()?;
-        let (course, rows) = (self.courses.at(slot)?, self.rows_of(slot));
-        let row = rows.get(place.checked_sub(course.upstreams().len())?);
-        let before: Vec<&Part> =
-            row.into_iter().flat_map(Row::after).filter_map(|it| course.steps().get(it)).collect();
-        Some(if before.is_empty() { course.upstreams().iter().collect() } else { before })
+    fn step_dependencies(&self, step: RecordRef) -> Option<Vec<&Dependency>> {
+        let &(slot, index) = self.run_conditions.dependents(step.serial)?.first()?;
+        let (conditions, rows) = (self.run_conditions.get(slot)?, self.step_rows(slot));
+        let row = rows.get(index.checked_sub(conditions.upstreams().len())?);
+        let before: Vec<&Dependency> = row
+            .into_iter()
+            .flat_map(StepRow::after)
+            .filter_map(|it| conditions.steps().get(it))
+            .collect();
+        Some(if before.is_empty() { conditions.upstreams().iter().collect() } else { before })
     }
 
     /// The status of a run's steps, as the JSON of a `Graph` and as lines of text.
     pub(in crate::state) fn graph(&self, slot: u32, token: Token) -> (String, String) {
-        let (steps, rows) =
-            (self.courses.at(slot).map_or(&[][..], Course::steps), self.rows_of(slot));
+        let (steps, rows) = (
+            self.run_conditions.get(slot).map_or(&[][..], RunConditions::steps),
+            self.step_rows(slot),
+        );
         let task =
-            self.slab.at(slot).and_then(|run| self.id_of(run.named(slot))).unwrap_or_default();
-        let (mut told, mut lines) = (Vec::new(), String::new());
-        for (place, step) in steps.iter().enumerate() {
+            self.slab.get(slot).and_then(|run| self.id_of(run.reference(slot))).unwrap_or_default();
+        let (mut items, mut lines) = (Vec::new(), String::new());
+        for (index, step) in steps.iter().enumerate() {
             let live = step.awaits().and_then(|task| self.run_view(task.slot.0));
-            let (status, execution) = match (&step.end, live) {
-                (Some(end), _) => (end.fate.into(), end.execution),
+            let (status, execution) = match (&step.outcome, live) {
+                (Some(end), _) => (end.outcome.into(), end.execution),
                 (None, Some(run)) => (run.status, run.token),
                 (None, None) => (TaskStatus::Waiting, None),
             };
@@ -108,24 +114,26 @@ impl State {
                 step.reason
             );
             lines.extend([line.trim_end(), "\n"]);
-            let after = rows.get(place).into_iter().flat_map(Row::after);
-            let after: Vec<String> = after.map(|it| format!("{}", Json(rows[it].name))).collect();
-            told.push(format!(
+            let after = rows.get(index).into_iter().flat_map(StepRow::after);
+            let after: Vec<String> =
+                after.map(|it| format!("{}", JsonString(rows[it].name))).collect();
+            items.push(format!(
                 r#"{{"name":{},"after":[{}],"status":"{}","task_id":{},"reason":{}{}}}"#,
-                Json(&step.name),
+                JsonString(&step.name),
                 after.join(","),
                 status.name(),
-                Json(&id.unwrap_or_default()),
-                Json(&step.reason),
+                JsonString(&id.unwrap_or_default()),
+                JsonString(&step.reason),
                 execution.map(|it| format!(r#","execution_id":{it}"#)).unwrap_or_default(),
             ));
         }
-        (format!(r#"{{"steps":[{}]}}"#, told.join(",")), lines)
+        (format!(r#"{{"steps":[{}]}}"#, items.join(",")), lines)
     }
 
     /// The wait reason of a run with unfinished upstream tasks.
     pub(super) fn wait_for_upstream(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
-        let mut left = self.courses.at(slot)?.upstreams().iter().filter(|it| it.end.is_none());
+        let mut left =
+            self.run_conditions.get(slot)?.upstreams().iter().filter(|it| it.outcome.is_none());
         let message = match (left.next(), left.count()) {
             (None, _) => "the upstream tasks have just finished".into(),
             (Some(one), 0) => format!("waiting for upstream task {} to finish", one.name),
@@ -137,13 +145,16 @@ impl State {
     }
 }
 
-fn upstream(part: &Part) -> Option<String> {
-    let end = part.end.as_ref()?;
+fn upstream_json(part: &Dependency) -> Option<String> {
+    let end = part.outcome.as_ref()?;
     // A handler sees the local name, which is the same in every namespace.
-    let name = namespace::short(namespace::of(&part.name), &part.name);
-    let (name, status) = (Json(name), TaskStatus::from(end.fate).name());
+    let name = namespace::local_name(namespace::of(&part.name), &part.name);
+    let (name, status) = (JsonString(name), TaskStatus::from(end.outcome).name());
     let execution = end.execution.map(|it| format!(r#","execution":{it}"#)).unwrap_or_default();
-    let output =
-        end.output.as_ref().map(|it| format!(r#","output":{}"#, Json(it))).unwrap_or_default();
+    let output = end
+        .output
+        .as_ref()
+        .map(|it| format!(r#","output":{}"#, JsonString(it)))
+        .unwrap_or_default();
     Some(format!(r#"{name}:{{"status":"{status}"{execution}{output}}}"#))
 }

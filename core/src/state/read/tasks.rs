@@ -9,13 +9,14 @@ use bytes::Bytes;
 
 use super::queues::paused;
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
-use crate::spec::{AttemptOutcome, Trace};
+use crate::spec::{AttemptOutcome, TraceContext};
 use crate::state::State;
-use crate::state::rows::attempts::{Attempt, Ending};
+use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Hold, Phase, Record, flag};
-use crate::state::rows::schedules::Series;
+use crate::state::rows::schedules::RunSeries;
 use crate::state::view::{
-    AttemptView, PauseView, RunCause, RunView, TaskGlance, TaskStatus, TaskView, WaitCode, WaitView,
+    AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskSummary, TaskView, WaitCode,
+    WaitView,
 };
 use crate::time::Timestamp;
 
@@ -38,16 +39,16 @@ impl State {
         let task = self.task_of(record)?;
         let slot = task.slot.0;
         let record = self.record(task)?;
-        let view = match self.schedules.at(slot) {
+        let view = match self.schedules.get(slot) {
             Some(schedule) => self.recurring_view(slot, record, schedule),
-            None => self.one_shot_view(slot, record),
+            None => self.one_off_view(slot, record),
         };
         view.map(|view| self.explain_pause(slot, view))
     }
 
     /// The end of a finished attempt's log output.
     pub fn tail_of(&self, token: Token) -> &[u8] {
-        self.attempts.at(token.0).and_then(|it| it.ending.as_deref()).map_or(&[], Ending::tail)
+        self.attempts.get(token.0).and_then(|it| it.result.as_deref()).map_or(&[], AttemptEnd::tail)
     }
 
     /// Whether debounce or conditions, besides its start time, can affect a new task's status.
@@ -55,14 +56,14 @@ impl State {
         self.profile_of(task).is_some_and(|it| it.debounce.is_some() || it.conditions.is_some())
     }
 
-    fn one_shot_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
+    fn one_off_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
         let status = status_of(record.phase);
         let ended = |wanted| (status == wanted).then_some(record.updated_at);
         let due = match record.phase {
             Phase::Waiting { until, .. } => Some(until),
             Phase::Ready { .. }
             | Phase::Held
-            | Phase::Behind
+            | Phase::BehindKey
             | Phase::Running
             | Phase::Scheduled
             | Phase::Done(_) => None,
@@ -78,19 +79,19 @@ impl State {
             status,
             wait: self.wait_of(slot, record, pause),
             next_run_at: due,
-            ..self.bare_view(slot, record)?
+            ..self.base_view(slot, record)?
         })
     }
 
     /// The fields that list filters need, without copying anything.
-    pub fn task_glance(&self, task: RecordRef) -> Option<TaskGlance<'_>> {
+    pub fn task_summary(&self, task: RecordRef) -> Option<TaskSummary<'_>> {
         let record = self.record(task)?;
-        let schedule = self.schedules.at(task.slot.0);
+        let schedule = self.schedules.get(task.slot.0);
         let name = record.body.name();
-        Some(TaskGlance {
+        Some(TaskSummary {
             id: record.body.id(),
             name: if name.is_empty() { record.body.id() } else { name },
-            profile: &self.profiles.at(record.profile)?.profile,
+            profile: &self.profiles.get(record.profile)?.profile,
             status: match schedule {
                 Some(schedule) => self.recurring_status(record, schedule),
                 None => status_of(record.phase),
@@ -98,15 +99,15 @@ impl State {
             created_at: record.created_at,
             recurring: !record.is_done() && schedule.is_some_and(|it| it.recurrence.is_some()),
             failing: schedule.is_some_and(|schedule| schedule.failures > 0),
-            planned: schedule.is_some_and(|it| it.next_run_at.is_some() && !it.stands),
+            planned: schedule.is_some_and(|it| it.next_run_at.is_some() && !it.is_paused),
         })
     }
 
-    fn recurring_status(&self, record: &Record, schedule: &Series) -> TaskStatus {
+    fn recurring_status(&self, record: &Record, schedule: &RunSeries) -> TaskStatus {
         if let Phase::Done(status) = record.phase {
             return status;
         }
-        let runs = schedule.live.values().filter_map(|&slot| self.slab.at(slot));
+        let runs = schedule.live.values().filter_map(|&slot| self.slab.get(slot));
         let mut status = TaskStatus::Waiting;
         for run in runs {
             match run.phase {
@@ -114,7 +115,7 @@ impl State {
                 Phase::Ready { .. } => status = TaskStatus::Ready,
                 Phase::Waiting { .. }
                 | Phase::Held
-                | Phase::Behind
+                | Phase::BehindKey
                 | Phase::Scheduled
                 | Phase::Done(_) => {}
             }
@@ -126,7 +127,7 @@ impl State {
         self.extras.get(&slot)?.paused.as_ref()
     }
 
-    fn recurring_view(&self, slot: u32, record: &Record, schedule: &Series) -> Option<TaskView> {
+    fn recurring_view(&self, slot: u32, record: &Record, schedule: &RunSeries) -> Option<TaskView> {
         let pause = self.task_pause(slot);
         let status = self.recurring_status(record, schedule);
         let latest_live = schedule.live.last_key_value();
@@ -138,19 +139,19 @@ impl State {
         };
         let wait = match (status, latest_live) {
             (TaskStatus::Waiting, Some((_, &slot))) => {
-                self.slab.at(slot).and_then(|run| self.wait_of(slot, run, pause))
+                self.slab.get(slot).and_then(|run| self.wait_of(slot, run, pause))
             }
             // One run is running, and the latest one may be waiting for it.
             (TaskStatus::Running, Some((_, &slot))) => {
-                let waits = |run: &&Record| matches!(run.phase, Phase::Held | Phase::Behind);
-                let latest = self.slab.at(slot).filter(waits);
+                let waits = |run: &&Record| matches!(run.phase, Phase::Held | Phase::BehindKey);
+                let latest = self.slab.get(slot).filter(waits);
                 latest.and_then(|run| self.wait_of(slot, run, None))
             }
             (TaskStatus::Waiting, None) => match pause {
                 Some(pause) => Some(paused(WaitCode::PausedTask, "the task", pause)),
                 None => match schedule.next_run_at {
                     Some(until) => Some(not_due(record.updated_at, until)),
-                    None => schedule.hand.map(|hand| backfilling(record.updated_at, hand.next)),
+                    None => schedule.backfill.map(|hand| backfilling(record.updated_at, hand.next)),
                 },
             },
             (
@@ -175,7 +176,7 @@ impl State {
             status,
             wait,
             next_run_at: schedule.next_run_at.filter(|_| pause.is_none()),
-            ..self.bare_view(slot, record)?
+            ..self.base_view(slot, record)?
         })
     }
 
@@ -198,13 +199,13 @@ impl State {
                 Hold::Upstream => self.wait_for_upstream(slot, record.updated_at),
                 Hold::Previous(before) => self.waits_for(record, before),
             },
-            Phase::Behind => self.wait_for_key(slot, record.updated_at),
+            Phase::BehindKey => self.wait_for_key(slot, record.updated_at),
             Phase::Ready { .. } | Phase::Running | Phase::Scheduled | Phase::Done(_) => None,
         }
     }
 
     fn waits_for(&self, run: &Record, before: u32) -> Option<WaitView> {
-        let before = self.slab.at(before)?;
+        let before = self.slab.get(before)?;
         let (run, before, since) =
             (run.body.run_head().number, before.body.run_head().number, run.updated_at);
         let message = format!("run {run} is waiting for run {before} to finish");
@@ -212,14 +213,14 @@ impl State {
     }
 
     /// The fields that one-off tasks and schedules share.
-    fn bare_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
+    fn base_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
         let id = record.body.id();
         let name = record.body.name();
         Some(TaskView {
             id: id.into(),
             serial: record.serial,
             name: if name.is_empty() { id.into() } else { name.into() },
-            profile: self.profiles.at(record.profile)?.profile.clone(),
+            profile: self.profiles.get(record.profile)?.profile.clone(),
             payload: Bytes::new(),
             priority: record.priority,
             recurrence: None,
@@ -239,16 +240,16 @@ impl State {
             next_run_at: None,
             finished_at: record.is_done().then_some(record.updated_at),
             paused: self.task_pause(slot).cloned(),
-            backfill: self.schedules.at(slot).and_then(|schedule| schedule.hand),
-            trace: Trace::from_stored(record.body.trace()),
+            backfill: self.schedules.get(slot).and_then(|schedule| schedule.backfill),
+            trace: TraceContext::from_stored(record.body.trace()),
         })
     }
 
     /// The view of the run in `slot`, or `None` for a task that has child runs.
     pub(crate) fn run_view(&self, slot: u32) -> Option<RunView> {
-        let record = self.slab.at(slot).filter(|record| !record.has(flag::RECURRING))?;
+        let record = self.slab.get(slot).filter(|record| !record.has(flag::RECURRING))?;
         let status = status_of(record.phase);
-        let (run, cause, retry_of, told) = if record.has(flag::RUN) {
+        let (run, cause, retry_of, reason) = if record.has(flag::RUN) {
             let head = record.body.run_head();
             (head.number, head.cause, head.retry_of, head.reason)
         } else {
@@ -257,22 +258,22 @@ impl State {
             let why = skipped.map_or("", |(_, debounce)| debounce.reason());
             (RunNumber(1), RunCause::Submit, None, why)
         };
-        let why = self.courses.at(slot).and_then(|course| course.head.why);
-        let told = why.map_or(told, |why| why.word());
+        let why = self.run_conditions.get(slot).and_then(|course| course.head.finish_reason);
+        let reason = why.map_or(reason, |why| why.code());
         let latest = match status {
             TaskStatus::Waiting | TaskStatus::Ready => None,
             TaskStatus::Running
             | TaskStatus::Succeeded
             | TaskStatus::Failed
             | TaskStatus::Cancelled
-            | TaskStatus::Skipped => self.attempts.at(record.last_token),
+            | TaskStatus::Skipped => self.attempts.get(record.last_token),
         };
         Some(RunView {
             run,
             cause,
             scheduled_for: record.scheduled_for,
             status,
-            reason: self.reason(record, status, told),
+            reason: self.reason(record, status, reason),
             attempts: record.attempts,
             retry_of,
             token: Some(Token(record.last_token)).filter(|token| token.0 > 0),
@@ -287,17 +288,17 @@ impl State {
         Some((task.body.id().into(), self.run_view(run.slot.0)?))
     }
 
-    fn reason(&self, record: &Record, status: TaskStatus, told: &str) -> Box<str> {
+    fn reason(&self, record: &Record, status: TaskStatus, reason: &str) -> Box<str> {
         match status {
-            TaskStatus::Skipped => told.into(),
-            TaskStatus::Failed if !told.is_empty() => told.into(),
+            TaskStatus::Skipped => reason.into(),
+            TaskStatus::Failed if !reason.is_empty() => reason.into(),
             TaskStatus::Failed => {
-                let last = self.attempts.at(record.last_token);
-                let ending = last.and_then(|attempt| attempt.ending.as_deref());
+                let last = self.attempts.get(record.last_token);
+                let ending = last.and_then(|attempt| attempt.result.as_deref());
                 match ending {
                     Some(ending) if !ending.error().is_empty() => ending.error().into(),
                     Some(ending) => outcome_text(ending.outcome).into(),
-                    None => told.into(),
+                    None => reason.into(),
                 }
             }
             TaskStatus::Waiting
@@ -314,7 +315,7 @@ impl State {
         if self.record(record).is_none() {
             return Vec::new();
         }
-        let Some(schedule) = self.schedules.at(record.slot.0) else {
+        let Some(schedule) = self.schedules.get(record.slot.0) else {
             return self.run_view(record.slot.0).into_iter().collect();
         };
         let live = schedule.live.values().filter_map(|&slot| self.run_view(slot));
@@ -333,38 +334,48 @@ impl State {
     pub fn attempt_briefs(
         &self,
         record: RecordRef,
-        whole: impl Fn(Token) -> bool,
+        with_output: impl Fn(Token) -> bool,
     ) -> Vec<AttemptView> {
         if self.record(record).is_none() {
             return Vec::new();
         }
         let mut attempts = Vec::new();
-        match self.schedules.at(record.slot.0) {
+        match self.schedules.get(record.slot.0) {
             Some(schedule) => {
                 for &slot in schedule.live.values() {
-                    self.add_attempts(slot, &whole, &mut attempts);
+                    self.add_attempts(slot, &with_output, &mut attempts);
                 }
                 // Without a history database, this is the only record of why the run failed.
                 let last = schedule.last_run.as_ref().and_then(|run| run.token);
-                self.add_chain(last.map_or(0, |token| token.0), &whole, &mut attempts);
+                self.add_chain(last.map_or(0, |token| token.0), &with_output, &mut attempts);
             }
-            None => self.add_attempts(record.slot.0, &whole, &mut attempts),
+            None => self.add_attempts(record.slot.0, &with_output, &mut attempts),
         }
         attempts.sort_by_key(|attempt| attempt.token);
         attempts
     }
 
-    fn add_attempts(&self, slot: u32, whole: &impl Fn(Token) -> bool, into: &mut Vec<AttemptView>) {
-        if let Some(record) = self.slab.at(slot) {
-            self.add_chain(record.last_token, whole, into);
+    fn add_attempts(
+        &self,
+        slot: u32,
+        with_output: &impl Fn(Token) -> bool,
+        into: &mut Vec<AttemptView>,
+    ) {
+        if let Some(record) = self.slab.get(slot) {
+            self.add_chain(record.last_token, with_output, into);
         }
     }
 
-    fn add_chain(&self, last: u64, whole: &impl Fn(Token) -> bool, into: &mut Vec<AttemptView>) {
+    fn add_chain(
+        &self,
+        last: u64,
+        with_output: &impl Fn(Token) -> bool,
+        into: &mut Vec<AttemptView>,
+    ) {
         let chain = self.attempts.chain(last);
-        into.extend(chain.filter_map(|(token, attempt)| match whole(Token(token)) {
+        into.extend(chain.filter_map(|(token, attempt)| match with_output(Token(token)) {
             // A running workflow shows the current status of its steps as its result.
-            true if attempt.instance == InstanceId::SCHEDULER && attempt.ending.is_none() => {
+            true if attempt.instance == InstanceId::SCHEDULER && attempt.result.is_none() => {
                 let output = self.graph(attempt.slot, Token(token)).0.into();
                 Some(AttemptView { output, ..self.attempt_brief(token, attempt)? })
             }
@@ -374,17 +385,17 @@ impl State {
     }
 
     pub(crate) fn attempt_view(&self, token: u64, attempt: &Attempt) -> Option<AttemptView> {
-        let copy = |text: fn(&Ending) -> &[u8]| {
-            attempt.ending.as_deref().map_or_else(Bytes::new, |e| Bytes::copy_from_slice(text(e)))
+        let copy = |text: fn(&AttemptEnd) -> &[u8]| {
+            attempt.result.as_deref().map_or_else(Bytes::new, |e| Bytes::copy_from_slice(text(e)))
         };
-        let (output, tail) = (copy(Ending::output), copy(Ending::tail));
+        let (output, tail) = (copy(AttemptEnd::output), copy(AttemptEnd::tail));
         Some(AttemptView { output, tail, ..self.attempt_brief(token, attempt)? })
     }
 
     fn attempt_brief(&self, token: u64, attempt: &Attempt) -> Option<AttemptView> {
-        let record = self.slab.at(attempt.slot)?;
-        let ending = attempt.ending.as_deref();
-        let name = self.instances.at(attempt.instance).map_or("", |known| &known.name);
+        let record = self.slab.get(attempt.slot)?;
+        let ending = attempt.result.as_deref();
+        let name = self.instances.get(attempt.instance).map_or("", |known| &known.name);
         let number =
             if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
         Some(AttemptView {
@@ -409,7 +420,7 @@ impl State {
 /// The public status of a phase.
 const fn status_of(phase: Phase) -> TaskStatus {
     match phase {
-        Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Scheduled => {
+        Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Scheduled => {
             TaskStatus::Waiting
         }
         Phase::Ready { .. } => TaskStatus::Ready,

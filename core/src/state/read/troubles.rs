@@ -56,7 +56,7 @@ impl State {
         if record.has(flag::RUN) && self.recurrence(record.body.run_head().parent).is_some() {
             return None;
         }
-        let profile = &self.profiles.at(record.profile)?.profile;
+        let profile = &self.profiles.get(record.profile)?.profile;
         Some(OneOffRun {
             queue: &profile.queue,
             kind: &profile.kind,
@@ -68,7 +68,7 @@ impl State {
 
     /// The error of an attempt that has ended, or its outcome if it reported no error.
     pub fn error_of(&self, token: Token) -> Option<&str> {
-        let ending = self.attempts.at(token.0)?.ending.as_deref()?;
+        let ending = self.attempts.get(token.0)?.result.as_deref()?;
         Some(if ending.error().is_empty() { outcome_text(ending.outcome) } else { ending.error() })
     }
 
@@ -78,10 +78,10 @@ impl State {
     }
 
     /// The active ones among the first `max` of these schedules: each id with its skipped run.
-    pub fn missed(&self, most: usize) -> impl Iterator<Item = (&str, &RunView)> {
-        self.schedules.missed().iter().take(most).filter_map(|&slot| {
-            let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
-            let is_active = !record.is_done() && !schedule.stands;
+    pub fn missed(&self, max: usize) -> impl Iterator<Item = (&str, &RunView)> {
+        self.schedules.missed().iter().take(max).filter_map(|&slot| {
+            let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);
+            let is_active = !record.is_done() && !schedule.is_paused;
             Some((record.body.id(), schedule.last_run.as_ref().filter(|_| is_active)?))
         })
     }
@@ -93,7 +93,7 @@ impl State {
     /// The unfinished schedules whose latest runs have failed.
     pub fn failing(&self) -> impl Iterator<Item = FailingSchedule<'_>> {
         self.schedules.failing().iter().filter_map(|&slot| {
-            let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
+            let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);
             let since = match schedule.failures {
                 1 => schedule.last_failure_at,
                 _ => schedule.streak_start.or(schedule.last_success_at),
@@ -114,11 +114,11 @@ impl State {
     /// The schedules whose oldest unfinished run has outlasted a later fire time.
     pub fn busy(&self) -> impl Iterator<Item = BusySchedule<'_>> {
         self.schedules.busy().iter().filter_map(|&slot| {
-            let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
-            let mut runs = schedule.live.iter().map(|(number, run)| (*number, self.slab.at(*run)));
+            let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);
+            let mut runs = schedule.live.iter().map(|(number, run)| (*number, self.slab.get(*run)));
             // A concurrent run, such as a backfill run, blocks no other run.
             let (number, run) = runs.find_map(|(number, run)| {
-                let run = run.filter(|run| !run.body.run_head().beside)?;
+                let run = run.filter(|run| !run.body.run_head().concurrent)?;
                 Some((number, run))
             })?;
             let passed = schedule.last_fire_time > Some(run.due_since());
@@ -134,11 +134,11 @@ impl State {
     }
 
     /// The paused tasks among the first `max` with extras, and whether more have extras.
-    pub fn paused_tasks(&self, most: usize) -> (Vec<(&str, &PauseView)>, bool) {
-        let paused = self.extras.iter().take(most).filter_map(|(&slot, extras)| {
-            Some((self.slab.at(slot)?.body.id(), extras.paused.as_ref()?))
+    pub fn paused_tasks(&self, max: usize) -> (Vec<(&str, &PauseView)>, bool) {
+        let paused = self.extras.iter().take(max).filter_map(|(&slot, extras)| {
+            Some((self.slab.get(slot)?.body.id(), extras.paused.as_ref()?))
         });
-        (paused.collect(), self.extras.len() > most)
+        (paused.collect(), self.extras.len() > max)
     }
 
     /// All paused queues. The empty name is the whole cluster.
@@ -148,13 +148,13 @@ impl State {
 
     /// When the oldest run of a class became ready, ignoring runs whose key is at its limit.
     pub fn oldest_ready(&self, class: ClassId) -> Option<Timestamp> {
-        let mut rest = self.rest(class);
+        let mut cursor = self.ready_cursor(class);
         loop {
-            let run = self.oldest_of(&rest)?;
+            let run = self.oldest_of(&cursor)?;
             if !self.is_key_full(run.key) {
                 return Some(run.since);
             }
-            self.pass(&mut rest, &run);
+            self.advance_cursor(&mut cursor, &run);
         }
     }
 

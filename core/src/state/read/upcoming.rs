@@ -7,7 +7,7 @@ use crate::state::rows::record::{Phase, flag};
 use crate::time::Timestamp;
 
 /// A task's position in the list of upcoming work: its due time, then its serial.
-pub type Moment = (Timestamp, Serial);
+pub type DuePosition = (Timestamp, Serial);
 
 /// A schedule's stored next fire time, with the facts that a leader needs to verify it.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ pub struct StoredFire<'a> {
 impl State {
     /// The stored next fire time of a schedule, if it has one.
     pub fn stored_fire(&self, task: RecordRef) -> Option<StoredFire<'_>> {
-        let (record, schedule) = (self.record(task)?, self.schedules.at(task.slot.0)?);
+        let (record, schedule) = (self.record(task)?, self.schedules.get(task.slot.0)?);
         Some(StoredFire {
             recurrence: schedule.recurrence.as_ref()?,
             next: schedule.next_run_at?,
@@ -36,8 +36,8 @@ impl State {
     /// because the order is the same after it.
     pub fn next_schedules(
         &self,
-        after: Option<Moment>,
-    ) -> impl Iterator<Item = (Moment, RecordRef)> + '_ {
+        after: Option<DuePosition>,
+    ) -> impl Iterator<Item = (DuePosition, RecordRef)> + '_ {
         let after = after.map(|(at, serial)| (at, serial.0));
         self.schedules.due_after(after).map(|(at, serial, slot)| {
             let serial = Serial(serial);
@@ -49,17 +49,17 @@ impl State {
     /// those before the position, and yields a final `None` if it stops early.
     pub fn next_waiting(
         &self,
-        after: Option<Moment>,
-        most: usize,
-    ) -> impl Iterator<Item = Option<(Moment, RecordRef)>> + '_ {
+        after: Option<DuePosition>,
+        max: usize,
+    ) -> impl Iterator<Item = Option<(DuePosition, RecordRef)>> + '_ {
         let after = after.map(|(at, serial)| (at, serial.0));
-        self.timers.in_order(&self.slab, after, most).filter_map(|slot| {
+        self.timers.in_order(&self.slab, after, max).filter_map(|slot| {
             let Some(slot) = slot else { return Some(None) };
-            let record = self.slab.at(slot)?;
+            let record = self.slab.get(slot)?;
             // A retry's backoff is not a start time that a client chose.
             let Phase::Waiting { until, backoff: false, .. } = record.phase else { return None };
-            let hidden = record.has(flag::RUN | flag::NAMELESS);
-            (!hidden).then(|| Some(((until, Serial(record.serial)), record.named(slot))))
+            let hidden = record.has(flag::RUN | flag::ID_RELEASED);
+            (!hidden).then(|| Some(((until, Serial(record.serial)), record.reference(slot))))
         })
     }
 }

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use crate::cursor::Put;
 use crate::id::InstanceId;
-use crate::spec::{AttemptOutcome, StopWhy};
-use crate::state::rows::by_token::ByToken;
+use crate::spec::{AttemptOutcome, StopReason};
+use crate::state::rows::token_map::TokenMap;
 use crate::time::Timestamp;
 
 /// One try of a run on one worker, either open or closed.
@@ -25,18 +25,18 @@ pub(crate) struct Attempt {
     /// When the attempt started, in replicated time.
     pub(crate) opened_at: Timestamp,
     /// Set once a stop request is committed (P7.6).
-    pub(crate) stop: Option<StopWhy>,
+    pub(crate) stop: Option<StopReason>,
     /// The number of its latest change (P9.1).
     pub(crate) change: u64,
     /// The fencing token of the run's previous attempt, or 0.
     pub(crate) previous: u64,
     /// `None` while the attempt is open.
-    pub(crate) ending: Option<Box<Ending>>,
+    pub(crate) result: Option<Box<AttemptEnd>>,
 }
 
 /// The outcome, times and output of a closed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct AttemptEnd {
     pub(crate) outcome: AttemptOutcome,
     pub(crate) started_at: Option<Timestamp>,
     pub(crate) finished_at: Option<Timestamp>,
@@ -47,7 +47,7 @@ pub(crate) struct Ending {
     output_len: u32,
 }
 
-impl Ending {
+impl AttemptEnd {
     pub(crate) fn new(
         outcome: AttemptOutcome,
         times: (Option<Timestamp>, Option<Timestamp>),
@@ -92,13 +92,13 @@ impl Ending {
 /// All attempts in memory, with open and closed ones in separate maps.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
-    open: ByToken<Attempt>,
-    closed: ByToken<Attempt>,
+    open: TokenMap<Attempt>,
+    closed: TokenMap<Attempt>,
 }
 
 impl Attempts {
     pub(crate) fn insert(&mut self, token: u64, attempt: Attempt) {
-        if attempt.ending.is_none() {
+        if attempt.result.is_none() {
             self.open.insert(token, attempt);
         } else {
             self.closed.insert(token, attempt);
@@ -106,16 +106,16 @@ impl Attempts {
     }
 
     pub(crate) fn open(&self, token: u64) -> Option<&Attempt> {
-        self.open.at(token)
+        self.open.get(token)
     }
 
     pub(crate) fn open_mut(&mut self, token: u64) -> Option<&mut Attempt> {
-        self.open.at_mut(token)
+        self.open.get_mut(token)
     }
 
     /// Finds an attempt, whether it is open or closed.
-    pub(crate) fn at(&self, token: u64) -> Option<&Attempt> {
-        self.closed.at(token).or_else(|| self.open.at(token))
+    pub(crate) fn get(&self, token: u64) -> Option<&Attempt> {
+        self.closed.get(token).or_else(|| self.open.get(token))
     }
 
     pub(crate) fn take_open(&mut self, token: u64) -> Option<Attempt> {
@@ -127,18 +127,18 @@ impl Attempts {
     }
 
     pub(crate) fn closed_mut(&mut self, token: u64) -> Option<&mut Attempt> {
-        self.closed.at_mut(token)
+        self.closed.get_mut(token)
     }
 
     /// Open attempts, oldest first.
     pub(crate) fn all_open(&self) -> impl Iterator<Item = (u64, &Attempt)> {
-        self.open.from(0)
+        self.open.range_from(0)
     }
 
     /// The first attempt, open or closed, with this token or a later one.
-    pub(crate) fn from(&self, token: u64) -> Option<(u64, &Attempt)> {
-        let open = self.open.from(token).next();
-        let closed = self.closed.from(token).next();
+    pub(crate) fn first_from(&self, token: u64) -> Option<(u64, &Attempt)> {
+        let open = self.open.range_from(token).next();
+        let closed = self.closed.range_from(token).next();
         match (open, closed) {
             (Some(a), Some(b)) => Some(if a.0 < b.0 { a } else { b }),
             (one, other) => one.or(other),
@@ -149,7 +149,7 @@ impl Attempts {
     pub(crate) fn chain(&self, last: u64) -> impl Iterator<Item = (u64, &Attempt)> {
         let mut token = last;
         core::iter::from_fn(move || {
-            let attempt = self.at(token)?;
+            let attempt = self.get(token)?;
             let named = token;
             token = attempt.previous;
             Some((named, attempt))

@@ -4,17 +4,17 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::attempts::{Attempt, Ending};
-use super::ended::Ended;
-use super::extras::{Extras, Kept};
+use super::attempts::{Attempt, AttemptEnd};
+use super::dedup::DedupEntry;
+use super::extras::{RetainedPayload, TaskExtras};
 use super::instances::Instance;
-use super::record::{Body, NONE, Phase, Record, flag};
-use super::schedules::{Notified, Series};
+use super::record::{NONE, PackedBody, Phase, Record, flag};
+use super::schedules::{Notified, RunSeries};
 use super::tags::{self, phase, series};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{InstanceId, NodeId, RunNumber, Token};
-use crate::member::{Levels, Member};
-use crate::spec::Details;
+use crate::member::{FeatureLevels, NodeInfo};
+use crate::spec::ScheduleDetails;
 use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
 use crate::state::view::{BackfillView, PauseView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
@@ -24,7 +24,7 @@ pub(crate) fn put_record(
     out: &mut Vec<u8>,
     slot: u32,
     record: &Record,
-    (schedule, extras): (Option<&Series>, Option<&Extras>),
+    (schedule, extras): (Option<&RunSeries>, Option<&TaskExtras>),
 ) {
     out.put_fixed::<58>(|out| {
         out.put_u32(slot);
@@ -56,7 +56,7 @@ pub(crate) fn put_record(
             out.put_u8(status as u8);
         }
         Phase::Held => out.put_u8(phase::HELD),
-        Phase::Behind => out.put_u8(phase::BEHIND_KEY),
+        Phase::BehindKey => out.put_u8(phase::BEHIND_KEY),
     }
     if let Some(schedule) = schedule {
         put_schedule(out, schedule);
@@ -67,7 +67,7 @@ pub(crate) fn put_record(
 }
 
 /// A decoded record with its slot, series and extras.
-pub(crate) type RecordRow = (u32, Record, Option<Series>, Option<Extras>);
+pub(crate) type RecordRow = (u32, Record, Option<RunSeries>, Option<TaskExtras>);
 
 /// Reads what [`put_record`] wrote. The caller must fill in the retained payloads.
 pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeError> {
@@ -83,7 +83,7 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
         failures: from.u16()?,
         priority: from.u8()?,
         flags: from.u8()?,
-        body: Body::default(),
+        body: PackedBody::default(),
         phase: Phase::Running,
         profile: NONE,
     };
@@ -99,7 +99,7 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
         phase::SCHEDULED => Phase::Scheduled,
         phase::DONE => Phase::Done(read_status(from)?),
         phase::HELD => Phase::Held,
-        phase::BEHIND_KEY => Phase::Behind,
+        phase::BEHIND_KEY => Phase::BehindKey,
         other => return Err(DecodeError::Tag("a phase", other)),
     };
     let schedule = if record.has(flag::RECURRING) { Some(read_schedule(from)?) } else { None };
@@ -108,49 +108,49 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
 }
 
 /// Flags in the high bits of the number of retained payloads, for the optional debounce fields.
-const ROW_SINCE: u16 = 0x8000;
-const ASKED: u16 = 0x4000;
+const BURST_START: u16 = 0x8000;
+const DEBOUNCE_EXEMPT: u16 = 0x4000;
 /// The time of the latest edit follows. Level 2.
 const EDITED_AT: u16 = 0x2000;
 
-fn put_extras(out: &mut Vec<u8>, extras: &Extras) {
+fn put_extras(out: &mut Vec<u8>, extras: &TaskExtras) {
     out.put_option(extras.paused.as_ref(), put_pause);
-    out.put_u32(extras.changes);
+    out.put_u32(extras.edits);
     out.put_option(extras.first_spec, Vec::put_u64);
-    let since = if extras.row_since.is_some() { ROW_SINCE } else { 0 };
-    let asked = if extras.asked { ASKED } else { 0 };
+    let since = if extras.burst_start.is_some() { BURST_START } else { 0 };
+    let asked = if extras.debounce_exempt { DEBOUNCE_EXEMPT } else { 0 };
     let edited = if extras.edited_at.is_some() { EDITED_AT } else { 0 };
-    out.put_u16(extras.kept.len() as u16 | since | asked | edited);
-    for kept in &extras.kept {
+    out.put_u16(extras.retained.len() as u16 | since | asked | edited);
+    for kept in &extras.retained {
         out.put_u128(kept.hash);
         out.put_u16(kept.runs.len() as u16);
         for run in &kept.runs {
             out.put_u32(*run);
         }
     }
-    for at in [extras.row_since, extras.edited_at].into_iter().flatten() {
+    for at in [extras.burst_start, extras.edited_at].into_iter().flatten() {
         out.put_time(at);
     }
 }
 
-fn read_extras(from: &mut Cursor<'_>) -> Result<Extras, DecodeError> {
-    let (paused, changes) = (from.option(read_pause)?, from.u32()?);
+fn read_extras(from: &mut Cursor<'_>) -> Result<TaskExtras, DecodeError> {
+    let (paused, edits) = (from.option(read_pause)?, from.u32()?);
     let first_spec = from.option(Cursor::u64)?;
     let marked = from.u16()?;
-    let kept = (0..marked & !(ROW_SINCE | ASKED | EDITED_AT)).map(|_| {
+    let retained = (0..marked & !(BURST_START | DEBOUNCE_EXEMPT | EDITED_AT)).map(|_| {
         let hash = from.u128()?;
         let runs = (0..from.u16()?).map(|_| from.u32()).collect::<Result<Vec<_>, _>>()?;
         if runs.is_empty() {
             Err(DecodeError::Range("a kept payload"))
         } else {
-            Ok(Kept { payload: Box::default(), hash, runs })
+            Ok(RetainedPayload { payload: Box::default(), hash, runs })
         }
     });
-    let kept = kept.collect::<Result<_, _>>()?;
-    let row_since = if marked & ROW_SINCE != 0 { Some(from.time()?) } else { None };
+    let retained = retained.collect::<Result<_, _>>()?;
+    let burst_start = if marked & BURST_START != 0 { Some(from.time()?) } else { None };
     let edited_at = if marked & EDITED_AT != 0 { Some(from.time()?) } else { None };
-    let asked = marked & ASKED != 0;
-    Ok(Extras { paused, changes, edited_at, first_spec, kept, row_since, asked })
+    let debounce_exempt = marked & DEBOUNCE_EXEMPT != 0;
+    Ok(TaskExtras { paused, edits, edited_at, first_spec, retained, burst_start, debounce_exempt })
 }
 
 fn put_pause(out: &mut Vec<u8>, pause: &PauseView) {
@@ -185,14 +185,14 @@ const NOTIFIED_OVERLAP: u8 = 0x80;
 /// The start of the failure streak follows the number of failures. Level 2.
 const STREAK_START: u8 = 0x20;
 
-fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
+fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
     let Notified { missed, overlap } = schedule.notified;
     let flags = (u8::from(missed) * NOTIFIED_MISSED)
         | (u8::from(overlap) * NOTIFIED_OVERLAP)
         | (u8::from(schedule.streak_start.is_some()) * STREAK_START);
     out.put_u8(
         flags
-            | match (&schedule.recurrence, schedule.hand) {
+            | match (&schedule.recurrence, schedule.backfill) {
                 (None, _) => series::ONE_OFF,
                 (Some(_), None) => series::SCHEDULE,
                 // The backfill cursor follows at the end of the row.
@@ -215,26 +215,26 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
     out.put_option(schedule.last_run.as_ref(), put_run);
     if is_detailed(schedule) {
         out.put_u32(schedule.counted);
-        out.put_flag(schedule.rests);
+        out.put_flag(schedule.awaits_run_end);
     }
-    if let (Some(_), Some(hand)) = (&schedule.recurrence, &schedule.hand) {
-        put_hand(out, hand);
+    if let (Some(_), Some(cursor)) = (&schedule.recurrence, &schedule.backfill) {
+        put_backfill(out, cursor);
     }
 }
 
-pub(crate) fn put_hand(out: &mut Vec<u8>, hand: &BackfillView) {
-    out.put_time(hand.next);
-    out.put_time(hand.end);
-    out.put_u32(hand.parallel);
+pub(crate) fn put_backfill(out: &mut Vec<u8>, cursor: &BackfillView) {
+    out.put_time(cursor.next);
+    out.put_time(cursor.end);
+    out.put_u32(cursor.parallel);
 }
 
-pub(crate) fn read_hand(from: &mut Cursor<'_>) -> Result<BackfillView, DecodeError> {
+pub(crate) fn read_backfill(from: &mut Cursor<'_>) -> Result<BackfillView, DecodeError> {
     Ok(BackfillView { next: from.time()?, end: from.time()?, parallel: from.u32()? })
 }
 
 /// Whether the schedule has optional details, and so its row has the fields that track them.
-fn is_detailed(schedule: &Series) -> bool {
-    schedule.recurrence.as_ref().is_some_and(|it| it.details != Details::default())
+fn is_detailed(schedule: &RunSeries) -> bool {
+    schedule.recurrence.as_ref().is_some_and(|it| it.details != ScheduleDetails::default())
 }
 
 /// Appends a finished run.
@@ -266,7 +266,7 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
     })
 }
 
-fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
+fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     let first = from.u8()?;
     let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START);
     if kind > series::BACKFILLING {
@@ -274,7 +274,7 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     }
     let recurrence = if kind != series::ONE_OFF { Some(read_recurrence(from)?) } else { None };
     let revision = from.u32()?;
-    let mut schedule = Series::new(recurrence, from.option(Cursor::time)?);
+    let mut schedule = RunSeries::new(recurrence, from.option(Cursor::time)?);
     schedule.revision = revision;
     schedule.notified =
         Notified { missed: first & NOTIFIED_MISSED != 0, overlap: first & NOTIFIED_OVERLAP != 0 };
@@ -286,9 +286,9 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     schedule.streak_start = if first & STREAK_START != 0 { Some(from.time()?) } else { None };
     schedule.last_run = from.option(read_run)?;
     if is_detailed(&schedule) {
-        (schedule.counted, schedule.rests) = (from.u32()?, from.flag()?);
+        (schedule.counted, schedule.awaits_run_end) = (from.u32()?, from.flag()?);
     }
-    schedule.hand = if kind == series::BACKFILLING { Some(read_hand(from)?) } else { None };
+    schedule.backfill = if kind == series::BACKFILLING { Some(read_backfill(from)?) } else { None };
     Ok(schedule)
 }
 
@@ -312,14 +312,14 @@ pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
         out.put_u64(attempt.change);
         out.put_u64(attempt.previous);
     });
-    out.put_option(attempt.ending.as_deref(), |out, ending| {
-        out.put_u8(ending.outcome as u8);
-        out.put_option(ending.started_at, Vec::put_time);
-        out.put_option(ending.finished_at, Vec::put_time);
-        out.put_option(ending.exit_code, Vec::put_i32);
-        out.put_text(ending.error());
-        out.put_bytes(ending.output());
-        out.put_bytes(ending.tail());
+    out.put_option(attempt.result.as_deref(), |out, result| {
+        out.put_u8(result.outcome as u8);
+        out.put_option(result.started_at, Vec::put_time);
+        out.put_option(result.finished_at, Vec::put_time);
+        out.put_option(result.exit_code, Vec::put_i32);
+        out.put_text(result.error());
+        out.put_bytes(result.output());
+        out.put_bytes(result.tail());
     });
 }
 
@@ -337,17 +337,17 @@ pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), Deco
         },
         change: from.u64()?,
         previous: from.u64()?,
-        ending: from.option(read_ending)?,
+        result: from.option(read_result)?,
     };
     Ok((token, attempt))
 }
 
-fn read_ending(from: &mut Cursor<'_>) -> Result<Box<Ending>, DecodeError> {
+fn read_result(from: &mut Cursor<'_>) -> Result<Box<AttemptEnd>, DecodeError> {
     let outcome = read_outcome(from)?;
     let times = (from.option(Cursor::time)?, from.option(Cursor::time)?);
     let exit_code = from.option(Cursor::i32)?;
     let texts = (from.text()?, from.bytes()?, from.bytes()?);
-    Ok(Box::new(Ending::new(outcome, times, exit_code, texts)))
+    Ok(Box::new(AttemptEnd::new(outcome, times, exit_code, texts)))
 }
 
 pub(crate) fn put_instance(out: &mut Vec<u8>, id: InstanceId, known: &Instance) {
@@ -357,41 +357,41 @@ pub(crate) fn put_instance(out: &mut Vec<u8>, id: InstanceId, known: &Instance) 
     put_lease(out, known.lease_ms);
 }
 
-pub(crate) fn put_member(out: &mut Vec<u8>, node: NodeId, member: &Member) {
+pub(crate) fn put_member(out: &mut Vec<u8>, node: NodeId, member: &NodeInfo) {
     out.put_u64(node.0);
     out.put_text(&member.grpc);
     out.put_text(&member.http);
-    out.put_u32(member.levels.from);
-    out.put_u32(member.levels.to);
+    out.put_u32(member.levels.min);
+    out.put_u32(member.levels.max);
 }
 
-pub(crate) fn read_member(from: &mut Cursor<'_>) -> Result<(NodeId, Member), DecodeError> {
+pub(crate) fn read_member(from: &mut Cursor<'_>) -> Result<(NodeId, NodeInfo), DecodeError> {
     let (node, grpc, http) = (NodeId(from.u64()?), from.text()?.into(), from.text()?.into());
-    let levels = Levels { from: from.u32()?, to: from.u32()? };
-    Ok((node, Member { grpc, http, levels }))
+    let levels = FeatureLevels { min: from.u32()?, max: from.u32()? };
+    Ok((node, NodeInfo { grpc, http, levels }))
 }
 
-pub(crate) fn put_ended(out: &mut Vec<u8>, number: u64, ended: &Ended) {
+pub(crate) fn put_dedup_entry(out: &mut Vec<u8>, number: u64, ended: &DedupEntry) {
     out.put_fixed::<50>(|out| {
         out.put_u64(number);
         out.put_u64(ended.id);
         out.put_u64(ended.spec);
         out.put_u64(ended.serial);
         out.put_time(ended.created_at);
-        out.put_time(ended.ended_at);
+        out.put_time(ended.finished_at);
         out.put_u8(ended.status as u8);
         out.put_flag(ended.deleted);
     });
 }
 
-pub(crate) fn read_ended(from: &mut Cursor<'_>) -> Result<(u64, Ended), DecodeError> {
+pub(crate) fn read_dedup_entry(from: &mut Cursor<'_>) -> Result<(u64, DedupEntry), DecodeError> {
     let number = from.u64()?;
-    let ended = Ended {
+    let ended = DedupEntry {
         id: from.u64()?,
         spec: from.u64()?,
         serial: from.u64()?,
         created_at: from.time()?,
-        ended_at: from.time()?,
+        finished_at: from.time()?,
         status: read_status(from)?,
         deleted: from.flag()?,
     };

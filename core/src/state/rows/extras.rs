@@ -9,31 +9,31 @@ use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
 /// The extras of all tasks, by slot.
-pub(crate) type AllExtras = BTreeMap<u32, Box<Extras>>;
+pub(crate) type AllExtras = BTreeMap<u32, Box<TaskExtras>>;
 
 /// The optional fields of one task. They are stored as part of the record's row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Extras {
+pub(crate) struct TaskExtras {
     /// While this is set, the task's runs are held and it does not fire.
     pub(crate) paused: Option<PauseView>,
     /// How many times a one-off task was edited. A series has its own revision instead.
-    pub(crate) changes: u32,
+    pub(crate) edits: u32,
     /// When the spec was last edited. Never set at level 1.
     pub(crate) edited_at: Option<Timestamp>,
     /// The hash of the original spec, set by the first edit. A submit whose reply was lost is
     /// resent with that spec (P8.2).
     pub(crate) first_spec: Option<u64>,
     /// Payloads that unfinished runs use instead of the task's current one.
-    pub(crate) kept: Vec<Kept>,
+    pub(crate) retained: Vec<RetainedPayload>,
     /// When the first task of this task's debounce burst was submitted.
-    pub(crate) row_since: Option<Timestamp>,
+    pub(crate) burst_start: Option<Timestamp>,
     /// The task was triggered, so debounce does not replace it.
-    pub(crate) asked: bool,
+    pub(crate) debounce_exempt: bool,
 }
 
 /// A payload from an earlier spec or from a manual run, kept while runs use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct RetainedPayload {
     pub(crate) payload: Box<[u8]>,
     /// The keyed hash of the payload. The row has only this, because it is rehashed at each change.
     pub(crate) hash: u128,
@@ -41,26 +41,26 @@ pub(crate) struct Kept {
     pub(crate) runs: Vec<u32>,
 }
 
-impl Extras {
+impl TaskExtras {
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// The total size of the retained payloads.
     pub(crate) fn bytes(&self) -> u64 {
-        self.kept.iter().map(|kept| kept.payload.len() as u64).sum()
+        self.retained.iter().map(|kept| kept.payload.len() as u64).sum()
     }
 
     /// The payload that this run uses, if it differs from the task's current one.
-    pub(crate) fn kept_for(&self, run: u32) -> Option<&[u8]> {
-        self.kept.iter().find(|kept| kept.runs.contains(&run)).map(|kept| &*kept.payload)
+    pub(crate) fn retained_for(&self, run: u32) -> Option<&[u8]> {
+        self.retained.iter().find(|kept| kept.runs.contains(&run)).map(|kept| &*kept.payload)
     }
 
     /// Removes a finished run, and drops any payload that no other run uses.
-    pub(crate) fn let_go(&mut self, run: u32) {
-        for kept in &mut self.kept {
-            kept.runs.retain(|held| *held != run);
+    pub(crate) fn release(&mut self, run: u32) {
+        for kept in &mut self.retained {
+            kept.runs.retain(|stored| *stored != run);
         }
-        self.kept.retain(|kept| !kept.runs.is_empty());
+        self.retained.retain(|kept| !kept.runs.is_empty());
     }
 }

@@ -17,12 +17,12 @@ pub(crate) struct Instance {
     /// The number of open attempts. Derived.
     pub(crate) open: u32,
     /// The number of attempts in memory, including closed ones. Derived.
-    pub(crate) held: u32,
+    pub(crate) attempts: u32,
 }
 
 impl Instance {
     pub(crate) fn new(name: &str, lease_ms: u32, retired: bool) -> Self {
-        Self { name: name.into(), lease_ms, retired, open: 0, held: 0 }
+        Self { name: name.into(), lease_ms, retired, open: 0, attempts: 0 }
     }
 }
 
@@ -31,11 +31,11 @@ impl Instance {
 pub(crate) struct Instances(BTreeMap<InstanceId, Instance>);
 
 impl Instances {
-    pub(crate) fn at(&self, id: InstanceId) -> Option<&Instance> {
+    pub(crate) fn get(&self, id: InstanceId) -> Option<&Instance> {
         self.0.get(&id)
     }
 
-    pub(crate) fn at_mut(&mut self, id: InstanceId) -> Option<&mut Instance> {
+    pub(crate) fn get_mut(&mut self, id: InstanceId) -> Option<&mut Instance> {
         self.0.get_mut(&id)
     }
 

@@ -15,7 +15,7 @@ pub(crate) const AHEAD_MICROS: i64 = 100_000;
 
 /// The limits of one queue, and the state of its rate limiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub(crate) struct QueueLimits {
     /// The maximum number of open attempts.
     pub(crate) concurrency: Option<u32>,
     /// The maximum rate at which attempts start.
@@ -27,15 +27,15 @@ pub(crate) struct Limits {
 }
 
 /// The per-key limit of a queue whose keys only start round-robin.
-pub(crate) const ANY: u32 = u32::MAX;
+pub(crate) const UNLIMITED: u32 = u32::MAX;
 
-impl Default for Limits {
+impl Default for QueueLimits {
     fn default() -> Self {
         Self { concurrency: None, rate: None, next_start: Timestamp::default(), per_key: 1 }
     }
 }
 
-impl Limits {
+impl QueueLimits {
     /// How many attempts the rate allows to start at `at`, using the [`AHEAD_MICROS`] allowance.
     pub(crate) fn starts_at(&self, at: Timestamp) -> u32 {
         let Some(rate) = self.rate else { return u32::MAX };
@@ -70,7 +70,7 @@ impl Limits {
     }
 }
 
-pub(crate) fn put_limits(out: &mut Vec<u8>, queue: &str, limits: &Limits) {
+pub(crate) fn put_limits(out: &mut Vec<u8>, queue: &str, limits: &QueueLimits) {
     out.put_text(queue);
     out.put_u32(limits.concurrency.unwrap_or(0));
     if let Some(rate) = limits.rate {
@@ -86,15 +86,17 @@ pub(crate) fn put_limits(out: &mut Vec<u8>, queue: &str, limits: &Limits) {
 }
 
 /// Reads what [`put_limits`] wrote, to the end of the input.
-pub(crate) fn read_limits<'a>(from: &mut Cursor<'a>) -> Result<(&'a str, Limits), DecodeError> {
+pub(crate) fn read_limits<'a>(
+    from: &mut Cursor<'a>,
+) -> Result<(&'a str, QueueLimits), DecodeError> {
     let queue = from.text()?;
-    let concurrency = Some(from.u32()?).filter(|most| *most > 0);
-    let mut limits = Limits { concurrency, ..Limits::default() };
+    let concurrency = Some(from.u32()?).filter(|max| *max > 0);
+    let mut limits = QueueLimits { concurrency, ..QueueLimits::default() };
     while from.remaining() > 0 {
         match from.u8()? {
             limit::RATE if limits.rate.is_none() => {
                 let rate = Rate { starts: from.u32()?, period_ms: from.u64()? };
-                if !rate.is_bounded() {
+                if !rate.is_valid() {
                     return Err(DecodeError::Range("a rate"));
                 }
                 (limits.rate, limits.next_start) = (Some(rate), from.time()?);

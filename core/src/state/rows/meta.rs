@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::member::{FIRST, REHEARSAL};
+use crate::member::{LEVEL_1, TEST_LEVEL};
 use crate::time::Timestamp;
 
 /// The largest counter that a snapshot may have, so that `apply` cannot overflow it.
@@ -29,17 +29,17 @@ pub(crate) struct Meta {
     /// The epoch of the history database, or 0 before the first write (P9.2).
     pub(crate) epoch: u64,
     /// The rows that history will never get (P9.5).
-    pub(crate) dropped: Dropped,
+    pub(crate) dropped: DroppedRows,
     /// The capacity of the dedup table (P8.2). It is replicated because evictions affect results.
-    pub(crate) ended_max: u64,
+    pub(crate) dedup_capacity: u64,
     /// The finish time of the newest dedup entry that was evicted within its window, or 0.
-    pub(crate) forgot: Timestamp,
+    pub(crate) evicted_through: Timestamp,
 }
 
 impl Default for Meta {
     fn default() -> Self {
         Self {
-            level: FIRST,
+            level: LEVEL_1,
             rehearsed: 0,
             applied: 0,
             at: Timestamp::default(),
@@ -47,9 +47,9 @@ impl Default for Meta {
             next_token: 1,
             next_sequence: FIRST_SEQUENCE,
             epoch: 0,
-            dropped: Dropped::default(),
-            ended_max: limits::DEDUP_IDS_MAX as u64,
-            forgot: Timestamp::default(),
+            dropped: DroppedRows::default(),
+            dedup_capacity: limits::DEDUP_IDS_MAX as u64,
+            evicted_through: Timestamp::default(),
         }
     }
 }
@@ -57,7 +57,7 @@ impl Default for Meta {
 impl Meta {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_u32(self.level);
-        if self.level >= REHEARSAL {
+        if self.level >= TEST_LEVEL {
             out.put_u64(self.rehearsed);
         }
         out.put_u64(self.applied);
@@ -69,26 +69,26 @@ impl Meta {
         out.put_u64(self.dropped.tasks);
         out.put_u64(self.dropped.runs);
         out.put_u64(self.dropped.attempts);
-        out.put_u64(self.ended_max);
-        out.put_time(self.forgot);
+        out.put_u64(self.dedup_capacity);
+        out.put_time(self.evicted_through);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let level = from.u32()?;
         let read = Self {
             level,
-            rehearsed: if level >= REHEARSAL { from.u64()? } else { 0 },
+            rehearsed: if level >= TEST_LEVEL { from.u64()? } else { 0 },
             applied: from.u64()?,
             at: from.time()?,
             next_serial: from.u64()?,
             next_token: from.u64()?,
             next_sequence: from.u64()?,
             epoch: from.u64()?,
-            dropped: Dropped { tasks: from.u64()?, runs: from.u64()?, attempts: from.u64()? },
-            ended_max: from.u64()?,
-            forgot: from.time()?,
+            dropped: DroppedRows { tasks: from.u64()?, runs: from.u64()?, attempts: from.u64()? },
+            dedup_capacity: from.u64()?,
+            evicted_through: from.time()?,
         };
-        let Dropped { tasks, runs, attempts } = read.dropped;
+        let DroppedRows { tasks, runs, attempts } = read.dropped;
         let counters = [read.applied, read.next_serial, read.next_token, read.next_sequence];
         if counters
             .into_iter()
@@ -103,7 +103,7 @@ impl Meta {
 
 /// The numbers of rows that left memory without being stored in history (P9.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dropped {
+pub struct DroppedRows {
     pub tasks: u64,
     pub runs: u64,
     pub attempts: u64,

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::tags;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
-use crate::spec::Trace;
+use crate::spec::TraceContext;
 use crate::state::view::{RunCause, TaskStatus};
 use crate::time::Timestamp;
 
@@ -29,7 +29,7 @@ pub(crate) struct Record {
     /// The fencing token of the latest attempt, or 0.
     pub(crate) last_token: u64,
     /// The variable-length fields. A child run's change only when the run is replaced.
-    pub(crate) body: Body,
+    pub(crate) body: PackedBody,
     pub(crate) phase: Phase,
     /// The number of the interned profile, which is local to this node.
     pub(crate) profile: u32,
@@ -56,13 +56,14 @@ pub(crate) mod flag {
     /// The task was deleted. It may still be stopping.
     pub(crate) const DELETED: u8 = 16;
     /// The task was deleted, and another task now has its id (P8.2).
-    pub(crate) const NAMELESS: u8 = 32;
+    pub(crate) const ID_RELEASED: u8 = 32;
     /// The task has an entry in the table of extras.
     pub(crate) const EXTRAS: u8 = 64;
     /// The record changed in the entry that is being applied. Never stored or set between entries.
     pub(crate) const TOUCHED: u8 = 128;
     /// The bits that are replicated.
-    pub(crate) const STORED: u8 = RUN | RECURRING | HAS_AT | CANCEL | DELETED | NAMELESS | EXTRAS;
+    pub(crate) const STORED: u8 =
+        RUN | RECURRING | HAS_AT | CANCEL | DELETED | ID_RELEASED | EXTRAS;
 }
 
 /// The lifecycle phase of a record. `position`, `prev` and `next` are derived.
@@ -75,7 +76,7 @@ pub(crate) enum Phase {
     /// Due, but not queued because of a [`Hold`].
     Held,
     /// Due, but not queued because other runs with its concurrency key are ahead.
-    Behind,
+    BehindKey,
     /// The attempt `last_token` is open.
     Running,
     /// An unfinished task with child runs.
@@ -105,8 +106,8 @@ impl Record {
     }
 
     /// Whether the run is queued or waits only for its concurrency key.
-    pub(crate) const fn is_up(&self) -> bool {
-        matches!(self.phase, Phase::Ready { .. } | Phase::Behind)
+    pub(crate) const fn is_runnable(&self) -> bool {
+        matches!(self.phase, Phase::Ready { .. } | Phase::BehindKey)
     }
 
     /// The time from which the run's deadline and lateness count. A manual retry keeps the fire time of the
@@ -118,7 +119,7 @@ impl Record {
     }
 
     /// The reference to this record, given its slot.
-    pub(crate) const fn named(&self, slot: u32) -> RecordRef {
+    pub(crate) const fn reference(&self, slot: u32) -> RecordRef {
         RecordRef { slot: Slot(slot), serial: Serial(self.serial) }
     }
 }
@@ -131,7 +132,7 @@ impl Record {
 ///   [`RECORDED`]), the repeated run u32 (0 for none), its own payload if `RECORDED` (length u32,
 ///   bytes), and the reason why it was skipped or, if it was loaded from history, why it failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Body(Box<[u8]>);
+pub(crate) struct PackedBody(Box<[u8]>);
 
 const TASK_HEAD: usize = 4;
 const RUN_HEAD: usize = 21;
@@ -140,12 +141,12 @@ const TRACED: u16 = 0x8000;
 /// The offset of a run's cause byte.
 const CAUSE: usize = 16;
 /// A flag in the cause byte: the run is exempt from the overlap policy.
-const BESIDE: u8 = 0x80;
+const CONCURRENT: u8 = 0x80;
 /// A flag in the cause byte, from level 2 on: a manual run records its own payload, which is empty
 /// if it has none. A retry needs it after the run has finished.
 const RECORDED: u8 = 0x40;
 
-impl Body {
+impl PackedBody {
     /// Builds a task's body. The id and name must be within `limits::NAME_CHARS_MAX`.
     pub(crate) fn task(id: &str, name: &str, trace: &str, payload: &[u8]) -> Self {
         let (traced, trace_bytes) =
@@ -181,15 +182,15 @@ impl Body {
     }
 
     /// Marks a run as exempt from the overlap policy.
-    pub(crate) fn beside(mut self) -> Self {
+    pub(crate) fn concurrent(mut self) -> Self {
         if let Some(cause) = self.0.get_mut(CAUSE) {
-            *cause |= BESIDE;
+            *cause |= CONCURRENT;
         }
         self
     }
 
     /// Adds a run's own payload to its body.
-    pub(crate) fn recording(self, payload: &[u8]) -> Self {
+    pub(crate) fn with_own_payload(self, payload: &[u8]) -> Self {
         let (head, reason) = self.0.split_at(RUN_HEAD.min(self.0.len()));
         let mut out = Vec::with_capacity(self.0.len() + 4 + payload.len());
         out.raw(head);
@@ -206,7 +207,7 @@ impl Body {
         let body = Self(bytes.into());
         let fits = if run {
             bytes.len() >= RUN_HEAD
-                && tags::cause(bytes[CAUSE] & !(BESIDE | RECORDED)).is_some()
+                && tags::cause(bytes[CAUSE] & !(CONCURRENT | RECORDED)).is_some()
                 && core::str::from_utf8(run_tail(bytes)?.1).is_ok()
         } else {
             let mut from = Cursor::new(bytes);
@@ -217,7 +218,7 @@ impl Body {
             !id.is_empty()
                 && core::str::from_utf8(id).is_ok()
                 && core::str::from_utf8(name).is_ok()
-                && (!is_traced || (1..=Trace::BYTES_MAX).contains(&from.text()?.len()))
+                && (!is_traced || (1..=TraceContext::BYTES_MAX).contains(&from.text()?.len()))
         };
         if fits { Ok(body) } else { Err(DecodeError::Range("a record's body")) }
     }
@@ -284,7 +285,7 @@ impl Body {
         let serial = Serial(from.u64().unwrap_or(0));
         let number = RunNumber(from.u32().unwrap_or(0));
         let byte = from.u8().unwrap_or(0);
-        let cause = tags::cause(byte & !(BESIDE | RECORDED)).unwrap_or(RunCause::Schedule);
+        let cause = tags::cause(byte & !(CONCURRENT | RECORDED)).unwrap_or(RunCause::Schedule);
         let retry_of = from.u32().ok().filter(|&run| run > 0).map(RunNumber);
         let (own_payload, reason) = run_tail(&self.0).unwrap_or_default();
         let reason = core::str::from_utf8(reason).unwrap_or("");
@@ -292,7 +293,7 @@ impl Body {
             parent: RecordRef { slot, serial },
             number,
             cause,
-            beside: byte & BESIDE != 0,
+            concurrent: byte & CONCURRENT != 0,
             retry_of,
             own_payload,
             reason,
@@ -315,7 +316,7 @@ pub(crate) struct RunHead<'a> {
     pub(crate) number: RunNumber,
     pub(crate) cause: RunCause,
     /// The run is exempt from the overlap policy: it neither waits for other runs nor blocks them.
-    pub(crate) beside: bool,
+    pub(crate) concurrent: bool,
     pub(crate) retry_of: Option<RunNumber>,
     /// The payload that a manual run was given, empty if none. `None` for scheduled runs, and for manual
     /// runs made at level 1.

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 
 /// The recurrence, next fire time and run counters of a task with child runs, stored in its row.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Series {
+pub(crate) struct RunSeries {
     /// `None` for a one-off task that was rerun (P8.5).
     pub(crate) recurrence: Option<Recurrence>,
     /// The revision of the task's spec.
@@ -34,13 +34,13 @@ pub(crate) struct Series {
     /// The number of scheduled runs that count against `max_runs`.
     pub(crate) counted: u32,
     /// The next fire time will be set when the current run finishes.
-    pub(crate) rests: bool,
+    pub(crate) awaits_run_end: bool,
     /// The backfill cursor, while a backfill is in progress.
-    pub(crate) hand: Option<BackfillView>,
+    pub(crate) backfill: Option<BackfillView>,
     /// The streaks of skipped fire times that have been notified. Never set at level 1.
     pub(crate) notified: Notified,
     /// The task is paused, so it does not fire. Derived.
-    pub(crate) stands: bool,
+    pub(crate) is_paused: bool,
     /// The slots of the unfinished child runs, by run number. Derived.
     pub(crate) live: BTreeMap<u32, u32>,
     /// How many of the unfinished runs belong to a backfill. Derived.
@@ -58,15 +58,15 @@ pub(crate) struct Notified {
     pub(crate) overlap: bool,
 }
 
-impl Series {
+impl RunSeries {
     /// Whether a backfill is in progress and below its limit of unfinished runs.
     pub(crate) fn may_backfill(&self) -> bool {
         let room = self.live.len() < limits::UNFINISHED_RUNS_MAX;
-        self.hand.is_some_and(|hand| room && self.backfilling < hand.parallel)
+        self.backfill.is_some_and(|cursor| room && self.backfilling < cursor.parallel)
     }
 
     /// Whether all unfinished runs, if any, belong to a backfill.
-    pub(crate) fn is_at_rest(&self) -> bool {
+    pub(crate) fn has_only_backfill_runs(&self) -> bool {
         self.live.len() == self.backfilling as usize
     }
 
@@ -110,10 +110,10 @@ impl Series {
             streak_start: None,
             last_run: None,
             counted: 0,
-            rests: false,
-            hand: None,
+            awaits_run_end: false,
+            backfill: None,
             notified: Notified { missed: false, overlap: false },
-            stands: false,
+            is_paused: false,
             live: BTreeMap::new(),
             backfilling: 0,
             children: 0,
@@ -125,11 +125,11 @@ impl Series {
 /// The series of all tasks, by slot and by next fire time.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
-    by_slot: BTreeMap<u32, Box<Series>>,
+    by_slot: BTreeMap<u32, Box<RunSeries>>,
     /// The next fire time, serial and slot of each unpaused schedule. Derived.
     due: BTreeSet<(Timestamp, u64, u32)>,
     /// The slots of the backfills that may create a run. The leader visits no others. Derived.
-    hands: BTreeSet<u32>,
+    backfills: BTreeSet<u32>,
     /// The slots of the failing schedules. Derived.
     failing: BTreeSet<u32>,
     /// The slots of the schedules that do not keep up with their fire times. Derived.
@@ -139,27 +139,27 @@ pub(crate) struct Schedules {
 }
 
 impl Schedules {
-    pub(crate) fn insert(&mut self, slot: u32, serial: u64, schedule: Series) {
+    pub(crate) fn insert(&mut self, slot: u32, serial: u64, schedule: RunSeries) {
         if let Some(next) = schedule.next_run_at
-            && !schedule.stands
+            && !schedule.is_paused
         {
             self.due.insert((next, serial, slot));
         }
         self.by_slot.insert(slot, Box::new(schedule));
-        self.judge(slot);
+        self.reindex(slot);
     }
 
     /// Updates the derived sets for a schedule. Call it after changing its failures or runs.
-    pub(crate) fn judge(&mut self, slot: u32) {
+    pub(crate) fn reindex(&mut self, slot: u32) {
         let schedule = self.by_slot.get(&slot);
-        let judge = |set: &mut BTreeSet<u32>, belongs: bool| match belongs {
+        let update = |set: &mut BTreeSet<u32>, belongs: bool| match belongs {
             true => set.insert(slot),
             false => set.remove(&slot),
         };
-        judge(&mut self.failing, schedule.is_some_and(|schedule| schedule.is_failing()));
-        judge(&mut self.busy, schedule.is_some_and(|schedule| schedule.is_busy()));
-        judge(&mut self.missed, schedule.is_some_and(|schedule| schedule.has_missed()));
-        judge(&mut self.hands, schedule.is_some_and(|schedule| schedule.may_backfill()));
+        update(&mut self.failing, schedule.is_some_and(|schedule| schedule.is_failing()));
+        update(&mut self.busy, schedule.is_some_and(|schedule| schedule.is_busy()));
+        update(&mut self.missed, schedule.is_some_and(|schedule| schedule.has_missed()));
+        update(&mut self.backfills, schedule.is_some_and(|schedule| schedule.may_backfill()));
     }
 
     pub(crate) const fn failing(&self) -> &BTreeSet<u32> {
@@ -175,8 +175,8 @@ impl Schedules {
     }
 
     /// The actual and expected contents of each derived set, for the consistency check.
-    pub(crate) fn judged(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 4] {
-        let those = |is: fn(&Series) -> bool| {
+    pub(crate) fn expected_sets(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 4] {
+        let those = |is: fn(&RunSeries) -> bool| {
             self.by_slot
                 .iter()
                 .filter(|(_, schedule)| is(schedule))
@@ -184,35 +184,35 @@ impl Schedules {
                 .collect()
         };
         [
-            (&self.failing, those(Series::is_failing)),
-            (&self.busy, those(Series::is_busy)),
-            (&self.missed, those(Series::has_missed)),
-            (&self.hands, those(Series::may_backfill)),
+            (&self.failing, those(RunSeries::is_failing)),
+            (&self.busy, those(RunSeries::is_busy)),
+            (&self.missed, those(RunSeries::has_missed)),
+            (&self.backfills, those(RunSeries::may_backfill)),
         ]
     }
 
     /// Sets or clears the backfill cursor.
-    pub(crate) fn set_hand(&mut self, slot: u32, hand: Option<BackfillView>) {
+    pub(crate) fn set_backfill(&mut self, slot: u32, cursor: Option<BackfillView>) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
-        schedule.hand = hand;
-        self.judge(slot);
+        schedule.backfill = cursor;
+        self.reindex(slot);
     }
 
     /// The schedules whose backfill may create a run.
-    pub(crate) fn hands(&self) -> impl Iterator<Item = (u32, &Series)> {
-        self.hands.iter().filter_map(|&slot| Some((slot, self.at(slot)?)))
+    pub(crate) fn backfills(&self) -> impl Iterator<Item = (u32, &RunSeries)> {
+        self.backfills.iter().filter_map(|&slot| Some((slot, self.get(slot)?)))
     }
 
     pub(crate) fn remove(&mut self, slot: u32, serial: u64) {
-        if let Some(gone) = self.by_slot.remove(&slot)
-            && let Some(next) = gone.next_run_at
+        if let Some(removed) = self.by_slot.remove(&slot)
+            && let Some(next) = removed.next_run_at
         {
             self.due.remove(&(next, serial, slot));
         }
-        self.judge(slot);
+        self.reindex(slot);
     }
 
-    pub(crate) fn at(&self, slot: u32) -> Option<&Series> {
+    pub(crate) fn get(&self, slot: u32) -> Option<&RunSeries> {
         self.by_slot.get(&slot).map(Box::as_ref)
     }
 
@@ -225,7 +225,7 @@ impl Schedules {
 
     /// Do not change `next_run_at` or `backfill` through this. Call [`Self::reindex`] after
     /// changing failures or runs.
-    pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Series> {
+    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut RunSeries> {
         self.by_slot.get_mut(&slot).map(Box::as_mut)
     }
 
@@ -235,18 +235,18 @@ impl Schedules {
             self.due.remove(&(old, serial, slot));
         }
         if let Some(next) = next
-            && !schedule.stands
+            && !schedule.is_paused
         {
             self.due.insert((next, serial, slot));
         }
     }
 
     /// Pauses or resumes a schedule's firing.
-    pub(crate) fn stand(&mut self, slot: u32, serial: u64, stands: bool) {
+    pub(crate) fn set_paused(&mut self, slot: u32, serial: u64, is_paused: bool) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
-        schedule.stands = stands;
+        schedule.is_paused = is_paused;
         let Some(next) = schedule.next_run_at else { return };
-        if stands {
+        if is_paused {
             self.due.remove(&(next, serial, slot));
         } else {
             self.due.insert((next, serial, slot));

@@ -7,7 +7,7 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::NodeId;
 use crate::limits;
 use crate::spec::conditions::KEEP_FOREVER;
-use crate::spec::{Event, Settings};
+use crate::spec::{ClusterSettings, NotifyEvent};
 use crate::time::Timestamp;
 
 /// Every kind of fault on every node, and as many again for nodes that were just removed.
@@ -17,29 +17,29 @@ pub(crate) const FAULTS_MAX: usize = 2 * FaultKind::ALL.len() * limits::NODES_MA
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettingsRow {
     /// The values that an administrator set.
-    pub values: Settings,
+    pub values: ClusterSettings,
     /// The default retention does not apply to history that finished before this time.
     pub retain_since: Timestamp,
     /// The default `late` notification applies to runs from this serial on. Older runs have no alarm.
     pub late_from_serial: u64,
     /// The current window of the limit on default notifications.
-    pub window: Option<Window>,
+    pub window: Option<NotifyWindow>,
     /// How many default notifications the limit has ever suppressed.
     pub suppressed: u64,
     /// The faults that were reported and have not ended, oldest first.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ClusterFault>,
 }
 
 /// One window of the limit on default notifications. The first notification opens it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Window {
+pub struct NotifyWindow {
     pub start: Timestamp,
     /// Notifications sent about one-off tasks.
     pub one_offs: u32,
     /// The schedule's serial for each notification sent about a schedule.
     pub schedules: Vec<u64>,
-    /// Notifications suppressed, in the order of [`Event::ALL`].
-    pub suppressed: [u64; Event::ALL.len()],
+    /// Notifications suppressed, in the order of [`NotifyEvent::ALL`].
+    pub suppressed: [u64; NotifyEvent::ALL.len()],
 }
 
 /// The cluster's default retention period for history.
@@ -53,7 +53,7 @@ pub struct Retention {
 
 /// A fault of a node or of the history database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fault {
+pub struct ClusterFault {
     pub kind: FaultKind,
     /// The affected node, or 0 for the history database.
     pub node: NodeId,
@@ -91,7 +91,7 @@ impl FaultKind {
     }
 }
 
-impl Fault {
+impl ClusterFault {
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         out.put_u8(self.kind as u8);
         out.put_u64(self.node.0);
@@ -102,7 +102,7 @@ impl Fault {
     }
 }
 
-impl Window {
+impl NotifyWindow {
     pub fn end(&self) -> Timestamp {
         self.start + limits::NOTIFY_WINDOW
     }
@@ -159,19 +159,19 @@ impl SettingsRow {
         self.values.put(out);
         out.put_time(self.retain_since);
         out.put_u64(self.late_from_serial);
-        out.put_option(self.window.as_ref(), Window::put);
+        out.put_option(self.window.as_ref(), NotifyWindow::put);
         out.put_u64(self.suppressed);
         out.put_list(&self.faults, |out, fault| fault.put(out));
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
-            values: Settings::read(from)?,
+            values: ClusterSettings::read(from)?,
             retain_since: from.time()?,
             late_from_serial: from.u64()?,
-            window: from.option(Window::read)?,
+            window: from.option(NotifyWindow::read)?,
             suppressed: from.u64()?,
-            faults: from.list(FAULTS_MAX, Fault::read)?,
+            faults: from.list(FAULTS_MAX, ClusterFault::read)?,
         })
     }
 }
@@ -180,7 +180,7 @@ impl SettingsRow {
 mod tests {
     #[test]
     fn flapping_schedule_leaves_room_for_other_schedules() {
-        let mut window = super::Window::default();
+        let mut window = super::NotifyWindow::default();
         assert_eq!((0..100).filter(|_| window.admit(Some(1))).count(), 4);
         assert_eq!((2..100).filter(|serial| window.admit(Some(*serial))).count(), 26);
     }

@@ -1,7 +1,7 @@
 //! The numeric tags of log commands and stored rows, shared by the encoders and the decoders.
 //! They are the disk format: never change or reuse a number.
 
-use crate::spec::StopWhy;
+use crate::spec::StopReason;
 use crate::state::view::{RunCause, TaskStatus};
 
 /// The first byte of a command.
@@ -143,7 +143,7 @@ pub(crate) fn cause(tag: u8) -> Option<RunCause> {
     [Submit, Schedule, Trigger, Retry, Backfill].into_iter().find(|cause| *cause as u8 == tag)
 }
 
-pub(crate) fn stop(tag: u8) -> Option<StopWhy> {
-    let all = [StopWhy::Cancelled, StopWhy::TimedOut, StopWhy::Terminated];
+pub(crate) fn stop(tag: u8) -> Option<StopReason> {
+    let all = [StopReason::Cancelled, StopReason::TimedOut, StopReason::Terminated];
     all.into_iter().find(|stop| *stop as u8 == tag)
 }

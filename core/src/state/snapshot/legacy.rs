@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Loader, SnapshotError};
+use super::{SnapshotError, SnapshotLoader};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::IndexKey;
-use crate::limits::SNAPSHOT_PIECE_BYTES;
-use crate::member::{FIRST, release};
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::member::{LEVEL_1, release};
 use crate::spec::codec::read_recurrence;
 use crate::state::State;
 use crate::state::digest::{Digest, seed};
@@ -47,7 +47,7 @@ pub fn convert(snapshot: &[u8]) -> Result<Vec<Bytes>, SnapshotError> {
     state.begin_snapshot();
     let mut pieces = Vec::new();
     loop {
-        let step = state.step_snapshot(SNAPSHOT_PIECE_BYTES)?;
+        let step = state.step_snapshot(SNAPSHOT_CHUNK_BYTES)?;
         pieces.push(step.data);
         if step.done {
             return Ok(pieces);
@@ -60,25 +60,25 @@ fn load(snapshot: &[u8]) -> Result<State, SnapshotError> {
     if from.u8()? != kind::META {
         return Err(SnapshotError::Inconsistent("the header is missing"));
     }
-    let header = Header::read(from.bytes()?)?;
-    let mut rows = Rows::new(header.key);
+    let header = LegacyHeader::read(from.bytes()?)?;
+    let mut rows = ConvertedRows::new(header.key);
     while from.remaining() > 0 {
         rows.convert(from.u8()?, from.bytes()?)?;
     }
-    let found = header.digest_with(&mut rows.old, rows.ended, header.meta);
+    let found = header.digest_with(&mut rows.old, rows.dedup_len, header.meta);
     if found != header.digest {
         return Err(SnapshotError::Diverged { walked: found, expected: header.digest });
     }
-    let mut loader = Loader::new();
+    let mut loader = SnapshotLoader::new();
     loader.push(&header.convert(&mut rows)?)?;
-    for piece in rows.out.chunks(SNAPSHOT_PIECE_BYTES) {
+    for piece in rows.out.chunks(SNAPSHOT_CHUNK_BYTES) {
         loader.push(piece)?;
     }
     loader.finish()
 }
 
 /// The header item of a33e213.
-struct Header<'a> {
+struct LegacyHeader<'a> {
     key: IndexKey,
     /// The state's counters, encoded.
     meta: &'a [u8],
@@ -88,7 +88,7 @@ struct Header<'a> {
     digest: u128,
 }
 
-impl<'a> Header<'a> {
+impl<'a> LegacyHeader<'a> {
     const META_BYTES: usize = 92;
     /// Level, applied index, time, next serial and next token precede the next queue position.
     const SEQUENCE_AT: usize = 36;
@@ -121,18 +121,18 @@ impl<'a> Header<'a> {
     }
 
     /// The header item at level 1.
-    fn convert(&self, rows: &mut Rows) -> Result<Vec<u8>, DecodeError> {
+    fn convert(&self, rows: &mut ConvertedRows) -> Result<Vec<u8>, DecodeError> {
         let mut meta = self.meta.to_vec();
         shift_sequence(&mut meta, Self::SEQUENCE_AT)?;
         let mut header = Vec::new();
         header.put_u8(VERSION);
-        header.put_u32(FIRST);
-        header.put_text(release(FIRST));
+        header.put_u32(LEVEL_1);
+        header.put_text(release(LEVEL_1));
         header.raw(&self.key.0);
         header.raw(&meta);
         header.raw(self.changes);
         header.put_u64(self.first_ended);
-        header.put_u128(self.digest_with(&mut rows.new, rows.ended, &meta));
+        header.put_u128(self.digest_with(&mut rows.new, rows.dedup_len, &meta));
         let mut item = alloc::vec![kind::META];
         item.put_bytes(&header);
         Ok(item)
@@ -140,20 +140,20 @@ impl<'a> Header<'a> {
 }
 
 /// The items after the header, as far as they have been converted.
-struct Rows {
+struct ConvertedRows {
     out: Vec<u8>,
     old: Digest,
     new: Digest,
     /// The hash of each profile, by its number in the stream.
     profiles: Vec<u128>,
     /// The number of ended ids.
-    ended: u64,
+    dedup_len: u64,
 }
 
-impl Rows {
+impl ConvertedRows {
     fn new(key: IndexKey) -> Self {
         let (old, new) = (Digest::new(seed(key)), Digest::new(seed(key)));
-        Self { out: Vec::new(), old, new, profiles: Vec::new(), ended: 0 }
+        Self { out: Vec::new(), old, new, profiles: Vec::new(), dedup_len: 0 }
     }
 
     fn convert(&mut self, kind: u8, item: &[u8]) -> Result<(), DecodeError> {
@@ -167,12 +167,12 @@ impl Rows {
             kind::RECORD => converted = self.record(item)?,
             kind::MEMBER => {
                 // The node's range of feature levels.
-                converted.put_u32(FIRST);
-                converted.put_u32(FIRST);
+                converted.put_u32(LEVEL_1);
+                converted.put_u32(LEVEL_1);
                 self.hash(kind, &[], item, &converted);
             }
             kind::DEDUP => {
-                self.ended += 1;
+                self.dedup_len += 1;
                 self.hash(kind, &[], item, item);
             }
             kind::ATTEMPT | kind::INSTANCE => self.hash(kind, &[], item, item),

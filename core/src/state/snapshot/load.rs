@@ -8,21 +8,21 @@ use alloc::vec::Vec;
 use super::{SnapshotError, VERSION};
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{IndexKey, InstanceId};
-use crate::member::Levels;
+use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
 use crate::state::State;
-use crate::state::index::ids::Ids;
+use crate::state::index::ids::IdIndex;
 use crate::state::index::table::id_hash;
-use crate::state::outbox::{Change, HistoryOutbox};
-use crate::state::rows::acts::{put_act, read_act};
+use crate::state::outbox::{ChangeRef, HistoryOutbox};
+use crate::state::rows::audit_log::{put_audit_entry, read_audit_entry};
 use crate::state::rows::codec;
 use crate::state::rows::codec::read_lease;
-use crate::state::rows::course::Course;
+use crate::state::rows::grants::{put_named_grant, read_grant};
 use crate::state::rows::instances::Instance;
 use crate::state::rows::limits::{put_limits, read_limits};
 use crate::state::rows::meta::Meta;
-use crate::state::rows::passes::{put_named, read_pass};
-use crate::state::rows::record::{Body, Phase, flag};
+use crate::state::rows::record::{PackedBody, Phase, flag};
+use crate::state::rows::run_conditions::RunConditions;
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
 use crate::{limits, member};
@@ -34,15 +34,15 @@ const ITEM_BYTES_MAX: usize = limits::PAYLOAD_BYTES_MAX
     + limits::KEPT_PAYLOADS_MAX as usize
     + limits::RESULT_BYTES_MAX
     + limits::OUTPUT_TAIL_BYTES_MAX
-    + limits::HANDED_OF_RUN_BYTES_MAX
+    + limits::UPSTREAM_BYTES_PER_RUN_MAX
     + (64 << 10);
 /// The longest outbox that a header may declare, which limits what a malformed one can allocate.
 const OUTSTANDING_MAX: u64 = 1 << 28;
 
 /// Decodes a snapshot stream into a [`State`].
 #[derive(Debug, Default)]
-pub struct Loader {
-    levels: Levels,
+pub struct SnapshotLoader {
+    levels: FeatureLevels,
     pending: Vec<u8>,
     state: Option<State>,
     digest: u128,
@@ -54,17 +54,17 @@ pub struct Loader {
     newest: u64,
     /// The outbox references found in the rows. The outbox is built last, so that the digest
     /// exposes a wrong length in the header before memory is allocated for it.
-    changes: Vec<(u64, Change)>,
-    ended: bool,
+    changes: Vec<(u64, ChangeRef)>,
+    is_complete: bool,
 }
 
-impl Loader {
+impl SnapshotLoader {
     pub fn new() -> Self {
         Self::default()
     }
 
     /// A loader for a binary that supports these feature levels.
-    pub fn knowing(levels: Levels) -> Self {
+    pub fn with_levels(levels: FeatureLevels) -> Self {
         Self { levels, ..Self::default() }
     }
 
@@ -97,7 +97,7 @@ impl Loader {
     /// The stream is incomplete, or its rows are inconsistent or do not match its digest.
     pub fn finish(mut self) -> Result<State, SnapshotError> {
         let mut state = match self.state.take() {
-            Some(state) if self.ended && self.pending.is_empty() => state,
+            Some(state) if self.is_complete && self.pending.is_empty() => state,
             Some(_) | None => return Err(SnapshotError::Incomplete),
         };
         for number in core::mem::take(&mut self.profiles) {
@@ -107,7 +107,8 @@ impl Loader {
         let open: Vec<_> =
             state.attempts.all_open().map(|(_, it)| (it.slot, it.instance)).collect();
         for (slot, instance) in open {
-            let profile = state.slab.at(slot).and_then(|record| state.profiles.at(record.profile));
+            let profile =
+                state.slab.get(slot).and_then(|record| state.profiles.get(record.profile));
             if let Some((class, key)) = profile.map(|held| (held.class, held.key)) {
                 if instance != InstanceId::SCHEDULER && !Bug::SnapshotLosesOpenCount.is_on() {
                     state.classes.opened(class);
@@ -119,28 +120,28 @@ impl Loader {
         }
         self.ready.sort_unstable();
         for &(_, slot) in &self.ready {
-            let class = state.slab.at(slot).and_then(|record| state.profiles.at(record.profile));
+            let class = state.slab.get(slot).and_then(|record| state.profiles.get(record.profile));
             if let Some(class) = class.map(|held| held.class) {
                 state.classes.push(&mut state.slab, class, slot);
             }
-            if let Some(member) = state.keyed(slot) {
-                state.classes.keys.stand(member);
+            if let Some(member) = state.keyed_run(slot) {
+                state.classes.keys.add_queued(member);
             }
         }
         for &slot in &self.behind {
-            if let Some(member) = state.keyed(slot) {
-                state.classes.keys.wait(member);
+            if let Some(member) = state.keyed_run(slot) {
+                state.classes.keys.add_waiter(member);
             }
         }
         // A snapshot is taken between entries, when all keys have been evaluated.
         state.classes.keys.take_touched();
         let stored = state.outbox.stored();
-        let found = state.digest_beside(self.newest, stored);
+        let found = state.digest_with_outbox(self.newest, stored);
         if found != self.digest {
             return Err(SnapshotError::Diverged { walked: found, expected: self.digest });
         }
         for _ in stored..self.newest {
-            state.outbox.push(Change::Passed);
+            state.outbox.push(ChangeRef::Superseded);
         }
         for (number, change) in self.changes {
             state.outbox.restore(number, change);
@@ -149,7 +150,7 @@ impl Loader {
     }
 
     fn item(&mut self, kind: u8, bytes: &[u8]) -> Result<(), SnapshotError> {
-        if self.ended {
+        if self.is_complete {
             return Err(SnapshotError::Inconsistent("an item follows the end mark"));
         }
         let mut from = Cursor::new(bytes);
@@ -158,28 +159,28 @@ impl Loader {
             kind::PROFILE => self.profile(&mut from)?,
             kind::RECORD => self.record(&mut from)?,
             kind::ATTEMPT => {
-                let (change, token) = attempt(self.state()?, &mut from)?;
-                self.change(change, Change::Attempt { token })?;
+                let (change, token) = load_attempt(self.state()?, &mut from)?;
+                self.change(change, ChangeRef::Attempt { token })?;
             }
-            kind::INSTANCE => instance(self.state()?, &mut from)?,
+            kind::INSTANCE => load_instance(self.state()?, &mut from)?,
             kind::MEMBER => load_member(self.state()?, &mut from)?,
-            kind::PAUSE => pause(self.state()?, &mut from)?,
+            kind::PAUSE => load_pause(self.state()?, &mut from)?,
             kind::RESUMED => self.state()?.set_resumed(from.text()?, Some(from.time()?)),
             kind::SKIPS => self.state()?.set_skips(from.time()?),
-            kind::LIMIT => limit(self.state()?, &mut from)?,
-            kind::GRANT => pass(self.state()?, &mut from)?,
+            kind::LIMIT => load_limits(self.state()?, &mut from)?,
+            kind::GRANT => load_grant(self.state()?, &mut from)?,
             kind::SETTINGS => {
                 let loaded = SettingsRow::read(&mut from)?;
                 self.state()?.edit_settings(|row| *row = loaded);
             }
             kind::AUDIT => {
-                let number = act(self.state()?, &mut from)?;
-                self.change(number, Change::Act)?;
+                let number = load_audit_entry(self.state()?, &mut from)?;
+                self.change(number, ChangeRef::Audit)?;
             }
             kind::DEDUP => load_dedup_entry(self.state()?, &mut from)?,
             kind::END => {
                 self.state()?;
-                self.ended = true;
+                self.is_complete = true;
             }
             other => return Err(DecodeError::Tag("an item", other).into()),
         }
@@ -195,7 +196,7 @@ impl Loader {
             return Err(SnapshotError::Inconsistent("there are two headers"));
         }
         let (version, level, release) = (from.u8()?, from.u32()?, from.text()?);
-        if version != VERSION || !self.levels.know(level) {
+        if version != VERSION || !self.levels.supports(level) {
             let (known, release) = (self.levels, release.into());
             return Err(SnapshotError::Level { needed: level, known, release });
         }
@@ -204,7 +205,7 @@ impl Loader {
         }
         let mut key = [0; 16];
         key.copy_from_slice(from.take(16)?);
-        let mut state = State::new(IndexKey(key)).knowing(self.levels);
+        let mut state = State::new(IndexKey(key)).with_levels(self.levels);
         state.meta = Meta::read(from)?;
         if state.meta.level != level {
             return Err(SnapshotError::Inconsistent("the header has a different feature level"));
@@ -218,7 +219,7 @@ impl Loader {
         if ended_first > u64::MAX / 2 {
             return Err(DecodeError::Range("an ended id's number").into());
         }
-        state.ids = Ids::starting_at(ended_first);
+        state.ids = IdIndex::starting_at(ended_first);
         state.outbox = HistoryOutbox::after(stored);
         self.newest = newest;
         self.digest = from.u128()?;
@@ -227,10 +228,10 @@ impl Loader {
     }
 
     fn profile(&mut self, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-        let (shown, bytes) = (from.u32()?, from.bytes()?);
+        let (stream_number, bytes) = (from.u32()?, from.bytes()?);
         let expected = self.profiles.len();
         let state = self.state()?;
-        if shown as usize != expected {
+        if stream_number as usize != expected {
             return Err(SnapshotError::Inconsistent("a profile is out of order"));
         }
         let number = state.profiles.retain(bytes, &mut state.classes)?;
@@ -239,7 +240,7 @@ impl Loader {
     }
 
     /// Collects a row's outbox reference, unless history has stored the change.
-    fn change(&mut self, number: u64, change: Change) -> Result<(), SnapshotError> {
+    fn change(&mut self, number: u64, change: ChangeRef) -> Result<(), SnapshotError> {
         if number > self.newest {
             return Err(SnapshotError::Inconsistent("a change number is out of range"));
         }
@@ -250,16 +251,16 @@ impl Loader {
     }
 
     fn record(&mut self, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-        let shown = from.u32()?;
+        let stream_number = from.u32()?;
         let body = from.bytes()?;
         let (slot, mut record, mut schedule, mut extras) = codec::read_record(from)?;
-        let number = self.profiles.get(shown as usize).copied();
+        let number = self.profiles.get(stream_number as usize).copied();
         record.profile = number.ok_or(SnapshotError::Inconsistent("a profile is missing"))?;
         let is_run = record.has(flag::RUN);
-        let nameless = record.has(flag::NAMELESS);
-        record.body = Body::read(body, is_run)?;
+        let nameless = record.has(flag::ID_RELEASED);
+        record.body = PackedBody::read(body, is_run)?;
         let state = self.state()?;
-        for kept in extras.iter_mut().flat_map(|extras| &mut extras.kept) {
+        for kept in extras.iter_mut().flat_map(|extras| &mut extras.retained) {
             kept.payload = from.bytes()?.into();
             if kept.hash != state.digest.content(&kept.payload) {
                 return Err(SnapshotError::Inconsistent(
@@ -280,14 +281,14 @@ impl Loader {
         state.held_bytes += record.body.bytes().len() as u64;
         state.live_tasks += u64::from(!is_run && !record.is_done());
         if record.is_done() {
-            state.pinned.add_record(record.body.bytes().len() as u64);
+            state.backlog.add_record(record.body.bytes().len() as u64);
         }
         state.profiles.retain_number(record.profile);
         if !state.store_record_at(slot, record) {
             return Err(SnapshotError::Inconsistent("two records use the same slot"));
         }
         if let Some(schedule) = &mut schedule {
-            schedule.stands = extras.as_ref().is_some_and(|extras| extras.paused.is_some());
+            schedule.is_paused = extras.as_ref().is_some_and(|extras| extras.paused.is_some());
         }
         if let Some(extras) = extras {
             state.add_extras(slot, extras);
@@ -296,19 +297,19 @@ impl Loader {
             state.add_schedule(slot, serial, schedule);
         }
         if nameless {
-            state.ids.add_nameless();
+            state.ids.add_released();
         } else if !is_run {
-            state.ids.enter(hash, slot);
+            state.ids.insert_task(hash, slot);
         }
-        state.recall_newest(slot);
+        state.index_debounce_candidate(slot);
         add_record_rows(state, slot);
-        from.last(|from| course(state, slot, from))?;
-        self.change(change, Change::Record { slot, serial })?;
+        from.trailing(|from| load_conditions(state, slot, from))?;
+        self.change(change, ChangeRef::Record { slot, serial })?;
         let state = self.state()?;
         match phase {
             Phase::Waiting { .. } => state.timers.insert(&mut state.slab, slot),
             Phase::Ready { sequence, .. } => self.ready.push((sequence, slot)),
-            Phase::Behind => self.behind.push(slot),
+            Phase::BehindKey => self.behind.push(slot),
             Phase::Held | Phase::Running | Phase::Scheduled | Phase::Done(_) => {}
         }
         if is_run {
@@ -321,16 +322,16 @@ impl Loader {
 fn add_record_rows(state: &mut State, slot: u32) {
     let Some(row) = state.record_row(slot) else { return };
     state.digest.add(row);
-    let Some(record) = state.slab.at(slot) else { return };
+    let Some(record) = state.slab.get(slot) else { return };
     let row = state.digest.body(slot, record.serial, &record.body);
     state.digest.add(row);
 }
 
-fn course(state: &mut State, slot: u32, from: &mut Cursor<'_>) -> Result<(), DecodeError> {
-    let (head, parts) = Course::read(from)?;
-    state.amend(slot, |held| *held = head);
+fn load_conditions(state: &mut State, slot: u32, from: &mut Cursor<'_>) -> Result<(), DecodeError> {
+    let (head, parts) = RunConditions::read(from)?;
+    state.edit_conditions_head(slot, |stored| *stored = head);
     for (place, part) in parts.into_iter().enumerate() {
-        state.set_part(slot, place, part);
+        state.set_dependency(slot, place, part);
     }
     Ok(())
 }
@@ -338,13 +339,14 @@ fn course(state: &mut State, slot: u32, from: &mut Cursor<'_>) -> Result<(), Dec
 /// Links child runs to their tasks.
 fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
     for &slot in runs {
-        let Some(record) = state.slab.at(slot) else { continue };
+        let Some(record) = state.slab.get(slot) else { continue };
         let done = record.is_done();
         let head = record.body.run_head();
         let (parent, number) = (head.parent, head.number.0);
-        let held = state.slab.at(parent.slot.0).is_some_and(|held| held.serial == parent.serial.0);
-        match state.schedules.at_mut(parent.slot.0) {
-            Some(schedule) if held => {
+        let stored =
+            state.slab.get(parent.slot.0).is_some_and(|stored| stored.serial == parent.serial.0);
+        match state.schedules.get_mut(parent.slot.0) {
+            Some(schedule) if stored => {
                 schedule.children += 1;
                 if head.own_payload.is_some() {
                     schedule.recorded.insert(number, slot);
@@ -355,27 +357,27 @@ fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
             }
             Some(_) | None => return Err(SnapshotError::Inconsistent("a run has no task")),
         }
-        state.schedules.judge(parent.slot.0);
+        state.schedules.reindex(parent.slot.0);
     }
     Ok(())
 }
 
 /// Loads an attempt, and returns its change number and fencing token.
-fn attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), SnapshotError> {
+fn load_attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), SnapshotError> {
     let (token, attempt) = codec::read_attempt(from)?;
     if token >= state.meta.next_token || attempt.previous >= token {
         return Err(SnapshotError::Inconsistent("a token is out of range"));
     }
-    if let Some(instance) = state.instances.at_mut(attempt.instance) {
-        instance.held += 1;
-        instance.open += u32::from(attempt.ending.is_none());
+    if let Some(instance) = state.instances.get_mut(attempt.instance) {
+        instance.attempts += 1;
+        instance.open += u32::from(attempt.result.is_none());
     } else if attempt.instance != InstanceId::SCHEDULER {
         return Err(SnapshotError::Inconsistent("an attempt's worker is missing"));
     }
     let change = attempt.change;
-    if let Some(ending) = &attempt.ending {
+    if let Some(ending) = &attempt.result {
         state.held_bytes += ending.bytes();
-        state.pinned.add_attempt(ending.bytes());
+        state.backlog.add_attempt(ending.bytes());
     }
     let row = state.digest.attempt(token, &attempt);
     state.digest.add(row);
@@ -383,7 +385,7 @@ fn attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), Snaps
     Ok((change, token))
 }
 
-fn instance(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+fn load_instance(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let id = InstanceId(from.u64()?);
     let (name, retired) = (from.text()?, from.flag()?);
     let known = Instance::new(name, read_lease(from)?, retired);
@@ -401,51 +403,51 @@ fn load_member(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotE
     Ok(())
 }
 
-fn pause(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+fn load_pause(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (queue, pause) = codec::read_queue_pause(from)?;
     let row = state.digest.row(kind::PAUSE, |out| codec::put_queue_pause(out, &queue, &pause));
     state.digest.add(row);
     state.pauses.insert(queue.clone(), pause);
-    state.classes.queues.set_valve(&queue, state.valve_of(&queue));
+    state.classes.queues.set_gate(&queue, state.gate_of(&queue));
     Ok(())
 }
 
-fn limit(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+fn load_limits(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (queue, limits) = read_limits(from)?;
     let row = state.digest.row(kind::LIMIT, |out| put_limits(out, queue, &limits));
     state.digest.add(row);
     state.limits.insert(queue.into(), limits);
-    state.classes.queues.set_valve(queue, state.valve_of(queue));
+    state.classes.queues.set_gate(queue, state.gate_of(queue));
     Ok(())
 }
 
-fn pass(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-    let (name, pass) = (from.text()?, read_pass(from)?);
-    let row = state.digest.row(kind::GRANT, |out| put_named(out, name, &pass));
+fn load_grant(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+    let (name, pass) = (from.text()?, read_grant(from)?);
+    let row = state.digest.row(kind::GRANT, |out| put_named_grant(out, name, &pass));
     state.digest.add(row);
-    state.passes.insert(name.into(), pass);
+    state.grants.insert(name.into(), pass);
     Ok(())
 }
 
 /// Loads an audit entry, and returns its change number.
-fn act(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
-    let (number, act) = read_act(from)?;
-    if number <= state.outbox.stored() || state.acts.contains_key(&number) {
+fn load_audit_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
+    let (number, act) = read_audit_entry(from)?;
+    if number <= state.outbox.stored() || state.audit_log.contains_key(&number) {
         return Err(SnapshotError::Inconsistent("an audit entry is out of range"));
     }
-    let row = state.digest.row(kind::AUDIT, |out| put_act(out, number, &act));
+    let row = state.digest.row(kind::AUDIT, |out| put_audit_entry(out, number, &act));
     state.digest.add(row);
-    state.pinned.add_attempt(act.bytes());
-    state.acts.insert(number, act);
+    state.backlog.add_attempt(act.bytes());
+    state.audit_log.insert(number, act);
     Ok(number)
 }
 
 fn load_dedup_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-    let (number, ended) = codec::read_ended(from)?;
-    if number != state.ids.ended_numbers().1 {
+    let (number, ended) = codec::read_dedup_entry(from)?;
+    if number != state.ids.dedup_range().1 {
         return Err(SnapshotError::Inconsistent("finished task ids are out of order"));
     }
-    let row = state.digest.ended(number, &ended);
+    let row = state.digest.dedup_entry(number, &ended);
     state.digest.add(row);
     state.ids.push(ended);
     Ok(())

@@ -13,8 +13,8 @@ pub mod legacy;
 mod load;
 mod walk;
 
-pub use load::Loader;
-pub use walk::Walk;
+pub use load::SnapshotLoader;
+pub use walk::SnapshotWalk;
 
 use alloc::boxed::Box;
 
@@ -22,10 +22,10 @@ use bytes::Bytes;
 
 use super::State;
 use crate::cursor::{DecodeError, Put};
-use crate::member::{Levels, release};
+use crate::member::{FeatureLevels, release};
 use crate::state::rows::codec;
+use crate::state::rows::grants::put_named_grant;
 use crate::state::rows::limits::put_limits;
-use crate::state::rows::passes::put_named;
 use crate::state::rows::tags::kind;
 
 /// The version of the stream's layout.
@@ -61,11 +61,11 @@ pub enum SnapshotError {
     #[error(
         "the data is at feature level {needed}, but this version supports {known}; start DTask \
          {release}{}",
-        if *needed > known.to { " or newer" } else { ", then start this version after the level has risen" }
+        if *needed > known.max { " or newer" } else { ", then start this version after the level has risen" }
     )]
     Level {
         needed: u32,
-        known: Levels,
+        known: FeatureLevels,
         /// The first release that supports `needed`.
         release: Box<str>,
     },
@@ -78,7 +78,7 @@ pub enum SnapshotError {
 impl State {
     /// Starts a snapshot at the applied index, and drops any that is in progress.
     pub fn begin_snapshot(&mut self) {
-        let mut walk = Walk::new(self);
+        let mut walk = SnapshotWalk::new(self);
         walk.item(kind::META, |out| {
             out.put_u8(VERSION);
             out.put_u32(self.meta.level);
@@ -87,7 +87,7 @@ impl State {
             self.meta.put(out);
             out.put_u64(self.outbox.newest());
             out.put_u64(self.outbox.stored());
-            out.put_u64(self.ids.ended_numbers().0);
+            out.put_u64(self.ids.dedup_range().0);
             out.put_u128(self.digest());
         });
         for (id, known) in self.instances.all() {
@@ -108,8 +108,8 @@ impl State {
         for (queue, limits) in &self.limits {
             walk.hashed_item(kind::LIMIT, |out| put_limits(out, queue, limits));
         }
-        for (name, pass) in &self.passes {
-            walk.hashed_item(kind::GRANT, |out| put_named(out, name, pass));
+        for (name, pass) in &self.grants {
+            walk.hashed_item(kind::GRANT, |out| put_named_grant(out, name, pass));
         }
         if let Some(settings) = &self.settings {
             walk.hashed_item(kind::SETTINGS, |out| settings.put(out));
@@ -145,7 +145,7 @@ impl State {
         self.walk.as_ref().map_or(0, |walk| walk.backlog())
     }
 
-    pub const fn is_walking(&self) -> bool {
+    pub const fn is_snapshotting(&self) -> bool {
         self.walk.is_some()
     }
 
@@ -158,9 +158,9 @@ impl State {
     }
 
     /// Excludes a record with an old serial that was loaded after the snapshot began.
-    pub(super) fn leave_out_of_walk(&mut self, slot: u32) {
+    pub(super) fn exclude_from_snapshot(&mut self, slot: u32) {
         if let Some(walk) = &mut self.walk {
-            walk.leave_out(slot);
+            walk.exclude(slot);
         }
     }
 
@@ -173,17 +173,17 @@ impl State {
     }
 
     /// Saves the oldest audit entry before it is removed.
-    pub(super) fn keep_act_image(&mut self, number: u64) {
+    pub(super) fn keep_audit_image(&mut self, number: u64) {
         if let Some(mut walk) = self.walk.take() {
-            walk.keep_act(self, number);
+            walk.keep_audit_entry(self, number);
             self.walk = Some(walk);
         }
     }
 
     /// Saves the oldest dedup entry before it is evicted.
-    pub(super) fn keep_ended_image(&mut self) {
+    pub(super) fn keep_dedup_image(&mut self) {
         if let Some(mut walk) = self.walk.take() {
-            walk.keep_oldest_ended(self);
+            walk.keep_oldest_dedup_entry(self);
             self.walk = Some(walk);
         }
     }

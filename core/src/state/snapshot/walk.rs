@@ -13,18 +13,18 @@ use super::SnapshotError;
 use crate::cursor::Put;
 use crate::state::State;
 use crate::state::digest::{Digest, record_hash, seed};
-use crate::state::rows::acts::put_act;
 use crate::state::rows::attempts::Attempt;
+use crate::state::rows::audit_log::put_audit_entry;
 use crate::state::rows::codec;
 use crate::state::rows::record::Record;
 use crate::state::rows::tags::kind;
 
 /// The largest output buffer that is preallocated: twice the size of a step.
-const ROOM_MAX: usize = 256 << 10;
+const PREALLOCATE_MAX: usize = 256 << 10;
 
 /// The cursors and pending output of a snapshot in progress.
 #[derive(Debug)]
-pub struct Walk {
+pub struct SnapshotWalk {
     out: Vec<u8>,
     /// The digest of the encoded rows, which must equal `expected` at the end.
     digest: Digest,
@@ -41,11 +41,11 @@ pub struct Walk {
     token_end: u64,
     early_tokens: BTreeSet<u64>,
     /// The next dedup entry to encode.
-    ended: u64,
-    ended_end: u64,
+    dedup: u64,
+    dedup_end: u64,
     /// The change number from which audit entries remain to be encoded.
-    act: u64,
-    act_end: u64,
+    audit: u64,
+    audit_end: u64,
     /// Maps the state's profile numbers to the stream's. The state may reuse a number meanwhile,
     /// which is safe: an old record holds its profile until it is encoded, and new records are
     /// omitted.
@@ -53,9 +53,9 @@ pub struct Walk {
     next_profile: u32,
 }
 
-impl Walk {
+impl SnapshotWalk {
     pub(super) fn new(state: &State) -> Self {
-        let (ended, ended_end) = state.ids.ended_numbers();
+        let (dedup, dedup_end) = state.ids.dedup_range();
         Self {
             out: Vec::new(),
             digest: Digest::new(seed(state.key)),
@@ -67,10 +67,10 @@ impl Walk {
             token: 0,
             token_end: state.meta.next_token,
             early_tokens: BTreeSet::new(),
-            ended,
-            ended_end,
-            act: 0,
-            act_end: state.outbox.newest() + 1,
+            dedup,
+            dedup_end,
+            audit: 0,
+            audit_end: state.outbox.newest() + 1,
             profiles: BTreeMap::new(),
             next_profile: 0,
         }
@@ -80,13 +80,13 @@ impl Walk {
     pub(super) fn advance(&mut self, state: &State, bytes: usize) -> bool {
         while self.out.len() < bytes {
             if self.slot < self.slot_end {
-                self.pass_slot(state);
+                self.visit_slot(state);
             } else if self.token < self.token_end {
-                self.pass_token(state);
-            } else if self.ended < self.ended_end {
-                self.pass_ended(state);
-            } else if self.act < self.act_end {
-                self.pass_act(state);
+                self.visit_token(state);
+            } else if self.dedup < self.dedup_end {
+                self.visit_dedup_entry(state);
+            } else if self.audit < self.audit_end {
+                self.visit_audit_entry(state);
             } else {
                 self.item(kind::END, |_| {});
                 return true;
@@ -95,19 +95,20 @@ impl Walk {
         false
     }
 
-    fn pass_slot(&mut self, state: &State) {
+    fn visit_slot(&mut self, state: &State) {
         let slot = self.slot;
         self.slot += 1;
         if self.early_slots.remove(&slot) {
             return;
         }
-        if let Some(record) = state.slab.at(slot).filter(|held| held.serial < self.serial_end) {
+        if let Some(record) = state.slab.get(slot).filter(|stored| stored.serial < self.serial_end)
+        {
             self.record(state, slot, record);
         }
     }
 
-    fn pass_token(&mut self, state: &State) {
-        match state.attempts.from(self.token) {
+    fn visit_token(&mut self, state: &State) {
+        match state.attempts.first_from(self.token) {
             Some((token, attempt)) if token < self.token_end => {
                 self.token = token + 1;
                 if !self.early_tokens.remove(&token) {
@@ -118,28 +119,28 @@ impl Walk {
         }
     }
 
-    fn pass_ended(&mut self, state: &State) {
-        let number = self.ended;
-        self.ended += 1;
-        if let Some(ended) = state.ids.ended_at(number) {
-            self.hashed_item(kind::DEDUP, |out| codec::put_ended(out, number, &ended));
+    fn visit_dedup_entry(&mut self, state: &State) {
+        let number = self.dedup;
+        self.dedup += 1;
+        if let Some(ended) = state.ids.dedup_at(number) {
+            self.hashed_item(kind::DEDUP, |out| codec::put_dedup_entry(out, number, &ended));
         }
     }
 
-    fn pass_act(&mut self, state: &State) {
-        match state.acts.range(self.act..self.act_end).next() {
-            Some((&number, _)) => self.keep_act(state, number),
-            None => self.act = self.act_end,
+    fn visit_audit_entry(&mut self, state: &State) {
+        match state.audit_log.range(self.audit..self.audit_end).next() {
+            Some((&number, _)) => self.keep_audit_entry(state, number),
+            None => self.audit = self.audit_end,
         }
     }
 
     /// Encodes an audit entry before its removal. Removal is in order, so the cursor follows.
-    pub(super) fn keep_act(&mut self, state: &State, number: u64) {
-        if let Some(act) = state.acts.get(&number)
-            && (self.act..self.act_end).contains(&number)
+    pub(super) fn keep_audit_entry(&mut self, state: &State, number: u64) {
+        if let Some(act) = state.audit_log.get(&number)
+            && (self.audit..self.audit_end).contains(&number)
         {
-            self.act = number + 1;
-            self.hashed_item(kind::AUDIT, |out| put_act(out, number, act));
+            self.audit = number + 1;
+            self.hashed_item(kind::AUDIT, |out| put_audit_entry(out, number, act));
         }
     }
 
@@ -148,14 +149,15 @@ impl Walk {
         if slot < self.slot || slot >= self.slot_end || self.early_slots.contains(&slot) {
             return;
         }
-        if let Some(record) = state.slab.at(slot).filter(|held| held.serial < self.serial_end) {
+        if let Some(record) = state.slab.get(slot).filter(|stored| stored.serial < self.serial_end)
+        {
             self.early_slots.insert(slot);
             self.record(state, slot, record);
         }
     }
 
     /// Skips a record with an old serial that was loaded after the snapshot began (P8.5).
-    pub(super) fn leave_out(&mut self, slot: u32) {
+    pub(super) fn exclude(&mut self, slot: u32) {
         if slot >= self.slot && slot < self.slot_end {
             self.early_slots.insert(slot);
         }
@@ -166,24 +168,24 @@ impl Walk {
         if token < self.token || token >= self.token_end || self.early_tokens.contains(&token) {
             return;
         }
-        if let Some(attempt) = state.attempts.at(token) {
+        if let Some(attempt) = state.attempts.get(token) {
             self.early_tokens.insert(token);
             self.attempt(token, attempt);
         }
     }
 
     /// Encodes the oldest dedup entry before its eviction, and advances the cursor past it.
-    pub(super) fn keep_oldest_ended(&mut self, state: &State) {
-        let (oldest, _) = state.ids.ended_numbers();
-        if oldest == self.ended && oldest < self.ended_end {
-            self.pass_ended(state);
+    pub(super) fn keep_oldest_dedup_entry(&mut self, state: &State) {
+        let (oldest, _) = state.ids.dedup_range();
+        if oldest == self.dedup && oldest < self.dedup_end {
+            self.visit_dedup_entry(state);
         }
     }
 
     fn record(&mut self, state: &State, slot: u32, record: &Record) {
         let profile = self.profile(state, record.profile);
         let extras = state.extras.get(&slot).map(Box::as_ref);
-        let beside = (state.schedules.at(slot), extras);
+        let side_rows = (state.schedules.get(slot), extras);
         let hash = record_hash(
             &mut self.digest,
             &state.profiles,
@@ -194,18 +196,18 @@ impl Walk {
         self.digest.add(hash);
         let hash = self.digest.body(slot, record.serial, &record.body);
         self.digest.add(hash);
-        let course = state.courses.at(slot);
-        let hash = course.map_or(0, |course| self.digest.course(slot, course));
+        let conditions = state.run_conditions.get(slot);
+        let hash = conditions.map_or(0, |conditions| self.digest.run_conditions(slot, conditions));
         self.digest.add(hash);
         self.item(kind::RECORD, |out| {
             out.put_u32(profile);
             out.put_bytes(record.body.bytes());
-            codec::put_record(out, slot, record, beside);
-            for kept in extras.iter().flat_map(|extras| &extras.kept) {
+            codec::put_record(out, slot, record, side_rows);
+            for kept in extras.iter().flat_map(|extras| &extras.retained) {
                 out.put_bytes(&kept.payload);
             }
-            if let Some(course) = course {
-                course.put(out);
+            if let Some(conditions) = conditions {
+                conditions.put(out);
             }
         });
     }
@@ -216,19 +218,19 @@ impl Walk {
 
     /// The stream's number for a profile. Writes the profile's item on first use.
     fn profile(&mut self, state: &State, number: u32) -> u32 {
-        if let Some(&shown) = self.profiles.get(&number) {
-            return shown;
+        if let Some(&stream_number) = self.profiles.get(&number) {
+            return stream_number;
         }
-        let shown = self.next_profile;
+        let stream_number = self.next_profile;
         self.next_profile += 1;
-        self.profiles.insert(number, shown);
-        if let Some(held) = state.profiles.at(number) {
+        self.profiles.insert(number, stream_number);
+        if let Some(stored) = state.profiles.get(number) {
             self.item(kind::PROFILE, |out| {
-                out.put_u32(shown);
-                out.put_bytes(&held.bytes);
+                out.put_u32(stream_number);
+                out.put_bytes(&stored.bytes);
             });
         }
-        shown
+        stream_number
     }
 
     /// Appends an item and adds the same bytes to the digest.
@@ -250,7 +252,7 @@ impl Walk {
     /// Takes the pending output and preallocates the next buffer. The size is capped, so that a
     /// burst of before-images does not keep it large.
     pub(super) fn take_output(&mut self) -> Vec<u8> {
-        let room = Vec::with_capacity(self.out.capacity().min(ROOM_MAX));
+        let room = Vec::with_capacity(self.out.capacity().min(PREALLOCATE_MAX));
         core::mem::replace(&mut self.out, room)
     }
 

@@ -4,10 +4,10 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Rig, WORKER, create, created, profile, trigger};
+use super::{StateFixture, WORKER, create, created, profile, trigger};
 use crate::id::RecordRef;
 use crate::spec::{AttemptOutcome, Debounce, Profile};
-use crate::state::snapshot::Loader;
+use crate::state::snapshot::SnapshotLoader;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Command, Create, Open, Start, Update};
 use crate::time::Timestamp;
@@ -16,108 +16,108 @@ const LATEST: Option<Debounce> = Some(Debounce::BufferLatest { postpone_max_ms: 
 const WITHIN_A_MINUTE: Option<Debounce> =
     Some(Debounce::BufferLatest { postpone_max_ms: Some(60_000) });
 
-impl Rig {
+impl StateFixture {
     /// Submits a task with the key `customer` that is due in 30 s.
-    fn event(&mut self, id: &str, debounce: Option<Debounce>) -> RecordRef {
+    fn submit_debounced(&mut self, id: &str, debounce: Option<Debounce>) -> RecordRef {
         let start = Start::At(self.at.plus_micros(30_000_000));
         let profile = Profile { key: "customer".into(), debounce, ..profile(3) };
         created(self.run_with(&profile, &[Command::Create(Create { start, ..create(id) })])[0])
     }
 
     /// The status, skip reason and due time in seconds of a task.
-    fn stands(&self, task: RecordRef) -> (TaskStatus, String, Option<i64>) {
+    fn debounce_status(&self, task: RecordRef) -> (TaskStatus, String, Option<i64>) {
         let view = self.state.task_view(task).expect("history has none of it");
         let due = view.next_run_at.map(|due| due.as_micros() / 1_000_000);
         (view.status, view.last_run.map(|run| run.reason.into()).unwrap_or_default(), due)
     }
 
     fn waits_until(&self, task: RecordRef, second: i64) -> bool {
-        self.stands(task) == (TaskStatus::Waiting, "".into(), Some(second))
+        self.debounce_status(task) == (TaskStatus::Waiting, "".into(), Some(second))
     }
 
     fn is_replaced(&self, task: RecordRef) -> bool {
-        self.stands(task) == (TaskStatus::Skipped, "replaced".into(), None)
+        self.debounce_status(task) == (TaskStatus::Skipped, "replaced".into(), None)
     }
 
     /// Replaces the state with a copy loaded from a snapshot.
     fn reload(&mut self) {
-        let mut loader = Loader::new();
+        let mut loader = SnapshotLoader::new();
         self.state.begin_snapshot();
-        while self.state.is_walking() {
+        while self.state.is_snapshotting() {
             let step = self.state.step_snapshot(1_000).expect("digest matches");
             loader.push(&step.data).expect("valid snapshot");
         }
         self.state = loader.finish().expect("it is the same");
-        self.state.audit().expect("it is consistent");
+        self.state.check_consistency().expect("it is consistent");
     }
 }
 
 #[test]
 fn each_new_task_replaces_the_waiting_one() {
-    let mut rig = Rig::new();
-    let first = rig.event("a", LATEST);
-    rig.pass(20);
-    let second = rig.event("b", LATEST);
+    let mut rig = StateFixture::new();
+    let first = rig.submit_debounced("a", LATEST);
+    rig.advance(20);
+    let second = rig.submit_debounced("b", LATEST);
     assert!(rig.is_replaced(first));
     assert!(rig.waits_until(second, 1_050), "its own wait begins");
     rig.reload();
     // A task is also replaced after it is due and queued.
-    rig.pass(30);
-    let third = rig.event("c", LATEST);
+    rig.advance(30);
+    let third = rig.submit_debounced("c", LATEST);
     assert!(rig.is_replaced(second) && rig.waits_until(third, 1_080));
     // A started task continues, and the next one waits for it.
-    rig.pass(30);
+    rig.advance(30);
     let token = rig.start(third, 1);
-    let fourth = rig.event("d", LATEST);
-    rig.pass(30);
-    assert_eq!(rig.in_line(), 0);
+    let fourth = rig.submit_debounced("d", LATEST);
+    rig.advance(30);
+    assert_eq!(rig.ready_len(), 0);
     rig.end(token, AttemptOutcome::Succeeded);
-    assert_eq!((rig.in_line(), rig.stands(fourth).0), (1, TaskStatus::Ready));
+    assert_eq!((rig.ready_len(), rig.debounce_status(fourth).0), (1, TaskStatus::Ready));
 }
 
 #[test]
 fn burst_is_delayed_at_most_by_postpone_max() {
-    let mut rig = Rig::new();
-    let first = rig.event("a", WITHIN_A_MINUTE);
-    rig.pass(20);
-    let second = rig.event("b", WITHIN_A_MINUTE);
+    let mut rig = StateFixture::new();
+    let first = rig.submit_debounced("a", WITHIN_A_MINUTE);
+    rig.advance(20);
+    let second = rig.submit_debounced("b", WITHIN_A_MINUTE);
     rig.reload();
-    rig.pass(20);
-    let third = rig.event("c", WITHIN_A_MINUTE);
+    rig.advance(20);
+    let third = rig.submit_debounced("c", WITHIN_A_MINUTE);
     assert!(rig.is_replaced(first) && rig.is_replaced(second));
     assert!(rig.waits_until(third, 1_060), "a minute after the first");
     // After the maximum delay the task is not replaced, and the next one starts a new burst.
-    rig.pass(20);
-    let fourth = rig.event("d", WITHIN_A_MINUTE);
+    rig.advance(20);
+    let fourth = rig.submit_debounced("d", WITHIN_A_MINUTE);
     rig.reload();
-    let fifth = rig.event("e", WITHIN_A_MINUTE);
-    assert_eq!(rig.stands(third).0, TaskStatus::Ready);
+    let fifth = rig.submit_debounced("e", WITHIN_A_MINUTE);
+    assert_eq!(rig.debounce_status(third).0, TaskStatus::Ready);
     assert!(rig.is_replaced(fourth) && rig.waits_until(fifth, 1_090));
 }
 
 #[test]
 fn buffer_one_keeps_the_first_task() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let one = Some(Debounce::BufferOne);
-    let (first, second) = (rig.event("a", one), rig.event("b", one));
+    let (first, second) = (rig.submit_debounced("a", one), rig.submit_debounced("b", one));
     assert!(rig.waits_until(first, 1_030));
-    assert_eq!(rig.stands(second), (TaskStatus::Skipped, "overlap".into(), None));
+    assert_eq!(rig.debounce_status(second), (TaskStatus::Skipped, "overlap".into(), None));
     // Once the first task has started, a new one is accepted.
-    rig.pass(30);
+    rig.advance(30);
     rig.start(first, 1);
-    let third = rig.event("c", one);
+    let third = rig.submit_debounced("c", one);
     assert!(rig.waits_until(third, 1_060));
 }
 
 #[test]
 fn tasks_with_another_policy_or_key_are_not_replaced() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let others = [("a", None), ("b", Some(Debounce::BufferOne))];
-    let others = others.map(|(id, debounce)| rig.event(id, debounce));
+    let others = others.map(|(id, debounce)| rig.submit_debounced(id, debounce));
     let elsewhere = Profile { key: "another".into(), debounce: LATEST, ..profile(3) };
     let start = Start::At(Timestamp::from_seconds(1_030));
     let far = rig.run_with(&elsewhere, &[Command::Create(Create { start, ..create("c") })])[0];
-    rig.event("d", LATEST);
+    rig.submit_debounced("d", LATEST);
     for task in others.into_iter().chain([created(far)]) {
         assert!(rig.waits_until(task, 1_030));
     }
@@ -125,10 +125,10 @@ fn tasks_with_another_policy_or_key_are_not_replaced() {
 
 #[test]
 fn repeated_submit_replaces_nothing() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let start = Start::At(Timestamp::from_seconds(1_030));
     let profile = Profile { key: "customer".into(), debounce: WITHIN_A_MINUTE, ..profile(3) };
-    let submit = |rig: &mut Rig, id| {
+    let submit = |rig: &mut StateFixture, id| {
         let start = start.clone();
         rig.run_with(&profile, &[Command::Create(Create { start, ..create(id) })])[0]
     };
@@ -143,11 +143,11 @@ fn repeated_submit_replaces_nothing() {
 
 #[test]
 fn triggered_or_edited_task_is_not_replaced() {
-    let mut rig = Rig::new();
-    let asked = rig.event("a", LATEST);
+    let mut rig = StateFixture::new();
+    let asked = rig.submit_debounced("a", LATEST);
     rig.one(trigger(asked, None));
-    let next = rig.event("b", LATEST);
-    assert_eq!(rig.stands(asked).0, TaskStatus::Ready);
+    let next = rig.submit_debounced("b", LATEST);
+    assert_eq!(rig.debounce_status(asked).0, TaskStatus::Ready);
     // The edit keeps the debounce policy.
     let profile = Profile { key: "customer".into(), debounce: LATEST, ..profile(1) };
     let update = Update {
@@ -158,40 +158,40 @@ fn triggered_or_edited_task_is_not_replaced() {
         profile: 0,
         priority: 5,
         start: Start::At(rig.at.plus_micros(30_000_000)),
-        passed: None,
+        skipped: None,
     };
     rig.run_with(&profile, &[Command::Update(Box::new(update))]);
     rig.reload();
-    let later = rig.event("c", LATEST);
+    let later = rig.submit_debounced("c", LATEST);
     assert!(rig.waits_until(next, 1_030) && rig.waits_until(later, 1_030));
-    rig.event("d", LATEST);
+    rig.submit_debounced("d", LATEST);
     assert!(rig.is_replaced(later) && rig.waits_until(next, 1_030));
 }
 
 #[test]
 fn paused_task_is_replaced_and_cancelled_task_is_ignored() {
-    let mut rig = Rig::new();
-    let paused = rig.event("a", LATEST);
+    let mut rig = StateFixture::new();
+    let paused = rig.submit_debounced("a", LATEST);
     rig.one(Command::Pause { target: paused, note: "" });
-    rig.pass(30);
-    let next = rig.event("b", LATEST);
+    rig.advance(30);
+    let next = rig.submit_debounced("b", LATEST);
     assert!(rig.is_replaced(paused));
     rig.one(Command::Cancel { target: next, key: None });
-    let last = rig.event("c", LATEST);
-    assert_eq!(rig.stands(next).0, TaskStatus::Cancelled);
+    let last = rig.submit_debounced("c", LATEST);
+    assert_eq!(rig.debounce_status(next).0, TaskStatus::Cancelled);
     assert!(rig.waits_until(last, 1_060));
 }
 
 #[test]
 fn replaced_task_can_be_rerun() {
-    let mut rig = Rig::new();
-    let first = rig.event("a", LATEST);
-    let second = rig.event("b", LATEST);
+    let mut rig = StateFixture::new();
+    let first = rig.submit_debounced("a", LATEST);
+    let second = rig.submit_debounced("b", LATEST);
     let Applied::Fired { run: Some(run), .. } = rig.one(trigger(first, None)) else {
         panic!("it has ended, and gets a further run");
     };
     // The rerun does not take part in debounce.
-    rig.event("c", LATEST);
+    rig.submit_debounced("c", LATEST);
     assert!(rig.is_replaced(second));
     let open = Command::Open(Open { target: run, attempt: 1, instance: WORKER });
     assert!(matches!(rig.one(open), Applied::Opened { .. }));

@@ -2,20 +2,20 @@
 
 use alloc::vec::Vec;
 
-use super::{Rig, create, created};
+use super::{StateFixture, create, created};
 use crate::spec::AttemptOutcome;
-use crate::state::snapshot::Loader;
+use crate::state::snapshot::SnapshotLoader;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Command, Create, Refusal, State};
 
-fn delete(rig: &mut Rig, id: &str) {
+fn delete(rig: &mut StateFixture, id: &str) {
     let target = rig.state.find(id).expect("it is in memory");
     let answer = rig.one(Command::Delete { target, cancel: true });
     assert!(matches!(answer, Applied::Done | Applied::Stopping { .. }), "{answer:?}");
 }
 
-fn marked(id: &str) -> Command<'_> {
-    Command::Create(Create { retry: true, ..create(id) })
+fn resend(id: &str) -> Command<'_> {
+    Command::Create(Create { is_resend: true, ..create(id) })
 }
 
 fn other(id: &str) -> Command<'_> {
@@ -25,7 +25,7 @@ fn other(id: &str) -> Command<'_> {
 #[test]
 fn deleted_id_is_reusable_before_and_after_archiving() {
     for stored in [false, true] {
-        let mut rig = Rig::new();
+        let mut rig = StateFixture::new();
         let first = rig.submit("a");
         delete(&mut rig, "a");
         if stored {
@@ -46,17 +46,17 @@ fn deleted_id_is_reusable_before_and_after_archiving() {
 #[test]
 fn resent_submit_of_a_deleted_task_is_refused() {
     for stored in [false, true] {
-        let mut rig = Rig::new();
+        let mut rig = StateFixture::new();
         rig.submit("a");
         delete(&mut rig, "a");
         if stored {
             rig.store_all();
         }
-        assert_eq!(rig.one(marked("a")), Applied::Refused(Refusal::Deleted));
+        assert_eq!(rig.one(resend("a")), Applied::Refused(Refusal::Deleted));
         assert_eq!(rig.state.find("a"), None);
         // The same holds after another task has taken the id.
         let second = created(rig.one(other("a")));
-        assert_eq!(rig.one(marked("a")), Applied::Refused(Refusal::Deleted));
+        assert_eq!(rig.one(resend("a")), Applied::Refused(Refusal::Deleted));
         assert_eq!(rig.one(Command::Create(create("a"))), Applied::Refused(Refusal::IdConflict));
         assert_eq!(rig.state.find("a"), Some(second));
     }
@@ -64,7 +64,7 @@ fn resent_submit_of_a_deleted_task_is_refused() {
 
 #[test]
 fn deleted_task_is_hidden_once_it_has_stopped() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
     let refused = rig.one(Command::Delete { target: task, cancel: false });
@@ -76,13 +76,13 @@ fn deleted_task_is_hidden_once_it_has_stopped() {
     let gone = rig.one(Command::Delete { target: task, cancel: false });
     assert_eq!(gone, Applied::Refused(Refusal::NotFound));
     rig.store_all();
-    assert!(rig.state.ended("a").expect("reserved").deleted);
+    assert!(rig.state.finished_task("a").expect("reserved").deleted);
     assert!(rig.state.is_deleted("a"));
 }
 
 #[test]
 fn deleted_task_releases_its_id_while_it_is_stopping() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let first = rig.submit("a");
     let token = rig.start(first, 1);
     delete(&mut rig, "a");
@@ -103,17 +103,17 @@ fn deleted_task_releases_its_id_while_it_is_stopping() {
     assert_eq!(status(second), Some(TaskStatus::Ready));
     rig.store_all();
     assert_eq!(rig.state.find("a"), Some(second));
-    assert_eq!(rig.state.ended("a").map(|ended| ended.deleted), Some(true));
+    assert_eq!(rig.state.finished_task("a").map(|ended| ended.deleted), Some(true));
 }
 
 #[test]
 fn snapshot_keeps_the_owner_of_a_reused_id() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     rig.submit("a");
     delete(&mut rig, "a");
     let second = rig.submit("a");
     rig.state.begin_snapshot();
-    let mut loader = Loader::new();
+    let mut loader = SnapshotLoader::new();
     loop {
         let step = rig.state.step_snapshot(1_000).expect("valid state");
         loader.push(&step.data).expect("it can be read");
@@ -122,6 +122,6 @@ fn snapshot_keeps_the_owner_of_a_reused_id() {
         }
     }
     let copy = loader.finish().expect("valid snapshot");
-    copy.audit().expect("the state is consistent");
+    copy.check_consistency().expect("the state is consistent");
     assert_eq!((copy.find("a"), copy.digest()), (Some(second), rig.state.digest()));
 }

@@ -2,14 +2,18 @@
 
 use alloc::vec::Vec;
 
-use super::{Rig, WORKER, close, create, created, profile, recurring, trigger};
+use super::{StateFixture, WORKER, close, create, created, profile, recurring, trigger};
 use crate::spec::{AttemptOutcome, Overlap, Profile};
 use crate::state::command::entry::EntryBuilder;
 use crate::state::view::{RunCause, TaskStatus};
-use crate::state::{Applied, Close, Command, Create, Fire, Open, Refusal, Rerun, State, Wish};
+use crate::state::{Applied, Close, Command, Create, Fire, Open, Refusal, Rerun, RerunKind, State};
 
 /// Applies commands as one converted entry. These commands have the same encoding in both releases.
-fn replay_with(rig: &mut Rig, profile: &Profile, commands: &[Command<'_>]) -> Vec<Applied> {
+fn replay_with(
+    rig: &mut StateFixture,
+    profile: &Profile,
+    commands: &[Command<'_>],
+) -> Vec<Applied> {
     let mut entry = EntryBuilder::new(1, rig.at);
     entry.intern(profile);
     for command in commands {
@@ -19,13 +23,13 @@ fn replay_with(rig: &mut Rig, profile: &Profile, commands: &[Command<'_>]) -> Ve
     rig.changes.answers.clone()
 }
 
-fn replay(rig: &mut Rig, command: Command<'_>) -> Applied {
+fn replay(rig: &mut StateFixture, command: Command<'_>) -> Applied {
     replay_with(rig, &profile(0), &[command])[0]
 }
 
 #[test]
 fn deleted_id_stays_reserved() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let target = created(replay(&mut rig, Command::Create(create("a"))));
     replay(&mut rig, Command::Delete { target, cancel: false });
     replay(&mut rig, Command::Create(create("a")));
@@ -37,7 +41,7 @@ fn deleted_id_stays_reserved() {
 
 #[test]
 fn interrupted_run_goes_to_the_back_of_the_queue_without_backoff() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let (target, other) = (rig.submit("interrupted"), rig.submit("other"));
     for attempt in 1..=6 {
         let token = rig.start(target, attempt);
@@ -51,17 +55,17 @@ fn interrupted_run_goes_to_the_back_of_the_queue_without_backoff() {
 
 #[test]
 fn manual_runs_do_not_wait_for_each_other_and_cause_a_skip() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let (fire_time, start) = (rig.at, recurring(Overlap::Skip, Some(rig.at)));
     let target = created(replay(&mut rig, Command::Create(Create { start, ..create("a") })));
     let runs = [(); 2].map(|()| match replay(&mut rig, trigger(target, None)) {
         Applied::Fired { run: Some(run), .. } => run,
         other => panic!("no run was created: {other:?}"),
     });
-    assert_eq!(rig.in_line(), 2);
+    assert_eq!(rig.ready_len(), 2);
     let next = Some(fire_time.plus_micros(1));
-    let (skip, also_missed, open, again) = (None, 0, None, false);
-    let fire = Fire { target, revision: 1, fire_time, next, skip, also_missed, open, again };
+    let (skip, also_missed, open, is_backfill) = (None, 0, None, false);
+    let fire = Fire { target, revision: 1, fire_time, next, skip, also_missed, open, is_backfill };
     let commands = [
         Command::Cancel { target: runs[0], key: None },
         Command::Fire(fire),
@@ -74,10 +78,10 @@ fn manual_runs_do_not_wait_for_each_other_and_cause_a_skip() {
 
 #[test]
 fn last_run_has_only_the_fields_of_a33e213() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let target = created(replay(&mut rig, Command::Create(create("a"))));
     replay(&mut rig, Command::Cancel { target, key: None });
-    let rerun = Rerun { wish: Wish::RetryLatest, open: Some(WORKER), ..Rerun::default() };
+    let rerun = Rerun { kind: RerunKind::RetryLatest, open: Some(WORKER), ..Rerun::default() };
     let retried = replay(&mut rig, Command::Trigger { target, rerun });
     let Applied::Fired { opened: Some(token), .. } = retried else { panic!("{retried:?}") };
     replay(&mut rig, Command::Close(close(token, AttemptOutcome::Succeeded)));
@@ -88,11 +92,11 @@ fn last_run_has_only_the_fields_of_a33e213() {
 
 #[test]
 fn namespace_quota_does_not_refuse_a_task_that_a33e213_accepted() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let in_queue = |n: u32| Profile { queue: alloc::format!("team/{n}").into(), ..profile(0) };
     let full = Applied::Refused(Refusal::NamespaceFull);
     let is_refused = |n: &u32| {
-        rig.unaudited(&in_queue(*n), Command::Create(create(&alloc::format!("{n}")))) == full
+        rig.run_unchecked(&in_queue(*n), Command::Create(create(&alloc::format!("{n}")))) == full
     };
     let profile = in_queue((0..10_000).find(is_refused).expect("the namespace fills up"));
     created(replay_with(&mut rig, &profile, &[Command::Create(create("old"))])[0]);

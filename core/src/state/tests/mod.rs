@@ -1,28 +1,28 @@
 //! Tests of the state machine, and their shared fixture. Most modules test one feature, while
 //! `property` compares random command sequences with the reference model in `model`.
 
-mod again;
-mod callers;
+mod authorization;
 mod conditions;
 mod debounce;
 mod details;
-mod door;
 mod edits;
-mod facts;
+mod grants;
 mod history;
 mod ids;
 mod keys;
 mod legacy;
 mod levels;
 mod model;
+mod one_off;
 mod overlap;
 mod pauses;
 mod plain;
 mod property;
 mod queues;
-mod recall;
+mod quotas;
+mod reconcile;
 mod recurring;
-mod shares;
+mod reruns;
 mod steps;
 mod times;
 mod troubles;
@@ -34,7 +34,8 @@ use alloc::vec::Vec;
 use super::{Applied, Changes, Close, Command, Create, Open, Rerun, Start, State, Update};
 use crate::id::{IndexKey, InstanceId, RecordRef, Slot, Token};
 use crate::spec::{
-    About, AttemptOutcome, Backoff, Details, Misfire, Overlap, Profile, Recurrence, Retry, Rule,
+    AttemptOutcome, Backoff, Misfire, Overlap, Profile, Recurrence, RecurrenceRule, RetryPolicy,
+    ScheduleDetails, TaskMetadata,
 };
 use crate::state::command::entry::EntryBuilder;
 use crate::time::Timestamp;
@@ -43,14 +44,14 @@ const KEY: IndexKey = IndexKey([7; 16]);
 const WORKER: InstanceId = InstanceId(91);
 
 /// A state with a log index and a clock, which checks its consistency after each entry.
-struct Rig {
+struct StateFixture {
     state: State,
     index: u64,
     at: Timestamp,
     changes: Changes,
 }
 
-impl Rig {
+impl StateFixture {
     /// An empty state at second 1,000 with one registered worker.
     fn new() -> Self {
         Self::on(State::new(KEY))
@@ -80,7 +81,7 @@ impl Rig {
     }
 
     /// Applies one command without the consistency check, for loops where it would take minutes.
-    fn unaudited(&mut self, profile: &Profile, command: Command<'_>) -> Applied {
+    fn run_unchecked(&mut self, profile: &Profile, command: Command<'_>) -> Applied {
         let mut builder = EntryBuilder::new(1, self.at);
         builder.intern(profile);
         builder.push(&command);
@@ -94,7 +95,7 @@ impl Rig {
         self.index += 1;
         self.changes.clear();
         self.state.apply(self.index, entry, &mut self.changes).expect("supported level");
-        self.state.audit().expect("the state is consistent");
+        self.state.check_consistency().expect("the state is consistent");
     }
 
     fn one(&mut self, command: Command<'_>) -> Applied {
@@ -102,13 +103,13 @@ impl Rig {
     }
 
     /// Advances replicated time with an empty entry.
-    fn pass(&mut self, seconds: i64) {
+    fn advance(&mut self, seconds: i64) {
         self.at = self.at.plus_micros(seconds * 1_000_000);
         self.run(&[]);
     }
 
     /// The number of ready runs that may start.
-    fn in_line(&self) -> usize {
+    fn ready_len(&self) -> usize {
         self.state.ready_classes().map(|class| class.len).sum()
     }
 
@@ -136,7 +137,7 @@ impl Rig {
 
     /// Replaces the state with a copy loaded from a snapshot.
     fn restart(&mut self) {
-        let mut loader = super::snapshot::Loader::new();
+        let mut loader = super::snapshot::SnapshotLoader::new();
         self.state.begin_snapshot();
         loader
             .push(&self.state.step_snapshot(usize::MAX).expect("digest matches").data)
@@ -166,10 +167,10 @@ fn create(id: &str) -> Create<'_> {
         payload: b"payload",
         profile: 0,
         priority: 5,
-        retry: false,
+        is_resend: false,
         start: Start::Ready,
         open: None,
-        recalled: Vec::new(),
+        archived_upstreams: Vec::new(),
         trace: "",
     }
 }
@@ -179,7 +180,7 @@ fn trigger(target: RecordRef, open: Option<InstanceId>) -> Command<'static> {
 }
 
 /// An edit that gives a task the spec of `new`, based on its current revision.
-fn edit<'a>(rig: &Rig, target: RecordRef, new: Create<'a>) -> Update<'a> {
+fn edit<'a>(rig: &StateFixture, target: RecordRef, new: Create<'a>) -> Update<'a> {
     Update {
         target,
         revision: rig.state.revision_of(target),
@@ -188,7 +189,7 @@ fn edit<'a>(rig: &Rig, target: RecordRef, new: Create<'a>) -> Update<'a> {
         profile: new.profile,
         priority: new.priority,
         start: new.start,
-        passed: None,
+        skipped: None,
     }
 }
 
@@ -213,7 +214,7 @@ fn profile(max_retries: u16) -> Profile {
     Profile {
         kind: "exec".into(),
         queue: "default".into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries,
             backoff: Backoff::Fixed,
             backoff_base_ms: 10_000,
@@ -223,18 +224,18 @@ fn profile(max_retries: u16) -> Profile {
         run_timeout_ms: 60_000,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     }
 }
 
 fn recurring(overlap: Overlap, next: Option<Timestamp>) -> Start {
     let recurrence = Recurrence {
-        rule: Rule::Every { period_ms: 60_000, start: None },
+        rule: RecurrenceRule::Every { period_ms: 60_000, start: None },
         misfire: Misfire::FireOnce,
         catch_up_ms: 1_000,
         overlap,
-        details: Details::default(),
+        details: ScheduleDetails::default(),
     };
     Start::Recurring { recurrence: Box::new(recurrence), next }
 }

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Rig, create};
+use super::{StateFixture, create};
 use crate::state::Command;
 use crate::state::command::codec::put_command;
 use crate::state::rows::codec::put_record;
@@ -24,13 +24,13 @@ fn plain_submit_has_a_fixed_encoding() {
 
 #[test]
 fn plain_task_row_has_no_optional_fields() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = rig.submit("a");
-    let record = rig.state.slab.at(task.slot.0).expect("task exists");
+    let record = rig.state.slab.get(task.slot.0).expect("task exists");
     let mut out = Vec::new();
     put_record(&mut out, task.slot.0, record, (None, None));
     // Slot, serial, change, 3 times, token, 2 counts, priority, flags, and the phase with its
     // sequence.
     assert_eq!(out.len(), 4 + 8 + 8 + 3 * 8 + 8 + 2 + 2 + 1 + 1 + (1 + 8));
-    assert!(rig.state.extras.is_empty() && rig.state.schedules.at(task.slot.0).is_none());
+    assert!(rig.state.extras.is_empty() && rig.state.schedules.get(task.slot.0).is_none());
 }

@@ -1,8 +1,8 @@
 //! A property test that applies random entries to the state and to the reference model. It also
 //! checks a replica loaded from a concurrent snapshot, the history rows and a restore.
 
-mod recall;
-mod wishes;
+mod actions;
+mod reconcile;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -14,37 +14,38 @@ use proptest::prelude::*;
 
 use super::model::debounce::DEBOUNCES;
 use super::model::keys::{KEYED, KINDS};
-use super::model::{Model, QUEUES, Stand};
+use super::model::{ModelPhase, QUEUES, ReferenceModel};
 use super::{KEY, profile};
 use crate::id::Token;
 use crate::spec::Profile;
 use crate::state::command::entry::EntryBuilder;
 use crate::state::outbox::HistoryBatch;
-use crate::state::snapshot::Loader;
+use crate::state::snapshot::SnapshotLoader;
 use crate::state::view::{AttemptView, RunView, TaskStatus, TaskView};
 use crate::state::{Applied, Changes, Command, ReadyClass, State};
 use crate::time::Timestamp;
-use wishes::{Wish, command, wishes};
+use actions::{RandomAction, actions, command};
 
 /// The `max_retries` of each of the entry's profiles.
 const RETRIES: [u16; 4] = [0, 1, 3, 2];
 
-fn stands(model: &Model, wanted: impl Fn(Stand) -> bool) -> Vec<u64> {
-    model.entities.iter().filter(|(_, e)| wanted(e.stand)).map(|(&serial, _)| serial).collect()
+fn serials_in_phase(model: &ReferenceModel, wanted: impl Fn(ModelPhase) -> bool) -> Vec<u64> {
+    model.records.iter().filter(|(_, e)| wanted(e.phase)).map(|(&serial, _)| serial).collect()
 }
 
 /// Compares everything that queries return with the model.
-fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
-    for (&serial, entity) in &model.entities {
+fn compare(state: &State, model: &ReferenceModel) -> Result<(), TestCaseError> {
+    for (&serial, entity) in &model.records {
         let named = model.reference(serial);
-        prop_assert!(state.holds(named), "{:?} is gone", entity);
-        let expected = match entity.stand {
-            Stand::Waiting(_) | Stand::Held | Stand::Behind | Stand::Scheduled => {
-                TaskStatus::Waiting
-            }
-            Stand::Ready(_) => TaskStatus::Ready,
-            Stand::Running(_) => TaskStatus::Running,
-            Stand::Done(status) => status,
+        prop_assert!(state.contains(named), "{:?} is gone", entity);
+        let expected = match entity.phase {
+            ModelPhase::Waiting(_)
+            | ModelPhase::Held
+            | ModelPhase::BehindKey
+            | ModelPhase::Scheduled => TaskStatus::Waiting,
+            ModelPhase::Ready(_) => TaskStatus::Ready,
+            ModelPhase::Running(_) => TaskStatus::Running,
+            ModelPhase::Done(status) => status,
         };
         if let Some(run) = state.run_view(named.slot.0) {
             prop_assert_eq!(run.status, expected, "{:?}", entity);
@@ -57,7 +58,10 @@ fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
                 entity.next.filter(|_| !entity.paused && !model.pauses.contains(""))
             );
             prop_assert_eq!(view.runs_count, entity.runs);
-            prop_assert_eq!(view.finished_at.is_some(), matches!(entity.stand, Stand::Done(_)));
+            prop_assert_eq!(
+                view.finished_at.is_some(),
+                matches!(entity.phase, ModelPhase::Done(_))
+            );
         }
         if entity.parent.is_none() {
             let view = state.task_view(named).expect("task exists");
@@ -65,25 +69,30 @@ fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
             prop_assert_eq!(view.paused.is_some(), entity.paused);
             prop_assert_eq!(&view.payload[..], &entity.payload);
         }
-        if entity.parent.is_none() && !entity.nameless {
-            let hidden = entity.deleted && matches!(entity.stand, Stand::Done(_));
+        if entity.parent.is_none() && !entity.id_released {
+            let hidden = entity.deleted && matches!(entity.phase, ModelPhase::Done(_));
             prop_assert_eq!(state.find(&entity.id), (!hidden).then_some(named));
         }
     }
-    let live = |e: &&super::model::Entity| e.parent.is_none() && !matches!(e.stand, Stand::Done(_));
-    prop_assert_eq!(state.live_tasks(), model.entities.values().filter(live).count() as u64);
-    prop_assert_eq!(state.records(), model.entities.len());
-    compare_lines(state, model)?;
+    let live = |e: &&super::model::ModelRecord| {
+        e.parent.is_none() && !matches!(e.phase, ModelPhase::Done(_))
+    };
+    prop_assert_eq!(state.live_tasks(), model.records.values().filter(live).count() as u64);
+    prop_assert_eq!(state.records(), model.records.len());
+    compare_ready_queues(state, model)?;
     let open: Vec<_> = state.open_attempts().map(|a| (a.token, a.target, a.stop)).collect();
-    let expected: Vec<_> =
-        model.open.iter().map(|(&t, held)| (t, model.reference(held.serial), held.stop)).collect();
+    let expected: Vec<_> = model
+        .open
+        .iter()
+        .map(|(&t, attempt)| (t, model.reference(attempt.serial), attempt.stop))
+        .collect();
     prop_assert_eq!(open, expected);
-    for (&token, held) in &model.open {
-        let assignment = state.assignment(model.reference(held.serial), token).expect("it runs");
-        prop_assert_eq!(&assignment.payload[..], &model.entities[&held.serial].payload, "S33");
+    for (&token, attempt) in &model.open {
+        let assignment = state.assignment(model.reference(attempt.serial), token).expect("it runs");
+        prop_assert_eq!(&assignment.payload[..], &model.records[&attempt.serial].payload, "S33");
     }
-    let waits = model.entities.values().filter_map(|e| match e.stand {
-        Stand::Waiting(until) => Some(until),
+    let waits = model.records.values().filter_map(|e| match e.phase {
+        ModelPhase::Waiting(until) => Some(until),
         _ => e.next.filter(|_| !e.paused && !model.pauses.contains("")),
     });
     prop_assert_eq!(state.next_due(), waits.min());
@@ -91,10 +100,10 @@ fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
 }
 
 /// Compares the order of each ready queue, and whether dispatch is offered it.
-fn compare_lines(state: &State, model: &Model) -> Result<(), TestCaseError> {
+fn compare_ready_queues(state: &State, model: &ReferenceModel) -> Result<(), TestCaseError> {
     let mut expected: BTreeMap<(&str, &str), Vec<_>> = BTreeMap::new();
-    for (&serial, entity) in &model.entities {
-        if let Stand::Ready(sequence) = entity.stand {
+    for (&serial, entity) in &model.records {
+        if let ModelPhase::Ready(sequence) = entity.phase {
             let place = (core::cmp::Reverse(entity.priority), sequence, serial);
             let class = (model.queue(serial), model.kind(serial));
             expected.entry(class).or_default().push(place);
@@ -103,7 +112,7 @@ fn compare_lines(state: &State, model: &Model) -> Result<(), TestCaseError> {
     let line = |class: &ReadyClass<'_>| -> Vec<u64> {
         state.ready(class.class).map(|run| run.target.serial.0).collect()
     };
-    let lines = state.lines().map(|it| ((it.queue, it.kind), line(&it)));
+    let lines = state.nonempty_classes().map(|it| ((it.queue, it.kind), line(&it)));
     let lines: BTreeMap<(&str, &str), _> = lines.collect();
     prop_assert_eq!(lines.len(), expected.len());
     for (class, mut places) in expected {
@@ -118,13 +127,13 @@ fn compare_lines(state: &State, model: &Model) -> Result<(), TestCaseError> {
 
 /// A fake history database that stores batches.
 #[derive(Default)]
-struct Database {
+struct FakeHistory {
     tasks: BTreeMap<u64, TaskView>,
     runs: BTreeMap<(u64, u32), RunView>,
     attempts: BTreeMap<Token, AttemptView>,
 }
 
-impl Database {
+impl FakeHistory {
     fn store(&mut self, batch: HistoryBatch) {
         self.tasks.extend(batch.tasks.into_iter().map(|row| (row.view.serial, row.view)));
         let runs = batch.runs.into_iter().map(|row| ((row.incarnation, row.view.run.0), row.view));
@@ -134,14 +143,14 @@ impl Database {
 }
 
 /// A snapshot that advances between entries, and the replica that is loaded from it.
-struct Copying {
+struct SnapshotReplica {
     begin_at: usize,
     stream: Vec<u8>,
     entries: Vec<(u64, bytes::Bytes)>,
     replica: Option<State>,
 }
 
-impl Copying {
+impl SnapshotReplica {
     fn step(
         &mut self,
         number: usize,
@@ -152,18 +161,18 @@ impl Copying {
             state.begin_snapshot();
             self.entries.clear();
         }
-        if state.is_walking() {
+        if state.is_snapshotting() {
             let step = state.step_snapshot(bytes);
             let step = step.map_err(|error| TestCaseError::fail(format!("{error}")))?;
             self.stream.extend_from_slice(&step.data);
             if step.done {
-                let mut loader = Loader::new();
+                let mut loader = SnapshotLoader::new();
                 for piece in self.stream.chunks(97) {
                     loader.push(piece).map_err(|e| TestCaseError::fail(format!("{e}")))?;
                 }
                 let loaded = loader.finish();
                 let mut replica = loaded.map_err(|e| TestCaseError::fail(format!("{e}")))?;
-                replica.audit().map_err(TestCaseError::fail)?;
+                replica.check_consistency().map_err(TestCaseError::fail)?;
                 // Catch up with the entries that were applied during the snapshot.
                 for (index, entry) in self.entries.drain(..) {
                     let mut changes = Changes::default();
@@ -177,18 +186,19 @@ impl Copying {
 }
 
 fn check(
-    entries: &[(u8, Vec<Wish>)],
+    entries: &[(u8, Vec<RandomAction>)],
     begin_at: usize,
     step_bytes: usize,
 ) -> Result<(), TestCaseError> {
     let ids: Vec<String> = (0..12).map(|n| format!("id-{n}")).collect();
-    let (mut state, mut model) = (State::new(KEY), Model::default());
-    let mut database = Database::default();
-    let mut seen = Database::default();
+    let (mut state, mut model) = (State::new(KEY), ReferenceModel::default());
+    let mut database = FakeHistory::default();
+    let mut seen = FakeHistory::default();
     let mut log = Vec::new();
-    let mut copying = Copying { begin_at, stream: Vec::new(), entries: Vec::new(), replica: None };
+    let mut copying =
+        SnapshotReplica { begin_at, stream: Vec::new(), entries: Vec::new(), replica: None };
     let (mut changes, mut at, mut token) = (Changes::default(), Timestamp::from_seconds(1_000), 0);
-    for (number, (seconds, wishes)) in entries.iter().enumerate() {
+    for (number, (seconds, actions)) in entries.iter().enumerate() {
         copying.step(number, step_bytes, &mut state)?;
         at = at.plus_micros(i64::from(*seconds) * 1_000_000);
         let mut builder = EntryBuilder::new(1, at);
@@ -200,7 +210,7 @@ fn check(
         }
         let rows: Vec<TaskView> = database.tasks.values().cloned().collect();
         let mut commands: Vec<_> =
-            wishes.iter().map(|w| command(w, &model, &state, &rows, &ids)).collect();
+            actions.iter().map(|w| command(w, &model, &state, &rows, &ids)).collect();
         // Keep at most one: with two, the model could not tell which one freed a record.
         let mut stored = false;
         commands.retain(|command| {
@@ -235,9 +245,10 @@ fn check(
         for (command, answer) in commands.iter().zip(&changes.answers) {
             if matches!(command, Command::HistoryStored { .. }) {
                 // The model has no change numbers, so it copies which finished records were freed.
-                let gone: Vec<u64> = stands(&model, |stand| matches!(stand, Stand::Done(_)));
+                let gone: Vec<u64> =
+                    serials_in_phase(&model, |stand| matches!(stand, ModelPhase::Done(_)));
                 for serial in gone {
-                    if !state.holds(model.reference(serial)) {
+                    if !state.contains(model.reference(serial)) {
                         model.forget(serial);
                     }
                 }
@@ -245,7 +256,7 @@ fn check(
             }
             prop_assert_eq!(model.apply(command, &RETRIES), *answer, "{:?}", command);
         }
-        state.audit().map_err(TestCaseError::fail)?;
+        state.check_consistency().map_err(TestCaseError::fail)?;
         compare(&state, &model)?;
         for (opened, _, _) in &changes.opened {
             prop_assert!(opened.0 > token, "S11: {opened} after {token}");
@@ -260,11 +271,11 @@ fn check(
     prop_assert_eq!(&database.tasks, &seen.tasks);
     prop_assert_eq!(&database.runs, &seen.runs);
     prop_assert_eq!(&database.attempts, &seen.attempts);
-    recall::check(&log, begin_at)
+    reconcile::check(&log, begin_at)
 }
 
 /// Stores all remaining changes, so that only unfinished records stay in memory.
-fn drain(state: &mut State, database: &mut Database, index: u64) -> Result<(), TestCaseError> {
+fn drain(state: &mut State, database: &mut FakeHistory, index: u64) -> Result<(), TestCaseError> {
     let mut index = index;
     while let Some(batch) = state.history_batch(state.stored(), 7) {
         let mut builder = EntryBuilder::new(1, state.at());
@@ -275,7 +286,7 @@ fn drain(state: &mut State, database: &mut Database, index: u64) -> Result<(), T
         state.apply(index, &builder.finish(), &mut changes).expect("supported level");
         prop_assert_eq!(&changes.answers[..], [Applied::Done]);
     }
-    state.audit().map_err(TestCaseError::fail)
+    state.check_consistency().map_err(TestCaseError::fail)
 }
 
 proptest! {
@@ -283,7 +294,7 @@ proptest! {
 
     #[test]
     fn state_and_replicas_match_the_model(
-        entries in list((0..15_u8, list(wishes(), 0..6)), 1..60),
+        entries in list((0..15_u8, list(actions(), 0..6)), 1..60),
         begin_at in 0..40_usize,
         step_bytes in prop_oneof![Just(1_usize), 50..2_000_usize],
     ) {

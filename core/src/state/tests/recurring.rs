@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Rig, WORKER, close, create, created, recurring, trigger};
+use super::{StateFixture, WORKER, close, create, created, recurring, trigger};
 use crate::id::{RecordRef, RunNumber};
 use crate::spec::{AttemptOutcome, Overlap};
 use crate::state::view::{RunCause, TaskStatus};
@@ -14,7 +14,7 @@ fn seconds(seconds: i64) -> Timestamp {
 }
 
 /// Creates a schedule that fires every minute from second 1,060.
-fn minutely(rig: &mut Rig, overlap: Overlap) -> RecordRef {
+fn minutely(rig: &mut StateFixture, overlap: Overlap) -> RecordRef {
     let start = recurring(overlap, Some(seconds(1_060)));
     created(rig.one(Command::Create(Create { start, ..create("r") })))
 }
@@ -28,7 +28,7 @@ fn fire(target: RecordRef, at: i64, next: Option<i64>) -> Fire<'static> {
         skip: None,
         also_missed: 0,
         open: None,
-        again: false,
+        is_backfill: false,
     }
 }
 
@@ -41,11 +41,11 @@ fn fired(answer: Applied) -> RecordRef {
 
 #[test]
 fn fire_time_fires_once() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
     let stale = Applied::Refused(Refusal::Stale);
     assert_eq!(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))), stale, "too early");
-    rig.pass(60);
+    rig.advance(60);
     let due = rig.state.due_schedules(rig.at, 10, |_| true);
     assert_eq!((due.len(), due[0].task, due[0].fire_time), (1, task, seconds(1_060)));
     let refused = [
@@ -70,9 +70,9 @@ fn fire_time_fires_once() {
 
 #[test]
 fn finished_run_updates_its_task() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
-    rig.pass(60);
+    rig.advance(60);
     let run = fired(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))));
     let token = rig.start(run, 1);
     assert_eq!(rig.state.task_view(task).expect("task exists").status, TaskStatus::Running);
@@ -81,7 +81,7 @@ fn finished_run_updates_its_task() {
     rig.end(token, AttemptOutcome::Succeeded);
     assert_eq!(rig.changes.finished[0].task, task);
     rig.store_all();
-    assert!(!rig.state.holds(run) && rig.state.holds(task));
+    assert!(!rig.state.contains(run) && rig.state.contains(task));
     let view = rig.state.task_view(task).expect("task exists");
     assert_eq!(view.status, TaskStatus::Waiting);
     assert_eq!(view.last_success_at, Some(rig.at));
@@ -90,9 +90,9 @@ fn finished_run_updates_its_task() {
 
 #[test]
 fn overlapping_fire_time_is_recorded_as_skipped() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Skip);
-    rig.pass(120);
+    rig.advance(120);
     fired(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))));
     let answer = rig.one(Command::Fire(fire(task, 1_120, Some(1_180))));
     assert_eq!(answer, Applied::Fired { run: None, opened: None });
@@ -104,9 +104,9 @@ fn overlapping_fire_time_is_recorded_as_skipped() {
 
 #[test]
 fn misfire_reports_the_number_of_missed_times() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
-    rig.pass(600);
+    rig.advance(600);
     let skip = Some("misfire");
     let missed = Fire { skip, also_missed: 8, ..fire(task, 1_060, Some(1_600)) };
     assert_eq!(rig.one(Command::Fire(missed)), Applied::Fired { run: None, opened: None });
@@ -116,9 +116,9 @@ fn misfire_reports_the_number_of_missed_times() {
 
 #[test]
 fn schedule_ends_with_its_last_run() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
-    rig.pass(60);
+    rig.advance(60);
     let last = Fire { open: Some(WORKER), ..fire(task, 1_060, None) };
     let Applied::Fired { opened: Some(token), .. } = rig.one(Command::Fire(last)) else {
         panic!("it opens at once");
@@ -134,9 +134,9 @@ fn schedule_ends_with_its_last_run() {
 
 #[test]
 fn cancelling_a_recurring_task_ends_its_runs() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
-    rig.pass(120);
+    rig.advance(120);
     let running = fired(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))));
     let token = rig.start(running, 1);
     let ready = fired(rig.one(Command::Fire(fire(task, 1_120, Some(1_180)))));
@@ -155,7 +155,7 @@ fn cancelling_a_recurring_task_ends_its_runs() {
 
 #[test]
 fn cancelling_one_run_keeps_the_schedule() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
     let run = fired(rig.one(trigger(task, None)));
     assert_eq!(rig.one(Command::Cancel { target: run, key: None }), Applied::Done);
@@ -166,7 +166,7 @@ fn cancelling_one_run_keeps_the_schedule() {
 
 #[test]
 fn unfinished_runs_are_bounded() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Allow);
     let trigger = trigger(task, None);
     let answers = rig.run(&alloc::vec![trigger; crate::limits::UNFINISHED_RUNS_MAX + 1]);
@@ -178,7 +178,7 @@ fn unfinished_runs_are_bounded() {
 
 #[test]
 fn rule_without_fire_times_finishes_immediately() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let start = recurring(Overlap::Allow, None);
     let task = created(rig.one(Command::Create(Create { start, ..create("r") })));
     assert_eq!(rig.state.task_view(task).expect("recorded").status, TaskStatus::Skipped);
@@ -187,12 +187,14 @@ fn rule_without_fire_times_finishes_immediately() {
 
 #[test]
 fn last_run_shows_its_attempt_and_times() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = minutely(&mut rig, Overlap::Skip);
     let run = fired(rig.one(trigger(task, None)));
-    rig.pass(5);
+    rig.advance(5);
     let token = rig.start(run, 1);
-    let last = |rig: &Rig| rig.state.task_view(task).expect("task exists").last_run.expect("a run");
+    let last = |rig: &StateFixture| {
+        rig.state.task_view(task).expect("task exists").last_run.expect("a run")
+    };
     let began = rig.at;
     let running = last(&rig);
     assert_eq!((running.started_at, running.finished_at), (Some(began), None));
@@ -207,14 +209,14 @@ fn last_run_shows_its_attempt_and_times() {
 
 #[test]
 fn attempt_list_includes_output_only_where_requested() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
     let close = close(token, AttemptOutcome::Failed);
     rig.one(Command::Close(Close { output: b"result", tail: b"said", ..close }));
-    let weights = |whole| -> Vec<(usize, usize)> {
+    let sizes = |whole| -> Vec<(usize, usize)> {
         let attempts = rig.state.attempt_briefs(task, |held| Some(held) == whole);
         attempts.iter().map(|attempt| (attempt.output.len(), attempt.tail.len())).collect()
     };
-    assert_eq!((weights(None), weights(Some(token))), ([(0, 0)].into(), [(6, 4)].into()));
+    assert_eq!((sizes(None), sizes(Some(token))), ([(0, 0)].into(), [(6, 4)].into()));
 }

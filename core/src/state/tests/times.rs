@@ -4,18 +4,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::levels::{announce, raise};
-use super::{Rig, close, create, created, edit, profile, recurring, trigger};
+use super::{StateFixture, close, create, created, edit, profile, recurring, trigger};
 use crate::id::RecordRef;
-use crate::member::Levels;
-use crate::spec::{AttemptOutcome, Conditions, Event, Overlap, Profile, Rate};
+use crate::member::FeatureLevels;
+use crate::spec::{AttemptOutcome, Conditions, NotifyEvent, Overlap, Profile, Rate};
 use crate::state::view::TaskView;
-use crate::state::{Applied, Becomes, By, Close, Command, Create, NewLimits};
+use crate::state::{Applied, Close, Command, Create, LimitsPatch, Patch, PrincipalRef};
 use crate::time::Timestamp;
 
-const WITH_KEY: Command<'_> = Command::By(Some(By { name: "", hash: None }));
+const WITH_KEY: Command<'_> = Command::OnBehalfOf(Some(PrincipalRef { name: "", hash: None }));
 
-fn raise_level(rig: &mut Rig) {
-    rig.one(announce(1, Levels::OWN));
+fn raise_level(rig: &mut StateFixture) {
+    rig.one(announce(1, FeatureLevels::SUPPORTED));
     assert_eq!(rig.one(raise(&[1])), Applied::Done);
 }
 
@@ -24,8 +24,8 @@ fn spec(overlap: Overlap) -> Create<'static> {
 }
 
 /// Runs the task a minute from now, and returns that time.
-fn run(rig: &mut Rig, task: RecordRef, outcome: AttemptOutcome) -> Timestamp {
-    rig.pass(60);
+fn run(rig: &mut StateFixture, task: RecordRef, outcome: AttemptOutcome) -> Timestamp {
+    rig.advance(60);
     let Applied::Fired { run: Some(run), .. } = rig.one(trigger(task, None)) else {
         panic!("it runs")
     };
@@ -34,17 +34,17 @@ fn run(rig: &mut Rig, task: RecordRef, outcome: AttemptOutcome) -> Timestamp {
     rig.at
 }
 
-fn view(rig: &Rig, task: RecordRef) -> TaskView {
+fn view(rig: &StateFixture, task: RecordRef) -> TaskView {
     rig.state.task_view(task).expect("it is in memory")
 }
 
-fn details(rig: &Rig) -> Vec<String> {
-    rig.state.acts_after(0).map(|(_, act)| act.detail.clone().into()).collect()
+fn details(rig: &StateFixture) -> Vec<String> {
+    rig.state.audit_entries_after(0).map(|(_, act)| act.detail.clone().into()).collect()
 }
 
 #[test]
 fn task_is_failing_since_the_first_failure_after_its_latest_success() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     raise_level(&mut rig);
     let task = created(rig.one(Command::Create(spec(Overlap::Skip))));
     for _streak in 0..2 {
@@ -62,7 +62,7 @@ fn task_is_failing_since_the_first_failure_after_its_latest_success() {
 
 #[test]
 fn spec_changes_with_an_edit_and_not_with_a_run() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     raise_level(&mut rig);
     let (task, created_at) = (created(rig.one(Command::Create(spec(Overlap::Skip)))), rig.at);
     let edited_at = run(&mut rig, task, AttemptOutcome::Succeeded);
@@ -78,7 +78,7 @@ fn spec_changes_with_an_edit_and_not_with_a_run() {
 
 #[test]
 fn level_1_records_neither_times_nor_details() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = created(rig.one(Command::Create(spec(Overlap::Skip))));
     run(&mut rig, task, AttemptOutcome::Failed);
     run(&mut rig, task, AttemptOutcome::Failed);
@@ -93,18 +93,18 @@ fn level_1_records_neither_times_nor_details() {
 /// These texts are replicated state. Once level 2 is released, they must not change.
 #[test]
 fn audit_detail_lists_the_changes_and_hides_secrets() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     raise_level(&mut rig);
     let task = created(rig.one(Command::Create(spec(Overlap::Skip))));
-    let notify = [(Event::Failure, "https://hooks.example/secret".into())].into();
+    let notify = [(NotifyEvent::Failure, "https://hooks.example/secret".into())].into();
     let conditions = Conditions { notify, ..Conditions::default() }.boxed();
     let edited = Profile { queue: "mail".into(), run_timeout_ms: 90_000, conditions, ..profile(3) };
     for _ in 0..2 {
         let new = Create { payload: b"secret", ..spec(Overlap::Allow) };
         rig.run_with(&edited, &[WITH_KEY, Command::Update(edit(&rig, task, new).into())]);
     }
-    let rate = Becomes::Is(Rate::parse("rate", "20/1m").expect("it is valid"));
-    let new = NewLimits { rate, per_key: Becomes::Lifted, ..NewLimits::default() };
+    let rate = Patch::Set(Rate::parse("rate", "20/1m").expect("it is valid"));
+    let new = LimitsPatch { rate, per_key: Patch::Clear, ..LimitsPatch::default() };
     rig.run(&[WITH_KEY, Command::Limit { queue: "mail", new }]);
     let update = "revision 2: queue \"default\" -> \"mail\"; overlap skip -> allow; payload changed; \
                   timeout 1m -> 1m30s; notify changed";

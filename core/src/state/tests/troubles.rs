@@ -2,31 +2,39 @@
 
 use alloc::vec::Vec;
 
-use super::{Rig, WORKER, close, create, created, recurring, trigger};
+use super::{StateFixture, WORKER, close, create, created, recurring, trigger};
 use crate::id::RecordRef;
 use crate::spec::{AttemptOutcome, Overlap};
 use crate::state::view::{BackfillView, TaskStatus};
 use crate::state::{Applied, Backfill, Close, Command, Create, Fire};
 use crate::time::Timestamp;
 
-fn schedule(rig: &mut Rig, id: &str, overlap: Overlap) -> RecordRef {
+fn schedule(rig: &mut StateFixture, id: &str, overlap: Overlap) -> RecordRef {
     let start = recurring(overlap, Some(Timestamp::from_seconds(1_060)));
     created(rig.one(Command::Create(Create { start, ..create(id) })))
 }
 
 /// Advances one minute and fires the schedule's fire time number `minute`.
-fn fire(rig: &mut Rig, target: RecordRef, minute: i64) -> Applied {
-    rig.pass(60);
+fn fire(rig: &mut StateFixture, target: RecordRef, minute: i64) -> Applied {
+    rig.advance(60);
     let at = |minute| Timestamp::from_seconds(1_000 + minute * 60);
     let next = Some(at(minute + 1));
     let (skip, open) = (None, None);
     let fire_time = at(minute);
-    let fire =
-        Fire { target, revision: 1, fire_time, next, skip, also_missed: 0, open, again: false };
+    let fire = Fire {
+        target,
+        revision: 1,
+        fire_time,
+        next,
+        skip,
+        also_missed: 0,
+        open,
+        is_backfill: false,
+    };
     rig.one(Command::Fire(fire))
 }
 
-fn run_once(rig: &mut Rig, task: RecordRef, outcome: AttemptOutcome) {
+fn run_once(rig: &mut StateFixture, task: RecordRef, outcome: AttemptOutcome) {
     let Applied::Fired { run: Some(run), .. } = rig.one(trigger(task, None)) else {
         panic!("it runs")
     };
@@ -40,9 +48,10 @@ fn run_once(rig: &mut Rig, task: RecordRef, outcome: AttemptOutcome) {
 
 #[test]
 fn schedule_is_failing_until_it_succeeds() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = schedule(&mut rig, "r", Overlap::Skip);
-    let failing = |rig: &Rig| -> Vec<u32> { rig.state.failing().map(|it| it.failures).collect() };
+    let failing =
+        |rig: &StateFixture| -> Vec<u32> { rig.state.failing().map(|it| it.failures).collect() };
     run_once(&mut rig, task, AttemptOutcome::Failed);
     run_once(&mut rig, task, AttemptOutcome::Failed);
     assert_eq!((failing(&rig), rig.state.failing_len()), ([2].into(), 1));
@@ -60,7 +69,7 @@ fn schedule_is_failing_until_it_succeeds() {
 
 #[test]
 fn schedule_is_busy_while_a_run_outlasts_fire_times() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let task = schedule(&mut rig, "r", Overlap::Skip);
     let Applied::Fired { run: Some(run), .. } = fire(&mut rig, task, 1) else { panic!("it runs") };
     let token = rig.start(run, 1);
@@ -77,11 +86,11 @@ fn schedule_is_busy_while_a_run_outlasts_fire_times() {
 
 #[test]
 fn backfill_does_not_make_a_schedule_busy() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let target = schedule(&mut rig, "r", Overlap::Skip);
     let second = Timestamp::from_seconds;
-    let hand = Some(BackfillView { next: second(400), end: second(460), parallel: 1 });
-    rig.one(Command::Backfill(Backfill { target, revision: 1, hand, key: None }));
+    let cursor = Some(BackfillView { next: second(400), end: second(460), parallel: 1 });
+    rig.one(Command::Backfill(Backfill { target, revision: 1, cursor, key: None }));
     let again = Fire {
         target,
         revision: 1,
@@ -90,7 +99,7 @@ fn backfill_does_not_make_a_schedule_busy() {
         skip: None,
         also_missed: 0,
         open: Some(WORKER),
-        again: true,
+        is_backfill: true,
     };
     let begun = rig.one(Command::Fire(again));
     assert!(matches!(begun, Applied::Fired { opened: Some(_), .. }), "{begun:?}");
@@ -102,12 +111,12 @@ fn backfill_does_not_make_a_schedule_busy() {
 
 #[test]
 fn schedule_without_fire_times_has_a_wait_reason_between_backfill_runs() {
-    let mut rig = Rig::new();
+    let mut rig = StateFixture::new();
     let target = schedule(&mut rig, "r", Overlap::Skip);
     let second = Timestamp::from_seconds;
-    let hand = Some(BackfillView { next: second(400), end: second(900), parallel: 1 });
-    rig.one(Command::Backfill(Backfill { target, revision: 1, hand, key: None }));
-    rig.pass(60);
+    let cursor = Some(BackfillView { next: second(400), end: second(900), parallel: 1 });
+    rig.one(Command::Backfill(Backfill { target, revision: 1, cursor, key: None }));
+    rig.advance(60);
     rig.one(Command::Fire(Fire {
         target,
         revision: 1,
@@ -116,7 +125,7 @@ fn schedule_without_fire_times_has_a_wait_reason_between_backfill_runs() {
         skip: Some("misfire"),
         also_missed: 0,
         open: None,
-        again: false,
+        is_backfill: false,
     }));
     let view = rig.state.task_view(target).expect("the backfill keeps the task alive");
     assert_eq!((view.status, view.next_run_at), (TaskStatus::Waiting, None));

@@ -35,7 +35,7 @@ pub(super) fn token(number: u64) -> Result<Token, FrameError> {
 }
 
 pub(super) fn tokens(field: &'static str, list: Vec<u64>) -> Result<Vec<Token>, FrameError> {
-    bounded(field, list.len(), limits::WORKER_HELD_MAX)?;
+    check_len(field, list.len(), limits::WORKER_HELD_MAX)?;
     list.into_iter().map(token).collect()
 }
 
@@ -51,14 +51,18 @@ pub(super) const fn positive(field: &'static str, number: u64) -> Result<u64, Fr
     if number == 0 { Err(FrameError::Invalid { field }) } else { Ok(number) }
 }
 
-pub(super) const fn bounded(field: &'static str, len: usize, max: usize) -> Result<(), FrameError> {
+pub(super) const fn check_len(
+    field: &'static str,
+    len: usize,
+    max: usize,
+) -> Result<(), FrameError> {
     if len > max { Err(FrameError::TooLong { field, len, max }) } else { Ok(()) }
 }
 
-fn short(field: &'static str, text: String) -> Result<Box<str>, FrameError> {
+fn limited_text(field: &'static str, text: String) -> Result<Box<str>, FrameError> {
     // Characters never outnumber bytes, so counting them is rarely necessary.
     if text.len() > limits::NAME_CHARS_MAX {
-        bounded(field, text.chars().count(), limits::NAME_CHARS_MAX)?;
+        check_len(field, text.chars().count(), limits::NAME_CHARS_MAX)?;
     }
     Ok(text.into_boxed_str())
 }
@@ -67,7 +71,7 @@ pub(super) fn name(field: &'static str, text: String) -> Result<Box<str>, FrameE
     if text.is_empty() {
         return Err(FrameError::Invalid { field });
     }
-    short(field, text)
+    limited_text(field, text)
 }
 
 pub(super) fn names(
@@ -75,6 +79,6 @@ pub(super) fn names(
     list: Vec<String>,
     max: usize,
 ) -> Result<Vec<Box<str>>, FrameError> {
-    bounded(field, list.len(), max)?;
+    check_len(field, list.len(), max)?;
     list.into_iter().map(|text| name(field, text)).collect()
 }

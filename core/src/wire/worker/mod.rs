@@ -18,12 +18,14 @@ use dtask_proto::v1::leader_to_worker::Frame as ToWorker;
 use dtask_proto::v1::worker_to_leader::Frame as ToLeader;
 
 pub use self::fields::FrameError;
-use self::fields::{bounded, name, names, positive, range, token, tokens};
-use crate::frame::{Assignment, Hello, Kept, LeaderFrame, Pipe, Progress, Report, WorkerFrame};
+use self::fields::{check_len, name, names, positive, range, token, tokens};
+use crate::frame::{
+    Assignment, AttachedChunk, AttemptReport, Hello, LeaderFrame, Pipe, Progress, WorkerFrame,
+};
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
-use crate::spec::Trace;
-use crate::spec::{AttemptOutcome, StopWhy};
+use crate::spec::TraceContext;
+use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::Timestamp;
 
 /// Encodes a worker's frame. `session` is `None` only for `Hello`.
@@ -52,8 +54,8 @@ pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb
                 data,
                 end,
                 attached: attached.is_some(),
-                stderr: attached.is_some_and(|kept| kept.pipe == Pipe::Stderr),
-                kept_from: attached.map_or(0, |kept| kept.from),
+                stderr: attached.is_some_and(|chunk| chunk.pipe == Pipe::Stderr),
+                kept_from: attached.map_or(0, |chunk| chunk.retained_from),
             })
         }
         WorkerFrame::Draining => ToLeader::Draining(pb::WorkerDraining {}),
@@ -85,43 +87,43 @@ pub fn decode_worker_frame(
             WorkerFrame::Heartbeat { seq: beat.seq, tokens: tokens("tokens", beat.tokens)? }
         }
         ToLeader::Started(started) => {
-            bounded("attempts", started.attempts.len(), limits::WORKER_HELD_MAX)?;
+            check_len("attempts", started.attempts.len(), limits::WORKER_HELD_MAX)?;
             WorkerFrame::Started(
                 started
                     .attempts
                     .into_iter()
-                    .map(|s| Ok((token(s.token)?, moment(s.started_at_us))))
+                    .map(|s| Ok((token(s.token)?, worker_time(s.started_at_us))))
                     .collect::<Result<_, FrameError>>()?,
             )
         }
         ToLeader::Reports(reports) => {
-            bounded("reports", reports.reports.len(), limits::WORKER_HELD_MAX)?;
+            check_len("reports", reports.reports.len(), limits::WORKER_HELD_MAX)?;
             WorkerFrame::Reports(
                 reports.reports.into_iter().map(decode_report).collect::<Result<_, _>>()?,
             )
         }
-        ToLeader::Output(piece) => {
-            bounded("data", piece.data.len(), limits::RESULT_BYTES_MAX)?;
+        ToLeader::Output(chunk) => {
+            check_len("data", chunk.data.len(), limits::RESULT_BYTES_MAX)?;
             WorkerFrame::Output {
-                token: token(piece.token)?,
-                offset: piece.offset,
+                token: token(chunk.token)?,
+                offset: chunk.offset,
                 // Copy the chunk. It may wait for a reader, and must not keep the whole message
                 // alive.
-                data: Bytes::copy_from_slice(&piece.data),
-                end: piece.end,
-                attached: piece.attached.then_some(Kept {
-                    pipe: if piece.stderr { Pipe::Stderr } else { Pipe::Stdout },
-                    from: piece.kept_from,
+                data: Bytes::copy_from_slice(&chunk.data),
+                end: chunk.end,
+                attached: chunk.attached.then_some(AttachedChunk {
+                    pipe: if chunk.stderr { Pipe::Stderr } else { Pipe::Stdout },
+                    retained_from: chunk.kept_from,
                 }),
             }
         }
         ToLeader::Draining(pb::WorkerDraining {}) => WorkerFrame::Draining,
         ToLeader::Save(save) => {
-            bounded("data", save.data.len(), limits::SAVED_BYTES_MAX)?;
+            check_len("data", save.data.len(), limits::SAVED_BYTES_MAX)?;
             WorkerFrame::Save { token: token(save.token)?, data: save.data }
         }
         ToLeader::Progress(pb::WorkerProgress { attempts }) => {
-            bounded("attempts", attempts.len(), limits::WORKER_HELD_MAX)?;
+            check_len("attempts", attempts.len(), limits::WORKER_HELD_MAX)?;
             let list = attempts
                 .iter()
                 .map(|it| Ok((token(it.token)?, Progress::new(it.percent, &it.note))));
@@ -200,7 +202,7 @@ pub fn decode_leader_frame(message: pb::LeaderToWorker) -> Result<LeaderFrame, F
             LeaderFrame::Refused { reason: refused.reason.into_boxed_str() }
         }
         ToWorker::Open(open) => {
-            bounded("assignments", open.assignments.len(), limits::WORKER_HELD_MAX)?;
+            check_len("assignments", open.assignments.len(), limits::WORKER_HELD_MAX)?;
             LeaderFrame::Open(
                 open.assignments.into_iter().map(decode_assignment).collect::<Result<_, _>>()?,
             )
@@ -211,15 +213,15 @@ pub fn decode_leader_frame(message: pb::LeaderToWorker) -> Result<LeaderFrame, F
         }
         ToWorker::Stop(stop) => LeaderFrame::Stop {
             why: match stop.reason() {
-                pb::StopReason::Cancelled => StopWhy::Cancelled,
-                pb::StopReason::TimedOut => StopWhy::TimedOut,
-                pb::StopReason::Terminated => StopWhy::Terminated,
+                pb::StopReason::Cancelled => StopReason::Cancelled,
+                pb::StopReason::TimedOut => StopReason::TimedOut,
+                pb::StopReason::Terminated => StopReason::Terminated,
                 pb::StopReason::Unspecified => return Err(FrameError::Invalid { field: "reason" }),
             },
             token: token(stop.token)?,
         },
         ToWorker::Acknowledged(acknowledged) => {
-            bounded("ranges", acknowledged.ranges.len(), limits::WORKER_HELD_MAX)?;
+            check_len("ranges", acknowledged.ranges.len(), limits::WORKER_HELD_MAX)?;
             LeaderFrame::Acknowledged(
                 acknowledged.ranges.into_iter().map(range).collect::<Result<_, _>>()?,
             )
@@ -272,7 +274,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
     })
 }
 
-fn encode_report(report: Report) -> pb::AttemptReport {
+fn encode_report(report: AttemptReport) -> pb::AttemptReport {
     pb::AttemptReport {
         token: report.token.0,
         outcome: encode_outcome(report.outcome).into(),
@@ -290,7 +292,7 @@ fn encode_report(report: Report) -> pb::AttemptReport {
     }
 }
 
-fn decode_report(report: pb::AttemptReport) -> Result<Report, FrameError> {
+fn decode_report(report: pb::AttemptReport) -> Result<AttemptReport, FrameError> {
     let outcome = match report.outcome() {
         pb::AttemptOutcome::Unspecified => return Err(FrameError::Invalid { field: "outcome" }),
         pb::AttemptOutcome::Succeeded => AttemptOutcome::Succeeded,
@@ -300,11 +302,11 @@ fn decode_report(report: pb::AttemptReport) -> Result<Report, FrameError> {
         pb::AttemptOutcome::Cancelled => AttemptOutcome::Cancelled,
         pb::AttemptOutcome::Interrupted => AttemptOutcome::Interrupted,
     };
-    let mut report = Report {
+    let mut report = AttemptReport {
         token: token(report.token)?,
         outcome,
-        started_at: report.started_at_us.map(moment),
-        finished_at: report.finished_at_us.map(moment),
+        started_at: report.started_at_us.map(worker_time),
+        finished_at: report.finished_at_us.map(worker_time),
         exit_code: report.exit_code,
         retryable: !report.not_retryable,
         output: report.output,
@@ -315,13 +317,13 @@ fn decode_report(report: pb::AttemptReport) -> Result<Report, FrameError> {
         retry_after_ms: report.retry_after_ms,
         not_started: report.not_started,
     };
-    report.bound();
+    report.enforce_limits();
     Ok(report)
 }
 
 /// Clamps a worker's timestamp, so that a broken clock cannot cause its results to be refused.
-fn moment(micros: i64) -> Timestamp {
-    Timestamp::from_micros(micros).in_calendar()
+fn worker_time(micros: i64) -> Timestamp {
+    Timestamp::from_micros(micros).clamped()
 }
 
 fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
@@ -351,7 +353,7 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
 }
 
 fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, FrameError> {
-    bounded("payload", assignment.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
+    check_len("payload", assignment.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
     Ok(Assignment {
         token: token(assignment.token)?,
         // The ids and names of steps and notifications can exceed the limit for clients.
@@ -375,7 +377,8 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
             .map(|(name, value)| (name.into(), value.into()))
             .collect(),
         // A damaged trace context is no reason to refuse the attempt.
-        trace: Trace::parse(&assignment.traceparent, &assignment.tracestate).unwrap_or_default(),
+        trace: TraceContext::parse(&assignment.traceparent, &assignment.tracestate)
+            .unwrap_or_default(),
     })
 }
 
@@ -390,11 +393,11 @@ const fn encode_outcome(outcome: AttemptOutcome) -> pb::AttemptOutcome {
     }
 }
 
-const fn encode_stop(why: StopWhy) -> pb::StopReason {
+const fn encode_stop(why: StopReason) -> pb::StopReason {
     match why {
-        StopWhy::Cancelled => pb::StopReason::Cancelled,
-        StopWhy::TimedOut => pb::StopReason::TimedOut,
-        StopWhy::Terminated => pb::StopReason::Terminated,
+        StopReason::Cancelled => pb::StopReason::Cancelled,
+        StopReason::TimedOut => pb::StopReason::TimedOut,
+        StopReason::Terminated => pb::StopReason::Terminated,
     }
 }
 

@@ -35,12 +35,12 @@ fn worker_frames() -> Vec<WorkerFrame> {
             offset: 14,
             data: Bytes::from_static(b"no"),
             end: false,
-            attached: Some(Kept { pipe: Pipe::Stderr, from: 9 }),
+            attached: Some(AttachedChunk { pipe: Pipe::Stderr, retained_from: 9 }),
         },
         WorkerFrame::Draining,
         WorkerFrame::Save { token: Token(3), data: Bytes::from_static(b"7") },
         WorkerFrame::Progress(vec![(Token(3), Progress::new(40, "rows"))]),
-        WorkerFrame::Reports(vec![Report {
+        WorkerFrame::Reports(vec![AttemptReport {
             outcome: AttemptOutcome::Interrupted,
             again_after_ms: Some(0),
             saved: Some(Bytes::new()),
@@ -49,8 +49,8 @@ fn worker_frames() -> Vec<WorkerFrame> {
     ]
 }
 
-fn report(output: Bytes) -> Report {
-    Report {
+fn report(output: Bytes) -> AttemptReport {
+    AttemptReport {
         token: Token(4),
         outcome: AttemptOutcome::Failed,
         started_at: None,
@@ -94,10 +94,10 @@ fn leader_frames() -> Vec<LeaderFrame> {
             saved: Bytes::from_static(b"7"),
             queue: "".into(),
             tags: Vec::new(),
-            trace: crate::spec::Trace::default(),
+            trace: crate::spec::TraceContext::default(),
         }]),
         LeaderFrame::Renewed { seq: 7, extends: vec![] },
-        LeaderFrame::Stop { token: Token(1), why: StopWhy::TimedOut },
+        LeaderFrame::Stop { token: Token(1), why: StopReason::TimedOut },
         LeaderFrame::Acknowledged(vec![(Token(1), Token(1)), (Token(4), Token(90))]),
         LeaderFrame::Follow { token: Token(1), offset: 100, attached: true },
         LeaderFrame::Unfollow { token: Token(1), attached: true },
@@ -147,7 +147,7 @@ fn an_oversize_result_is_turned_into_a_failure_not_refused() {
 
 #[test]
 fn oversized_checkpoint_fails_the_attempt_permanently() {
-    let sent = Report {
+    let sent = AttemptReport {
         outcome: AttemptOutcome::Interrupted,
         retryable: true,
         again_after_ms: Some(5),
@@ -163,14 +163,14 @@ fn oversized_checkpoint_fails_the_attempt_permanently() {
 #[test]
 fn out_of_range_worker_times_are_clamped() {
     let never = Timestamp::from_micros(i64::MAX);
-    let sent = Report { finished_at: Some(never), ..report(Bytes::new()) };
+    let sent = AttemptReport { finished_at: Some(never), ..report(Bytes::new()) };
     let message = encode_worker_frame(None, WorkerFrame::Reports(vec![sent]));
     let Ok((None, WorkerFrame::Reports(got))) = decode_worker_frame(message) else {
         panic!("a report is never refused");
     };
-    assert_eq!(got[0].finished_at, Some(*Timestamp::CALENDAR.end()));
+    assert_eq!(got[0].finished_at, Some(*Timestamp::VALID_RANGE.end()));
     let message = encode_worker_frame(None, WorkerFrame::Started(vec![(Token(1), never)]));
-    let started = WorkerFrame::Started(vec![(Token(1), *Timestamp::CALENDAR.end())]);
+    let started = WorkerFrame::Started(vec![(Token(1), *Timestamp::VALID_RANGE.end())]);
     assert_eq!(decode_worker_frame(message), Ok((None, started)));
 }
 

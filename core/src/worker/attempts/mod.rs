@@ -12,87 +12,87 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::frame::{Assignment, Pipe, Report, WorkerFrame};
+use crate::frame::{Assignment, AttemptReport, Pipe, WorkerFrame};
 use crate::id::Token;
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
-use crate::spec::{AttemptOutcome, StopWhy};
+use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::{Instant, Now, Timestamp};
-use crate::worker::attached::Attached;
-use crate::worker::attempt::{Ended, Fence, Running, outcome_of};
+use crate::worker::attached::AttachedOutput;
+use crate::worker::attempt::{FenceTimeouts, FinishedAttempt, RunningAttempt, outcome_of};
 use crate::worker::config::{EARLY_STOPS_MAX, SEEN_RANGES_MAX};
-use crate::worker::io::{Effect, Ending, Note, Signal};
+use crate::worker::io::{Effect, HandlerExit, HandlerSignal, WorkerEvent};
 use crate::worker::tokens::SeenTokens;
 
 /// The worker's running attempts, and its finished ones whose reports are unacknowledged.
 #[derive(Debug)]
-pub(in crate::worker) struct Attempts {
+pub(in crate::worker) struct WorkerAttempts {
     slots: usize,
-    fence: Fence,
+    fence: FenceTimeouts,
     /// Time from SIGTERM to SIGKILL, unless the fence comes first.
     pub(in crate::worker) kill_grace: Duration,
-    held: BTreeMap<Token, Held>,
+    held: BTreeMap<Token, HeldAttempt>,
     running: usize,
     /// The deadline last sent to the watchdog. `None` while nothing runs.
-    guarded: Option<Instant>,
+    watchdog_deadline: Option<Instant>,
     /// An attempt has finished or a lease has changed since then.
-    unguarded: bool,
+    watchdog_stale: bool,
     /// The next deadline of each attempt that has one.
     due: BTreeSet<(Instant, Token)>,
     seen: SeenTokens,
     /// Stop requests for attempts that have not arrived yet (P7.6).
-    early: BTreeMap<Token, StopWhy>,
+    early_stops: BTreeMap<Token, StopReason>,
     /// Attempts whose start has not been announced in this session.
     started: Vec<Token>,
     /// Attempts whose report has not been sent in this session.
-    ended: Vec<Token>,
+    finished: Vec<Token>,
     /// Final output frames for the readers of finished attempts.
-    last_pieces: Vec<WorkerFrame>,
+    final_chunks: Vec<WorkerFrame>,
     /// Attempts with live output that has not been sent to its reader.
-    owing: BTreeSet<Token>,
+    unsent_output: BTreeSet<Token>,
     /// Running attempts that buffer output for an attached reader.
     attached: BTreeSet<Token>,
     /// Attempts with progress or a checkpoint that the leader may not have.
-    saying: BTreeSet<Token>,
+    unsent_updates: BTreeSet<Token>,
 }
 
 #[derive(Debug)]
-enum Held {
-    Running(Box<Running>),
-    Ended(Box<Ended>),
+enum HeldAttempt {
+    Running(Box<RunningAttempt>),
+    Finished(Box<FinishedAttempt>),
 }
 
 /// The worker's state at the time that an assignment arrives.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::worker) struct Arrival {
+pub(in crate::worker) struct AssignmentContext {
     /// The time from which the attempt's lease counts.
     pub(in crate::worker) lease_from: Instant,
     /// The first heartbeat that will list the attempt.
-    pub(in crate::worker) named_from: u64,
+    pub(in crate::worker) first_heartbeat: u64,
     /// If the worker accepts no new attempts, the outcome and reason to report instead.
     pub(in crate::worker) refusal: Option<(AttemptOutcome, &'static str)>,
 }
 
-impl Attempts {
-    pub(in crate::worker) fn new(slots: u32, fence: Fence) -> Self {
+impl WorkerAttempts {
+    pub(in crate::worker) fn new(slots: u32, fence: FenceTimeouts) -> Self {
         Self {
             slots: slots as usize,
             fence,
             kill_grace: limits::STOP_GRACE,
             held: BTreeMap::new(),
             running: 0,
-            guarded: None,
-            unguarded: false,
+            watchdog_deadline: None,
+            watchdog_stale: false,
             due: BTreeSet::new(),
             seen: SeenTokens::new(SEEN_RANGES_MAX),
-            early: BTreeMap::new(),
+            early_stops: BTreeMap::new(),
             started: Vec::new(),
-            ended: Vec::new(),
-            last_pieces: Vec::new(),
-            owing: BTreeSet::new(),
+            finished: Vec::new(),
+            final_chunks: Vec::new(),
+            unsent_output: BTreeSet::new(),
             attached: BTreeSet::new(),
-            saying: BTreeSet::new(),
+            unsent_updates: BTreeSet::new(),
         }
     }
 
@@ -113,8 +113,8 @@ impl Attempts {
     /// Whether a handler is running, or a finished one still waits for its attached reader.
     pub(in crate::worker) fn is_busy(&self) -> bool {
         let unread = |token| match self.held.get(token) {
-            Some(Held::Running(running)) => running.done.is_some(),
-            Some(Held::Ended(_)) | None => false,
+            Some(HeldAttempt::Running(running)) => running.held_report.is_some(),
+            Some(HeldAttempt::Finished(_)) | None => false,
         };
         self.running > 0 || self.attached.iter().any(unread)
     }
@@ -122,12 +122,12 @@ impl Attempts {
     /// The earliest deadline of any attempt.
     pub(in crate::worker) fn next_due(&self) -> Option<Instant> {
         let due = self.due.first().map(|&(at, _)| at);
-        due.into_iter().chain(self.next_given_up()).min()
+        due.into_iter().chain(self.next_reader_timeout()).min()
     }
 
     /// Whether any live output is waiting to be sent.
-    pub(in crate::worker) fn is_owing(&self) -> bool {
-        !self.owing.is_empty()
+    pub(in crate::worker) fn has_unsent_output(&self) -> bool {
+        !self.unsent_output.is_empty()
     }
 
     /// Starts an assignment, or declines it.
@@ -135,7 +135,7 @@ impl Attempts {
         &mut self,
         now: Now,
         assignment: Assignment,
-        arrival: Arrival,
+        context: AssignmentContext,
         out: &mut Outbox<Effect>,
     ) {
         let token = assignment.token;
@@ -144,13 +144,13 @@ impl Attempts {
             return;
         }
         self.seen.insert(token);
-        let declined = if let Some(why) = self.early.remove(&token) {
+        let declined = if let Some(why) = self.early_stops.remove(&token) {
             Some((outcome_of(why), "stopped before the worker received it"))
-        } else if arrival.refusal.is_some() {
-            arrival.refusal
+        } else if context.refusal.is_some() {
+            context.refusal
         } else if self.running >= self.slots {
             Some((AttemptOutcome::Interrupted, "the worker had no free slot"))
-        } else if now.mono >= arrival.lease_from + self.fence.term {
+        } else if now.mono >= context.lease_from + self.fence.term {
             Some((
                 AttemptOutcome::Interrupted,
                 "the lease had expired when the worker received the attempt",
@@ -159,27 +159,29 @@ impl Attempts {
             None
         };
         if let Some((outcome, why)) = declined {
-            out.push(Effect::Note(Note::Declined { token, why }));
-            let ended = Ended::unstarted(token, now.wall, outcome, why, arrival.named_from);
-            self.held.insert(token, Held::Ended(Box::new(ended)));
-            self.ended.push(token);
+            out.push(Effect::Log(WorkerEvent::Declined { token, why }));
+            let ended =
+                FinishedAttempt::unstarted(token, now.wall, outcome, why, context.first_heartbeat);
+            self.held.insert(token, HeldAttempt::Finished(Box::new(ended)));
+            self.finished.push(token);
             return;
         }
-        let running = Running::start(&assignment, now, arrival.lease_from, arrival.named_from);
+        let running =
+            RunningAttempt::start(&assignment, now, context.lease_from, context.first_heartbeat);
         self.due.extend(running.due(self.fence).map(|at| (at, token)));
-        self.held.insert(token, Held::Running(Box::new(running)));
+        self.held.insert(token, HeldAttempt::Running(Box::new(running)));
         self.running += 1;
         // Upholds S11: the watchdog learns the deadline before it can learn of the process.
-        let until = arrival.lease_from + self.fence.guard;
-        if self.guarded.is_none_or(|told| until < told) {
-            self.guarded = Some(until);
-            out.push(Effect::Guard { until });
+        let until = context.lease_from + self.fence.watchdog;
+        if self.watchdog_deadline.is_none_or(|told| until < told) {
+            self.watchdog_deadline = Some(until);
+            out.push(Effect::ArmWatchdog { until });
         }
         out.push(Effect::StartHandler(Box::new(assignment)));
     }
 
     pub(in crate::worker) fn started(&mut self, now: Timestamp, token: Token) {
-        if let Some(Held::Running(running)) = self.held.get_mut(&token)
+        if let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token)
             && running.started_at.is_none()
         {
             running.started_at = Some(now);
@@ -188,33 +190,33 @@ impl Attempts {
     }
 
     pub(in crate::worker) fn output(&mut self, token: Token, pipe: Pipe, data: Bytes) {
-        if let Some(Held::Running(running)) = self.held.get_mut(&token) {
+        if let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) {
             running.live.write(&data);
             if let Some(attached) = &mut running.attached {
                 attached.write(pipe, data);
             }
-            if running.live.is_owing() {
-                self.owing.insert(token);
+            if running.live.has_unsent() {
+                self.unsent_output.insert(token);
             }
         }
     }
 
     /// Handles the end of a handler, and prepares its report.
-    pub(in crate::worker) fn ended(
+    pub(in crate::worker) fn finished(
         &mut self,
         now: Now,
         token: Token,
-        ending: Ending,
+        exit: HandlerExit,
         out: &mut Outbox<Effect>,
     ) {
         let Some(held) = self.held.get_mut(&token) else { return };
-        let Held::Running(running) = held else { return };
+        let HeldAttempt::Running(running) = held else { return };
         if let Some(at) = running.due(self.fence) {
             self.due.remove(&(at, token));
         }
-        let report = running.report(token, now.wall, ending);
+        let report = running.report(token, now.wall, exit);
         if let Some(problem) = running.problem(&report) {
-            out.push(Effect::Note(Note::Problem(problem)));
+            out.push(Effect::Log(WorkerEvent::Problem(problem)));
         }
         if Bug::TimeoutLeaksSlot.is_on()
             && report.outcome == AttemptOutcome::TimedOut
@@ -223,9 +225,9 @@ impl Attempts {
             self.slots -= 1;
         }
         self.running -= 1;
-        self.unguarded = true;
+        self.watchdog_stale = true;
         // P7.9: the attached reader gets all output before the result is reported.
-        if running.attached.as_ref().is_some_and(Attached::is_owing)
+        if running.attached.as_ref().is_some_and(AttachedOutput::has_unacked)
             && !Bug::ResultOvertakesOutput.is_on()
         {
             running.linger(now.mono, report);
@@ -235,26 +237,31 @@ impl Attempts {
         self.close(token, report);
     }
 
-    fn close(&mut self, token: Token, report: Report) {
+    fn close(&mut self, token: Token, report: AttemptReport) {
         let Some(held) = self.held.get_mut(&token) else { return };
-        let Held::Running(running) = held else { return };
-        let (written, named_from) = (running.live.written(), running.named_from);
+        let HeldAttempt::Running(running) = held else { return };
+        let (written, first_heartbeat) = (running.live.written(), running.first_heartbeat);
         if running.live.is_followed() {
-            while let Some(piece) = running.live.next_piece() {
-                self.last_pieces.push(WorkerFrame::Output {
+            while let Some(chunk) = running.live.next_chunk() {
+                self.final_chunks.push(WorkerFrame::Output {
                     token,
-                    offset: piece.offset,
-                    data: piece.data,
+                    offset: chunk.offset,
+                    data: chunk.data,
                     end: false,
                     attached: None,
                 });
             }
-            self.last_pieces.push(end_of_output(token, written));
+            self.final_chunks.push(end_of_output(token, written));
         }
-        *held = Held::Ended(Box::new(Ended { report, named_from, sent: false, written }));
-        self.owing.remove(&token);
+        *held = HeldAttempt::Finished(Box::new(FinishedAttempt {
+            report,
+            first_heartbeat,
+            sent: false,
+            written,
+        }));
+        self.unsent_output.remove(&token);
         self.attached.remove(&token);
-        self.ended.push(token);
+        self.finished.push(token);
     }
 
     /// Handles the leader's request to stop an attempt.
@@ -262,19 +269,19 @@ impl Attempts {
         &mut self,
         now: Instant,
         token: Token,
-        why: StopWhy,
+        why: StopReason,
         out: &mut Outbox<Effect>,
     ) {
-        if matches!(self.held.get(&token), Some(Held::Running(_))) {
+        if matches!(self.held.get(&token), Some(HeldAttempt::Running(_))) {
             let grace = match why {
-                StopWhy::Cancelled | StopWhy::TimedOut => self.kill_grace,
-                StopWhy::Terminated => Duration::ZERO,
+                StopReason::Cancelled | StopReason::TimedOut => self.kill_grace,
+                StopReason::Terminated => Duration::ZERO,
             };
-            self.ask(token, outcome_of(why), now + grace, out);
+            self.request_stop(token, outcome_of(why), now + grace, out);
         } else if !self.seen.contains(token) {
-            self.early.insert(token, why);
-            if self.early.len() > EARLY_STOPS_MAX {
-                self.early.pop_first();
+            self.early_stops.insert(token, why);
+            if self.early_stops.len() > EARLY_STOPS_MAX {
+                self.early_stops.pop_first();
             }
         }
     }
@@ -287,7 +294,7 @@ impl Attempts {
         out: &mut Outbox<Effect>,
     ) {
         for token in self.tokens() {
-            self.ask(token, outcome, kill_at, out);
+            self.request_stop(token, outcome, kill_at, out);
         }
     }
 
@@ -298,40 +305,40 @@ impl Attempts {
                 break;
             }
             self.due.pop_first();
-            let Some(Held::Running(running)) = self.held.get_mut(&token) else { continue };
-            if let Some(report) = running.done.take() {
+            let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) else { continue };
+            if let Some(report) = running.held_report.take() {
                 self.close(token, report);
                 continue;
             }
             if let Some(expiry) = running.expire(now, self.fence, self.kill_grace) {
-                self.unguarded |= expiry.signal == Signal::Kill;
+                self.watchdog_stale |= expiry.signal == HandlerSignal::Kill;
                 if expiry.fenced {
-                    out.push(Effect::Note(Note::Fenced { token }));
+                    out.push(Effect::Log(WorkerEvent::Fenced { token }));
                 }
                 out.push(Effect::SignalHandler { token, signal: expiry.signal });
             }
             self.due.extend(running.due(self.fence).map(|at| (at, token)));
         }
-        self.give_up(now, out);
+        self.expire_readers(now, out);
     }
 
     /// Updates the watchdog's deadline to that of the attempt whose lease expires first (P7.4).
-    pub(in crate::worker) fn guard(&mut self, out: &mut Outbox<Effect>) {
-        if !core::mem::take(&mut self.unguarded) {
+    pub(in crate::worker) fn update_watchdog(&mut self, out: &mut Outbox<Effect>) {
+        if !core::mem::take(&mut self.watchdog_stale) {
             return;
         }
         let running = self.held.values().filter_map(|held| match held {
-            Held::Running(running) => running.guarded_until(self.fence),
-            Held::Ended(_) => None,
+            HeldAttempt::Running(running) => running.watchdog_deadline(self.fence),
+            HeldAttempt::Finished(_) => None,
         });
         let first = running.min();
         if let Some(until) = first
-            && self.guarded != first
+            && self.watchdog_deadline != first
         {
-            out.push(Effect::Guard { until });
+            out.push(Effect::ArmWatchdog { until });
         }
         // If nothing is running, the next attempt sets a new deadline.
-        self.guarded = first;
+        self.watchdog_deadline = first;
     }
 
     /// Handles the leader's reply to heartbeat `seq`, which was sent at `sent`. The leases in
@@ -349,47 +356,49 @@ impl Attempts {
         self.held.retain(|token, held| {
             let extended = extends.binary_search(token).is_ok();
             match held {
-                Held::Running(running) => {
+                HeldAttempt::Running(running) => {
                     if extended {
                         running.lease_from = running.lease_from.max(sent);
-                    } else if running.named_from <= seq {
+                    } else if running.first_heartbeat <= seq {
                         lost.push((*token, running.is_stopping()));
                     }
                     true
                 }
-                Held::Ended(ended) => extended || ended.named_from > seq || ended.is_awaited(),
+                HeldAttempt::Finished(ended) => {
+                    extended || ended.first_heartbeat > seq || ended.is_awaited()
+                }
             }
         });
         for (token, stopping) in lost {
             if !stopping {
-                out.push(Effect::Note(Note::Aborted { token }));
+                out.push(Effect::Log(WorkerEvent::Aborted { token }));
             }
-            self.ask(token, AttemptOutcome::Lost, now + self.kill_grace, out);
+            self.request_stop(token, AttemptOutcome::Lost, now + self.kill_grace, out);
         }
         self.reindex();
     }
 
     /// Starts a new session: adopts its lease timeouts, and queues all starts, updates and reports
     /// for resending.
-    pub(in crate::worker) fn joined(&mut self, now: Instant, fence: Fence) {
+    pub(in crate::worker) fn on_session_started(&mut self, now: Instant, fence: FenceTimeouts) {
         self.fence = fence;
         self.started.clear();
-        self.ended.clear();
+        self.finished.clear();
         for (&token, held) in &mut self.held {
             match held {
-                Held::Running(running) => {
+                HeldAttempt::Running(running) => {
                     self.started.extend(running.started_at.map(|_| token));
-                    if let Some(said) = &mut running.said {
-                        said.owe_again();
-                        self.saying.insert(token);
+                    if let Some(updates) = &mut running.updates {
+                        updates.mark_unsent();
+                        self.unsent_updates.insert(token);
                     }
                     if let Some(attached) = &mut running.attached {
                         attached.unfollow(Some(now));
                     }
                 }
-                Held::Ended(ended) => {
+                HeldAttempt::Finished(ended) => {
                     ended.sent = false;
-                    self.ended.push(token);
+                    self.finished.push(token);
                 }
             }
         }
@@ -397,11 +406,11 @@ impl Attempts {
     }
 
     /// Handles the end of a session, which disconnects all readers.
-    pub(in crate::worker) fn parted(&mut self) {
-        self.last_pieces.clear();
-        self.owing.clear();
+    pub(in crate::worker) fn on_session_ended(&mut self) {
+        self.final_chunks.clear();
+        self.unsent_output.clear();
         for held in self.held.values_mut() {
-            if let Held::Running(running) = held {
+            if let HeldAttempt::Running(running) = held {
                 running.live.unfollow();
                 if let Some(attached) = &mut running.attached {
                     attached.unfollow(None);
@@ -419,7 +428,7 @@ impl Attempts {
             let done: Vec<Token> = self
                 .held
                 .range(first..=last)
-                .filter(|(_, held)| matches!(held, Held::Ended(ended) if ended.sent))
+                .filter(|(_, held)| matches!(held, HeldAttempt::Finished(ended) if ended.sent))
                 .map(|(&token, _)| token)
                 .collect();
             for token in done {
@@ -428,29 +437,29 @@ impl Attempts {
         }
     }
 
-    fn ask(
+    fn request_stop(
         &mut self,
         token: Token,
         outcome: AttemptOutcome,
         kill_at: Instant,
         out: &mut Outbox<Effect>,
     ) {
-        let Some(Held::Running(running)) = self.held.get_mut(&token) else { return };
+        let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) else { return };
         if let Some(at) = running.due(self.fence) {
             self.due.remove(&(at, token));
         }
-        if running.stop(outcome, kill_at) && running.done.is_none() {
-            out.push(Effect::SignalHandler { token, signal: Signal::Term });
+        if running.stop(outcome, kill_at) && running.held_report.is_none() {
+            out.push(Effect::SignalHandler { token, signal: HandlerSignal::Term });
         }
         self.due.extend(running.due(self.fence).map(|at| (at, token)));
-        self.give_up_unread(token, out);
+        self.detach_if_unread(token, out);
     }
 
     fn reindex(&mut self) {
-        self.unguarded = true;
+        self.watchdog_stale = true;
         self.due.clear();
         for (&token, held) in &self.held {
-            if let Held::Running(running) = held {
+            if let HeldAttempt::Running(running) = held {
                 self.due.extend(running.due(self.fence).map(|at| (at, token)));
             }
         }

@@ -3,30 +3,30 @@
 
 use alloc::vec::Vec;
 
-use super::{Attempts, Held, end_of_output};
-use crate::frame::{Report, WorkerFrame};
+use super::{HeldAttempt, WorkerAttempts, end_of_output};
+use crate::frame::{AttemptReport, WorkerFrame};
 use crate::id::Token;
 use crate::tail;
 use crate::time::Instant;
 use crate::worker::config::{REPORT_BYTES_PER_FRAME, REPORTS_PER_FRAME, SAVES_PER_TURN};
-use crate::worker::said::Said;
+use crate::worker::updates::HandlerUpdates;
 
-impl Attempts {
+impl WorkerAttempts {
     /// Starts sending an attempt's live output from `offset`.
     pub(in crate::worker) fn follow(&mut self, token: Token, offset: u64) {
         match self.held.get_mut(&token) {
-            Some(Held::Running(running)) => {
+            Some(HeldAttempt::Running(running)) => {
                 running.live.follow(offset);
-                if running.live.is_owing() {
-                    self.owing.insert(token);
+                if running.live.has_unsent() {
+                    self.unsent_output.insert(token);
                 }
             }
-            Some(Held::Ended(ended)) => {
+            Some(HeldAttempt::Finished(ended)) => {
                 let (_, tail) = tail::read(&ended.report.tail);
                 let begin = ended.written - tail.len() as u64;
                 let from = offset.clamp(begin, ended.written);
                 let skip = usize::try_from(from - begin).unwrap_or(usize::MAX).min(tail.len());
-                self.last_pieces.push(WorkerFrame::Output {
+                self.final_chunks.push(WorkerFrame::Output {
                     token,
                     offset: from,
                     data: tail.slice(skip..),
@@ -34,14 +34,14 @@ impl Attempts {
                     attached: None,
                 });
             }
-            None => self.last_pieces.push(end_of_output(token, offset)),
+            None => self.final_chunks.push(end_of_output(token, offset)),
         }
     }
 
     /// Stops sending an attempt's live output.
     pub(in crate::worker) fn unfollow(&mut self, token: Token) {
-        self.owing.remove(&token);
-        if let Some(Held::Running(running)) = self.held.get_mut(&token) {
+        self.unsent_output.remove(&token);
+        if let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) {
             running.live.unfollow();
         }
     }
@@ -52,8 +52,8 @@ impl Attempts {
             .started
             .drain(..)
             .filter_map(|token| match self.held.get(&token)? {
-                Held::Running(running) => Some((token, running.started_at?)),
-                Held::Ended(_) => None,
+                HeldAttempt::Running(running) => Some((token, running.started_at?)),
+                HeldAttempt::Finished(_) => None,
             })
             .collect();
         (!list.is_empty()).then_some(WorkerFrame::Started(list))
@@ -66,51 +66,57 @@ impl Attempts {
         running: bool,
         mut send: impl FnMut(WorkerFrame),
     ) {
-        self.last_pieces.drain(..).for_each(&mut send);
+        self.final_chunks.drain(..).for_each(&mut send);
         if !running {
             return;
         }
         let held = &mut self.held;
-        self.owing.retain(|&token| {
-            let Some(Held::Running(running)) = held.get_mut(&token) else { return false };
-            if let Some(piece) = running.live.next_piece() {
-                let (offset, data) = (piece.offset, piece.data);
+        self.unsent_output.retain(|&token| {
+            let Some(HeldAttempt::Running(running)) = held.get_mut(&token) else { return false };
+            if let Some(chunk) = running.live.next_chunk() {
+                let (offset, data) = (chunk.offset, chunk.data);
                 send(WorkerFrame::Output { token, offset, data, end: false, attached: None });
             }
-            running.live.is_owing()
+            running.live.has_unsent()
         });
     }
 
     /// Records a handler's progress or checkpoint.
-    pub(in crate::worker) fn say(&mut self, token: Token, say: impl FnOnce(&mut Said)) {
-        if let Some(Held::Running(running)) = self.held.get_mut(&token) {
-            say(running.said.get_or_insert_default());
-            self.saying.insert(token);
+    pub(in crate::worker) fn record_update(
+        &mut self,
+        token: Token,
+        update: impl FnOnce(&mut HandlerUpdates),
+    ) {
+        if let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) {
+            update(running.updates.get_or_insert_default());
+            self.unsent_updates.insert(token);
         }
     }
 
     /// Sends the checkpoints that are due and, if a heartbeat is being sent, new progress. A
     /// delayed checkpoint sets no deadline, because the next heartbeat is soon enough.
-    pub(in crate::worker) fn take_said(
+    pub(in crate::worker) fn take_updates(
         &mut self,
         now: Instant,
-        beat: bool,
+        is_heartbeat: bool,
         mut send: impl FnMut(WorkerFrame),
     ) {
         let (mut progress, mut saves) = (Vec::new(), 0);
-        self.saying.retain(|&token| {
-            let Some(Held::Running(running)) = self.held.get_mut(&token) else { return false };
-            let Some(said) = &mut running.said else { return false };
+        self.unsent_updates.retain(|&token| {
+            let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) else {
+                return false;
+            };
+            let Some(updates) = &mut running.updates else { return false };
             if saves < SAVES_PER_TURN
-                && let Some(data) = said.take_save(now)
+                && let Some(data) = updates.take_save(now)
             {
                 saves += 1;
                 send(WorkerFrame::Save { token, data });
             }
-            if beat {
-                progress.extend(said.take_progress().map(|progress| (token, progress)));
+            if is_heartbeat {
+                progress.extend(updates.take_progress().map(|progress| (token, progress)));
             }
-            said.is_owing()
+            updates.has_unsent()
         });
         if !progress.is_empty() {
             send(WorkerFrame::Progress(progress));
@@ -120,8 +126,8 @@ impl Attempts {
     /// Sends the reports that were not sent in this session, in frames of limited size.
     pub(in crate::worker) fn take_reports(&mut self, mut send: impl FnMut(WorkerFrame)) {
         let (mut frame, mut bytes) = (Vec::new(), 0);
-        for token in self.ended.drain(..) {
-            let Some(Held::Ended(ended)) = self.held.get_mut(&token) else { continue };
+        for token in self.finished.drain(..) {
+            let Some(HeldAttempt::Finished(ended)) = self.held.get_mut(&token) else { continue };
             if ended.sent {
                 continue;
             }
@@ -142,7 +148,7 @@ impl Attempts {
     }
 }
 
-fn size_of_report(report: &Report) -> usize {
+fn size_of_report(report: &AttemptReport) -> usize {
     let saved = report.saved.as_ref().map_or(0, bytes::Bytes::len);
     64 + saved + report.output.len() + report.error.len() + report.tail.len()
 }

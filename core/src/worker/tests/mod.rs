@@ -8,10 +8,10 @@ mod leases;
 mod output;
 mod random;
 mod results;
-mod said;
 mod session;
 mod slow_link;
 mod stops;
+mod updates;
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -22,16 +22,16 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::*;
-use crate::frame::{Pipe, Report};
+use crate::frame::{AttemptReport, Pipe};
 use crate::id::{InstanceId, NodeId, RunNumber};
 use crate::machine::Driver;
-use crate::spec::StopWhy;
+use crate::spec::StopReason;
 use crate::time::Timestamp;
 
 const TTL_MS: u64 = 15_000;
 
 /// A worker with a fake clock and connection.
-struct Bench {
+struct WorkerHarness {
     config: WorkerConfig,
     driver: Driver<Worker>,
     now: Now,
@@ -41,7 +41,7 @@ struct Bench {
     wanted: Option<(ConnectionId, Box<str>)>,
 }
 
-impl Bench {
+impl WorkerHarness {
     /// An unconnected worker with `slots` slots and the servers a, b and c.
     fn new(slots: u32) -> Self {
         let config = WorkerConfig {
@@ -53,7 +53,7 @@ impl Bench {
             labels: vec![],
             servers: vec!["a:1".into(), "b:1".into(), "c:1".into()],
             lease: Duration::from_millis(TTL_MS),
-            heir: false,
+            failure_report: false,
         };
         Self {
             driver: Driver::new(Worker::new(config.clone())),
@@ -86,13 +86,13 @@ impl Bench {
         effects
     }
 
-    fn say(&mut self, input: Input) -> Vec<Effect> {
+    fn feed(&mut self, input: Input) -> Vec<Effect> {
         self.driver.feed(self.now, input);
         self.turn()
     }
 
-    fn hear(&mut self, frame: LeaderFrame) -> Vec<Effect> {
-        self.say(Input::Frame { connection: self.connection, frame })
+    fn receive(&mut self, frame: LeaderFrame) -> Vec<Effect> {
+        self.feed(Input::Frame { connection: self.connection, frame })
     }
 
     fn advance(&mut self, span: Duration) -> Vec<Effect> {
@@ -102,7 +102,7 @@ impl Bench {
     }
 
     /// Advances time deadline by deadline, without any reply from the leader.
-    fn live_through(&mut self, span: Duration) -> Vec<(Duration, Effect)> {
+    fn run_for(&mut self, span: Duration) -> Vec<(Duration, Effect)> {
         let begin = self.now.mono;
         let mut all = Vec::new();
         for _ in 0..10_000 {
@@ -119,7 +119,7 @@ impl Bench {
     }
 
     /// Accepts the worker's next connection, and returns the server and the `Hello`.
-    fn greet(&mut self) -> (Box<str>, Hello) {
+    fn accept_connection(&mut self) -> (Box<str>, Hello) {
         for _ in 0..100 {
             let Some((connection, server)) = self.wanted.take() else {
                 let sleep = self.driver.sleep(self.now).expect("it wants to connect");
@@ -127,7 +127,7 @@ impl Bench {
                 continue;
             };
             self.connection = connection;
-            let effects = self.say(Input::Connected { connection });
+            let effects = self.feed(Input::Connected { connection });
             let hello = frames(&effects).into_iter().find_map(|frame| match frame {
                 WorkerFrame::Hello(hello) => Some(hello),
                 _ => None,
@@ -146,7 +146,7 @@ impl Bench {
 
     fn welcome(&mut self, extends: Vec<Token>) -> Vec<Effect> {
         self.session = SessionId(self.session.0 + 1);
-        self.hear(LeaderFrame::Welcome {
+        self.receive(LeaderFrame::Welcome {
             session: self.session,
             lease_ttl_ms: TTL_MS,
             heartbeat_ms: 3_000,
@@ -155,25 +155,25 @@ impl Bench {
     }
 
     fn join(&mut self, extends: Vec<Token>) -> (Hello, Vec<Effect>) {
-        let (_, hello) = self.greet();
+        let (_, hello) = self.accept_connection();
         let effects = self.welcome(extends);
         (hello, effects)
     }
 
-    fn cut(&mut self) -> Vec<Effect> {
-        self.say(Input::Disconnected { connection: self.connection })
+    fn disconnect(&mut self) -> Vec<Effect> {
+        self.feed(Input::Disconnected { connection: self.connection })
     }
 
     fn open(&mut self, tokens: impl IntoIterator<Item = u64>) -> Vec<Effect> {
-        self.hear(LeaderFrame::Open(tokens.into_iter().map(assignment).collect()))
+        self.receive(LeaderFrame::Open(tokens.into_iter().map(assignment).collect()))
     }
 
     fn succeed(&mut self, token: u64) -> Vec<Effect> {
-        self.end(token, Ending::success(Bytes::from_static(b"ok")))
+        self.end(token, HandlerExit::success(Bytes::from_static(b"ok")))
     }
 
-    fn end(&mut self, token: u64, ending: Ending) -> Vec<Effect> {
-        self.say(Input::Ended { token: Token(token), ending })
+    fn end(&mut self, token: u64, exit: HandlerExit) -> Vec<Effect> {
+        self.feed(Input::Finished { token: Token(token), exit })
     }
 }
 
@@ -194,7 +194,7 @@ fn assignment(token: u64) -> Assignment {
         saved: Bytes::new(),
         queue: "".into(),
         tags: Vec::new(),
-        trace: crate::spec::Trace::default(),
+        trace: crate::spec::TraceContext::default(),
     }
 }
 
@@ -215,7 +215,7 @@ fn frames(effects: &[Effect]) -> Vec<WorkerFrame> {
         .collect()
 }
 
-fn reports(effects: &[Effect]) -> Vec<Report> {
+fn reports(effects: &[Effect]) -> Vec<AttemptReport> {
     frames(effects)
         .into_iter()
         .flat_map(|frame| match frame {
@@ -239,7 +239,7 @@ fn starts(effects: &[Effect]) -> Vec<u64> {
         .collect()
 }
 
-fn signals(effects: &[Effect]) -> Vec<(u64, Signal)> {
+fn signals(effects: &[Effect]) -> Vec<(u64, HandlerSignal)> {
     effects
         .iter()
         .filter_map(|effect| match effect {
@@ -250,7 +250,7 @@ fn signals(effects: &[Effect]) -> Vec<(u64, Signal)> {
 }
 
 /// Signals with their times in milliseconds.
-fn timed_signals(effects: &[(Duration, Effect)]) -> Vec<(u128, u64, Signal)> {
+fn timed_signals(effects: &[(Duration, Effect)]) -> Vec<(u128, u64, HandlerSignal)> {
     effects
         .iter()
         .flat_map(|(at, effect)| {

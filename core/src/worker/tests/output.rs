@@ -2,16 +2,16 @@
 
 use super::*;
 
-fn write(bench: &mut Bench, data: &'static [u8]) -> Vec<Effect> {
+fn write(bench: &mut WorkerHarness, data: &'static [u8]) -> Vec<Effect> {
     let data = Bytes::from_static(data);
-    bench.say(Input::Output { token: Token(5), pipe: Pipe::Stdout, data })
+    bench.feed(Input::Output { token: Token(5), pipe: Pipe::Stdout, data })
 }
 
 const fn follow(token: u64, offset: u64) -> LeaderFrame {
     LeaderFrame::Follow { token: Token(token), offset, attached: false }
 }
 
-fn pieces(effects: &[Effect]) -> Vec<(u64, Bytes, bool)> {
+fn chunks(effects: &[Effect]) -> Vec<(u64, Bytes, bool)> {
     frames(effects)
         .into_iter()
         .filter_map(|frame| match frame {
@@ -23,73 +23,73 @@ fn pieces(effects: &[Effect]) -> Vec<(u64, Bytes, bool)> {
 
 #[test]
 fn output_is_sent_only_while_someone_reads() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    assert!(pieces(&write(&mut bench, b"one ")).is_empty());
-    let effects = bench.hear(follow(5, 0));
-    assert_eq!(pieces(&effects), [(0, Bytes::from_static(b"one "), false)]);
+    assert!(chunks(&write(&mut bench, b"one ")).is_empty());
+    let effects = bench.receive(follow(5, 0));
+    assert_eq!(chunks(&effects), [(0, Bytes::from_static(b"one "), false)]);
     bench.advance(secs(1));
     let effects = write(&mut bench, b"two ");
-    assert_eq!(pieces(&effects), [(4, Bytes::from_static(b"two "), false)]);
-    bench.hear(LeaderFrame::Unfollow { token: Token(5), attached: false });
+    assert_eq!(chunks(&effects), [(4, Bytes::from_static(b"two "), false)]);
+    bench.receive(LeaderFrame::Unfollow { token: Token(5), attached: false });
     bench.advance(secs(1));
-    assert!(pieces(&write(&mut bench, b"three")).is_empty());
+    assert!(chunks(&write(&mut bench, b"three")).is_empty());
 }
 
 #[test]
 fn a_chatty_handler_is_paced() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    bench.hear(follow(5, 0));
-    assert_eq!(pieces(&write(&mut bench, b"a")).len(), 1);
-    assert!(pieces(&write(&mut bench, b"b")).is_empty());
-    assert!(pieces(&write(&mut bench, b"c")).is_empty());
+    bench.receive(follow(5, 0));
+    assert_eq!(chunks(&write(&mut bench, b"a")).len(), 1);
+    assert!(chunks(&write(&mut bench, b"b")).is_empty());
+    assert!(chunks(&write(&mut bench, b"c")).is_empty());
     assert_eq!(bench.driver.sleep(bench.now), Some(config::OUTPUT_PERIOD));
     let effects = bench.advance(config::OUTPUT_PERIOD);
-    assert_eq!(pieces(&effects), [(1, Bytes::from_static(b"bc"), false)]);
+    assert_eq!(chunks(&effects), [(1, Bytes::from_static(b"bc"), false)]);
 }
 
 #[test]
 fn the_end_of_output_goes_ahead_of_the_report() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    bench.hear(follow(5, 0));
+    bench.receive(follow(5, 0));
     write(&mut bench, b"a");
     write(&mut bench, b"b");
     let effects = bench.succeed(5);
-    assert_eq!(pieces(&effects), [(1, Bytes::from_static(b"b"), false), (2, Bytes::new(), true)]);
+    assert_eq!(chunks(&effects), [(1, Bytes::from_static(b"b"), false), (2, Bytes::new(), true)]);
     assert!(matches!(frames(&effects).last(), Some(WorkerFrame::Reports(_))));
     assert_eq!(&reports(&effects)[0].tail[..], b"ab");
 }
 
 #[test]
 fn a_reader_of_an_ended_attempt_gets_the_tail_and_the_end() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
     write(&mut bench, b"hello");
     bench.succeed(5);
-    let effects = bench.hear(follow(5, 2));
-    assert_eq!(pieces(&effects), [(2, Bytes::from_static(b"llo"), true)]);
+    let effects = bench.receive(follow(5, 2));
+    assert_eq!(chunks(&effects), [(2, Bytes::from_static(b"llo"), true)]);
 }
 
 #[test]
 fn a_reader_of_an_unknown_attempt_is_told_that_nothing_comes() {
-    let mut bench = Bench::joined(1);
-    let effects = bench.hear(follow(8, 7));
-    assert_eq!(pieces(&effects), [(7, Bytes::new(), true)]);
+    let mut bench = WorkerHarness::joined(1);
+    let effects = bench.receive(follow(8, 7));
+    assert_eq!(chunks(&effects), [(7, Bytes::new(), true)]);
 }
 
 #[test]
 fn readers_end_with_the_session_and_resume_by_offset() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    bench.hear(follow(5, 0));
+    bench.receive(follow(5, 0));
     write(&mut bench, b"abc");
-    bench.cut();
+    bench.disconnect();
     write(&mut bench, b"def");
     let (_, effects) = bench.join(vec![Token(5)]);
-    assert!(pieces(&effects).is_empty());
+    assert!(chunks(&effects).is_empty());
     bench.advance(secs(1));
-    let effects = bench.hear(follow(5, 3));
-    assert_eq!(pieces(&effects), [(3, Bytes::from_static(b"def"), false)]);
+    let effects = bench.receive(follow(5, 3));
+    assert_eq!(chunks(&effects), [(3, Bytes::from_static(b"def"), false)]);
 }

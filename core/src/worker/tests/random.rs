@@ -10,7 +10,7 @@ const GUARD: Duration = secs(13);
 
 /// The model's view of one attempt.
 #[derive(Debug, Default)]
-struct Seen {
+struct ModelAttempt {
     running: bool,
     killed: bool,
     /// When the newest acknowledged `Hello` or heartbeat that covers the attempt was sent.
@@ -20,11 +20,11 @@ struct Seen {
     reported: bool,
 }
 
-struct Life {
-    bench: Bench,
+struct RandomRun {
+    bench: WorkerHarness,
     rng: Rng,
     next_token: u64,
-    attempts: BTreeMap<u64, Seen>,
+    attempts: BTreeMap<u64, ModelAttempt>,
     started: BTreeSet<u64>,
     /// Unanswered heartbeats, with their send times and tokens.
     beats: BTreeMap<u64, (Instant, Vec<Token>)>,
@@ -35,10 +35,10 @@ struct Life {
     guarded: Option<Instant>,
 }
 
-impl Life {
+impl RandomRun {
     fn new(seed: u64) -> Self {
         Self {
-            bench: Bench::new(3),
+            bench: WorkerHarness::new(3),
             rng: Rng::new(seed),
             next_token: 1,
             attempts: BTreeMap::new(),
@@ -61,7 +61,7 @@ impl Life {
                     self.connecting = Some(connection);
                     (self.hello, self.beats) = (None, BTreeMap::new());
                 }
-                Effect::Guard { until } => self.guarded = Some(until),
+                Effect::ArmWatchdog { until } => self.guarded = Some(until),
                 Effect::StartHandler(assignment) => {
                     let token = assignment.token.0;
                     assert!(self.started.insert(token), "{token} starts twice");
@@ -71,14 +71,14 @@ impl Life {
                 Effect::SignalHandler { token, signal } => {
                     let attempt = self.attempts.get_mut(&token.0).expect("it was opened");
                     assert!(attempt.running, "{token} is signalled and does not run");
-                    attempt.killed |= signal == Signal::Kill;
+                    attempt.killed |= signal == HandlerSignal::Kill;
                 }
                 Effect::Send { frame: WorkerFrame::Hello(hello), .. } => {
-                    self.holds(&hello.tokens);
+                    self.assert_all_listed(&hello.tokens);
                     self.hello = Some((now, hello.tokens));
                 }
                 Effect::Send { frame: WorkerFrame::Heartbeat { seq, tokens }, .. } => {
-                    self.holds(&tokens);
+                    self.assert_all_listed(&tokens);
                     self.beats.insert(seq, (now, tokens));
                 }
                 Effect::Send { frame: WorkerFrame::Reports(list), .. } => {
@@ -90,9 +90,9 @@ impl Life {
                 }
                 Effect::Send { .. }
                 | Effect::Disconnect { .. }
-                | Effect::Allow { .. }
-                | Effect::Note(_) => {}
-                Effect::Done(farewell) => panic!("{farewell:?}"),
+                | Effect::AllowOutput { .. }
+                | Effect::Log(_) => {}
+                Effect::Done(exit) => panic!("{exit:?}"),
             }
         }
         for (token, attempt) in &self.attempts {
@@ -107,7 +107,7 @@ impl Life {
     }
 
     /// Checks that every running or unacknowledged attempt is listed (P7.2, P7.5).
-    fn holds(&self, named: &[Token]) {
+    fn assert_all_listed(&self, named: &[Token]) {
         for (token, attempt) in &self.attempts {
             if attempt.running || attempt.unacknowledged {
                 assert!(named.contains(&Token(*token)), "{token} is omitted");
@@ -118,24 +118,24 @@ impl Life {
     fn act(&mut self) {
         let running: Vec<u64> =
             self.attempts.iter().filter(|(_, a)| a.running).map(|(token, _)| *token).collect();
-        let joined = self.bench.driver.machine().is_joined();
+        let joined = self.bench.driver.machine().has_session();
         let effects = match self.rng.below(12) {
             0..=2 => {
-                let wish = self.bench.driver.sleep(self.bench.now).expect("a deadline");
-                let span = Duration::from_millis(self.rng.below(4_000)).min(wish);
+                let sleep = self.bench.driver.sleep(self.bench.now).expect("a deadline");
+                let span = Duration::from_millis(self.rng.below(4_000)).min(sleep);
                 self.bench.advance(span)
             }
             3 if self.rng.chance(1, 6) => {
                 self.bench.advance(Duration::from_millis(self.rng.below(15_000)))
             }
-            4 if self.rng.chance(1, 3) => self.bench.cut(),
+            4 if self.rng.chance(1, 3) => self.bench.disconnect(),
             4 if self.rng.chance(1, 2) => {
-                self.bench.say(Input::Transferring { connection: self.bench.connection })
+                self.bench.feed(Input::Transferring { connection: self.bench.connection })
             }
             5 | 6 => match (self.connecting.take(), self.hello.take()) {
                 (Some(connection), _) => {
                     self.bench.connection = connection;
-                    self.bench.say(Input::Connected { connection })
+                    self.bench.feed(Input::Connected { connection })
                 }
                 (None, Some((sent, named))) => self.welcome(sent, named),
                 (None, None) => vec![],
@@ -162,7 +162,7 @@ impl Life {
             },
             10 if joined => {
                 let token = Token(1 + self.rng.below(self.next_token + 2));
-                self.bench.hear(LeaderFrame::Stop { token, why: StopWhy::Cancelled })
+                self.bench.receive(LeaderFrame::Stop { token, why: StopReason::Cancelled })
             }
             _ => self.acknowledge(),
         };
@@ -176,12 +176,12 @@ impl Life {
     }
 
     fn renew(&mut self, seq: u64, sent: Instant, named: Vec<Token>) -> Vec<Effect> {
-        if !self.bench.driver.machine().is_joined() {
+        if !self.bench.driver.machine().has_session() {
             return vec![];
         }
         self.answered = sent;
         let extends = self.extend(sent, named);
-        self.bench.hear(LeaderFrame::Renewed { seq, extends })
+        self.bench.receive(LeaderFrame::Renewed { seq, extends })
     }
 
     /// Renews most of the listed tokens. A finished attempt that is not renewed is forgotten.
@@ -202,7 +202,7 @@ impl Life {
     }
 
     fn acknowledge(&mut self) -> Vec<Effect> {
-        if !self.bench.driver.machine().is_joined() {
+        if !self.bench.driver.machine().has_session() {
             return vec![];
         }
         let done: Vec<u64> =
@@ -213,7 +213,7 @@ impl Life {
             }
         }
         let ranges = done.into_iter().map(|token| (Token(token), Token(token))).collect();
-        self.bench.hear(LeaderFrame::Acknowledged(ranges))
+        self.bench.receive(LeaderFrame::Acknowledged(ranges))
     }
 }
 
@@ -221,16 +221,16 @@ impl Life {
 fn random_inputs_break_no_guarantee() {
     let mut started = 0;
     for seed in 0..150 {
-        let mut life = Life::new(seed);
-        let begin = life.bench.now.mono;
-        let effects = life.bench.wake();
-        life.observe(effects);
+        let mut run = RandomRun::new(seed);
+        let begin = run.bench.now.mono;
+        let effects = run.bench.wake();
+        run.observe(effects);
         for _ in 0..400 {
-            life.act();
+            run.act();
         }
-        let seconds = life.bench.now.mono.since(begin).as_secs() as u32;
-        assert!(life.connects <= 50 + 20 * seconds, "seed {seed}: {} connects", life.connects);
-        started += life.started.len();
+        let seconds = run.bench.now.mono.since(begin).as_secs() as u32;
+        assert!(run.connects <= 50 + 20 * seconds, "seed {seed}: {} connects", run.connects);
+        started += run.started.len();
     }
     assert!(started > 1_000, "only {started} attempts in 150 runs");
 }

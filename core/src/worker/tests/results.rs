@@ -5,18 +5,18 @@ use super::*;
 
 #[test]
 fn token_starts_at_most_once_per_instance() {
-    let mut bench = Bench::joined(4);
+    let mut bench = WorkerHarness::joined(4);
     assert_eq!(starts(&bench.open([5])), [5]);
     assert_eq!(starts(&bench.open([5])), [0_u64; 0], "while it runs");
     bench.succeed(5);
     assert_eq!(starts(&bench.open([5])), [0_u64; 0], "while its result waits");
-    bench.hear(LeaderFrame::Acknowledged(vec![(Token(5), Token(5))]));
+    bench.receive(LeaderFrame::Acknowledged(vec![(Token(5), Token(5))]));
     assert_eq!(starts(&bench.open([5])), [0_u64; 0], "after it is forgotten");
 }
 
 #[test]
 fn attempts_of_one_turn_leave_in_one_frame() {
-    let mut bench = Bench::joined(500);
+    let mut bench = WorkerHarness::joined(500);
     bench.driver.feed(
         bench.now,
         Input::Frame {
@@ -25,8 +25,8 @@ fn attempts_of_one_turn_leave_in_one_frame() {
         },
     );
     for token in 1..=300 {
-        let ending = Ending::success(Bytes::new());
-        bench.driver.feed(bench.now, Input::Ended { token: Token(token), ending });
+        let exit = HandlerExit::success(Bytes::new());
+        bench.driver.feed(bench.now, Input::Finished { token: Token(token), exit });
     }
     let effects = bench.turn();
     assert_eq!(frames(&effects).len(), 1);
@@ -35,11 +35,11 @@ fn attempts_of_one_turn_leave_in_one_frame() {
 
 #[test]
 fn large_results_are_spread_over_frames_below_the_message_bound() {
-    let mut bench = Bench::joined(20);
+    let mut bench = WorkerHarness::joined(20);
     bench.open(1..=20);
     for token in 1..=20 {
-        let ending = Ending::success(Bytes::from(vec![b'x'; limits::RESULT_BYTES_MAX]));
-        bench.driver.feed(bench.now, Input::Ended { token: Token(token), ending });
+        let exit = HandlerExit::success(Bytes::from(vec![b'x'; limits::RESULT_BYTES_MAX]));
+        bench.driver.feed(bench.now, Input::Finished { token: Token(token), exit });
     }
     let effects = bench.turn();
     assert_eq!(reports(&effects).len(), 20);
@@ -52,34 +52,34 @@ fn large_results_are_spread_over_frames_below_the_message_bound() {
 
 #[test]
 fn a_result_is_kept_and_named_until_it_is_acknowledged() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
     assert_eq!(outcomes(&bench.succeed(5)), [(5, AttemptOutcome::Succeeded)]);
     assert_eq!(heartbeats(&bench.advance(secs(3))), [(1, vec![Token(5)])]);
-    bench.cut();
+    bench.disconnect();
     let (hello, effects) = bench.join(vec![Token(5)]);
     assert_eq!(hello.tokens, [Token(5)]);
     assert_eq!(outcomes(&effects), [(5, AttemptOutcome::Succeeded)], "reported again");
-    bench.hear(LeaderFrame::Acknowledged(vec![(Token(1), Token(9))]));
+    bench.receive(LeaderFrame::Acknowledged(vec![(Token(1), Token(9))]));
     assert_eq!(heartbeats(&bench.advance(secs(3))), [(2, vec![])]);
 }
 
 #[test]
 fn acknowledged_range_keeps_running_attempts() {
-    let mut bench = Bench::joined(3);
+    let mut bench = WorkerHarness::joined(3);
     bench.open([5, 6, 7]);
     bench.succeed(5);
     bench.succeed(7);
-    bench.hear(LeaderFrame::Acknowledged(vec![(Token(5), Token(7))]));
+    bench.receive(LeaderFrame::Acknowledged(vec![(Token(5), Token(7))]));
     assert_eq!(bench.driver.machine().tokens(), [Token(6)]);
 }
 
 #[test]
 fn a_result_that_the_welcome_does_not_extend_is_forgotten() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
     bench.succeed(5);
-    bench.cut();
+    bench.disconnect();
     let (_, effects) = bench.join(vec![]);
     assert!(outcomes(&effects).is_empty());
     assert_eq!(bench.driver.machine().tokens(), []);
@@ -87,7 +87,7 @@ fn a_result_that_the_welcome_does_not_extend_is_forgotten() {
 
 #[test]
 fn attempt_without_a_free_slot_is_declined() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     let effects = bench.open([5, 6]);
     assert_eq!(starts(&effects), [5]);
     assert_eq!(outcomes(&effects), [(6, AttemptOutcome::Interrupted)]);
@@ -95,15 +95,15 @@ fn attempt_without_a_free_slot_is_declined() {
 
 #[test]
 fn oversized_result_fails_permanently_and_keeps_its_tail() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    bench.say(Input::Output {
+    bench.feed(Input::Output {
         token: Token(5),
         pipe: Pipe::Stderr,
         data: Bytes::from_static(b"almost done"),
     });
     let big = Bytes::from(vec![b'x'; limits::RESULT_BYTES_MAX + 1]);
-    let report = reports(&bench.end(5, Ending::success(big))).swap_remove(0);
+    let report = reports(&bench.end(5, HandlerExit::success(big))).swap_remove(0);
     assert_eq!((report.outcome, report.retryable), (AttemptOutcome::Failed, false));
     assert!(report.error.starts_with("RESULT_TOO_LARGE"));
     assert_eq!(&report.tail[..], b"almost done");
@@ -111,7 +111,7 @@ fn oversized_result_fails_permanently_and_keeps_its_tail() {
 
 #[test]
 fn a_start_is_announced_once_a_session_and_only_while_the_handler_runs() {
-    let mut bench = Bench::joined(2);
+    let mut bench = WorkerHarness::joined(2);
     bench.open([5, 6]);
     bench.driver.feed(bench.now, Input::Started { token: Token(5) });
     bench.driver.feed(bench.now, Input::Started { token: Token(6) });
@@ -119,16 +119,16 @@ fn a_start_is_announced_once_a_session_and_only_while_the_handler_runs() {
     let effects = bench.succeed(6);
     assert_eq!(frames(&effects)[0], WorkerFrame::Started(vec![(Token(5), started)]));
     assert_eq!(reports(&effects)[0].started_at, Some(started));
-    bench.cut();
+    bench.disconnect();
     let (_, effects) = bench.join(vec![Token(5), Token(6)]);
     assert_eq!(frames(&effects)[0], WorkerFrame::Started(vec![(Token(5), started)]));
 }
 
 #[test]
 fn an_exit_code_is_reported_as_it_came() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    let ending = Ending { exit_code: Some(75), ..Ending::failure("exit code 75", true) };
+    let ending = HandlerExit { exit_code: Some(75), ..HandlerExit::failure("exit code 75", true) };
     let report = reports(&bench.end(5, ending)).swap_remove(0);
     assert_eq!((report.outcome, report.exit_code), (AttemptOutcome::Failed, Some(75)));
     assert!(report.retryable);
@@ -136,16 +136,19 @@ fn an_exit_code_is_reported_as_it_came() {
 
 #[test]
 fn failures_and_successes_with_an_error_text_are_noted_once() {
-    let mut bench = Bench::joined(3);
+    let mut bench = WorkerHarness::joined(3);
     bench.open([5, 6, 7]);
-    let mut effects = bench.end(5, Ending::failure("exit code 1", true));
+    let mut effects = bench.end(5, HandlerExit::failure("exit code 1", true));
     effects.extend(bench.succeed(6));
-    effects
-        .extend(bench.end(7, Ending { error: "killed".into(), ..Ending::success(Bytes::new()) }));
-    bench.cut();
+    effects.extend(
+        bench.end(7, HandlerExit { error: "killed".into(), ..HandlerExit::success(Bytes::new()) }),
+    );
+    bench.disconnect();
     effects.extend(bench.join(vec![Token(5), Token(6), Token(7)]).1);
     let noted = effects.iter().filter_map(|effect| match effect {
-        Effect::Note(Note::Problem(it)) => Some((&*it.attempt.task_id, it.outcome, &*it.error)),
+        Effect::Log(WorkerEvent::Problem(it)) => {
+            Some((&*it.attempt.task_id, it.outcome, &*it.error))
+        }
         _ => None,
     });
     assert_eq!(

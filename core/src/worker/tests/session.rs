@@ -5,20 +5,20 @@ use crate::worker::config::{BACKOFF_QUICK_MAX, QUICK_TRIES};
 
 #[test]
 fn the_first_wake_connects_to_the_first_server() {
-    let mut bench = Bench::new(1);
+    let mut bench = WorkerHarness::new(1);
     assert_eq!(bench.driver.sleep(bench.now), Some(Duration::ZERO));
-    let (server, hello) = bench.greet();
+    let (server, hello) = bench.accept_connection();
     assert_eq!(&*server, "a:1");
     assert_eq!((hello.instance, hello.slots), (InstanceId(77), 1));
 }
 
 #[test]
 fn redirect_to_the_leader_is_followed_immediately() {
-    let mut bench = Bench::new(1);
-    bench.greet();
+    let mut bench = WorkerHarness::new(1);
+    bench.accept_connection();
     let before = bench.now;
     let effects =
-        bench.hear(LeaderFrame::NotLeader { leader: Some((NodeId(9), "leader:1".into())) });
+        bench.receive(LeaderFrame::NotLeader { leader: Some((NodeId(9), "leader:1".into())) });
     assert!(effects.contains(&Effect::Disconnect { connection: ConnectionId(1) }));
     assert_eq!(connect(effects[1].clone()), Some((ConnectionId(2), "leader:1".into())));
     assert_eq!(bench.now, before);
@@ -26,28 +26,28 @@ fn redirect_to_the_leader_is_followed_immediately() {
 
 #[test]
 fn redirect_loop_backs_off() {
-    let mut bench = Bench::new(1);
+    let mut bench = WorkerHarness::new(1);
     let mut tries = 0;
     let begin = bench.now.mono;
     while bench.now.mono.since(begin) < secs(10) {
-        bench.greet();
+        bench.accept_connection();
         tries += 1;
-        bench.hear(LeaderFrame::NotLeader { leader: Some((NodeId(9), "other:1".into())) });
+        bench.receive(LeaderFrame::NotLeader { leader: Some((NodeId(9), "other:1".into())) });
     }
     assert!(tries < 120, "{tries} tries in 10 s");
 }
 
 #[test]
 fn servers_are_tried_in_rotation_with_backoff() {
-    let mut bench = Bench::new(1);
+    let mut bench = WorkerHarness::new(1);
     let mut asked = vec![];
     let mut waits = vec![];
     for _ in 0..QUICK_TRIES + 12 {
         let before = bench.now.mono;
-        let (server, _) = bench.greet();
+        let (server, _) = bench.accept_connection();
         waits.push(bench.now.mono.since(before));
         asked.push(server);
-        bench.hear(LeaderFrame::NotLeader { leader: None });
+        bench.receive(LeaderFrame::NotLeader { leader: None });
     }
     assert_eq!(asked[..4].iter().map(|s| &**s).collect::<Vec<_>>(), ["a:1", "b:1", "c:1", "a:1"]);
     let quick = waits[QUICK_TRIES as usize];
@@ -58,7 +58,7 @@ fn servers_are_tried_in_rotation_with_backoff() {
 
 #[test]
 fn connect_times_out_after_one_second() {
-    let mut bench = Bench::new(1);
+    let mut bench = WorkerHarness::new(1);
     bench.wake();
     let effects = bench.advance(secs(1));
     assert!(effects.contains(&Effect::Disconnect { connection: ConnectionId(1) }));
@@ -71,17 +71,17 @@ fn connect_times_out_after_one_second() {
 
 #[test]
 fn unanswered_hello_times_out() {
-    let mut bench = Bench::new(1);
-    bench.greet();
+    let mut bench = WorkerHarness::new(1);
+    bench.accept_connection();
     let effects = bench.advance(secs(3));
     assert!(effects.contains(&Effect::Disconnect { connection: ConnectionId(1) }));
 }
 
 #[test]
 fn a_session_whose_heartbeats_go_unanswered_is_left_before_the_fence() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    let all = bench.live_through(secs(8));
+    let all = bench.run_for(secs(8));
     let (at, _) = all
         .iter()
         .find(|(_, effect)| matches!(effect, Effect::Disconnect { .. }))
@@ -92,29 +92,29 @@ fn a_session_whose_heartbeats_go_unanswered_is_left_before_the_fence() {
 
 #[test]
 fn heartbeats_go_on_without_attempts() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     for seq in 1..=5 {
         assert_eq!(heartbeats(&bench.advance(secs(3))), [(seq, vec![])]);
-        bench.hear(LeaderFrame::Renewed { seq, extends: vec![] });
+        bench.receive(LeaderFrame::Renewed { seq, extends: vec![] });
     }
 }
 
 #[test]
 fn frames_of_an_older_connection_are_dropped() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     let old = bench.connection;
-    bench.cut();
+    bench.disconnect();
     bench.join(vec![]);
     let frame = LeaderFrame::Open(vec![assignment(5)]);
-    assert_eq!(bench.say(Input::Frame { connection: old, frame }), []);
-    assert_eq!(bench.say(Input::Disconnected { connection: old }), []);
-    assert!(bench.driver.machine().is_joined());
+    assert_eq!(bench.feed(Input::Frame { connection: old, frame }), []);
+    assert_eq!(bench.feed(Input::Disconnected { connection: old }), []);
+    assert!(bench.driver.machine().has_session());
 }
 
 #[test]
 fn frames_before_the_welcome_end_the_connection() {
-    let mut bench = Bench::new(1);
-    bench.greet();
+    let mut bench = WorkerHarness::new(1);
+    bench.accept_connection();
     let effects = bench.open([5]);
     assert_eq!(effects[0], Effect::Disconnect { connection: ConnectionId(1) });
     assert!(starts(&effects).is_empty());
@@ -122,7 +122,7 @@ fn frames_before_the_welcome_end_the_connection() {
 
 #[test]
 fn every_frame_but_the_hello_names_the_session() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
     bench.driver.feed(bench.now, Input::Started { token: Token(5) });
     let mut effects = bench.succeed(5);
@@ -139,14 +139,14 @@ fn every_frame_but_the_hello_names_the_session() {
 
 #[test]
 fn a_refused_worker_stops_its_handlers_and_ends() {
-    let mut bench = Bench::joined(1);
+    let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
-    bench.cut();
-    bench.greet();
-    let effects = bench.hear(LeaderFrame::Refused { reason: "too many workers".into() });
-    assert_eq!(signals(&effects), [(5, Signal::Term)]);
-    let effects = bench.end(5, Ending::failure("", true));
-    let farewell = Farewell::Refused { reason: "too many workers".into() };
+    bench.disconnect();
+    bench.accept_connection();
+    let effects = bench.receive(LeaderFrame::Refused { reason: "too many workers".into() });
+    assert_eq!(signals(&effects), [(5, HandlerSignal::Term)]);
+    let effects = bench.end(5, HandlerExit::failure("", true));
+    let farewell = WorkerExit::Refused { reason: "too many workers".into() };
     assert_eq!(effects.last(), Some(&Effect::Done(farewell)));
     assert_eq!(bench.driver.sleep(bench.now), None);
 }

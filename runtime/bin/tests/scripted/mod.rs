@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1::task_service_server::{TaskService, TaskServiceServer};
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use futures_util::{Stream, stream};
@@ -14,20 +14,20 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The replies that a [`MockNode`] gives, and the requests that it has received.
 #[derive(Default)]
-pub(crate) struct Script {
+pub(crate) struct MockScript {
     /// Errors for the first submits. Later submits are accepted.
-    pub(crate) submits: VecDeque<Status>,
+    pub(crate) submit_errors: VecDeque<Status>,
     /// The reply to an accepted submit.
     pub(crate) accepted: v1::SubmitTaskResponse,
     pub(crate) submitted: Vec<v1::TaskSpec>,
     /// The chunks of each successive log stream.
     pub(crate) logs: VecDeque<Vec<Result<v1::LogChunk, Status>>>,
     /// The execution id and offset of each log request.
-    pub(crate) read: Vec<(Option<u64>, u64)>,
+    pub(crate) log_requests: Vec<(Option<u64>, u64)>,
     /// The task's last attempt, or `None` while the task is unfinished.
-    pub(crate) end: Option<v1::Execution>,
+    pub(crate) last_attempt: Option<v1::Execution>,
     /// The attempts before the last one.
-    pub(crate) earlier: Vec<v1::Execution>,
+    pub(crate) earlier_attempts: Vec<v1::Execution>,
     /// The runs that the history database returns.
     pub(crate) runs: Vec<v1::Run>,
     /// The complete task, for tests that need more than its status.
@@ -38,20 +38,20 @@ pub(crate) struct Script {
     pub(crate) cancelled: Vec<v1::CancelTaskRequest>,
     pub(crate) updated: Vec<v1::UpdateTaskRequest>,
     /// Errors for the first deletes. Later deletes fail with "not found".
-    pub(crate) deletes: VecDeque<Status>,
+    pub(crate) delete_errors: VecDeque<Status>,
     /// The reply to each successive bulk request.
-    pub(crate) acts: VecDeque<v1::ActOnTasksResponse>,
-    pub(crate) acted: Vec<v1::ActOnTasksRequest>,
+    pub(crate) bulk_replies: VecDeque<v1::ActOnTasksResponse>,
+    pub(crate) bulk_requests: Vec<v1::ActOnTasksRequest>,
     /// The ids that `list_tasks` returns.
     pub(crate) listed: Vec<&'static str>,
 }
 
 #[derive(Clone)]
-pub(crate) struct Node(Arc<Mutex<Script>>);
+pub(crate) struct MockNode(Arc<Mutex<MockScript>>);
 
-impl Node {
+impl MockNode {
     /// Serves the script on a free port until the test process exits. Also returns the address.
-    pub(crate) fn start(script: Script) -> (Self, String) {
+    pub(crate) fn start(script: MockScript) -> (Self, String) {
         let node = Self(Arc::new(Mutex::new(script)));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a socket");
@@ -69,13 +69,13 @@ impl Node {
         (node, address)
     }
 
-    pub(crate) fn script(&self) -> std::sync::MutexGuard<'_, Script> {
+    pub(crate) fn script(&self) -> std::sync::MutexGuard<'_, MockScript> {
         self.0.lock().expect("no test panicked")
     }
 
-    fn output(&self, execution: Option<u64>, offset: u64) -> Answers<v1::LogChunk> {
+    fn output(&self, execution: Option<u64>, offset: u64) -> ReplyStream<v1::LogChunk> {
         let mut script = self.script();
-        script.read.push((execution, offset));
+        script.log_requests.push((execution, offset));
         match script.logs.pop_front() {
             Some(pieces) => Box::pin(stream::iter(pieces)),
             // Without output, a following reader waits forever.
@@ -85,13 +85,13 @@ impl Node {
 
     fn task(&self, id: &str) -> Result<v1::Task, Status> {
         if id == "nobody" {
-            return Err(Fault::not_found("task", id).into_status());
+            return Err(ApiError::not_found("task", id).into_status());
         }
         let script = self.script();
         if let Some(task) = &script.task {
             return Ok(task.clone());
         }
-        let status = match script.end.as_ref().map(v1::Execution::status) {
+        let status = match script.last_attempt.as_ref().map(v1::Execution::status) {
             None => TaskStatus::Ready,
             Some(ExecutionStatus::Succeeded) => TaskStatus::Succeeded,
             Some(ExecutionStatus::Cancelled) => TaskStatus::Cancelled,
@@ -107,13 +107,13 @@ impl Node {
 }
 
 type Reply<T> = Result<Response<T>, Status>;
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl TaskService for Node {
-    type SubmitStreamStream = Answers<v1::SubmitTasksResponse>;
-    type StreamLogsStream = Answers<v1::LogChunk>;
-    type AttachLogsStream = Answers<v1::LogChunk>;
+impl TaskService for MockNode {
+    type SubmitStreamStream = ReplyStream<v1::SubmitTasksResponse>;
+    type StreamLogsStream = ReplyStream<v1::LogChunk>;
+    type AttachLogsStream = ReplyStream<v1::LogChunk>;
 
     async fn submit_task(
         &self,
@@ -123,7 +123,7 @@ impl TaskService for Node {
         let id = spec.id.clone();
         let mut script = self.script();
         script.submitted.push(*spec);
-        match script.submits.pop_front() {
+        match script.submit_errors.pop_front() {
             Some(status) => Err(status),
             None => Ok(Response::new(v1::SubmitTaskResponse { id, ..script.accepted.clone() })),
         }
@@ -150,7 +150,7 @@ impl TaskService for Node {
         request: Request<v1::WaitTaskRequest>,
     ) -> Reply<v1::WaitTaskResponse> {
         let task = self.task(&request.into_inner().id)?;
-        let done = self.script().end.is_some();
+        let done = self.script().last_attempt.is_some();
         Ok(Response::new(v1::WaitTaskResponse { done, task: Some(task), ..Default::default() }))
     }
 
@@ -160,7 +160,7 @@ impl TaskService for Node {
         let mut script = self.script();
         script.triggered.push(request.request_id);
         if script.triggered.len() == 1 {
-            return Err(Fault::outcome_unknown().into_status());
+            return Err(ApiError::outcome_unknown().into_status());
         }
         Ok(Response::new(task))
     }
@@ -177,7 +177,8 @@ impl TaskService for Node {
         request: Request<v1::ListExecutionsRequest>,
     ) -> Reply<v1::ListExecutionsResponse> {
         let script = self.script();
-        let mut executions: Vec<_> = script.earlier.iter().chain(&script.end).cloned().collect();
+        let mut executions: Vec<_> =
+            script.earlier_attempts.iter().chain(&script.last_attempt).cloned().collect();
         if request.get_ref().order_by == "id desc" {
             executions.reverse();
         }
@@ -192,13 +193,13 @@ impl TaskService for Node {
         Ok(Response::new(self.output(request.execution_id, request.offset)))
     }
 
-    type WatchEventsStream = Answers<v1::WatchEventsResponse>;
+    type WatchEventsStream = ReplyStream<v1::WatchEventsResponse>;
 
     async fn watch_events(
         &self,
         _: Request<v1::WatchEventsRequest>,
     ) -> Reply<Self::WatchEventsStream> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 
     async fn attach_logs(
@@ -213,14 +214,14 @@ impl TaskService for Node {
         &self,
         _: Request<v1::SubmitTasksRequest>,
     ) -> Reply<v1::SubmitTasksResponse> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 
     async fn submit_stream(
         &self,
         _: Request<Streaming<v1::SubmitTasksRequest>>,
     ) -> Reply<Self::SubmitStreamStream> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 
     async fn list_tasks(
@@ -239,7 +240,7 @@ impl TaskService for Node {
         script.cancelled.push(request.into_inner());
         match script.cancelled.len() {
             // The first reply is lost.
-            1 => Err(Fault::outcome_unknown().into_status()),
+            1 => Err(ApiError::outcome_unknown().into_status()),
             _ => Ok(Response::new(v1::Task { id: "a".into(), ..v1::Task::default() })),
         }
     }
@@ -253,21 +254,21 @@ impl TaskService for Node {
     }
 
     async fn pause_task(&self, _: Request<v1::PauseTaskRequest>) -> Reply<v1::Task> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 
     async fn backfill_task(&self, _: Request<v1::BackfillTaskRequest>) -> Reply<v1::Task> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 
     async fn resume_task(&self, _: Request<v1::ResumeTaskRequest>) -> Reply<v1::Task> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 
     async fn delete_task(&self, request: Request<v1::DeleteTaskRequest>) -> Reply<v1::Task> {
         let id = request.into_inner().id;
-        let first = self.script().deletes.pop_front();
-        Err(first.unwrap_or_else(|| Fault::not_found("task", &id).into_status()))
+        let first = self.script().delete_errors.pop_front();
+        Err(first.unwrap_or_else(|| ApiError::not_found("task", &id).into_status()))
     }
 
     async fn act_on_tasks(
@@ -275,8 +276,8 @@ impl TaskService for Node {
         request: Request<v1::ActOnTasksRequest>,
     ) -> Reply<v1::ActOnTasksResponse> {
         let mut script = self.script();
-        script.acted.push(request.into_inner());
-        Ok(Response::new(script.acts.pop_front().ok_or_else(not_asked)?))
+        script.bulk_requests.push(request.into_inner());
+        Ok(Response::new(script.bulk_replies.pop_front().ok_or_else(unimplemented_status)?))
     }
 
     async fn list_runs(&self, _: Request<v1::ListRunsRequest>) -> Reply<v1::ListRunsResponse> {
@@ -285,10 +286,10 @@ impl TaskService for Node {
     }
 
     async fn get_execution(&self, _: Request<v1::GetExecutionRequest>) -> Reply<v1::Execution> {
-        Err(not_asked())
+        Err(unimplemented_status())
     }
 }
 
-fn not_asked() -> Status {
+fn unimplemented_status() -> Status {
     Status::unimplemented("no test asks this")
 }

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::spec::Rate;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{Out, counted, table};
+use crate::failure::{Failure, code};
+use crate::show::out::{Printer, counted, table};
 use crate::show::tables;
 
 /// How long the node may hold a drain request while it waits for the worker to confirm.
-const HEARD_MAX: Duration = Duration::from_secs(10);
+const DRAIN_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often `dtask worker drain --wait` checks whether the worker has exited.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// `dtask worker …`
 #[derive(Debug, Subcommand)]
@@ -70,15 +70,15 @@ pub(crate) enum QueueCommand {
         name: String,
         /// Maximum number of attempts running at once; `none` removes the limit
         #[arg(long, value_name = "N|none", value_parser = most)]
-        concurrency: Option<Most>,
+        concurrency: Option<LimitArg>,
         /// Maximum rate at which attempts start, such as 100/1m. Starts are spaced evenly and
         /// include retries; `none` removes the limit
         #[arg(long, value_name = "N/DURATION|none", value_parser = rate)]
-        rate: Option<Often>,
+        rate: Option<RateArg>,
         /// Maximum number of runs with the same concurrency key (a task's --key) running at once,
         /// initially 1; `none` removes the limit, and keys are still served round-robin
         #[arg(long, value_name = "N|none", value_parser = most)]
-        per_key: Option<Most>,
+        per_key: Option<LimitArg>,
     },
     /// Resume a paused queue
     #[command(after_help = "Examples:\n  dtask queue resume mail")]
@@ -90,14 +90,14 @@ pub(crate) enum QueueCommand {
 
 /// The value of a limit option. `None` removes the limit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Most(Option<u32>);
+pub(crate) struct LimitArg(Option<u32>);
 
-fn most(text: &str) -> Result<Most, String> {
+fn most(text: &str) -> Result<LimitArg, String> {
     match text {
-        "none" => Ok(Most(None)),
+        "none" => Ok(LimitArg(None)),
         "0" => Err("the minimum is 1; to stop a queue, run `dtask queue pause NAME`".into()),
         _ => match text.parse() {
-            Ok(most) => Ok(Most(Some(most))),
+            Ok(most) => Ok(LimitArg(Some(most))),
             Err(_) => Err("expected a number such as 5, or `none`".into()),
         },
     }
@@ -105,14 +105,14 @@ fn most(text: &str) -> Result<Most, String> {
 
 /// The value of `--rate`. `None` removes the limit.
 #[derive(Clone, Debug)]
-pub(crate) struct Often(Option<String>);
+pub(crate) struct RateArg(Option<String>);
 
-fn rate(text: &str) -> Result<Often, String> {
+fn rate(text: &str) -> Result<RateArg, String> {
     if text == "none" {
-        return Ok(Often(None));
+        return Ok(RateArg(None));
     }
     match Rate::parse("rate", text) {
-        Ok(rate) => Ok(Often(Some(rate.to_string()))),
+        Ok(rate) => Ok(RateArg(Some(rate.to_string()))),
         Err(wrong) => {
             Err(format!("{}; {}; pass `none` to remove the limit", wrong.detail, wrong.hint))
         }
@@ -120,60 +120,60 @@ fn rate(text: &str) -> Result<Often, String> {
 }
 
 impl QueueCommand {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let queue = match self {
             Self::List => {
                 let request = v1::ListQueuesRequest { stale: false };
                 let listed = client
-                    .call(Repeat::Read, async |mut to| to.queues.list_queues(request).await)
+                    .call(ResendPolicy::Read, async |mut to| to.queues.list_queues(request).await)
                     .await?;
                 return out.show(&listed, |listed| queue_table(&listed.queues));
             }
             Self::Pause { name, note } => {
                 let request = v1::PauseQueueRequest { name: name.clone(), note: note.clone() };
                 client
-                    .call(Repeat::SameId, async |mut to| {
+                    .call(ResendPolicy::SameId, async |mut to| {
                         to.queues.pause_queue(request.clone()).await
                     })
                     .await?
             }
             Self::Limit { name, concurrency, rate, per_key } => {
-                let lifted = [
-                    ("concurrency", matches!(concurrency, Some(Most(None)))),
-                    ("rate", matches!(rate, Some(Often(None)))),
-                    ("per_key", matches!(per_key, Some(Most(None)))),
+                let removed = [
+                    ("concurrency", matches!(concurrency, Some(LimitArg(None)))),
+                    ("rate", matches!(rate, Some(RateArg(None)))),
+                    ("per_key", matches!(per_key, Some(LimitArg(None)))),
                 ];
-                let lifted = lifted.iter().filter(|(_, lifted)| *lifted);
+                let removed = removed.iter().filter(|(_, removed)| *removed);
                 let request = v1::LimitQueueRequest {
                     name: name.clone(),
-                    concurrency: concurrency.and_then(|Most(most)| most),
-                    rate: rate.clone().and_then(|Often(rate)| rate),
-                    per_key: per_key.and_then(|Most(most)| most),
-                    reset: lifted.map(|(name, _)| (*name).to_owned()).collect(),
+                    concurrency: concurrency.and_then(|LimitArg(most)| most),
+                    rate: rate.clone().and_then(|RateArg(rate)| rate),
+                    per_key: per_key.and_then(|LimitArg(most)| most),
+                    reset: removed.map(|(name, _)| (*name).to_owned()).collect(),
                 };
                 let queue = client
-                    .call(Repeat::SameId, async |mut to| {
+                    .call(ResendPolicy::SameId, async |mut to| {
                         to.queues.limit_queue(request.clone()).await
                     })
                     .await?;
-                return out.show(&queue, limited);
+                return out.show(&queue, describe_limits);
             }
             Self::Resume { name } => {
                 let request = v1::ResumeQueueRequest { name: name.clone() };
                 client
-                    .call(Repeat::SameId, async |mut to| {
+                    .call(ResendPolicy::SameId, async |mut to| {
                         to.queues.resume_queue(request.clone()).await
                     })
                     .await?
             }
         };
         let name = format!("queue {}", queue.name);
-        out.show(&queue, |queue| tables::held(&name, queue.paused.as_ref()))
+        out.show(&queue, |queue| tables::pause_state(&name, queue.paused.as_ref()))
     }
 }
 
 impl WorkerCommand {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::List => {
                 let listed = workers(client).await?;
@@ -186,31 +186,31 @@ impl WorkerCommand {
 
 async fn workers(client: &Client) -> Result<v1::ListWorkersResponse, Failure> {
     let request = v1::ListWorkersRequest {};
-    client.call(Repeat::Read, async |mut to| to.workers.list_workers(request).await).await
+    client.call(ResendPolicy::Read, async |mut to| to.workers.list_workers(request).await).await
 }
 
-async fn drain(client: &Client, out: &Out, name: &str, wait: bool) -> Result<(), Failure> {
+async fn drain(client: &Client, out: &Printer, name: &str, wait: bool) -> Result<(), Failure> {
     let request = v1::DrainWorkerRequest { name: name.to_owned() };
-    let told = client
-        .call_with_wait(HEARD_MAX, Repeat::SameId, async |mut to| {
+    let reply = client
+        .call_with_wait(DRAIN_ACK_TIMEOUT, ResendPolicy::SameId, async |mut to| {
             to.workers.drain_worker(request.clone()).await
         })
         .await?;
-    let deaf = told.workers.iter().filter(|worker| !worker.draining).count();
-    if deaf > 0 {
+    let unconfirmed = reply.workers.iter().filter(|worker| !worker.draining).count();
+    if unconfirmed > 0 {
         let why =
             format!("worker {name} receives no new attempts, but has not confirmed the drain");
         return Err(Failure::new(code::REFUSED, why)
             .hint("the worker may run an older version than the nodes; stop it with SIGTERM"));
     }
     // Compare instances, because a worker may restart under the same name.
-    let is_told =
-        |worker: &v1::Worker| told.workers.iter().any(|it| it.instance == worker.instance);
-    while wait && workers(client).await?.workers.iter().any(is_told) {
-        tokio::time::sleep(LOOK_EVERY).await;
+    let is_drained =
+        |worker: &v1::Worker| reply.workers.iter().any(|it| it.instance == worker.instance);
+    while wait && workers(client).await?.workers.iter().any(is_drained) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    out.show(&told, |told| {
-        let running: u32 = told.workers.iter().map(|worker| worker.running).sum();
+    out.show(&reply, |reply| {
+        let running: u32 = reply.workers.iter().map(|worker| worker.running).sum();
         match (wait, running) {
             (true, _) => format!("worker {name} has exited"),
             (false, 0) => format!("worker {name} is idle and will exit"),
@@ -222,7 +222,7 @@ async fn drain(client: &Client, out: &Out, name: &str, wait: bool) -> Result<(),
 }
 
 /// Describes a queue's limits in one line.
-fn limited(queue: &v1::Queue) -> String {
+fn describe_limits(queue: &v1::Queue) -> String {
     let limits = [
         queue.concurrency.map(|most| format!("concurrency limit {most}")),
         queue.rate.as_ref().map(|rate| format!("rate limit {rate}")),

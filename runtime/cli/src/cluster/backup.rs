@@ -5,52 +5,57 @@ use std::time::Duration;
 
 use dtask_client::ClientConfig;
 use dtask_client::api::when::now;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use dtask_server::serve::HistoryChoice;
-use dtask_server::serve::backup::{self, Backup, Growing};
+use dtask_server::serve::backup::{self, Backup, BackupWriter};
 use dtask_server::serve::restore::{self, Restored};
 
 use crate::client::Client;
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 use crate::process::serve;
 use crate::show::out;
 
 /// The time limit for a backup. A snapshot of ten million tasks takes minutes.
-const WALK_MAX: Duration = Duration::from_secs(600);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of upcoming fire times in a backup's summary.
-const NEXT_MAX: usize = 5;
+const FIRE_TIMES_SHOWN: usize = 5;
 
 /// Streams a backup of a running cluster into `file`.
-pub(super) async fn of_cluster(client: &Client, file: &Path) -> Result<(), Failure> {
-    let mut growing = Growing::new(file).map_err(Failure::usage)?;
-    let mut pieces = client
-        .call_with_wait(WALK_MAX, Repeat::Read, async |mut to| {
+pub(super) async fn back_up_cluster(client: &Client, file: &Path) -> Result<(), Failure> {
+    let mut writer = BackupWriter::new(file).map_err(Failure::usage)?;
+    let mut chunks = client
+        .call_with_wait(BACKUP_TIMEOUT, ResendPolicy::Read, async |mut to| {
             to.cluster.backup(v1::BackupRequest {}).await
         })
         .await?;
-    let cut = |why: &str| {
+    let interrupted = |why: &str| {
         let why = format!("the backup was interrupted: {why}");
         Failure::new(code::UNREACHABLE, why)
             .hint("run the command again; any existing backup file is unchanged")
     };
-    while let Some(piece) = pieces.message().await.map_err(|status| cut(status.message()))? {
-        growing.push(&piece.data).map_err(|why| Failure::new(code::REFUSED, why))?;
+    while let Some(chunk) =
+        chunks.message().await.map_err(|status| interrupted(status.message()))?
+    {
+        writer.push(&chunk.data).map_err(|why| Failure::new(code::REFUSED, why))?;
     }
-    show(file, &growing.finish().map_err(|why| Failure::new(code::REFUSED, why))?)
+    print_summary(file, &writer.finish().map_err(|why| Failure::new(code::REFUSED, why))?)
 }
 
 /// Writes a backup of a stopped node's data directory to `file`.
-pub(super) fn of_directory(data: &Path, file: &Path) -> Result<(), Failure> {
-    show(file, &backup::take(data, file).map_err(|why| Failure::new(code::REFUSED, why))?.1)
+pub(super) fn back_up_directory(data: &Path, file: &Path) -> Result<(), Failure> {
+    print_summary(
+        file,
+        &backup::take(data, file).map_err(|why| Failure::new(code::REFUSED, why))?.1,
+    )
 }
 
 /// Reads a whole backup, which checks its integrity, and prints a summary.
 pub(super) fn verify(file: &Path) -> Result<(), Failure> {
-    show(file, &read(file)?)
+    print_summary(file, &read(file)?)
 }
 
-fn show(file: &Path, Backup { head, state }: &Backup) -> Result<(), Failure> {
+fn print_summary(file: &Path, Backup { head, state }: &Backup) -> Result<(), Failure> {
     let mut text = format!(
         "{}: backup of cluster {:016x} at {} (Raft log entry {}, term {}) with {} and {}\n",
         file.display(),
@@ -61,7 +66,7 @@ fn show(file: &Path, Backup { head, state }: &Backup) -> Result<(), Failure> {
         out::counted(state.live_tasks(), "task"),
         out::counted(state.attempts_running(), "running attempt"),
     );
-    for ((at, _), task) in state.next_schedules(None).take(NEXT_MAX) {
+    for ((at, _), task) in state.next_schedules(None).take(FIRE_TIMES_SHOWN) {
         if let Some(view) = state.task_brief(task) {
             text += &format!("  next fire time: {} at {at}\n", view.id);
         }
@@ -75,7 +80,7 @@ fn read(file: &Path) -> Result<Backup, Failure> {
 
 /// Where a cluster begins again.
 #[derive(clap::Args, Debug)]
-pub(crate) struct Anew {
+pub(crate) struct RestoreArgs {
     /// Data directory of the new cluster's first node: an empty directory for `restore`, or the
     /// stopped node's directory for `recover`
     #[arg(long, value_name = "DIR")]
@@ -89,32 +94,32 @@ pub(crate) struct Anew {
     history_file: Option<PathBuf>,
 }
 
-impl Anew {
+impl RestoreArgs {
     /// Restores a backup into a data directory for the first node of a new cluster.
     pub(super) async fn restore(&self, config: &ClientConfig, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
-        crate::process::serve::write_privately();
-        self.tell(restore::restore(config, read(file)?, &self.data, &history, now()).await)
+        crate::process::serve::set_private_umask();
+        self.report(restore::restore(config, read(file)?, &self.data, &history, now()).await)
     }
 
     /// Turns a stopped node's data directory into that of the first node of a new cluster.
     pub(super) async fn recover(&self, config: &ClientConfig, lost: &[u64]) -> Result<(), Failure> {
-        crate::process::serve::write_privately();
-        self.tell(restore::recover(config, &self.data, lost, &self.history()?, now()).await)
+        crate::process::serve::set_private_umask();
+        self.report(restore::recover(config, &self.data, lost, &self.history()?, now()).await)
     }
 
     fn history(&self) -> Result<HistoryChoice, Failure> {
-        serve::history_of(self.history_file.as_deref(), self.history.as_deref())
+        serve::history_option(self.history_file.as_deref(), self.history.as_deref())
     }
 
-    fn tell(&self, done: Result<Restored, String>) -> Result<(), Failure> {
+    fn report(&self, done: Result<Restored, String>) -> Result<(), Failure> {
         let Restored { node, recalled } = done.map_err(|why| Failure::new(code::REFUSED, why))?;
         let (known, database) = match &recalled {
             Some(it) => {
                 let known = format!(
                     "Newer changes recovered from the history database: {} finished, {} new and \
                      unfinished, {} changed.",
-                    out::counted(it.ended, "task"),
+                    out::counted(it.finished, "task"),
                     it.accepted,
                     it.changed
                 );
@@ -141,8 +146,8 @@ impl Anew {
             self.data.display(),
             now(),
         ));
-        for doubt in recalled.iter().flat_map(|it| &it.doubts) {
-            out::note(&format!("check before resuming: {doubt}"));
+        for warning in recalled.iter().flat_map(|it| &it.warnings) {
+            out::note(&format!("check before resuming: {warning}"));
         }
         Ok(())
     }

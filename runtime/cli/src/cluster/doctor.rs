@@ -2,68 +2,68 @@
 
 use std::fmt;
 
-use dtask_core::ask::{Ailment, NodeSigns, Signs};
+use dtask_core::api::{ClusterHealth, Finding, NodeHealth};
 use dtask_core::id::NodeId;
 use dtask_core::stored_text;
 use dtask_proto::v1;
-use dtask_server::convert::{REMEDY, behind};
+use dtask_server::convert::{HISTORY_LAG_HINT, history_lag};
 
 use crate::show::out::counted;
 
 /// A cluster problem, worded for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
-    pub(crate) what: String,
+pub(super) struct ClusterProblem {
+    pub(crate) message: String,
     /// The command or action that fixes the problem. May be empty.
     pub(crate) remedy: String,
     /// Whether the cluster is already degraded, as opposed to at risk.
-    pub(super) is_grave: bool,
+    pub(super) is_critical: bool,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for ClusterProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.what)?;
+        write!(f, "{}", self.message)?;
         if self.remedy.is_empty() { Ok(()) } else { write!(f, "\n  fix: {}", self.remedy) }
     }
 }
 
 /// Lists the cluster's problems, critical ones first.
-pub(super) fn findings(cluster: &v1::Cluster) -> Vec<Finding> {
-    let node = |node: &v1::Node| NodeSigns {
+pub(super) fn problems(cluster: &v1::Cluster) -> Vec<ClusterProblem> {
+    let node = |node: &v1::Node| NodeHealth {
         id: NodeId(node.id),
         alive: node.alive,
         diverged: node.diverged,
         clock_offset_ms: node.clock_offset_ms,
     };
-    let signs = Signs {
-        led: cluster.leader.is_some(),
+    let signs = ClusterHealth {
+        has_leader: cluster.leader.is_some(),
         nodes: cluster.nodes.iter().map(node).collect(),
-        unknown_calendars: cluster.unknown_calendars,
-        history_late: behind(cluster).is_some(),
+        unknown_time_zones: cluster.unknown_calendars,
+        history_late: history_lag_message(cluster).is_some(),
         paused: cluster.paused.is_some(),
         troubles: cluster.troubles.clone(),
-        spare: cluster.spare,
+        fault_tolerance: cluster.spare,
     };
-    let mut found: Vec<Finding> =
-        signs.ailments().into_iter().map(|it| word(it, cluster)).collect();
-    found.sort_by_key(|finding| !finding.is_grave);
+    let mut found: Vec<ClusterProblem> =
+        signs.findings().into_iter().map(|it| describe(it, cluster)).collect();
+    found.sort_by_key(|finding| !finding.is_critical);
     found
 }
 
-fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
-    let say = |is_grave: bool, what: String, remedy: &str| Finding {
-        what,
+fn describe(ailment: Finding<'_>, cluster: &v1::Cluster) -> ClusterProblem {
+    let say = |is_critical: bool, message: String, remedy: &str| ClusterProblem {
+        message,
         remedy: remedy.to_owned(),
-        is_grave,
+        is_critical,
     };
     match ailment {
-        Ailment::NoLeader => say(
+        Finding::NoLeader => say(
             true,
             "there is no leader, so tasks cannot be submitted or started".to_owned(),
             "start the nodes that are down, because a majority of the voters must be running. If a \
              majority is permanently lost, use `dtask cluster recover`",
         ),
-        Ailment::Silent(id) => say(
+        Finding::Unreachable(id) => say(
             true,
             format!("node {id} is not responding to the leader, so it is not replicating the log"),
             &format!(
@@ -71,7 +71,7 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
                  `dtask cluster remove {id}`, then `dtask cluster add`"
             ),
         ),
-        Ailment::Diverged(id) => say(
+        Finding::Diverged(id) => say(
             true,
             format!(
                 "the state of node {id} has diverged from the majority's, so the node serves no \
@@ -82,7 +82,7 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
                  `dtask cluster remove {id}`, then `dtask cluster add`"
             ),
         ),
-        Ailment::Clock(id, off) => say(
+        Finding::ClockOffset(id, off) => say(
             false,
             format!(
                 "the clock of node {id} is off by {off:+} ms, so the node becomes leader only if \
@@ -90,25 +90,27 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
             ),
             "synchronize the machine's clock with NTP, for example with `timedatectl set-ntp true`",
         ),
-        Ailment::UnknownCalendars(count) => {
-            let what = format!(
+        Finding::UnknownTimeZones(count) => {
+            let message = format!(
                 "{} cannot fire, because the leader's version of DTask lacks the required time \
                  zones",
                 counted(count, "due schedule")
             );
-            say(true, what, "upgrade the leader")
+            say(true, message, "upgrade the leader")
         }
-        Ailment::HistoryLate => say(true, behind(cluster).unwrap_or_default(), REMEDY),
-        Ailment::Paused => {
+        Finding::HistoryLate => {
+            say(true, history_lag_message(cluster).unwrap_or_default(), HISTORY_LAG_HINT)
+        }
+        Finding::Paused => {
             let note = cluster.paused.as_ref().map_or("", |pause| &pause.note);
             // Nodes of release e756e8d6 send no `superseded_by`, but the stored note unchanged.
             let from_note = || stored_text::superseded_by(note).map(|id| format!("{:016x}", id.0));
             if let Some(other) = cluster.superseded_by.clone().or_else(from_note) {
-                let what = format!(
+                let message = format!(
                     "this cluster is paused because cluster {other} was restored from its backup \
                      and has replaced it"
                 );
-                return say(true, what, "stop this cluster; resuming it would run tasks twice");
+                return say(true, message, "stop this cluster; resuming it would run tasks twice");
             }
             let note = if note.is_empty() { String::new() } else { format!(" (reason: {note})") };
             say(
@@ -117,13 +119,13 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
                 "run `dtask cluster resume` to resume it",
             )
         }
-        Ailment::Told(trouble) => say(false, trouble.to_owned(), ""),
-        Ailment::NoSpare => {
-            let what = "the cluster has no fault tolerance: if one more voter fails, it loses its \
+        Finding::Reported(trouble) => say(false, trouble.to_owned(), ""),
+        Finding::NoFaultTolerance => {
+            let message = "the cluster has no fault tolerance: if one more voter fails, it loses its \
                         quorum and stops";
             let remedy = "bring back any voter that is down or lagging, or add a node with \
                           `dtask cluster add`";
-            say(false, what.to_owned(), remedy)
+            say(false, message.to_owned(), remedy)
         }
     }
 }
@@ -139,10 +141,10 @@ mod tests {
     }
 
     #[track_caller]
-    fn finds(cluster: &v1::Cluster, what: &str, remedy: &str) {
-        let found = findings(cluster);
+    fn assert_diagnosed(cluster: &v1::Cluster, what: &str, remedy: &str) {
+        let found = problems(cluster);
         let first = found.first().expect("something is wrong");
-        assert!(first.what.contains(what) && first.remedy.contains(remedy), "{found:?}");
+        assert!(first.message.contains(what) && first.remedy.contains(remedy), "{found:?}");
     }
 
     #[test]
@@ -152,27 +154,35 @@ mod tests {
             superseded_by: by.map(Into::into),
             ..cluster(Some(1), Some(true))
         };
-        finds(&paused("any wording", Some("00ab")), "cluster 00ab", "stop this cluster");
+        assert_diagnosed(&paused("any wording", Some("00ab")), "cluster 00ab", "stop this cluster");
         let from_old_node = stored_text::superseded_note(dtask_core::id::ClusterId(0xab));
-        finds(&paused(&from_old_node, None), "00000000000000ab", "stop this cluster");
-        finds(&paused("db work: switch this one off", None), "db work", "dtask cluster resume");
+        assert_diagnosed(&paused(&from_old_node, None), "00000000000000ab", "stop this cluster");
+        assert_diagnosed(
+            &paused("db work: switch this one off", None),
+            "db work",
+            "dtask cluster resume",
+        );
     }
 
     #[test]
     fn healthy_cluster_has_no_findings() {
-        assert_eq!(findings(&cluster(Some(1), Some(true))), []);
-        assert_eq!(findings(&cluster(Some(1), None)), []);
+        assert_eq!(problems(&cluster(Some(1), Some(true))), []);
+        assert_eq!(problems(&cluster(Some(1), None)), []);
     }
 
     #[test]
     fn every_diagnosis_has_a_fix() {
-        finds(&cluster(None, Some(true)), "no leader", "start the nodes");
-        finds(&cluster(Some(1), Some(false)), "node 2 is not responding", "dtask cluster remove 2");
+        assert_diagnosed(&cluster(None, Some(true)), "no leader", "start the nodes");
+        assert_diagnosed(
+            &cluster(Some(1), Some(false)),
+            "node 2 is not responding",
+            "dtask cluster remove 2",
+        );
         let late = v1::Cluster { history_age: 60_000, ..cluster(Some(1), Some(true)) };
-        finds(&late, "history", REMEDY);
+        assert_diagnosed(&late, "history", HISTORY_LAG_HINT);
         let old = v1::Cluster { unknown_calendars: 2, ..cluster(Some(1), Some(true)) };
-        finds(&old, "time zones", "upgrade the leader");
+        assert_diagnosed(&old, "time zones", "upgrade the leader");
         let short = v1::Cluster { spare: Some(0), ..cluster(Some(1), Some(true)) };
-        finds(&short, "no fault tolerance", "dtask cluster add");
+        assert_diagnosed(&short, "no fault tolerance", "dtask cluster add");
     }
 }

@@ -11,23 +11,23 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use dtask_client::credentials::keys;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use tokio::time::timeout;
 
-use doctor::Finding;
+use doctor::ClusterProblem;
 
 use super::client::Client;
-use super::fail::{Failure, code};
-use super::show::out::{self, Out};
+use super::failure::{Failure, code};
+use super::show::out::{self, Printer};
 use super::show::tables;
 use super::task::options;
 
 /// The time limit for a status request to a specific node. The other nodes report a frozen node as
 /// the leader until they elect a new one.
-const LEADER_WAIT: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time limit for a membership change, which may need a leadership transfer first.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `dtask cluster …`
 #[derive(Debug, Subcommand)]
@@ -133,7 +133,7 @@ pub(crate) enum ClusterCommand {
         file: PathBuf,
         /// Where
         #[command(flatten)]
-        anew: backup::Anew,
+        anew: backup::RestoreArgs,
     },
     /// Rebuild a cluster from one surviving node after a permanent loss of quorum
     ///
@@ -149,7 +149,7 @@ pub(crate) enum ClusterCommand {
         lost: Vec<u64>,
         /// Where
         #[command(flatten)]
-        anew: backup::Anew,
+        anew: backup::RestoreArgs,
     },
     /// Show or change the default notifications, the web UI's URL and the default retention
     ///
@@ -173,50 +173,57 @@ pub(crate) enum ClusterCommand {
 
 impl ClusterCommand {
     /// Runs the command. `status` and `doctor` also fail if they find a problem.
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         match self {
-            Self::Status => show(client, out).await,
+            Self::Status => print_status(client, out).await,
             Self::Doctor => diagnose(client, out).await,
             Self::Add => {
-                let cluster = from_leader(client).await?;
-                out.show(&cluster, invitation)
+                let cluster = leader_status(client).await?;
+                out.show(&cluster, join_instructions)
             }
-            Self::Ca => authority(client),
-            Self::Key { file } => make_key(file),
+            Self::Ca => print_ca(client),
+            Self::Key { file } => create_key(file),
             Self::Pause { note } => {
                 let request = v1::PauseClusterRequest { note: note.clone() };
-                let paused = client.call(Repeat::SameId, async |mut to| {
+                let paused = client.call(ResendPolicy::SameId, async |mut to| {
                     to.cluster.pause_cluster(request.clone()).await
                 });
-                held(out, &paused.await?)
+                print_pause_state(out, &paused.await?)
             }
             Self::Resume { missed } => {
-                let missed = options::word::<v1::Missed>("missed", Some(missed))?;
-                let resumed = client.call(Repeat::SameId, async |mut to| {
+                let missed = options::enum_value::<v1::Missed>("missed", Some(missed))?;
+                let resumed = client.call(ResendPolicy::SameId, async |mut to| {
                     to.cluster.resume_cluster(v1::ResumeClusterRequest { missed }).await
                 });
-                held(out, &resumed.await?)
+                print_pause_state(out, &resumed.await?)
             }
-            Self::Backup { file, data: None } => backup::of_cluster(client, file).await,
-            Self::Backup { file, data: Some(data) } => backup::of_directory(data, file),
+            Self::Backup { file, data: None } => backup::back_up_cluster(client, file).await,
+            Self::Backup { file, data: Some(data) } => backup::back_up_directory(data, file),
             Self::Verify { file } => backup::verify(file),
             Self::Restore { file, anew } => anew.restore(client.config(), file).await,
             Self::Recover { lost, anew } => anew.recover(client.config(), lost).await,
             Self::Remove { id } => {
                 let request = v1::RemoveNodeRequest { id: *id };
-                let removed = client.call_with_wait(CHANGE_MAX, Repeat::SameId, async |mut to| {
-                    to.cluster.remove_node(request).await
-                });
+                let removed = client.call_with_wait(
+                    MEMBERSHIP_TIMEOUT,
+                    ResendPolicy::SameId,
+                    async |mut to| to.cluster.remove_node(request).await,
+                );
                 let cluster = removed.await?;
                 out.show(&cluster, |cluster| {
-                    format!("node {id} is removed and can be shut down; {}", voters(cluster))
+                    format!(
+                        "node {id} is removed and can be shut down; {}",
+                        describe_voters(cluster)
+                    )
                 })
             }
             Self::Transfer { id } => {
                 let request = v1::TransferLeaderRequest { id: *id };
-                let moved = client.call_with_wait(CHANGE_MAX, Repeat::SameId, async |mut to| {
-                    to.cluster.transfer_leader(request).await
-                });
+                let moved = client.call_with_wait(
+                    MEMBERSHIP_TIMEOUT,
+                    ResendPolicy::SameId,
+                    async |mut to| to.cluster.transfer_leader(request).await,
+                );
                 let cluster = moved.await?;
                 out.show(&cluster, |cluster| match cluster.leader {
                     Some(leader) => format!("node {leader} is now the leader"),
@@ -226,20 +233,20 @@ impl ClusterCommand {
             Self::Settings(args) => args.run(client, out).await,
             Self::Seats { seats } => {
                 let request = v1::SetSeatsRequest { seats: *seats };
-                let set =
-                    client.call(Repeat::SameId, async |mut to| to.cluster.set_seats(request).await);
-                out.show(&set.await?, voters)
+                let set = client
+                    .call(ResendPolicy::SameId, async |mut to| to.cluster.set_seats(request).await);
+                out.show(&set.await?, describe_voters)
             }
         }
     }
 }
 
-fn held(out: &Out, cluster: &v1::Cluster) -> Result<(), Failure> {
-    out.show(cluster, |cluster| tables::held("the cluster", cluster.paused.as_ref()))
+fn print_pause_state(out: &Printer, cluster: &v1::Cluster) -> Result<(), Failure> {
+    out.show(cluster, |cluster| tables::pause_state("the cluster", cluster.paused.as_ref()))
 }
 
 /// Describes the number of voters and learners.
-fn voters(cluster: &v1::Cluster) -> String {
+fn describe_voters(cluster: &v1::Cluster) -> String {
     let learner = |node: &&v1::Node| node.role() == v1::Role::Learner;
     let learners = cluster.nodes.iter().filter(learner).count();
     let vote = cluster.nodes.len() - learners;
@@ -251,7 +258,7 @@ fn voters(cluster: &v1::Cluster) -> String {
 }
 
 /// The instructions for joining a new machine to the cluster.
-fn invitation(cluster: &v1::Cluster) -> String {
+fn join_instructions(cluster: &v1::Cluster) -> String {
     let known = cluster.nodes.iter().filter(|node| !node.grpc.is_empty());
     let join: Vec<&str> = known.map(|node| &*node.grpc).collect();
     let key = if cluster.closed { " \\\n    --cluster-key cluster.key" } else { "" };
@@ -267,13 +274,13 @@ fn invitation(cluster: &v1::Cluster) -> String {
             true => "Copy the cluster key to the machine first, or give it its own --node-cert.\n",
             false => "",
         },
-        voters(cluster),
+        describe_voters(cluster),
     )
 }
 
 /// Creates a cluster key file. Fails if the file exists.
-pub(crate) fn make_key(file: &Path) -> Result<(), Failure> {
-    keys::make(file).map_err(Failure::usage)?;
+pub(crate) fn create_key(file: &Path) -> Result<(), Failure> {
+    keys::create_file(file).map_err(Failure::usage)?;
     let file = file.display();
     out::note(&format!(
         "created the cluster key {file}\nCopy it to every scheduler node and start each node with \
@@ -282,7 +289,7 @@ pub(crate) fn make_key(file: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn authority(client: &Client) -> Result<(), Failure> {
+fn print_ca(client: &Client) -> Result<(), Failure> {
     let authority = client.config().ca_certificates().ok_or_else(|| {
         Failure::usage("cannot print the CA certificates without the cluster's credentials")
             .hint("pass --access FILE or --cluster-key FILE")
@@ -292,9 +299,9 @@ fn authority(client: &Client) -> Result<(), Failure> {
 
 /// Fetches the cluster status from the leader if it is reachable, because only the leader knows
 /// which nodes are alive.
-async fn from_leader(client: &Client) -> Result<v1::Cluster, Failure> {
+async fn leader_status(client: &Client) -> Result<v1::Cluster, Failure> {
     let cluster = status(client).await?;
-    if client.last_server().is_some_and(|at| dtask_client::net::socket_of(&at).is_some()) {
+    if client.last_server().is_some_and(|at| dtask_client::net::socket_path_of(&at).is_some()) {
         out::note(
             "note: the admin socket shows only this node's view of the cluster, and only the \
              leader knows which nodes are alive",
@@ -303,21 +310,21 @@ async fn from_leader(client: &Client) -> Result<v1::Cluster, Failure> {
     }
     if cluster.leader.is_some_and(|leader| leader != cluster.node_id)
         && let Some(address) = leader_address(&cluster)
-        && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&client.for_node(address))).await
-        && told.cluster_id == cluster.cluster_id
+        && let Ok(Ok(reply)) = timeout(STATUS_TIMEOUT, status(&client.for_node(address))).await
+        && reply.cluster_id == cluster.cluster_id
     {
-        return Ok(told);
+        return Ok(reply);
     }
     Ok(cluster)
 }
 
 /// Prints the cluster status, and fails if the cluster is degraded.
-async fn show(client: &Client, out: &Out) -> Result<(), Failure> {
-    let cluster = from_leader(client).await?;
+async fn print_status(client: &Client, out: &Printer) -> Result<(), Failure> {
+    let cluster = leader_status(client).await?;
     out.show(&cluster, tables::cluster)?;
-    match doctor::findings(&cluster).into_iter().find(|finding| finding.is_grave) {
-        Some(Finding { what, remedy, .. }) => {
-            let why = format!("the cluster is degraded: {what}");
+    match doctor::problems(&cluster).into_iter().find(|finding| finding.is_critical) {
+        Some(ClusterProblem { message, remedy, .. }) => {
+            let why = format!("the cluster is degraded: {message}");
             Err(Failure { hint: remedy, ..Failure::new(code::REFUSED, why) })
         }
         None => Ok(()),
@@ -325,24 +332,24 @@ async fn show(client: &Client, out: &Out) -> Result<(), Failure> {
 }
 
 /// Prints every problem with its fix.
-async fn diagnose(client: &Client, out: &Out) -> Result<(), Failure> {
-    let mut cluster = from_leader(client).await?;
+async fn diagnose(client: &Client, out: &Printer) -> Result<(), Failure> {
+    let mut cluster = leader_status(client).await?;
     // Only a node itself knows about problems with its certificates, links and disk, and whether it
     // has stopped serving.
     let mut troubles = Vec::new();
     for node in cluster.nodes.iter_mut().filter(|node| node.alive == Some(true)) {
         let own = client.for_node(node.grpc.clone());
         if node.id != cluster.node_id
-            && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&own)).await
+            && let Ok(Ok(reply)) = timeout(STATUS_TIMEOUT, status(&own)).await
         {
-            node.diverged |= told.nodes.iter().any(|own| own.id == node.id && own.diverged);
-            troubles.extend(told.troubles.into_iter().map(|trouble| (node.id, trouble)));
+            node.diverged |= reply.nodes.iter().any(|own| own.id == node.id && own.diverged);
+            troubles.extend(reply.troubles.into_iter().map(|trouble| (node.id, trouble)));
         }
     }
     let own = cluster.troubles.drain(..).map(|trouble| (cluster.node_id, trouble));
     let all = own.chain(troubles).map(|(id, trouble)| format!("node {id} reports: {trouble}"));
     cluster.troubles = all.collect();
-    let findings = doctor::findings(&cluster);
+    let findings = doctor::problems(&cluster);
     out.show(&cluster, |_| match findings.is_empty() {
         true => "no problems found".to_owned(),
         false => {
@@ -354,19 +361,21 @@ async fn diagnose(client: &Client, out: &Out) -> Result<(), Failure> {
 }
 
 /// Prints a note if the cluster is paused. It follows lists of upcoming fire times.
-pub(super) async fn say_paused(client: &Client, out: &Out) {
+pub(super) async fn note_if_paused(client: &Client, out: &Printer) {
     if !out.is_table() {
         return;
     }
     if let Ok(v1::Cluster { paused: Some(pause), .. }) = status(client).await {
-        let held = tables::held("the cluster", Some(&pause));
+        let held = tables::pause_state("the cluster", Some(&pause));
         out::note(&format!("note: {held}; no schedule fires during the pause"));
     }
 }
 
 async fn status(client: &Client) -> Result<v1::Cluster, Failure> {
     client
-        .call(Repeat::Read, async |mut to| to.cluster.get_cluster(v1::GetClusterRequest {}).await)
+        .call(ResendPolicy::Read, async |mut to| {
+            to.cluster.get_cluster(v1::GetClusterRequest {}).await
+        })
         .await
 }
 

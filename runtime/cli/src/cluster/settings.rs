@@ -1,17 +1,17 @@
 //! `dtask cluster settings`.
 
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::Failure;
-use crate::show::out::{self, Out};
+use crate::failure::Failure;
+use crate::show::out::{self, Printer};
 use crate::task::conditions::{notify, retain};
 use crate::task::delivery::Delivery;
-use crate::task::options::span;
+use crate::task::options::duration_ms;
 
 /// The events of a URL that lists none.
 const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node";
@@ -48,15 +48,15 @@ pub(crate) struct SettingsArgs {
 
 impl SettingsArgs {
     /// Applies the options, if there are any, and prints the settings.
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let request = self.request()?;
         let settings = if request == v1::UpdateSettingsRequest::default() {
-            let read = client.call(Repeat::Read, async |mut to| {
+            let read = client.call(ResendPolicy::Read, async |mut to| {
                 to.cluster.get_settings(v1::GetSettingsRequest {}).await
             });
             read.await?
         } else {
-            let update = client.call(Repeat::SameId, async |mut to| {
+            let update = client.call(ResendPolicy::SameId, async |mut to| {
                 to.cluster.update_settings(request.clone()).await
             });
             update.await?
@@ -73,8 +73,8 @@ impl SettingsArgs {
         }
         Ok(v1::UpdateSettingsRequest {
             notify: notify(&self.notify, ALL_EVENTS)?,
-            late_after: span("late_after", self.late_after.as_ref())?,
-            node_fault_after: span("node_fault_after", self.node_fault_after.as_ref())?,
+            late_after: duration_ms("late_after", self.late_after.as_ref())?,
+            node_fault_after: duration_ms("node_fault_after", self.node_fault_after.as_ref())?,
             ui_url: self.ui_url.clone().unwrap_or_default(),
             retain: retain(self.retain.as_ref())?,
             retain_existing: self.retain_existing,
@@ -110,5 +110,5 @@ fn table(settings: &v1::Settings) -> String {
         ("notifications_suppressed", settings.notifications_suppressed.to_string()),
     ];
     rows.extend(others.map(|(name, value)| (name.to_owned(), value)));
-    out::facts(rows.into_iter().map(|(name, value)| (name, Some(value))))
+    out::key_values(rows.into_iter().map(|(name, value)| (name, Some(value))))
 }

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use clap::{Subcommand, ValueEnum};
 use dtask_client::Services;
 use dtask_client::api::when::now;
-use dtask_client::credentials::access::Access;
-use dtask_core::client::Repeat;
+use dtask_client::credentials::access::AccessFile;
+use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::names::name;
 use dtask_proto::v1;
@@ -20,8 +20,8 @@ use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, o
 use tonic::{Code, Response, Status};
 
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer};
 use crate::show::times;
 
 /// `dtask token …`
@@ -97,7 +97,7 @@ pub(crate) enum Role {
 }
 
 impl TokenCommand {
-    pub(crate) async fn run(self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::Create { name, role, types, queue, expires, out: file } => {
                 let expires = expires.map(|expires| parse_duration_ms("expires", &expires));
@@ -111,29 +111,29 @@ impl TokenCommand {
                     expires_at: span.map(|span| now().plus_micros(span).as_micros()),
                 };
                 // Create the file first, so that no token is created whose secret cannot be saved.
-                let file = file.map(|path| Ok::<_, Failure>((secret_file(&path)?, path)));
+                let file = file.map(|path| Ok::<_, Failure>((create_private_file(&path)?, path)));
                 let file = file.transpose()?;
-                let made = client
-                    .call(Repeat::Once, async |mut to| {
+                let created = client
+                    .call(ResendPolicy::Once, async |mut to| {
                         to.access.create_token(request.clone()).await
                     })
                     .await;
-                match (made, file) {
-                    (Ok(made), Some((mut file, path))) => {
-                        let text = access_file(made)?;
+                match (created, file) {
+                    (Ok(created), Some((mut file, path))) => {
+                        let text = access_file(created)?;
                         let written =
                             file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-                        let made = format!(
+                        let created = format!(
                             "the token was created but not saved; run `dtask token revoke {}` and \
                              create it again",
                             request.name
                         );
-                        written.map_err(|error| cannot_write(&path, &error).hint(made))?;
+                        written.map_err(|error| cannot_write(&path, &error).hint(created))?;
                         let path = path.display();
                         out::note(&format!("created the access file {path}; keep it secret"));
                         Ok(())
                     }
-                    (Ok(made), None) => out::raw(access_file(made)?.as_bytes()),
+                    (Ok(created), None) => out::raw(access_file(created)?.as_bytes()),
                     (Err(failure), file) => {
                         if let Some((_, path)) = file {
                             // Remove the empty file that was created above.
@@ -146,7 +146,7 @@ impl TokenCommand {
             Self::Refresh { file } => refresh(&file, client).await,
             Self::List => {
                 let listed = client
-                    .call(Repeat::Read, async |mut to| {
+                    .call(ResendPolicy::Read, async |mut to| {
                         to.access.list_tokens(v1::ListTokensRequest {}).await
                     })
                     .await?;
@@ -154,17 +154,17 @@ impl TokenCommand {
             }
             Self::Revoke { name } => {
                 let request = v1::RevokeTokenRequest { name };
-                let gone = client
-                    .call(Repeat::SameId, async |mut to| {
+                let revoked = client
+                    .call(ResendPolicy::SameId, async |mut to| {
                         let answer = to.access.revoke_token(request.clone()).await;
                         // If a resent request finds no token, the first one revoked it.
-                        let done = to.again && answer.as_ref().is_err_and(is_gone);
+                        let done = to.is_resend && answer.as_ref().is_err_and(is_not_found);
                         let name = request.name.clone();
-                        let gone = v1::AccessToken { name, ..Default::default() };
-                        if done { Ok(Response::new(gone)) } else { answer }
+                        let revoked = v1::AccessToken { name, ..Default::default() };
+                        if done { Ok(Response::new(revoked)) } else { answer }
                     })
                     .await?;
-                out.show(&gone, |gone| format!("access token {} is revoked\n", gone.name))
+                out.show(&revoked, |revoked| format!("access token {} is revoked\n", revoked.name))
             }
         }
     }
@@ -188,29 +188,30 @@ async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     };
     let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
         .map_err(|error| cannot(error).hint("pass an existing access file, not a symbolic link"))?;
-    let about = file.metadata().map_err(cannot)?;
+    let metadata = file.metadata().map_err(cannot)?;
     // Copy the ACL too. With an ACL, the group bits are its mask, and would alone give access to
     // the whole group.
     let mut list = [0; 4_096];
     let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
-    let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
+    let old = AccessFile::parse(path, &std::io::read_to_string(file).map_err(cannot)?)
         .map_err(Failure::usage)?;
     let authority = client.config().ca_certificates().ok_or_else(|| {
         Failure::usage("cannot derive the cluster's CA certificate without its key")
             .hint("pass --cluster-key FILE")
     })?;
-    let ask = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
-    let nodes = client.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
+    let send = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
+    let nodes =
+        client.call(ResendPolicy::Read, send).await?.nodes.into_iter().map(|node| node.grpc);
     let servers = nodes.filter(|at| !at.is_empty()).collect();
-    let access = Access { servers, token: old.token, authority: authority.to_owned() };
+    let access = AccessFile { servers, token: old.token, authority: authority.to_owned() };
     let text = toml::to_string(&access);
     let text = text.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
     let new = Path::new(name).with_extension(format!("{}.new", std::process::id()));
     let mut file =
         open(new.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL).map_err(cannot)?;
     // Only root can change the owner. For other users the new file stays private to them.
-    if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
-        file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
+    if std::os::unix::fs::fchown(&file, Some(metadata.uid()), Some(metadata.gid())).is_ok() {
+        file.set_permissions(Permissions::from_mode(metadata.mode() & 0o666)).map_err(cannot)?;
         // The file may have inherited an ACL from its directory.
         let _or_has_none = fremovexattr(&file, ACL);
         if let Some(len) = listed {
@@ -222,7 +223,7 @@ async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     written.and_then(|()| Ok(renameat(&folder, &new, &folder, name)?)).map_err(cannot)
 }
 
-fn is_gone(status: &Status) -> bool {
+fn is_not_found(status: &Status) -> bool {
     status.code() == Code::NotFound
 }
 
@@ -239,7 +240,7 @@ impl From<Role> for v1::AccessRole {
     }
 }
 
-fn secret_file(path: &Path) -> Result<std::fs::File, Failure> {
+fn create_private_file(path: &Path) -> Result<std::fs::File, Failure> {
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     file.map_err(|error| cannot_write(path, &error))
 }
@@ -249,13 +250,13 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
         .hint("choose a file that does not exist yet, in a directory that you can write to")
 }
 
-fn access_file(made: v1::CreateTokenResponse) -> Result<String, Failure> {
-    let v1::CreateTokenResponse { token, secret, authority, servers } = made;
+fn access_file(created: v1::CreateTokenResponse) -> Result<String, Failure> {
+    let v1::CreateTokenResponse { token, secret, authority, servers } = created;
     let what = token.unwrap_or_default();
     let role = name::<v1::AccessRole>(what.role).unwrap_or_default();
     let mut text =
         format!("# DTask access file for token {} (role {role}). Keep it secret.\n", what.name);
-    let access = Access { servers, token: secret, authority };
+    let access = AccessFile { servers, token: secret, authority };
     let rest = toml::to_string(&access);
     let rest = rest.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
     let _ = write!(text, "{rest}");
@@ -279,8 +280,8 @@ fn table(tokens: &[v1::AccessToken]) -> String {
             name::<v1::AccessRole>(token.role).unwrap_or_default().to_owned(),
             types,
             all(&token.queues),
-            times::distance(now(), token.created_at),
-            token.expires_at.map_or_else(|| "never".to_owned(), |at| times::distance(now(), at)),
+            times::relative(now(), token.created_at),
+            token.expires_at.map_or_else(|| "never".to_owned(), |at| times::relative(now(), at)),
         ]
     });
     out::table(["NAME", "ROLE", "TYPES", "QUEUES", "CREATED", "EXPIRES"], rows)

@@ -13,7 +13,7 @@ use crate::files::input;
 const MAX_BYTES: usize = 1 << 20;
 
 /// Reads and decodes an open configuration file.
-pub(super) fn text_of(file: std::fs::File) -> std::io::Result<String> {
+pub(super) fn read_text(file: std::fs::File) -> std::io::Result<String> {
     input::decode(input::read_file(file, MAX_BYTES)?).map_err(std::io::Error::other)
 }
 
@@ -67,7 +67,7 @@ impl File {
     /// The file is unreadable, is not TOML, or has an unknown key. The hint names the nearest valid
     /// key.
     pub fn read(path: &Path, known: &[(String, String)]) -> Result<Self, FileError> {
-        let text = std::fs::File::open(path).and_then(text_of).map_err(|error| FileError {
+        let text = std::fs::File::open(path).and_then(read_text).map_err(|error| FileError {
             path: path.to_owned(),
             line: 0,
             detail: format!("cannot read the configuration file: {error}"),
@@ -82,19 +82,19 @@ impl File {
     ///
     /// As for [`File::read`].
     pub fn parse(path: &Path, text: &str, known: &[(String, String)]) -> Result<Self, FileError> {
-        let reader = Reader { path, text, known };
+        let reader = ConfigParser { path, text, known };
         let table = DeTable::parse(text).map_err(|error| {
-            let at = error.span().map_or(0, |span| span.start);
-            reader.error(at, error.message().replace('\n', ", "), "")
+            let offset = error.span().map_or(0, |span| span.start);
+            reader.error(offset, error.message().replace('\n', ", "), "")
         })?;
         let mut values = BTreeMap::new();
         for (key, value) in table.get_ref() {
-            let at = key.span().start;
+            let offset = key.span().start;
             let name = key.get_ref().as_ref();
             if let DeValue::Table(section) = value.get_ref() {
-                reader.section(at, name)?;
+                reader.check_section(offset, name)?;
                 for (key, value) in section {
-                    reader.keep(
+                    reader.insert(
                         &mut values,
                         name,
                         key.get_ref(),
@@ -103,47 +103,47 @@ impl File {
                     )?;
                 }
             } else {
-                reader.keep(&mut values, "", name, at, value.get_ref())?;
+                reader.insert(&mut values, "", name, offset, value.get_ref())?;
             }
         }
         Ok(Self { path: Some(path.to_owned()), values })
     }
 }
 
-struct Reader<'a> {
+struct ConfigParser<'a> {
     path: &'a Path,
     text: &'a str,
     known: &'a [(String, String)],
 }
 
-impl Reader<'_> {
-    fn keep(
+impl ConfigParser<'_> {
+    fn insert(
         &self,
         values: &mut BTreeMap<(String, String), Value>,
         section: &str,
         key: &str,
-        at: usize,
+        offset: usize,
         value: &DeValue<'_>,
     ) -> Result<(), FileError> {
         let keys: Vec<_> =
             self.known.iter().filter(|(s, _)| s == section).map(|(_, k)| k.as_str()).collect();
         if !keys.contains(&key) {
             let place = if section.is_empty() { String::new() } else { format!(" in [{section}]") };
-            return Err(self.unknown(at, format!("unknown key `{key}`{place}"), key, &keys));
+            return Err(self.unknown(offset, format!("unknown key `{key}`{place}"), key, &keys));
         }
         let texts = match value {
             DeValue::Array(list) => list
                 .iter()
-                .map(|value| self.scalar(at, key, value.get_ref()))
+                .map(|value| self.scalar(offset, key, value.get_ref()))
                 .collect::<Result<_, _>>()?,
-            scalar => vec![self.scalar(at, key, scalar)?],
+            scalar => vec![self.scalar(offset, key, scalar)?],
         };
-        let line = self.line(at);
+        let line = self.line(offset);
         values.insert((section.to_owned(), key.to_owned()), Value { line, texts });
         Ok(())
     }
 
-    fn scalar(&self, at: usize, key: &str, value: &DeValue<'_>) -> Result<String, FileError> {
+    fn scalar(&self, offset: usize, key: &str, value: &DeValue<'_>) -> Result<String, FileError> {
         match value {
             DeValue::String(text) => Ok(text.to_string()),
             DeValue::Integer(number) => Ok(number.to_string()),
@@ -151,7 +151,7 @@ impl Reader<'_> {
             DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => {
                 let detail = format!("`{key}` cannot be a {}", value.type_str());
                 Err(self.error(
-                    at,
+                    offset,
                     detail,
                     "use a string, an integer, a boolean or a list of these",
                 ))
@@ -159,30 +159,35 @@ impl Reader<'_> {
         }
     }
 
-    fn section(&self, at: usize, name: &str) -> Result<(), FileError> {
+    fn check_section(&self, offset: usize, name: &str) -> Result<(), FileError> {
         let mut sections: Vec<_> =
             self.known.iter().map(|(s, _)| s.as_str()).filter(|s| !s.is_empty()).collect();
         sections.dedup();
         if sections.contains(&name) {
             return Ok(());
         }
-        Err(self.unknown(at, format!("unknown section [{name}]"), name, &sections))
+        Err(self.unknown(offset, format!("unknown section [{name}]"), name, &sections))
     }
 
-    fn unknown(&self, at: usize, detail: String, word: &str, known: &[&str]) -> FileError {
+    fn unknown(&self, offset: usize, detail: String, word: &str, known: &[&str]) -> FileError {
         let hint = match nearest(word, known) {
             Some(near) => format!("did you mean `{near}`?"),
             None => format!("expected one of: {}", known.join(", ")),
         };
-        self.error(at, detail, &hint)
+        self.error(offset, detail, &hint)
     }
 
-    fn error(&self, at: usize, detail: String, hint: &str) -> FileError {
-        FileError { path: self.path.to_owned(), line: self.line(at), detail, hint: hint.to_owned() }
+    fn error(&self, offset: usize, detail: String, hint: &str) -> FileError {
+        FileError {
+            path: self.path.to_owned(),
+            line: self.line(offset),
+            detail,
+            hint: hint.to_owned(),
+        }
     }
 
-    fn line(&self, at: usize) -> usize {
-        self.text.get(..at).map_or(1, |before| before.matches('\n').count() + 1)
+    fn line(&self, offset: usize) -> usize {
+        self.text.get(..offset).map_or(1, |before| before.matches('\n').count() + 1)
     }
 }
 

@@ -12,10 +12,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 pub use file::{File, FileError, Value};
-pub use sources::{Setting, Source, known, settings, under};
+pub use sources::{Setting, SettingSource, known_keys, settings, with_file_defaults};
 
 /// The default configuration file, in the working directory.
-const FILE: &str = "dtask.toml";
+const DEFAULT_FILE: &str = "dtask.toml";
 /// The environment variable that overrides [`DEFAULT_FILE`].
 const FILE_VARIABLE: &str = "DTASK_CONFIG";
 
@@ -25,25 +25,25 @@ const FILE_VARIABLE: &str = "DTASK_CONFIG";
 ///
 /// The file is unreadable or invalid.
 pub fn read(words: &[OsString], root: &clap::Command) -> Result<File, FileError> {
-    let named = flag(words).or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from));
-    let known = known(root);
+    let named = config_flag(words).or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from));
+    let known = known_keys(root);
     match named {
         Some(path) => File::read(&path, &known),
-        None => unnamed(Path::new(FILE), &known),
+        None => read_default(Path::new(DEFAULT_FILE), &known),
     }
 }
 
 /// Reads the default file, if the user or root owns it. Otherwise another user with write access to
 /// the directory could make a worker run their commands. The owner is checked again on the open
 /// file, because the file could be replaced at any time.
-fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
+fn read_default(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
     let is_trusted =
-        |about: Metadata| [0, rustix::process::geteuid().as_raw()].contains(&about.uid());
+        |metadata: Metadata| [0, rustix::process::geteuid().as_raw()].contains(&metadata.uid());
     let wrong = |detail: String| FileError {
         path: path.to_owned(),
         line: 0,
         detail,
-        hint: format!("if you trust the file, pass --config {FILE}"),
+        hint: format!("if you trust the file, pass --config {DEFAULT_FILE}"),
     };
     let foreign = || wrong("refusing a configuration file that another user owns".to_owned());
     if std::fs::symlink_metadata(path).is_ok_and(|name| !is_trusted(name)) {
@@ -57,18 +57,18 @@ fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
     if !file.metadata().is_ok_and(is_trusted) {
         return Err(foreign());
     }
-    File::parse(path, &file::text_of(file).map_err(unreadable)?, known)
+    File::parse(path, &file::read_text(file).map_err(unreadable)?, known)
 }
 
 /// Finds `--config FILE` by hand, because clap needs the file's values before it can parse.
-fn flag(words: &[OsString]) -> Option<PathBuf> {
+fn config_flag(words: &[OsString]) -> Option<PathBuf> {
     let ours: Vec<_> = words.iter().take_while(|word| *word != "--").collect();
     let joined = ours.iter().find_map(|word| word.to_str()?.strip_prefix("--config="));
     let apart = || ours.windows(2).find(|pair| pair[0] == "--config").map(|pair| pair[1]);
     joined.map(PathBuf::from).or_else(|| apart().map(PathBuf::from))
 }
 
-impl From<FileError> for crate::fail::Failure {
+impl From<FileError> for crate::failure::Failure {
     fn from(error: FileError) -> Self {
         Self::usage(error.to_string()).hint(error.hint)
     }

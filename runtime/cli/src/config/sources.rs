@@ -27,7 +27,7 @@ pub struct Setting {
 
 /// The source of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum SettingSource {
     /// A flag on the command line.
     Flag,
     /// A `DTASK_` environment variable.
@@ -39,7 +39,7 @@ pub enum Source {
 }
 
 /// Lists every valid section and key of the configuration file.
-pub fn known(root: &Command) -> Vec<(String, String)> {
+pub fn known_keys(root: &Command) -> Vec<(String, String)> {
     let mut known: Vec<_> = configurable(root).map(|arg| (String::new(), key(arg))).collect();
     for section in SECTIONS {
         let command = root.find_subcommand(section);
@@ -51,15 +51,15 @@ pub fn known(root: &Command) -> Vec<(String, String)> {
 }
 
 /// Makes the file's values the defaults of the command's options.
-pub fn under(root: Command, file: &File) -> Command {
-    let mut root = lay(root, "", file);
+pub fn with_file_defaults(root: Command, file: &File) -> Command {
+    let mut root = set_defaults(root, "", file);
     for section in SECTIONS {
-        root = root.mut_subcommand(section, |command| lay(command, section, file));
+        root = root.mut_subcommand(section, |command| set_defaults(command, section, file));
     }
     root
 }
 
-fn lay(mut command: Command, section: &str, file: &File) -> Command {
+fn set_defaults(mut command: Command, section: &str, file: &File) -> Command {
     let ids: Vec<_> = configurable(&command).map(|arg| (arg.get_id().clone(), key(arg))).collect();
     for (id, key) in ids {
         if let Some(value) = file.values.get(&(section.to_owned(), key)) {
@@ -100,10 +100,10 @@ fn setting(section: &str, arg: &Arg, matches: &ArgMatches, file: &File) -> Setti
     let key = key(arg);
     let in_file = file.values.get(&(section.to_owned(), key.clone()));
     let source = match (matches.value_source(id), in_file) {
-        (Some(ValueSource::CommandLine), _) => Source::Flag,
-        (Some(ValueSource::EnvVariable), _) => Source::Environment,
-        (_, Some(_)) => Source::File,
-        (_, None) => Source::Default,
+        (Some(ValueSource::CommandLine), _) => SettingSource::Flag,
+        (Some(ValueSource::EnvVariable), _) => SettingSource::Environment,
+        (_, Some(_)) => SettingSource::File,
+        (_, None) => SettingSource::Default,
     };
     let values = match matches.try_get_raw(id) {
         // A URL is shown without its password.
@@ -112,13 +112,13 @@ fn setting(section: &str, arg: &Arg, matches: &ArgMatches, file: &File) -> Setti
     };
     let env = arg.get_env().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let described = match source {
-        Source::Flag => format!("flag --{}", arg.get_long().unwrap_or_default()),
-        Source::Environment => format!("environment {env}"),
-        Source::File => {
+        SettingSource::Flag => format!("flag --{}", arg.get_long().unwrap_or_default()),
+        SettingSource::Environment => format!("environment {env}"),
+        SettingSource::File => {
             let path = file.path.as_ref().map(|path| path.display().to_string());
             format!("{}:{}", path.unwrap_or_default(), in_file.map_or(0, |value| value.line))
         }
-        Source::Default => "default".to_owned(),
+        SettingSource::Default => "default".to_owned(),
     };
     Setting { section: section.to_owned(), key, env, values, source: described }
 }

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use dtask_client::api::fields;
-use dtask_client::api::{Fault, json};
+use dtask_client::api::{ApiError, json};
 use dtask_core::spec::text::{parse_end_time, parse_time};
 use dtask_proto::json::moment;
 use dtask_proto::v1;
-use dtask_server::convert::spec::wrong_fields;
+use dtask_server::convert::spec::invalid_fields;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
@@ -31,7 +31,7 @@ impl Declared {
     ///
     /// # Errors
     /// An unknown field or a value of the wrong kind.
-    pub(super) fn read(task: &RawValue, blank: &BTreeSet<&str>) -> Result<Self, Fault> {
+    pub(super) fn read(task: &RawValue, blank: &BTreeSet<&str>) -> Result<Self, ApiError> {
         let Ok(mut members) = serde_json::from_str::<Members>(task.get()) else {
             // The API's reader explains what is wrong with a task that is not an object.
             let spec = json::read_task(task.get().as_bytes())?;
@@ -51,7 +51,7 @@ impl Declared {
             && let Some(field) = members.nulls().find(|name| ["at", "every"].contains(name))
         {
             let detail = "the field has no value, so the task would run immediately";
-            return Err(Fault::invalid(field, detail, NO_VALUE_HINT));
+            return Err(ApiError::invalid(field, detail, NO_VALUE_HINT));
         }
         Ok(Self { spec, paused, notes: members.notes(blank) })
     }
@@ -80,8 +80,8 @@ pub(super) fn blank_keys(text: &str) -> BTreeSet<&str> {
     keys.filter(|key| fields::NAMES.iter().any(|name| name == key)).collect()
 }
 
-fn unencodable(error: serde_json::Error) -> Fault {
-    Fault::internal(format!("cannot encode the task: {error}"))
+fn unencodable(error: serde_json::Error) -> ApiError {
+    ApiError::internal(format!("cannot encode the task: {error}"))
 }
 
 /// The members of a JSON object. Duplicates are kept so that the API's reader refuses them, and
@@ -98,9 +98,9 @@ impl Members {
         self.0.iter().filter(|(_, value)| value.get() == "null").map(|(name, _)| &**name)
     }
 
-    fn refuse_blanks(&self, prefix: &str, blank: &BTreeSet<&str>) -> Result<(), Fault> {
+    fn refuse_blanks(&self, prefix: &str, blank: &BTreeSet<&str>) -> Result<(), ApiError> {
         match self.nulls().find(|name| *name != "payload" && blank.contains(name)) {
-            Some(name) => Err(Fault::invalid(
+            Some(name) => Err(ApiError::invalid(
                 &format!("{prefix}{name}"),
                 "the field has no value",
                 NO_VALUE_HINT,
@@ -120,7 +120,7 @@ impl Members {
     }
 
     /// Rewrites each time in UTC, reading one without an offset in the task's `timezone`.
-    fn resolve_local_times(&mut self) -> Result<(), Fault> {
+    fn resolve_local_times(&mut self) -> Result<(), ApiError> {
         let zone = self.parsed::<String>("timezone").filter(|zone| !zone.is_empty());
         for (name, value) in &mut self.0 {
             let parse = match &**name {
@@ -129,25 +129,29 @@ impl Members {
                 _ => continue,
             };
             let Ok(text) = serde_json::from_str::<String>(value.get()) else { continue };
-            let time = parse(name, &text, zone.as_deref()).map_err(|it| wrong_fields(&[it]))?;
+            let time = parse(name, &text, zone.as_deref()).map_err(|it| invalid_fields(&[it]))?;
             *value = to_raw_value(&moment::format(time.as_micros())).map_err(unencodable)?;
         }
         Ok(())
     }
 
-    fn take_paused(&mut self) -> Result<Option<bool>, Fault> {
+    fn take_paused(&mut self) -> Result<Option<bool>, ApiError> {
         const OTHER_NAMES: [&str; 5] = ["pause", "suspend", "suspended", "disabled", "enabled"];
         if let Some((name, _)) = self.0.iter().find(|(name, _)| OTHER_NAMES.contains(&&**name)) {
-            return Err(Fault::invalid(name, "unknown field", "did you mean `paused`?"));
+            return Err(ApiError::invalid(name, "unknown field", "did you mean `paused`?"));
         }
         let given: Vec<_> = self.0.extract_if(.., |(name, _)| name == "paused").collect();
         let hint = "write true or false without quotes, or leave it out to keep the current state";
         match &given[..] {
             [] => Ok(None),
             [(_, value)] => serde_json::from_str(value.get()).map(Some).map_err(|_| {
-                Fault::invalid("paused", format!("{:.40} is not true or false", value.get()), hint)
+                ApiError::invalid(
+                    "paused",
+                    format!("{:.40} is not true or false", value.get()),
+                    hint,
+                )
             }),
-            _ => Err(Fault::invalid("paused", "the field appears twice", "remove one")),
+            _ => Err(ApiError::invalid("paused", "the field appears twice", "remove one")),
         }
     }
 }

@@ -2,12 +2,12 @@
 //! module and [`input`] access the file system.
 
 pub(super) mod declared;
-pub(super) mod differ;
+pub(super) mod diff;
 pub(crate) mod input;
+mod location;
 mod outline;
-mod place;
-mod plain;
 pub(super) mod read;
+mod round_trip;
 pub(super) mod write;
 mod yaml;
 
@@ -16,13 +16,13 @@ use std::sync::LazyLock;
 
 use dtask_client::api::fields;
 
-use crate::fail::Failure;
+use crate::failure::Failure;
 
 /// The size limit of a task file. It leaves room for an export of about 300,000 typical schedules.
 pub(super) const MAX_BYTES: usize = 64 << 20;
 
 /// The extensions of the files that are read from a directory.
-const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
+const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// The fields of a task, in the order used in files and diffs: identity, schedule, then the rest.
 static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
@@ -38,23 +38,26 @@ static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 
 /// The text of a task file, with its name for error messages.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct SourceFile {
     pub name: String,
     pub text: String,
 }
 
 /// Reads files, directories (recursively) and standard input for `-`. A directory without task
 /// files is an error unless `allow_empty` is set.
-pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<Source>, Failure> {
+pub(super) fn read_sources(
+    paths: &[impl AsRef<Path>],
+    allow_empty: bool,
+) -> Result<Vec<SourceFile>, Failure> {
     let mut found = Vec::new();
     for path in paths.iter().map(AsRef::as_ref) {
         if !path.is_dir() {
-            found.push(source(path)?);
+            found.push(read_source(path)?);
             continue;
         }
         let before = found.len();
-        folder(path, &path.canonicalize().unwrap_or_default(), &mut found)?;
-        if found.len() == before && !is_meant {
+        read_directory(path, &path.canonicalize().unwrap_or_default(), &mut found)?;
+        if found.len() == before && !allow_empty {
             let wrong = format!("{}: the directory contains no task files", path.display());
             return Err(
                 Failure::usage(wrong).hint("task file names must end in .yaml, .yml or .json")
@@ -65,15 +68,15 @@ pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<
 }
 
 /// Reads a text file, or standard input for `-`.
-pub(super) fn source(path: &Path) -> Result<Source, Failure> {
+pub(super) fn read_source(path: &Path) -> Result<SourceFile, Failure> {
     let text = input::read_text_up_to(path, MAX_BYTES).map_err(Failure::usage)?;
-    Ok(Source { name: input::name_of(path), text })
+    Ok(SourceFile { name: input::name_of(path), text })
 }
 
 /// Reads the task files under a directory in name order, skipping hidden entries. A symbolic link
 /// to a directory is an error: following it could loop, and skipping it would make its tasks look
 /// deleted.
-fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Failure> {
+fn read_directory(path: &Path, root: &Path, found: &mut Vec<SourceFile>) -> Result<(), Failure> {
     let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.map_err(unreadable)?;
@@ -91,10 +94,10 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
             return Err(Failure::usage(wrong).hint(hint));
         }
         if kind.is_dir() {
-            folder(&path, named, found)?;
-        } else if path.extension().is_some_and(|end| ENDINGS.iter().any(|one| end == *one)) {
+            read_directory(&path, root, found)?;
+        } else if path.extension().is_some_and(|end| EXTENSIONS.iter().any(|one| end == *one)) {
             // Someone who can push a branch must not be able to make a CI job read its own secrets.
-            if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !is_within(&to, named)) {
+            if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !is_within(&to, root)) {
                 let wrong = format!(
                     "{}: symbolic links to hidden files or files outside the directory are not \
                      followed",
@@ -104,7 +107,7 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
                     Failure::usage(wrong).hint("remove the link and pass its target to -f as well")
                 );
             }
-            found.push(source(&path)?);
+            found.push(read_source(&path)?);
         }
     }
     Ok(())
@@ -139,35 +142,36 @@ mod tests {
         for name in ["z.yml", "a.json", "mail/b.yaml", "mail/.git/c.yaml", "notes.txt"] {
             std::fs::write(within(name), name).expect("it is written");
         }
-        let found = sources(&[folder.path()], false).expect("they are there");
+        let found = read_sources(&[folder.path()], false).expect("they are there");
         let texts: Vec<_> = found.iter().map(|source| &*source.text).collect();
         assert_eq!(texts, ["a.json", "mail/b.yaml", "z.yml"]);
-        let none = sources(&[within("mail/.git/none")], false).expect_err("it is not there");
+        let none = read_sources(&[within("mail/.git/none")], false).expect_err("it is not there");
         assert!(none.message.contains("cannot read"), "{none}");
         std::fs::create_dir(within("empty")).expect("it is made");
-        assert!(sources(&[within("empty")], true).is_ok_and(|found| found.is_empty()));
-        let empty = sources(&[within("empty")], false).expect_err("nothing is in it");
+        assert!(read_sources(&[within("empty")], true).is_ok_and(|found| found.is_empty()));
+        let empty = read_sources(&[within("empty")], false).expect_err("nothing is in it");
         assert!(empty.message.contains("no task files"), "{empty}");
         std::os::unix::fs::symlink("../z.yml", within("mail/z.yml")).expect("it is linked");
         assert!(
-            sources(&[within("mail")], false).is_err_and(|it| it.message.contains("outside the"))
+            read_sources(&[within("mail")], false)
+                .is_err_and(|it| it.message.contains("outside the"))
         );
-        assert_eq!(sources(&[folder.path()], false).expect("it stays within").len(), 4);
+        assert_eq!(read_sources(&[folder.path()], false).expect("it stays within").len(), 4);
         std::fs::remove_file(within("mail/z.yml")).expect("it is removed");
         std::os::unix::fs::symlink("mail", within("linked")).expect("it is linked");
-        let linked = sources(&[folder.path()], false).expect_err("its tasks would be missing");
+        let linked = read_sources(&[folder.path()], false).expect_err("its tasks would be missing");
         assert!(linked.message.contains("linked: symbolic links to directories"), "{linked}");
-        assert_eq!(sources(&[within("linked")], false).expect("it is named").len(), 1);
+        assert_eq!(read_sources(&[within("linked")], false).expect("it is named").len(), 1);
     }
 
     #[test]
     fn task_file_may_have_a_byte_order_mark_but_not_exceed_the_limit() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(file.path(), "\u{feff}id: bom\r\ntype: x\r\n").expect("it is written");
-        let tasks = sources(&[file.path()], false).and_then(|it| read::tasks(&it));
+        let tasks = read_sources(&[file.path()], false).and_then(|it| read::tasks(&it));
         assert_eq!(tasks.expect("one task")[0].id, "bom");
         file.as_file().set_len(300_000_000).expect("a sparse file");
-        let failure = source(file.path()).expect_err("it is too large");
+        let failure = read_source(file.path()).expect_err("it is too large");
         assert!(failure.message.contains("limit of 64 MiB"), "{failure}");
     }
 }

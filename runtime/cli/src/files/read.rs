@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1;
 use dtask_server::convert::spec::new_task;
 use serde::de::IgnoredAny;
@@ -11,38 +11,38 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_norway::Value as Yaml;
 
 use super::declared::{self, Declared};
-use super::place::Place;
-use super::{Source, outline, yaml};
-use crate::fail::Failure;
+use super::location::TaskLocation;
+use super::{SourceFile, outline, yaml};
+use crate::failure::Failure;
 
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
-const MAX_MISTAKES: usize = 50;
+const MAX_ERRORS: usize = 50;
 
 /// An error in a task file, with its location.
-struct Wrong {
-    place: String,
+struct TaskFileError {
+    location: String,
     detail: String,
     hint: String,
 }
 
 /// Reads the tasks of all files in order, and checks that their ids are unique. The failure lists
 /// every error with its file, line and hint.
-pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
+pub(crate) fn declared(sources: &[SourceFile]) -> Result<Vec<Declared>, Failure> {
     let mut wrong = Vec::new();
     let mut tasks = Vec::new();
-    let mut known: BTreeMap<String, Place<'_>> = BTreeMap::new();
+    let mut known: BTreeMap<String, TaskLocation<'_>> = BTreeMap::new();
     for source in sources {
         let blank = declared::blank_keys(&source.text);
         let read = for_each_task(source, |place, json| {
             match task(json, &blank) {
-                Err(fault) => wrong.extend(blamed(place, fault)),
+                Err(fault) => wrong.extend(locate_errors(place, fault)),
                 Ok(task) => match known.get(&task.spec.id) {
-                    Some(first) => wrong.push(Wrong {
-                        place: place.of(Some("id")),
+                    Some(first) => wrong.push(TaskFileError {
+                        location: place.describe(Some("id")),
                         detail: format!(
                             "the id {:?} is already used by the task at {}",
                             task.spec.id,
-                            first.of(Some("id"))
+                            first.describe(Some("id"))
                         ),
                         hint: "remove one of the tasks, or give each a unique id".to_owned(),
                     }),
@@ -52,31 +52,31 @@ pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
                     }
                 },
             }
-            wrong.len() < MAX_MISTAKES
+            wrong.len() < MAX_ERRORS
         });
         wrong.extend(read.err());
-        if wrong.len() >= MAX_MISTAKES {
-            return Err(refusal(&wrong).hint("reading stopped here; there may be more errors"));
+        if wrong.len() >= MAX_ERRORS {
+            return Err(to_failure(&wrong).hint("reading stopped here; there may be more errors"));
         }
     }
-    if wrong.is_empty() { Ok(tasks) } else { Err(refusal(&wrong)) }
+    if wrong.is_empty() { Ok(tasks) } else { Err(to_failure(&wrong)) }
 }
 
 /// The specs of the tasks in these texts.
 #[cfg(test)]
-pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
+pub(crate) fn tasks(sources: &[SourceFile]) -> Result<Vec<v1::TaskSpec>, Failure> {
     Ok(declared(sources)?.into_iter().map(|task| task.spec).collect())
 }
 
 /// Reads a file that must contain exactly one task. The task does not need an id.
-pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
+pub(crate) fn one(source: &SourceFile) -> Result<Declared, Failure> {
     let (mut first, mut count) = (None, 0);
     for_each_task(source, |place, json| {
         first.get_or_insert_with(|| (place, json.to_owned()));
         count += 1;
         true
     })
-    .map_err(|wrong| refusal(&[wrong]))?;
+    .map_err(|wrong| to_failure(&[wrong]))?;
     let Some((place, json)) = first.filter(|_| count == 1) else {
         let wrong = format!("{}: expected 1 task, but found {count}", source.name);
         return Err(
@@ -84,17 +84,17 @@ pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
         );
     };
     Declared::read(&json, &declared::blank_keys(&source.text))
-        .map_err(|fault| refusal(&blamed(place, fault)))
+        .map_err(|fault| to_failure(&locate_errors(place, fault)))
 }
 
 /// Calls `visit` with the JSON form of each task of a text, until it returns false. Only one
 /// document is in memory at a time.
 fn for_each_task<'a>(
-    source: &'a Source,
-    mut visit: impl FnMut(Place<'a>, &RawValue) -> bool,
-) -> Result<(), Wrong> {
+    source: &'a SourceFile,
+    mut visit: impl FnMut(TaskLocation<'a>, &RawValue) -> bool,
+) -> Result<(), TaskFileError> {
     let mut visit_document = |document, json: &RawValue| {
-        let place = |item| Place { source, document, item };
+        let place = |item| TaskLocation { source, document, item };
         match serde_json::from_str::<Vec<&RawValue>>(json.get()) {
             Ok(list) => list.iter().enumerate().all(|(item, json)| visit(place(Some(item)), json)),
             // A document with only comments is `null`.
@@ -113,9 +113,10 @@ fn for_each_task<'a>(
     let documents = yaml::documents(&source.text).map_err(|error| malformed(source, error))?;
     for (document, yaml) in documents.enumerate() {
         let yaml = yaml.map_err(|error| malformed(source, error))?;
-        let json = json_of(yaml).and_then(|json| to_raw_value(&json).map_err(|it| it.to_string()));
-        let json = json.map_err(|detail| Wrong {
-            place: Place { source, document, item: None }.of(None),
+        let json =
+            yaml_to_json(yaml).and_then(|json| to_raw_value(&json).map_err(|it| it.to_string()));
+        let json = json.map_err(|detail| TaskFileError {
+            location: TaskLocation { source, document, item: None }.describe(None),
             detail,
             hint: "use only YAML values that JSON can represent".to_owned(),
         })?;
@@ -127,7 +128,7 @@ fn for_each_task<'a>(
 }
 
 /// Whether a text consists of JSON values within the nesting limit. If not, it may be YAML.
-fn is_json(source: &Source) -> Result<bool, Wrong> {
+fn is_json(source: &SourceFile) -> Result<bool, TaskFileError> {
     if !source.text.trim_start().starts_with(['{', '[']) {
         return Ok(false);
     }
@@ -135,8 +136,8 @@ fn is_json(source: &Source) -> Result<bool, Wrong> {
     let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<IgnoredAny>();
     match values.find_map(Result::err) {
         // Other files may be YAML in flow style, which also starts with a brace.
-        Some(error) if source.name.ends_with(".json") => Err(Wrong {
-            place: format!("{}:{}", source.name, error.line()),
+        Some(error) if source.name.ends_with(".json") => Err(TaskFileError {
+            location: format!("{}:{}", source.name, error.line()),
             detail: format!("invalid JSON: {error}"),
             hint: String::new(),
         }),
@@ -145,7 +146,7 @@ fn is_json(source: &Source) -> Result<bool, Wrong> {
 }
 
 /// Converts a YAML value to JSON. Fails for values that JSON cannot represent.
-fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
+fn yaml_to_json(yaml: Yaml) -> Result<serde_json::Value, String> {
     Ok(match yaml {
         Yaml::Null => serde_json::Value::Null,
         Yaml::Bool(value) => value.into(),
@@ -156,12 +157,12 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
             (_, _, Some(number)) if number.is_finite() => number.into(),
             _ => return Err(format!("{number} is not a valid JSON number")),
         },
-        Yaml::Sequence(list) => list.into_iter().map(json_of).collect::<Result<_, _>>()?,
+        Yaml::Sequence(list) => list.into_iter().map(yaml_to_json).collect::<Result<_, _>>()?,
         Yaml::Mapping(map) => {
             let entry = |(key, value)| match key {
-                Yaml::String(key) => Ok((key, json_of(value)?)),
-                Yaml::Number(key) => Ok((key.to_string(), json_of(value)?)),
-                Yaml::Bool(key) => Ok((key.to_string(), json_of(value)?)),
+                Yaml::String(key) => Ok((key, yaml_to_json(value)?)),
+                Yaml::Number(key) => Ok((key.to_string(), yaml_to_json(value)?)),
+                Yaml::Bool(key) => Ok((key.to_string(), yaml_to_json(value)?)),
                 Yaml::Null | Yaml::Sequence(_) | Yaml::Mapping(_) | Yaml::Tagged(_) => {
                     Err("a mapping key must be a string, a number or a boolean".to_owned())
                 }
@@ -176,10 +177,11 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
 
 /// Describes a YAML error. The usual cause is an unquoted cron expression that starts with `*` or
 /// `@`.
-fn malformed(source: &Source, error: outline::Error) -> Wrong {
+fn malformed(source: &SourceFile, error: outline::Error) -> TaskFileError {
     let outline::Error { line, detail, is_syntax } = error;
-    Wrong {
-        place: line.map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
+    TaskFileError {
+        location: line
+            .map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
         detail: if is_syntax { format!("invalid YAML: {detail}") } else { detail },
         hint: if is_syntax { syntax_hint(&source.text, line.unwrap_or(1)) } else { String::new() },
     }
@@ -204,20 +206,24 @@ fn syntax_hint(text: &str, line: usize) -> String {
     hints.last().unwrap_or_default()
 }
 
-fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, Fault> {
+fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, ApiError> {
     let task = Declared::read(json, blank)?;
     if task.spec.id.is_empty() {
         let hint = "every task in a file needs a unique id, such as `id: nightly-report`";
-        return Err(Fault::invalid("id", "the field is required", hint));
+        return Err(ApiError::invalid("id", "the field is required", hint));
     }
     new_task(task.spec.clone(), String::new)?;
     Ok(task)
 }
 
 /// Splits an API error into one error for each invalid field, with its line.
-fn blamed(place: Place<'_>, fault: Fault) -> Vec<Wrong> {
+fn locate_errors(place: TaskLocation<'_>, fault: ApiError) -> Vec<TaskFileError> {
     if fault.0.errors.is_empty() {
-        return vec![Wrong { place: place.of(None), detail: fault.0.detail, hint: String::new() }];
+        return vec![TaskFileError {
+            location: place.describe(None),
+            detail: fault.0.detail,
+            hint: String::new(),
+        }];
     }
     let wrong = |error: v1::FieldError| {
         let top = error.field.split(['.', '[']).next().filter(|field| *field != "body");
@@ -225,18 +231,18 @@ fn blamed(place: Place<'_>, fault: Fault) -> Vec<Wrong> {
             Some(_) => format!("{}: {}", error.field, error.detail),
             None => error.detail.clone(),
         };
-        Wrong { place: place.of(top), detail, hint: error.hint }
+        TaskFileError { location: place.describe(top), detail, hint: error.hint }
     };
     fault.0.errors.into_iter().map(wrong).collect()
 }
 
-fn refusal(wrong: &[Wrong]) -> Failure {
-    if let [Wrong { place, detail, hint }] = wrong {
-        return Failure::usage(format!("{place}: {detail}")).hint(hint);
+fn to_failure(wrong: &[TaskFileError]) -> Failure {
+    if let [TaskFileError { location, detail, hint }] = wrong {
+        return Failure::usage(format!("{location}: {detail}")).hint(hint);
     }
-    let line = |Wrong { place, detail, hint }: &Wrong| match hint.is_empty() {
-        true => format!("\n  {place}: {detail}"),
-        false => format!("\n  {place}: {detail} ({hint})"),
+    let line = |TaskFileError { location, detail, hint }: &TaskFileError| match hint.is_empty() {
+        true => format!("\n  {location}: {detail}"),
+        false => format!("\n  {location}: {detail} ({hint})"),
     };
     let lines: String = wrong.iter().map(line).collect();
     Failure::usage(format!("found {} errors in the task files:{lines}", wrong.len()))
@@ -246,8 +252,8 @@ fn refusal(wrong: &[Wrong]) -> Failure {
 mod tests {
     use super::*;
 
-    fn source(name: &str, text: &str) -> Source {
-        Source { name: name.to_owned(), text: text.to_owned() }
+    fn source(name: &str, text: &str) -> SourceFile {
+        SourceFile { name: name.to_owned(), text: text.to_owned() }
     }
 
     fn ids(text: &str) -> Vec<String> {
@@ -256,7 +262,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(text: &str, message: &str, hint: &str) {
+    fn assert_rejected(text: &str, message: &str, hint: &str) {
         let failure = tasks(&[source("a.yaml", text)]).expect_err(text);
         assert!(failure.message.contains(message), "{text}: {failure}");
         assert!(failure.hint.contains(hint), "{text}: {failure}");
@@ -292,36 +298,44 @@ mod tests {
 
     #[test]
     fn error_has_a_line_and_a_hint() {
-        refused(
+        assert_rejected(
             "id: a\ntype: x\nprioritty: 3\n",
             "a.yaml:3: prioritty: unknown field",
             "`priority`",
         );
-        refused("- {id: a, type: x}\n- id: b\n  type: x\n  timeout: 30\n", "a.yaml:4: timeout", "");
-        refused(
+        assert_rejected(
+            "- {id: a, type: x}\n- id: b\n  type: x\n  timeout: 30\n",
+            "a.yaml:4: timeout",
+            "",
+        );
+        assert_rejected(
             "\nid: a\ntype: x\ncron_expr: 0 25 * * *\n",
             "a.yaml:4: cron_expr: hour",
             "0 to 23",
         );
-        refused("# one\n---\nid: a\n", "a.yaml:3: type", "");
-        refused("type: x\n", "a.yaml:1: id: the field is required", "");
-        refused("id: 5\ntype: x\n", "a.yaml:1: id", "write \"5\"");
-        refused("id: a\ntype: exec\npayload:\n  argv: []\n", "a.yaml:3: payload", "argv");
-        refused("id: a\ntype: x\nid: b\n", "duplicate", "");
-        refused(
+        assert_rejected("# one\n---\nid: a\n", "a.yaml:3: type", "");
+        assert_rejected("type: x\n", "a.yaml:1: id: the field is required", "");
+        assert_rejected("id: 5\ntype: x\n", "a.yaml:1: id", "write \"5\"");
+        assert_rejected("id: a\ntype: exec\npayload:\n  argv: []\n", "a.yaml:3: payload", "argv");
+        assert_rejected("id: a\ntype: x\nid: b\n", "duplicate", "");
+        assert_rejected(
             "id: a\ntype: x\ncron_expr: ''\n",
             "a.yaml:3: cron_expr: must not be empty",
             "omit",
         );
-        refused("hello", "a.yaml:1: expected an object, but found a string", "");
-        refused("id: a\ntype: x\npayload: .nan\n", "not a valid JSON number", "");
+        assert_rejected("hello", "a.yaml:1: expected an object, but found a string", "");
+        assert_rejected("id: a\ntype: x\npayload: .nan\n", "not a valid JSON number", "");
     }
 
     #[test]
     fn unquoted_cron_expression_gets_a_quoting_hint() {
         let text = |expr: &str| format!("id: a\ntype: x\ncron_expr: {expr}\n");
-        refused(&text("*/5 * * * *"), "a.yaml:3: invalid YAML", "in quotes: \"*/5 * * * *\"");
-        refused(&text("@daily"), "a.yaml:3: invalid YAML", "in quotes: \"@daily\"");
+        assert_rejected(
+            &text("*/5 * * * *"),
+            "a.yaml:3: invalid YAML",
+            "in quotes: \"*/5 * * * *\"",
+        );
+        assert_rejected(&text("@daily"), "a.yaml:3: invalid YAML", "in quotes: \"@daily\"");
     }
 
     #[test]
@@ -344,10 +358,10 @@ mod tests {
         assert_eq!(paused, [Some(true), Some(false), None]);
         for value in ["", "yes", "'true'", "1"] {
             let text = format!("id: a\ntype: x\npaused: {value}\n");
-            refused(&text, "a.yaml:3: paused", "write true or false");
+            assert_rejected(&text, "a.yaml:3: paused", "write true or false");
         }
-        refused("id: a\ntype: x\nsuspend: true\n", "a.yaml:3: suspend", "`paused`");
-        refused(r#"{"id":"a","type":"x","paused":true,"type":"y"}"#, "duplicate", "");
+        assert_rejected("id: a\ntype: x\nsuspend: true\n", "a.yaml:3: suspend", "`paused`");
+        assert_rejected(r#"{"id":"a","type":"x","paused":true,"type":"y"}"#, "duplicate", "");
     }
 
     fn only(text: &str) -> Declared {
@@ -370,27 +384,31 @@ mod tests {
         let yaml =
             |payload| format!("- id: a\n  steps:\n  - {{name: s, type: x, payload: {payload}}}");
         assert_eq!(ids(&yaml(nested(100))), ["a"]);
-        refused(
+        assert_rejected(
             &yaml(nested(100_000)),
             "a.yaml:3: lists and mappings are nested more than 128",
             "",
         );
-        refused(&nested(100_000), "a.yaml:1: lists and mappings are nested more than 128", "");
+        assert_rejected(
+            &nested(100_000),
+            "a.yaml:1: lists and mappings are nested more than 128",
+            "",
+        );
     }
 
     #[test]
     fn reading_stops_after_many_mistakes() {
-        refused(&format!("[{}1]", "1,".repeat(200)), "found 50 errors", "may be more");
+        assert_rejected(&format!("[{}1]", "1,".repeat(200)), "found 50 errors", "may be more");
     }
 
     #[test]
     fn field_without_a_value_is_refused() {
         for field in ["every", "at", "starts_at", "ends_at", "max_runs", "timeout", "delivery"] {
             let text = format!("id: a\ntype: x\n{field}:  # unset\ncron_expr: '@daily'\n");
-            refused(&text, &format!("a.yaml:3: {field}: the field has no value"), "remove");
+            assert_rejected(&text, &format!("a.yaml:3: {field}: the field has no value"), "remove");
         }
         let step = "id: a\nsteps:\n- name: s\n  type: x\n  max_retries:\n";
-        refused(step, "steps[0].max_retries: the field has no value", "remove");
+        assert_rejected(step, "steps[0].max_retries: the field has no value", "remove");
     }
 
     #[test]
@@ -400,7 +418,7 @@ mod tests {
             "id: a\ntype: x\nat: ~\n",
             r#"{"id":"a","type":"x","every":null,"at":null}"#,
         ] {
-            refused(text, "would run immediately", "remove");
+            assert_rejected(text, "would run immediately", "remove");
         }
     }
 
@@ -420,9 +438,9 @@ mod tests {
         let text =
             "type: x\ncron_expr: '@daily'\nstarts_at: 2026-07-01 09:00\nends_at: 2026-12-31\n";
         let spec = only(&format!("{text}timezone: Europe/Paris\n")).spec;
-        let shown = [spec.starts_at, spec.ends_at].map(crate::show::tables::when);
+        let shown = [spec.starts_at, spec.ends_at].map(crate::show::tables::format_time);
         assert_eq!(shown, ["2026-07-01T07:00:00Z", "2026-12-31T22:59:59Z"]);
-        refused(text, "a.yaml:3: starts_at", "2026-07-01T09:00:00Z");
+        assert_rejected(text, "a.yaml:3: starts_at", "2026-07-01T09:00:00Z");
     }
 
     #[test]
@@ -433,9 +451,9 @@ mod tests {
 
     #[test]
     fn pasted_text_that_breaks_yaml_is_named() {
-        refused("id: a\npayload:\n\tn: 1\n", "a.yaml:3", "line 3 is indented with a tab");
-        refused("```yaml\nid: a\n```\n", "a.yaml:1", "line 1 is a Markdown code fence");
-        refused("id:\u{a0}a\ntype: x\n", "a.yaml:2", "line 1 has a no-break space");
-        refused("// tasks\nid: a\n", "a.yaml:2", "line 1 is a // comment");
+        assert_rejected("id: a\npayload:\n\tn: 1\n", "a.yaml:3", "line 3 is indented with a tab");
+        assert_rejected("```yaml\nid: a\n```\n", "a.yaml:1", "line 1 is a Markdown code fence");
+        assert_rejected("id:\u{a0}a\ntype: x\n", "a.yaml:2", "line 1 has a no-break space");
+        assert_rejected("// tasks\nid: a\n", "a.yaml:2", "line 1 is a // comment");
     }
 }

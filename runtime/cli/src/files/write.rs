@@ -1,7 +1,7 @@
 //! Writes a task as a YAML document. Defaults are omitted and the field order is fixed, so a file
 //! changes only where its task changed.
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_core::spec::task::defaults;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
@@ -9,14 +9,14 @@ use dtask_server::convert::spec::new_task;
 use dtask_server::convert::views;
 use serde_json::{Map, Value, json};
 
-use super::{FIELDS, differ};
+use super::{FIELDS, diff};
 use crate::show::yaml;
 
 /// Returns the fields that a file needs for this task. Fails if the task is invalid.
-pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
-    let values = |task| differ::values(&views::defined(new_task(task, String::new)?));
+pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, ApiError> {
+    let values = |task| diff::values(&views::from_spec(new_task(task, String::new)?));
     // The defaults are the values of a minimal task with the same schedule and payload.
-    let mut usual = values(v1::TaskSpec {
+    let mut baseline = values(v1::TaskSpec {
         id: task.id.clone(),
         r#type: task.r#type.clone(),
         payload: task.payload.clone(),
@@ -30,19 +30,19 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
         backoff_base: task.backoff_base,
         ..v1::TaskSpec::default()
     })?;
-    usual["backoff_base"] = duration::format(defaults::BACKOFF_BASE_MS as i64).into();
+    baseline["backoff_base"] = duration::format(defaults::BACKOFF_BASE_MS as i64).into();
     for field in ["id", "type", "payload", "cron_expr", "every", "at", "delivery"] {
-        usual[field] = Value::Null;
+        baseline[field] = Value::Null;
     }
-    let mut told = values(task.clone())?;
-    usual["steps"] = json!([]);
-    let told = FIELDS.iter().map(|field| ((*field).to_owned(), told[*field].take()));
-    Ok(told.filter(|(field, value)| *value != usual[field]).collect())
+    let mut actual = values(task.clone())?;
+    baseline["steps"] = json!([]);
+    let actual = FIELDS.iter().map(|field| ((*field).to_owned(), actual[*field].take()));
+    Ok(actual.filter(|(field, value)| *value != baseline[field]).collect())
 }
 
 /// Formats a task as a YAML document, without a `---` separator.
 #[cfg(test)]
-pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
+pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, ApiError> {
     document_of(fields(task)?)
 }
 
@@ -50,15 +50,15 @@ pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
 ///
 /// # Errors
 /// None that the fields of a valid task can cause.
-pub(crate) fn document_of(fields: Map<String, Value>) -> Result<String, Fault> {
-    yaml::to_string(fields.into()).map_err(|error| Fault::internal(format!("no YAML: {error}")))
+pub(crate) fn document_of(fields: Map<String, Value>) -> Result<String, ApiError> {
+    yaml::to_string(fields.into()).map_err(|error| ApiError::internal(format!("no YAML: {error}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::plain::is_exact;
-    use crate::files::{Source, read};
+    use crate::files::round_trip::numbers_round_trip;
+    use crate::files::{SourceFile, read};
 
     fn report() -> v1::TaskSpec {
         v1::TaskSpec {
@@ -72,8 +72,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn back(text: &str) -> v1::TaskSpec {
-        let source = Source { name: "a.yaml".to_owned(), text: text.to_owned() };
+    fn parse_back(text: &str) -> v1::TaskSpec {
+        let source = SourceFile { name: "a.yaml".to_owned(), text: text.to_owned() };
         let tasks = read::tasks(&[source]).unwrap_or_else(|wrong| panic!("{wrong}\n{text}"));
         tasks.into_iter().next().expect("one task")
     }
@@ -139,7 +139,7 @@ mod tests {
         for task in [report(), full, none, every, rest, all, once, debounced, slow] {
             let text = document(&task).expect("it is legal");
             let same = |task: v1::TaskSpec| new_task(task, String::new).expect("it is legal");
-            assert_eq!(same(back(&text)), same(task), "{text}");
+            assert_eq!(same(parse_back(&text)), same(task), "{text}");
         }
     }
 
@@ -184,7 +184,7 @@ mod tests {
         for text in nasty {
             let payload = json!({ text: [text, { "in": text }] }).to_string();
             let task = v1::TaskSpec { r#type: "x".into(), payload: payload.into(), ..report() };
-            let read = back(&document(&task).expect("it is legal"));
+            let read = parse_back(&document(&task).expect("it is legal"));
             assert_eq!(read.payload, task.payload, "{text:?}");
         }
         for (payload, exact) in [
@@ -194,9 +194,9 @@ mod tests {
             ("[0.12345678901234567890123]", false),
             ("no JSON 5", true),
         ] {
-            assert_eq!(is_exact(payload.as_bytes()), exact, "{payload}");
+            assert_eq!(numbers_round_trip(payload.as_bytes()), exact, "{payload}");
             let task = v1::TaskSpec { r#type: "x".into(), payload: payload.into(), ..report() };
-            let read = back(&document(&task).expect("it is legal"));
+            let read = parse_back(&document(&task).expect("it is legal"));
             let (wanted, read) = (&task.payload, &read.payload);
             let value = |bytes| serde_json::from_slice::<Value>(bytes).ok();
             assert!(read == wanted || exact && value(read) == value(wanted), "{payload}");

@@ -6,25 +6,25 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::{pause, prune};
 use crate::client::Client;
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
-use crate::files::differ::Difference;
-use crate::show::out::{self, Out};
+use crate::files::diff::Difference;
+use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
 use crate::show::{pitfalls, tables};
 use crate::task::delivery::Delivery;
 use crate::task::submit;
 
 /// The number of tasks applied concurrently. Requests that arrive together share a log sync.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// The name of the difference between the pause of a task and `paused` in its file.
 const PAUSED: &str = "paused";
@@ -73,7 +73,7 @@ pub(crate) struct ApplyArgs {
 /// The result of applying one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Act {
+pub(crate) enum ApplyResult {
     Created,
     Removed,
     Updated,
@@ -85,9 +85,9 @@ pub(crate) enum Act {
 
 /// The report for one task.
 #[derive(Debug, Serialize)]
-pub(super) struct Row {
+pub(super) struct ApplyRow {
     id: String,
-    result: Act,
+    result: ApplyResult,
     changes: Vec<Difference>,
     /// The reason for a `Left` or `Failed` result.
     note: String,
@@ -97,18 +97,18 @@ pub(super) struct Row {
 }
 
 #[derive(Debug, Serialize)]
-struct Applied {
+struct ApplyReport {
     dry_run: bool,
-    tasks: Vec<Row>,
+    tasks: Vec<ApplyRow>,
 }
 
 impl ApplyArgs {
     /// Runs the command. Exits with status 1 if a task could not be applied, or if `--exit-code` is
     /// set and there are changes.
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
-        let none_is_meant = self.yes || self.prune && self.dry_run;
-        let mut wanted = files::read::declared(&files::sources(&self.file, none_is_meant)?)?;
-        if wanted.is_empty() && !none_is_meant {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        let allow_empty = self.yes || self.prune && self.dry_run;
+        let mut wanted = files::read::declared(&files::read_sources(&self.file, allow_empty)?)?;
+        if wanted.is_empty() && !allow_empty {
             let none = Failure::usage("the files contain no tasks");
             return Err(match self.prune {
                 true => none.hint("pass --yes to delete all of the owner's schedules"),
@@ -129,78 +129,88 @@ impl ApplyArgs {
         };
         // The first task is applied alone, to find a reachable node.
         let first = stream::iter(wanted.next()).then(apply);
-        let others = stream::iter(wanted).map(apply).buffered(AT_ONCE);
+        let others = stream::iter(wanted).map(apply).buffered(CONCURRENCY);
         let mut rows = pin!(first.chain(others));
-        let mut tasks: Vec<Row> = Vec::new();
-        let mut away = None;
+        let mut tasks: Vec<ApplyRow> = Vec::new();
+        let mut unreachable = None;
         // A closed pipe (`dtask apply … | head`) must not stop the remaining tasks.
-        let mut said = Ok(());
+        let mut printed = Ok(());
         while let Some((id, row)) = rows.next().await {
             let row = match row {
                 Ok(row) => row,
                 // The remaining requests would fail in the same way.
                 Err(failure) if failure.code == code::UNREACHABLE => {
-                    away = Some(failure);
+                    unreachable = Some(failure);
                     break;
                 }
-                Err(failure) => Row::failed(id, &failure),
+                Err(failure) => ApplyRow::failed(id, &failure),
             };
-            if out.is_table() && said.is_ok() {
-                said = out::text(&row.lines());
+            if out.is_table() && printed.is_ok() {
+                printed = out::text(&row.lines());
             }
             row.messages.iter().for_each(|line| out::note(line));
             tasks.push(row);
         }
-        if let (Some(owner), None, true) = (&self.owner, &away, self.prune) {
+        if let (Some(owner), None, true) = (&self.owner, &unreachable, self.prune) {
             let before = tasks.len();
-            away = prune::prune(client, owner, &named, self.dry_run, &mut tasks).await.err();
+            unreachable = prune::prune(client, owner, &named, self.dry_run, &mut tasks).await.err();
             for row in tasks.iter().skip(before).filter(|_| out.is_table()) {
-                said = said.and_then(|()| out::text(&row.lines()));
+                printed = printed.and_then(|()| out::text(&row.lines()));
             }
         }
-        if away.is_none() {
+        if unreachable.is_none() {
             delivery.warn(client).await;
         }
-        let applied = Applied { dry_run: self.dry_run, tasks };
-        let said = said.and_then(|()| out.show(&applied, Applied::summary));
-        self.outcome(&applied.tasks, all, away)?;
-        said
+        let applied = ApplyReport { dry_run: self.dry_run, tasks };
+        let printed = printed.and_then(|()| out.show(&applied, ApplyReport::summary));
+        self.outcome(&applied.tasks, all, unreachable)?;
+        printed
     }
 
     /// Fetches one task, and creates or updates it as needed.
-    async fn apply(&self, client: &Client, task: Declared) -> Result<Row, Failure> {
+    async fn apply(&self, client: &Client, task: Declared) -> Result<ApplyRow, Failure> {
         let Declared { spec: wanted, paused, notes } = task;
-        let held = look(client, &wanted.id).await?;
+        let current = fetch_task(client, &wanted.id).await?;
         // A file without an owner must not take over a task that has one.
         let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
-        if let (Some(held), Some(owner)) = (&held, owner)
-            && let Some(note) = prune::conflict(held, owner)
+        if let (Some(current), Some(owner)) = (&current, owner)
+            && let Some(note) = prune::conflict(current, owner)
         {
-            return Ok(Row { note, ..Row::new(wanted.id, Act::Failed) });
+            return Ok(ApplyRow { note, ..ApplyRow::new(wanted.id, ApplyResult::Failed) });
         }
-        let seen = held.as_ref().map(|held| (held.incarnation, held.revision));
-        let is_paused = paused.unwrap_or(held.as_ref().is_some_and(|it| it.paused.is_some()));
-        let mut row = plan(held, &wanted, paused)?;
+        let seen = current.as_ref().map(|current| (current.incarnation, current.revision));
+        let is_paused = paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
+        let mut row = plan(current, &wanted, paused)?;
         // A schedule without a fire time ends as it is created, and no update could make the placeholder one.
         let is_recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
         let can_fire =
             || !is_recurring || Timing::predicted(&wanted, crate::now(), false).next.is_some();
-        let placeholder = (row.result == Act::Created && paused == Some(true) && can_fire())
-            .then(|| pause::placeholder(&wanted))
-            .transpose()?;
+        let placeholder =
+            (row.result == ApplyResult::Created && paused == Some(true) && can_fire())
+                .then(|| pause::placeholder(&wanted))
+                .transpose()?;
         let timing = match row.result {
-            Act::Removed | Act::Unchanged | Act::Left | Act::Failed => None,
+            ApplyResult::Removed
+            | ApplyResult::Unchanged
+            | ApplyResult::Left
+            | ApplyResult::Failed => None,
             _ if self.dry_run => Some(Timing::predicted(&wanted, crate::now(), is_paused)),
-            Act::Created => {
+            ApplyResult::Created => {
                 let Some(timing) = create(client, &wanted, placeholder).await? else {
                     let note = "the task was already submitted; apply again to compare it";
-                    return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
+                    return Ok(ApplyRow {
+                        result: ApplyResult::Left,
+                        note: note.to_owned(),
+                        ..row
+                    });
                 };
                 Some(timing)
             }
-            Act::Updated => change(client, &wanted, seen, &row.changes).await.map_err(again)?,
+            ApplyResult::Updated => {
+                change(client, &wanted, seen, &row.changes).await.map_err(with_retry_hint)?
+            }
         };
-        let is_new_schedule = row.result == Act::Created
+        let is_new_schedule = row.result == ApplyResult::Created
             || row.changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
         let note = |text: String| schedule::note(&wanted.id, &text);
         row.messages = match timing.filter(|_| is_new_schedule) {
@@ -212,26 +222,34 @@ impl ApplyArgs {
         Ok(row)
     }
 
-    fn outcome(&self, tasks: &[Row], all: usize, away: Option<Failure>) -> Result<(), Failure> {
+    fn outcome(
+        &self,
+        tasks: &[ApplyRow],
+        all: usize,
+        unreachable: Option<Failure>,
+    ) -> Result<(), Failure> {
         let of = |act| tasks.iter().filter(move |row| row.result == act);
-        let done = of(Act::Created).chain(of(Act::Updated)).chain(of(Act::Removed)).count();
-        if let Some(away) = away {
+        let done = of(ApplyResult::Created)
+            .chain(of(ApplyResult::Updated))
+            .chain(of(ApplyResult::Removed))
+            .count();
+        if let Some(unreachable) = unreachable {
             if tasks.is_empty() || self.dry_run {
-                return Err(away);
+                return Err(unreachable);
             }
-            let wrong = match all.saturating_sub(tasks.len()) {
+            let message = match all.saturating_sub(tasks.len()) {
                 0 => "some schedules may not have been pruned".to_owned(),
                 left => format!("{left} of {all} tasks may not have been applied"),
             };
-            let wrong = format!("{wrong}: {}", away.message);
-            return Err(Failure::new(code::TASK_FAILED, wrong).hint("run `dtask apply` again"));
+            let message = format!("{message}: {}", unreachable.message);
+            return Err(Failure::new(code::TASK_FAILED, message).hint("run `dtask apply` again"));
         }
-        let failed: Vec<_> = of(Act::Failed).map(|row| &*row.id).collect();
+        let failed: Vec<_> = of(ApplyResult::Failed).map(|row| &*row.id).collect();
         if !failed.is_empty() {
             // The total includes pruned tasks.
             let all = all.max(tasks.len());
-            let wrong = format!("{} of {all} tasks failed: {}", failed.len(), failed.join(", "));
-            return Err(Failure::new(code::TASK_FAILED, wrong));
+            let message = format!("{} of {all} tasks failed: {}", failed.len(), failed.join(", "));
+            return Err(Failure::new(code::TASK_FAILED, message));
         }
         match self.exit_code && done > 0 {
             true => Err(Failure::quiet(code::TASK_FAILED)),
@@ -242,64 +260,75 @@ impl ApplyArgs {
 
 /// Decides what to do to make the current task match its file.
 fn plan(
-    held: Option<v1::Task>,
+    current: Option<v1::Task>,
     wanted: &v1::TaskSpec,
     paused: Option<bool>,
-) -> Result<Row, Failure> {
+) -> Result<ApplyRow, Failure> {
     let id = wanted.id.clone();
-    let row = |result, changes, note| Ok(Row { changes, note, ..Row::new(id, result) });
-    let Some(held) = held else { return row(Act::Created, Vec::new(), String::new()) };
-    let mut changes = files::differ::changes(&held, wanted.clone())?;
+    let row = |result, changes, note| Ok(ApplyRow { changes, note, ..ApplyRow::new(id, result) });
+    let Some(current) = current else {
+        return row(ApplyResult::Created, Vec::new(), String::new());
+    };
+    let mut changes = files::diff::changes(&current, wanted.clone())?;
     let same_spec = changes.is_empty();
     // A finished task has no pause state to compare.
-    if let Some(to) = paused.filter(|to| held.finished_at.is_none() && *to != held.paused.is_some())
+    if let Some(to) =
+        paused.filter(|to| current.finished_at.is_none() && *to != current.paused.is_some())
     {
         changes.push(Difference { field: PAUSED.to_owned(), from: (!to).into(), to: to.into() });
     }
     let recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
-    let was_recurring = held.every.is_some() || held.cron_expr.is_some();
-    let ended = held.finished_at.is_some().then(|| tables::status(held.status()));
-    let begun = held.last_run.as_ref().is_some_and(|run| run.attempts > 0);
-    let anew = format!("to recreate it, run `dtask task delete {}` and apply again", held.id);
+    let was_recurring = current.every.is_some() || current.cron_expr.is_some();
+    let ended = current.finished_at.is_some().then(|| tables::status(current.status()));
+    let started = current.last_run.as_ref().is_some_and(|run| run.attempts > 0);
+    let recreate_hint =
+        format!("to recreate it, run `dtask task delete {}` and apply again", current.id);
     // After a manual run, a cancelled schedule has the status of that run. It still ended too early.
     let was_cancelled = || {
         let has_time_left = || Timing::predicted(wanted, crate::now(), false).next.is_some();
         let same_clock = !changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
-        let is_unlimited = held.ends_at.is_none() && wanted.ends_at.is_none();
-        held.status() == v1::TaskStatus::Cancelled
-            || held.max_runs.is_none() && (same_clock || is_unlimited) && has_time_left()
+        let is_unlimited = current.ends_at.is_none() && wanted.ends_at.is_none();
+        current.status() == v1::TaskStatus::Cancelled
+            || current.max_runs.is_none() && (same_clock || is_unlimited) && has_time_left()
     };
     match ended {
         Some(how) if recurring && was_recurring && was_cancelled() => {
             let note = format!(
                 "the schedule has ended ({how}); run `dtask task resume {0}` to restart it with \
                  its history, or `dtask task delete {0}` and apply again to recreate it",
-                held.id
+                current.id
             );
-            row(Act::Failed, changes, note)
+            row(ApplyResult::Failed, changes, note)
         }
         Some(how) if recurring && !changes.is_empty() => {
-            let note = format!("the schedule has ended ({how}) and cannot be updated; {anew}");
-            row(Act::Failed, changes, note)
+            let note =
+                format!("the schedule has ended ({how}) and cannot be updated; {recreate_hint}");
+            row(ApplyResult::Failed, changes, note)
         }
-        _ if changes.is_empty() => row(Act::Unchanged, changes, String::new()),
-        Some(how) => row(Act::Left, changes, format!("the task has finished ({how}); {anew}")),
+        _ if changes.is_empty() => row(ApplyResult::Unchanged, changes, String::new()),
+        Some(how) => row(
+            ApplyResult::Left,
+            changes,
+            format!("the task has finished ({how}); {recreate_hint}"),
+        ),
         None if recurring != was_recurring => {
-            let note = format!("cannot convert between a one-off task and a schedule; {anew}");
-            row(Act::Failed, changes, note)
+            let note =
+                format!("cannot convert between a one-off task and a schedule; {recreate_hint}");
+            row(ApplyResult::Failed, changes, note)
         }
-        None if !recurring && begun && !same_spec => {
-            row(Act::Left, changes, "not updated: the task has already started".to_owned())
+        None if !recurring && started && !same_spec => {
+            row(ApplyResult::Left, changes, "not updated: the task has already started".to_owned())
         }
-        None => row(Act::Updated, changes, String::new()),
+        None => row(ApplyResult::Updated, changes, String::new()),
     }
 }
 
 /// Fetches a task, or returns `None` if it does not exist.
-pub(crate) async fn look(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
+pub(crate) async fn fetch_task(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-    let task =
-        client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
+    let task = client
+        .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await)
+        .await;
     match task {
         Ok(task) => Ok(Some(task)),
         Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
@@ -315,7 +344,7 @@ async fn create(
 ) -> Result<Option<Timing>, Failure> {
     let is_paused = placeholder.is_some();
     let first = placeholder.unwrap_or_else(|| wanted.clone());
-    let accepted = submit::submit(client, first, None).await.map_err(again)?;
+    let accepted = submit::submit(client, first, None).await.map_err(with_retry_hint)?;
     if !accepted.created || !is_paused {
         return Ok(accepted.created.then(|| Timing::accepted(&accepted)));
     }
@@ -365,17 +394,17 @@ async fn update(
         revision,
         incarnation,
     };
-    let ask = async |mut to: dtask_client::Services| to.tasks.update_task(request.clone()).await;
-    client.call(Repeat::SameId, ask).await
+    let send = async |mut to: dtask_client::Services| to.tasks.update_task(request.clone()).await;
+    client.call(ResendPolicy::SameId, send).await
 }
 
 /// Hints that another apply resolves an unknown outcome.
-fn again(failure: Failure) -> Failure {
+fn with_retry_hint(failure: Failure) -> Failure {
     if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
 }
 
-impl Row {
-    pub(crate) fn new(id: String, result: Act) -> Self {
+impl ApplyRow {
+    pub(crate) fn new(id: String, result: ApplyResult) -> Self {
         Self { id, result, changes: Vec::new(), note: String::new(), messages: Vec::new() }
     }
 
@@ -385,7 +414,7 @@ impl Row {
             true => failure.message.clone(),
             false => format!("{} ({hint})", failure.message),
         };
-        Self { note, ..Self::new(id, Act::Failed) }
+        Self { note, ..Self::new(id, ApplyResult::Failed) }
     }
 
     /// Formats the row as text: `+` created, `-` deleted, `~` one line per change, `!` not applied.
@@ -393,13 +422,13 @@ impl Row {
         let Self { id, result, changes, note, messages: _ } = self;
         let changes = changes.iter().map(Difference::line);
         match result {
-            Act::Created => format!("+ {id}"),
-            Act::Removed => format!("- {id}"),
-            Act::Updated => {
+            ApplyResult::Created => format!("+ {id}"),
+            ApplyResult::Removed => format!("- {id}"),
+            ApplyResult::Updated => {
                 changes.map(|it| format!("~ {id}: {it}")).collect::<Vec<_>>().join("\n")
             }
-            Act::Unchanged => String::new(),
-            Act::Left | Act::Failed => {
+            ApplyResult::Unchanged => String::new(),
+            ApplyResult::Left | ApplyResult::Failed => {
                 let changes = changes.map(|it| format!("\n    {it}"));
                 format!("! {id}: {note}{}", changes.collect::<String>())
             }
@@ -407,9 +436,9 @@ impl Row {
     }
 }
 
-impl Applied {
+impl ApplyReport {
     fn summary(&self) -> String {
-        let same = self.tasks.iter().filter(|row| row.result == Act::Unchanged).count();
+        let same = self.tasks.iter().filter(|row| row.result == ApplyResult::Unchanged).count();
         if same == 0 { String::new() } else { format!("= {same} unchanged") }
     }
 }

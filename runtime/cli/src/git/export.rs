@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dtask_client::api::Fault;
-use dtask_core::client::Repeat;
+use dtask_client::api::ApiError;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use dtask_server::convert::edit::spec_of;
 use rustix::fs::{Mode, OFlags};
@@ -15,9 +15,9 @@ use serde_json::{Map, Value};
 
 use super::apply;
 use crate::client::Client;
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 use crate::files::{self, write};
-use crate::show::out::{self, Out};
+use crate::show::out::{self, Printer};
 
 /// `dtask export`
 #[derive(Args, Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct ExportArgs {
 }
 
 impl ExportArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let tasks = self.tasks(client).await?;
         let exported = tasks.values().map(fields).collect::<Result<Vec<_>, _>>()?;
         if exported.is_empty() {
@@ -45,7 +45,7 @@ impl ExportArgs {
         }
         if let Some(folder) = &self.dir {
             for (task, fields) in tasks.values().zip(exported) {
-                put(folder, &task.id, &write::document_of(fields)?)?;
+                write_task_file(folder, &task.id, &write::document_of(fields)?)?;
             }
             return Ok(());
         }
@@ -69,24 +69,30 @@ impl ExportArgs {
     async fn tasks(&self, client: &Client) -> Result<BTreeMap<String, v1::Task>, Failure> {
         let mut tasks = BTreeMap::new();
         for id in &self.ids {
-            let task = apply::look(client, id).await?.ok_or_else(|| {
+            let task = apply::fetch_task(client, id).await?.ok_or_else(|| {
                 Failure::new(code::NOT_FOUND, format!("task {id:?} not found"))
                     .hint("`dtask task list` shows the ids")
             })?;
             tasks.insert(id.clone(), task);
         }
         if self.ids.is_empty() {
-            list(client, v1::ListTasksRequest { recurring: true, ..full() }, &mut tasks).await?;
+            list(
+                client,
+                v1::ListTasksRequest { recurring: true, ..full_list_request() },
+                &mut tasks,
+            )
+            .await?;
         }
         if self.all {
             let status = vec![v1::TaskStatus::Pending.into()];
-            list(client, v1::ListTasksRequest { status, ..full() }, &mut tasks).await?;
+            list(client, v1::ListTasksRequest { status, ..full_list_request() }, &mut tasks)
+                .await?;
             // A pending task that waits for a retry has already started.
-            let begun =
+            let started =
                 |task: &v1::Task| task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
             let recurring = |task: &v1::Task| task.every.is_some() || task.cron_expr.is_some();
             // Steps and notifications, whose ids contain `~`, are created by the cluster.
-            tasks.retain(|id, task| recurring(task) || !begun(task) && !id.contains('~'));
+            tasks.retain(|id, task| recurring(task) || !started(task) && !id.contains('~'));
         }
         Ok(tasks)
     }
@@ -94,7 +100,7 @@ impl ExportArgs {
 
 /// The fields of a task in a file. `paused` is written only when true, so applying an export never
 /// resumes a task that was paused later.
-fn fields(task: &v1::Task) -> Result<Map<String, Value>, Fault> {
+fn fields(task: &v1::Task) -> Result<Map<String, Value>, ApiError> {
     let mut fields = write::fields(&spec_of(task)?)?;
     if task.paused.is_some() {
         fields.shift_insert(1, "paused".to_owned(), true.into());
@@ -103,7 +109,7 @@ fn fields(task: &v1::Task) -> Result<Map<String, Value>, Fault> {
 }
 
 /// A list request whose pages include payloads.
-fn full() -> v1::ListTasksRequest {
+fn full_list_request() -> v1::ListTasksRequest {
     v1::ListTasksRequest {
         page_size: Some(1_000),
         view: v1::View::Full.into(),
@@ -118,7 +124,7 @@ async fn list(
 ) -> Result<(), Failure> {
     loop {
         let page = client
-            .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
         tasks.extend(page.tasks.into_iter().map(|task| (task.id.clone(), task)));
         if page.next_page_token.is_empty() {
@@ -129,12 +135,12 @@ async fn list(
 }
 
 /// Writes one task's file. Colons are escaped, because some file systems do not allow them.
-fn put(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
+fn write_task_file(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
     let path = folder.join(format!("{}.yaml", id.replace(':', "%3A").replace('/', "%2F")));
     // Do not follow links: a checkout could contain one that points to any file.
-    let how = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
     let written = std::fs::create_dir_all(folder).and_then(|()| {
-        match rustix::fs::open(&path, how, Mode::from_raw_mode(0o666)) {
+        match rustix::fs::open(&path, flags, Mode::from_raw_mode(0o666)) {
             Err(Errno::LOOP) => {
                 Err(std::io::Error::other("it is a symbolic link; remove it first"))
             }

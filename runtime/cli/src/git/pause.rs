@@ -2,11 +2,11 @@
 //! placeholder that starts thousands of years from now, pauses it, and then updates it to the real
 //! spec. If `apply` stops between two calls, nothing fires, and the next `apply` finishes the job.
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::Failure;
+use crate::failure::Failure;
 
 /// The start of a placeholder, in microseconds: 9000-01-01T00:00:00Z.
 const PLACEHOLDER_START: i64 = 221_845_392_000_000_000;
@@ -50,19 +50,23 @@ pub(super) fn placeholder(spec: &v1::TaskSpec) -> Result<v1::TaskSpec, Failure> 
 /// Pauses a task and returns it.
 pub(super) async fn pause(client: &Client, id: &str) -> Result<v1::Task, Failure> {
     let request = v1::PauseTaskRequest { id: id.to_owned(), note: NOTE.to_owned() };
-    client.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await).await
+    client
+        .call(ResendPolicy::SameId, async |mut to| to.tasks.pause_task(request.clone()).await)
+        .await
 }
 
 /// Resumes a task and returns it. Fire times that passed during the pause are skipped.
 pub(super) async fn resume(client: &Client, id: &str) -> Result<v1::Task, Failure> {
     let request = v1::ResumeTaskRequest { id: id.to_owned(), missed: v1::Missed::Skip.into() };
-    client.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
+    client
+        .call(ResendPolicy::SameId, async |mut to| to.tasks.resume_task(request.clone()).await)
+        .await
 }
 
 #[cfg(test)]
 mod tests {
     use dtask_core::spec::Schedule;
-    use dtask_core::spec::schedule::{Clock, Clockwork};
+    use dtask_core::spec::schedule::{FireTimes, ParsedRule};
     use dtask_server::convert::spec::new_task;
 
     use super::*;
@@ -84,8 +88,8 @@ mod tests {
                 Schedule::Now => None,
                 Schedule::At(at) => Some(at),
                 Schedule::Recurring(schedule) => {
-                    let work = Clockwork::new(&schedule.rule).expect(fields);
-                    Clock::new(&work, &schedule.details).first(crate::now())
+                    let work = ParsedRule::new(&schedule.rule).expect(fields);
+                    FireTimes::new(&work, &schedule.details).first(crate::now())
                 }
             };
             assert_eq!(first.map(|at| at.to_string()).as_deref(), Some("9000-01-01T00:00:00Z"));

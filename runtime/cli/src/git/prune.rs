@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_proto::v1;
 
-use super::apply::{Act, Row, look};
+use super::apply::{ApplyResult, ApplyRow, fetch_task};
 use crate::client::Client;
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 use crate::task::delete;
 
 /// Sets a task's owner. Fails if its file names a different owner.
@@ -23,14 +23,14 @@ pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure>
 }
 
 /// Returns the reason why `owner` may not update a task. Anyone may take over an unowned task.
-pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
-    let free = held.owner.is_empty() || held.owner == owner;
+pub(super) fn conflict(current: &v1::Task, owner: &str) -> Option<String> {
+    let free = current.owner.is_empty() || current.owner == owner;
     (!free).then(|| match owner {
         "" => format!(
             "not updated because the task is owned by {0}; pass --owner {0} to update it",
-            held.owner
+            current.owner
         ),
-        owner => format!("not updated because the task is owned by {}, not {owner}", held.owner),
+        owner => format!("not updated because the task is owned by {}, not {owner}", current.owner),
     })
 }
 
@@ -44,8 +44,10 @@ async fn is_named(
     if named.contains(&task.id) {
         return Ok(true);
     }
-    for whole in named.iter().filter(|id| namespace::short(namespace::of(id), id) == task.id) {
-        if look(client, whole).await?.is_some_and(|it| it.id == task.id) {
+    for qualified in
+        named.iter().filter(|id| namespace::local_name(namespace::of(id), id) == task.id)
+    {
+        if fetch_task(client, qualified).await?.is_some_and(|it| it.id == task.id) {
             return Ok(true);
         }
     }
@@ -59,23 +61,23 @@ pub(crate) async fn prune(
     owner: &str,
     named: &BTreeSet<String>,
     dry_run: bool,
-    rows: &mut Vec<Row>,
+    rows: &mut Vec<ApplyRow>,
 ) -> Result<(), Failure> {
     for task in schedules_of(client, owner).await? {
         // An owner of the same name in another namespace is a different owner.
         if !namespace::of(&task.id).is_empty() || is_named(client, named, &task).await? {
             continue;
         }
-        let removed = Row::new(task.id.clone(), Act::Removed);
+        let removed = ApplyRow::new(task.id.clone(), ApplyResult::Removed);
         if dry_run {
             rows.push(removed);
             continue;
         }
         // Since it was listed, the task may have changed owner or been replaced.
-        let still = look(client, &task.id).await?.is_some_and(|it| {
+        let unchanged = fetch_task(client, &task.id).await?.is_some_and(|it| {
             it.owner == owner && it.incarnation == task.incarnation && it.finished_at.is_none()
         });
-        if !still {
+        if !unchanged {
             continue;
         }
         rows.push(match delete(client, &task.id, false).await {
@@ -86,9 +88,9 @@ pub(crate) async fn prune(
                      it with `dtask task delete {} --cancel`",
                     task.id
                 );
-                Row::failed(task.id, &Failure { message, ..failure })
+                ApplyRow::failed(task.id, &Failure { message, ..failure })
             }
-            Err(failure) => Row::failed(task.id, &failure),
+            Err(failure) => ApplyRow::failed(task.id, &failure),
         });
     }
     Ok(())
@@ -104,8 +106,8 @@ async fn schedules_of(client: &Client, owner: &str) -> Result<Vec<v1::Task>, Fai
     };
     let mut tasks = Vec::new();
     loop {
-        let ask = async |mut to: dtask_client::Services| to.tasks.list_tasks(list.clone()).await;
-        let page = client.call(Repeat::Read, ask).await?;
+        let send = async |mut to: dtask_client::Services| to.tasks.list_tasks(list.clone()).await;
+        let page = client.call(ResendPolicy::Read, send).await?;
         tasks.extend(page.tasks);
         if page.next_page_token.is_empty() {
             return Ok(tasks);
@@ -127,10 +129,10 @@ mod tests {
             assert_eq!(task.owner, "ops");
         }
         assert!(claim(&mut spec("mail"), "ops").is_err());
-        let held = |owner: &str| v1::Task { owner: owner.into(), ..v1::Task::default() };
-        assert_eq!(conflict(&held("ops"), "ops"), None);
-        assert_eq!(conflict(&held(""), "ops"), None, "nobody's");
-        assert!(conflict(&held("mail"), "ops").is_some_and(|why| why.contains("mail")));
-        assert!(conflict(&held("mail"), "").is_some_and(|why| why.contains("--owner mail")));
+        let current = |owner: &str| v1::Task { owner: owner.into(), ..v1::Task::default() };
+        assert_eq!(conflict(&current("ops"), "ops"), None);
+        assert_eq!(conflict(&current(""), "ops"), None, "nobody's");
+        assert!(conflict(&current("mail"), "ops").is_some_and(|why| why.contains("mail")));
+        assert!(conflict(&current("mail"), "").is_some_and(|why| why.contains("--owner mail")));
     }
 }

@@ -7,7 +7,7 @@ use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 
 /// Writes a page for `dtask` and one for each of its subcommands.
 pub(crate) fn write(directory: &Path) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use dtask_core::spec::draft::check_id;
 use dtask_core::spec::zone;
 
 use self::report::{Rendered, Report};
-use super::fail::Failure;
+use super::failure::Failure;
 use super::files::{self, input};
 use super::show::out;
 
@@ -122,7 +122,7 @@ impl CrontabArgs {
             .map_err(|error| Failure::usage(format!("{}: {error}", input::name_of(path))))?;
         let mut previous = Vec::new();
         if let Some(file) = &self.keep_ids {
-            let declared = files::read::declared(&files::sources(&[file], false)?)?;
+            let declared = files::read::declared(&files::read_sources(&[file], false)?)?;
             previous.extend(declared.into_iter().map(|task| task.spec));
             if previous.is_empty() {
                 let message = format!("--keep-ids: {} contains no task", input::name_of(file));

@@ -3,11 +3,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1;
 
 use super::secrets;
-use crate::fail::Failure;
+use crate::failure::Failure;
 use crate::files::{input, write};
 
 /// The largest file that `dtask apply` reads. Every task of a crontab repeats the variables above
@@ -198,7 +198,7 @@ fn summary(total: usize, left_out: usize, tasks: usize) -> String {
 }
 
 /// The validation error of a task, with its remedy, in one line.
-pub(super) fn describe(fault: Fault) -> String {
+pub(super) fn describe(fault: ApiError) -> String {
     let Failure { message, hint, .. } = fault.into();
     if hint.is_empty() { message } else { format!("{message} ({hint})") }
 }
@@ -264,10 +264,10 @@ impl Imported {
     /// Renders a report and checks that `dtask apply` accepts the file.
     #[track_caller]
     pub(super) fn new(report: Result<Report, Failure>) -> Self {
-        use crate::files::{Source, read};
+        use crate::files::{SourceFile, read};
 
         let Rendered { file, messages } = report.and_then(Report::render).expect("a valid input");
-        let source = Source { name: "imported.yaml".to_owned(), text: file.clone() };
+        let source = SourceFile { name: "imported.yaml".to_owned(), text: file.clone() };
         if let Err(failure) = read::tasks(&[source]) {
             panic!("{failure}\n{file}");
         }

@@ -2,7 +2,7 @@
 //! There are two dialects: Vixie cron with cronie's extensions, and the Go library robfig/cron, which
 //! Dkron and Kubernetes use.
 
-use dtask_core::spec::cron::Expression;
+use dtask_core::spec::cron::CronExpression;
 use dtask_core::spec::zone;
 use dtask_proto::v1;
 use xxhash_rust::xxh3::xxh3_64;
@@ -176,8 +176,8 @@ fn note_extensions(day: &str, weekday: &str, notes: &mut Vec<String>) {
     }
 }
 
-fn parse(expression: &str) -> Result<Expression, String> {
-    Expression::parse(expression)
+fn parse(expression: &str) -> Result<CronExpression, String> {
+    CronExpression::parse(expression)
         .map_err(|error| format!("the schedule is invalid: {} ({})", error.detail, error.hint))
 }
 

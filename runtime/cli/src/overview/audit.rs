@@ -1,12 +1,12 @@
 //! `dtask audit`, which lists the entries of the audit log.
 
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::Failure;
-use crate::show::out::{self, Out, table};
+use crate::failure::Failure;
+use crate::show::out::{self, Printer, table};
 use crate::show::tables;
 use crate::task::runs;
 
@@ -51,10 +51,10 @@ pub(crate) struct AuditArgs {
 }
 
 impl AuditArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let request = v1::ListAuditRequest {
-            from: runs::moment("from", self.from.as_ref())?,
-            to: runs::moment("to", self.to.as_ref())?,
+            from: runs::time_option("from", self.from.as_ref())?,
+            to: runs::time_option("to", self.to.as_ref())?,
             actor: self.actor.clone(),
             act: self.action.clone(),
             target: self.target.clone(),
@@ -63,19 +63,19 @@ impl AuditArgs {
             stale: self.stale,
         };
         let list = client
-            .call(Repeat::Read, async |mut to| to.overview.list_audit(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.overview.list_audit(request.clone()).await)
             .await?;
         out.show(&list, |list| {
-            let rows = list.entries.iter().map(|act| {
-                let v1::AuditEntry { at, actor, act, target, detail } = act.clone();
-                [tables::when(Some(at)), actor, act, target, detail]
+            let rows = list.entries.iter().map(|entry| {
+                let v1::AuditEntry { at, actor, act: entry, target, detail } = entry.clone();
+                [tables::format_time(Some(at)), actor, entry, target, detail]
             });
             table(["AT", "ACTOR", "ACTION", "TARGET", "DETAIL"], rows)
         })?;
         if out.is_table() && list.entries.is_empty() {
             out::note("note: no entries; only a cluster with a cluster key keeps an audit log");
         }
-        runs::rest(out, list.partial, &list.next_page_token);
+        runs::print_page_notes(out, list.partial, &list.next_page_token);
         Ok(())
     }
 }

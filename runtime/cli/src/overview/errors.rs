@@ -2,13 +2,13 @@
 
 use clap::Args;
 use dtask_client::api::when;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::Failure;
-use crate::show::out::{self, Out, table};
+use crate::failure::Failure;
+use crate::show::out::{self, Printer, table};
 use crate::show::{attempts, times};
 use crate::task::runs;
 
@@ -40,37 +40,37 @@ pub(crate) struct ErrorsArgs {
 }
 
 impl ErrorsArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let request = v1::ListErrorsRequest {
-            from: runs::moment("from", Some(&self.from))?,
-            to: runs::moment("to", self.to.as_ref())?,
+            from: runs::time_option("from", Some(&self.from))?,
+            to: runs::time_option("to", self.to.as_ref())?,
             r#type: self.r#type.clone(),
             queue: self.queue.clone(),
             worker: self.worker.clone(),
             stale: self.stale,
         };
         let list = client
-            .call(Repeat::Read, async |mut to| to.overview.list_errors(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.overview.list_errors(request.clone()).await)
             .await?;
-        out.show(&list, |list| errors(&list.errors, when::now()))?;
+        out.show(&list, |list| error_table(&list.errors, when::now()))?;
         if out.is_table() && list.more {
             out::note(&format!(
                 "note: only the newest {} failed attempts are shown; use --to to search older ones",
                 list.looked_at
             ));
         }
-        runs::rest(out, list.partial, "");
+        runs::print_page_notes(out, list.partial, "");
         Ok(())
     }
 }
 
-fn errors(errors: &[v1::ErrorGroup], now: Timestamp) -> String {
+fn error_table(errors: &[v1::ErrorGroup], now: Timestamp) -> String {
     let rows = errors.iter().map(|error| {
         [
             error.count.to_string(),
             error.error.clone(),
-            times::distance(now, error.first_at),
-            times::distance(now, error.last_at),
+            times::relative(now, error.first_at),
+            times::relative(now, error.last_at),
             error.latest_execution.to_string(),
             attempts::first_few(&error.types),
             attempts::first_few(&error.queues),

@@ -2,15 +2,15 @@
 
 use clap::Args;
 use dtask_client::api::when;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, FireMark};
 
 use crate::client::Client;
 use crate::cluster;
-use crate::fail::Failure;
-use crate::show::out::{self, Out, table};
+use crate::failure::Failure;
+use crate::show::out::{self, Printer, table};
 use crate::show::{tables, times};
 use crate::task::runs;
 
@@ -52,9 +52,11 @@ pub(crate) struct FiresArgs {
 }
 
 impl FiresArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
-        let (from, to) =
-            (runs::moment("from", self.from.as_ref())?, runs::moment("to", self.to.as_ref())?);
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        let (from, to) = (
+            runs::time_option("from", self.from.as_ref())?,
+            runs::time_option("to", self.to.as_ref())?,
+        );
         if let Some(step) = &self.step {
             let step = Some(i64::try_from(parse_duration_ms("step", step)?).unwrap_or(i64::MAX));
             let request = v1::CountFiresRequest { from, to, step, stale: self.stale };
@@ -69,7 +71,7 @@ impl FiresArgs {
             stale: self.stale,
         };
         let list = client
-            .call(Repeat::Read, async |mut to| to.overview.list_fires(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.overview.list_fires(request.clone()).await)
             .await?;
         out.show(&list, |list| fires(&list.fires, when::now()))?;
         if out.is_table() && list.partial {
@@ -78,21 +80,26 @@ impl FiresArgs {
                  times may be missing",
             );
         }
-        runs::rest(out, false, &list.next_page_token);
-        cluster::say_paused(client, out).await;
+        runs::print_page_notes(out, false, &list.next_page_token);
+        cluster::note_if_paused(client, out).await;
         Ok(())
     }
 }
 
 /// Prints the number of fire times in each interval that has any.
-async fn count(client: &Client, out: &Out, request: v1::CountFiresRequest) -> Result<(), Failure> {
-    let counted =
-        client.call(Repeat::Read, async |mut to| to.overview.count_fires(request).await).await?;
+async fn count(
+    client: &Client,
+    out: &Printer,
+    request: v1::CountFiresRequest,
+) -> Result<(), Failure> {
+    let counted = client
+        .call(ResendPolicy::Read, async |mut to| to.overview.count_fires(request).await)
+        .await?;
     out.show(&counted, |counted| {
-        let stretches = (0..).zip(&counted.counts).filter(|(_, count)| **count > 0);
-        let begin = |place: i64| counted.from + place * counted.step * 1_000;
-        let rows =
-            stretches.map(|(place, count)| [tables::when(Some(begin(place))), count.to_string()]);
+        let intervals = (0..).zip(&counted.counts).filter(|(_, count)| **count > 0);
+        let begin = |index: i64| counted.from + index * counted.step * 1_000;
+        let rows = intervals
+            .map(|(index, count)| [tables::format_time(Some(begin(index))), count.to_string()]);
         table(["FROM", "FIRES"], rows)
     })?;
     if out.is_table() && counted.partial {
@@ -104,14 +111,14 @@ async fn count(client: &Client, out: &Out, request: v1::CountFiresRequest) -> Re
 fn fires(fires: &[v1::Fire], now: Timestamp) -> String {
     let rows = fires.iter().map(|fire| {
         let local = format!("{} {}", fire.local.replace('T', " "), fire.abbreviation);
-        let at = fire.at.map(|at| times::distance(now, at)).unwrap_or_default();
-        [at, local, fire.task_id.clone(), clocks(fire)]
+        let at = fire.at.map(|at| times::relative(now, at)).unwrap_or_default();
+        [at, local, fire.task_id.clone(), dst_note(fire)]
     });
     table(["DUE", "LOCAL TIME", "TASK", "DST"], rows)
 }
 
 /// Describes how a daylight saving change affects a fire time.
-fn clocks(fire: &v1::Fire) -> String {
+fn dst_note(fire: &v1::Fire) -> String {
     let minute = |local: &str| local.get(11..16).unwrap_or(local).to_owned();
     let (shown, named) = (minute(&fire.local), fire.named.as_deref().map(minute));
     match fire.mark() {
@@ -140,9 +147,9 @@ mod tests {
             ..v1::Fire::default()
         };
         let moved = fire(FireMark::Moved, "2026-03-29T03:00:00");
-        assert_eq!(clocks(&moved), "02:30 does not exist on this day; runs at 03:00 CEST");
+        assert_eq!(dst_note(&moved), "02:30 does not exist on this day; runs at 03:00 CEST");
         let first = fire(FireMark::FirstPass, "2026-10-25T02:30:00");
-        assert_eq!(clocks(&first), "02:30 occurs twice on this day; this is the first");
-        assert_eq!(clocks(&fire(FireMark::Unspecified, "2026-10-26T02:30:00")), "");
+        assert_eq!(dst_note(&first), "02:30 occurs twice on this day; this is the first");
+        assert_eq!(dst_note(&fire(FireMark::Unspecified, "2026-10-26T02:30:00")), "");
     }
 }

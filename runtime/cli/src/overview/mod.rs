@@ -3,6 +3,6 @@
 pub(super) mod audit;
 pub(super) mod errors;
 pub(super) mod fires;
-pub(super) mod lately;
+pub(super) mod recent_runs;
 pub(super) mod stats;
 pub(super) mod troubles;

@@ -1,14 +1,14 @@
 //! `dtask stats`, which shows attempt counts, wait times and durations for each time interval.
 
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::Failure;
-use crate::show::out::{self, Out, table};
+use crate::failure::Failure;
+use crate::show::out::{self, Printer, table};
 use crate::show::tables;
 use crate::task::{options, runs};
 
@@ -44,34 +44,34 @@ pub(crate) struct StatsArgs {
 }
 
 impl StatsArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
-        let by = self.by.iter().map(|word| options::word::<v1::StatsBy>("by", Some(word)));
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        let by = self.by.iter().map(|word| options::enum_value::<v1::StatsBy>("by", Some(word)));
         let step = i64::try_from(parse_duration_ms("step", &self.step)?).unwrap_or(i64::MAX);
         let request = v1::GetStatsRequest {
-            from: runs::moment("from", Some(&self.from))?,
-            to: runs::moment("to", self.to.as_ref())?,
+            from: runs::time_option("from", Some(&self.from))?,
+            to: runs::time_option("to", self.to.as_ref())?,
             step: Some(step),
             queue: self.queue.clone(),
             by: by.collect::<Result<_, _>>()?,
             stale: self.stale,
         };
         let stats = client
-            .call(Repeat::Read, async |mut to| to.overview.get_stats(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.overview.get_stats(request.clone()).await)
             .await?;
-        out.show(&stats, |stats| shown(&stats.rows))?;
+        out.show(&stats, |stats| stats_table(&stats.rows))?;
         if out.is_table() && stats.more {
             out::note("note: the result is truncated; use a shorter period or a larger --step");
         }
-        runs::rest(out, stats.partial, "");
+        runs::print_page_notes(out, stats.partial, "");
         Ok(())
     }
 }
 
-fn shown(rows: &[v1::Stats]) -> String {
+fn stats_table(rows: &[v1::Stats]) -> String {
     let rows = rows.iter().map(|row| {
         let time = |seconds: f64| duration::format((seconds * 1_000.0) as i64);
         [
-            tables::when(Some(row.at)),
+            tables::format_time(Some(row.at)),
             row.status.clone().unwrap_or_default(),
             row.queue.clone().unwrap_or_default(),
             row.count.to_string(),

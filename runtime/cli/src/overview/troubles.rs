@@ -1,13 +1,13 @@
 //! `dtask troubles`, which lists the problems that need an operator's attention.
 
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out, table};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer, table};
 use crate::show::{attempts, tables, times};
 
 /// `dtask troubles`
@@ -20,21 +20,21 @@ pub(crate) struct TroublesArgs {}
 
 impl TroublesArgs {
     /// Prints the problems. Exits with status 4 if there are any.
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let request = v1::ListTroublesRequest {};
-        let told = client
-            .call(Repeat::Read, async |mut to| to.overview.list_troubles(request).await)
+        let reply = client
+            .call(ResendPolicy::Read, async |mut to| to.overview.list_troubles(request).await)
             .await?;
-        if told.troubles.is_empty() && out.is_table() {
+        if reply.troubles.is_empty() && out.is_table() {
             out::note("no problems found");
             return Ok(());
         }
-        let now = Timestamp::from_micros(told.at);
-        out.show(&told, |told| troubles(&told.troubles, now))?;
-        if out.is_table() && told.capped {
+        let now = Timestamp::from_micros(reply.at);
+        out.show(&reply, |reply| troubles(&reply.troubles, now))?;
+        if out.is_table() && reply.capped {
             out::note("note: there are too many problems to examine, so the counts may be too low");
         }
-        match told.troubles.is_empty() {
+        match reply.troubles.is_empty() {
             true => Ok(()),
             false => Err(Failure::new(code::REFUSED, "")),
         }
@@ -46,7 +46,7 @@ fn troubles(troubles: &[v1::Trouble], now: Timestamp) -> String {
         let is_known = trouble.since != now.as_micros();
         [
             tables::name::<v1::TroubleKind>(trouble.kind),
-            if is_known { times::distance(now, trouble.since) } else { "unknown".to_owned() },
+            if is_known { times::relative(now, trouble.since) } else { "unknown".to_owned() },
             trouble.count.to_string(),
             attempts::tasks(&trouble.task_ids, &trouble.tasks),
             trouble.message.clone(),

@@ -6,8 +6,8 @@ use clap::Args;
 use dtask_client::ClientConfig;
 use dtask_server::bench::{self, BenchConfig};
 
-use crate::fail::{Failure, code};
-use crate::show::out::Out;
+use crate::failure::{Failure, code};
+use crate::show::out::Printer;
 
 /// `dtask bench`
 #[derive(Args, Clone, Debug)]
@@ -123,7 +123,7 @@ impl BenchArgs {
         &self,
         servers: &[String],
         client: &ClientConfig,
-        out: &Out,
+        out: &Printer,
     ) -> Result<(), Failure> {
         let config = BenchConfig {
             servers: servers.to_vec(),

@@ -11,9 +11,9 @@ use dtask_server::dev::{DevAddress, DevConfig};
 use super::log;
 use super::log::LogFormat;
 use super::secrets::SecretOptions;
-use super::serve::{check_listen, not_started, until_signalled};
+use super::serve::{check_listen, startup_failure, until_signalled};
 use super::work::GraceOptions;
-use crate::fail::Failure;
+use crate::failure::Failure;
 
 /// `dtask dev`
 #[derive(Args, Clone, Debug)]
@@ -97,7 +97,7 @@ impl DevArgs {
             movable: matches.and_then(|matches| matches.value_source(id))
                 == Some(ValueSource::DefaultValue),
         };
-        let clock = self.clock.map(|text| when::moment("--clock", &text, when::now()));
+        let clock = self.clock.map(|text| when::parse_query_time("--clock", &text, when::now()));
         let config = DevConfig {
             nodes: self.nodes,
             workers: self.workers,
@@ -111,7 +111,7 @@ impl DevArgs {
             secrets: self.secrets.parse()?,
             grace: self.grace.parse()?,
             insecure: self.insecure,
-            watchdog: Some(dtask_client::platform::own_program().map_err(not_started)?),
+            watchdog: Some(dtask_client::platform::own_program().map_err(startup_failure)?),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };
         until_signalled(|shutdown| dev::run(config, shutdown))

@@ -7,7 +7,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::fail::Failure;
+use crate::failure::Failure;
 
 /// How a process logs.
 #[derive(Args, Clone, Debug)]

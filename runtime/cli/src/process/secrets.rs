@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dtask_worker::{SecretPattern, Secrets};
 
-use crate::fail::Failure;
+use crate::failure::Failure;
 
 /// Which secrets tasks may use, and where their values are.
 #[derive(Args, Clone, Debug)]

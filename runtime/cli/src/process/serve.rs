@@ -6,16 +6,16 @@ use std::pin::Pin;
 
 use clap::Args;
 use dtask_client::address;
-use dtask_client::credentials::proof::Proof;
+use dtask_client::credentials::node::CredentialSource;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_server::history::PostgresUrl;
-use dtask_server::serve::config::{GRPC, HTTP};
+use dtask_server::serve::config::{DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT};
 use dtask_server::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
 use rustix::fs::Mode;
 
 use super::log::{self, LogOptions};
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 use crate::signals::Signals;
 
 /// `dtask serve`
@@ -194,9 +194,9 @@ pub(crate) struct ServeArgs {
 
 impl ServeArgs {
     /// Runs the node until a signal stops it.
-    pub(crate) fn run(self, proof: Option<Proof>) -> Result<(), Failure> {
+    pub(crate) fn run(self, proof: Option<CredentialSource>) -> Result<(), Failure> {
         log::start(&self.log)?;
-        write_privately();
+        set_private_umask();
         let config = || self.clone().config(proof.clone());
         let first = config()?;
         let lost = if self.auto_replace { LostDirectory::Replace } else { LostDirectory::Refuse };
@@ -205,42 +205,42 @@ impl ServeArgs {
             loop {
                 match serve::run(next, lost, &mut shutdown).await {
                     Err(ServeError::LeftOut) => next = config().map_err(|_| ServeError::LeftOut)?,
-                    ended => return ended,
+                    result => return result,
                 }
             }
         })
     }
 
-    fn config(self, proof: Option<Proof>) -> Result<ServeConfig, Failure> {
+    fn config(self, credentials: Option<CredentialSource>) -> Result<ServeConfig, Failure> {
         let id = self.id.or(self.id_from_pod);
         // An existing data directory already records the node's id and peers.
         let is_known = !self.join.is_empty() || serve::is_known(&self.data);
         if !is_known && (id.is_none() || self.peer.is_empty()) {
-            let lacks = if id.is_none() { "--id N" } else { "--peer ID=HOST:PORT" };
-            return Err(Failure::usage(format!("{lacks} is required to form a new cluster")).hint(
+            let missing = if id.is_none() { "--id N" } else { "--peer ID=HOST:PORT" };
+            return Err(Failure::usage(format!("{missing} is required to form a new cluster")).hint(
                 "pass --id and a --peer for every node, including this one; to join an existing \
                  cluster, pass --join HOST:PORT instead",
             ));
         }
-        let far = self.insecure || proof.is_some();
-        check_listen("--grpc", &self.grpc, far)?;
-        check_listen("--http", &self.http, far)?;
-        let history = history_of(self.history_file.as_deref(), self.history.as_deref())?;
+        let allow_remote = self.insecure || credentials.is_some();
+        check_listen("--grpc", &self.grpc, allow_remote)?;
+        check_listen("--http", &self.http, allow_remote)?;
+        let history = history_option(self.history_file.as_deref(), self.history.as_deref())?;
         Ok(ServeConfig {
             id: NodeId(id.unwrap_or_default()),
             data: self.data,
             join: self.join,
-            peers: self.peer.iter().map(|text| peer(text)).collect::<Result<_, _>>()?,
+            peers: self.peer.iter().map(|text| parse_peer(text)).collect::<Result<_, _>>()?,
             grpc: Listen::Address(self.grpc),
             http: Listen::Address(self.http),
             advertise_grpc: self.advertise_grpc,
             advertise_http: self.advertise_http,
             http_names: self.http_name,
-            connections_max: serve::config::connections(1, 0).map_err(failure)?,
+            connections_max: serve::config::connection_limit(1, 0).map_err(failure)?,
             history,
             outbox_bytes_max: self.history_memory,
             max_level: self.max_level,
-            proof,
+            credentials,
             own_certificate: self.tls_cert.zip(self.tls_key),
             insecure: self.insecure,
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
@@ -249,7 +249,7 @@ impl ServeArgs {
 }
 
 /// Makes new files private to the user, because a data directory contains task payloads.
-pub(crate) fn write_privately() {
+pub(crate) fn set_private_umask() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
@@ -259,33 +259,33 @@ pub(crate) type Shutdown = Pin<Box<dyn Future<Output = ()>>>;
 /// Runs a server to completion. The first signal starts a graceful shutdown, and a second one exits
 /// immediately.
 pub(crate) fn until_signalled<F: Future<Output = Result<(), ServeError>>>(
-    life: impl FnOnce(Shutdown) -> F,
+    server: impl FnOnce(Shutdown) -> F,
 ) -> Result<(), Failure> {
     dtask_client::this_thread::run(async {
-        let mut signals = Signals::new().map_err(not_started)?;
+        let mut signals = Signals::new().map_err(startup_failure)?;
         let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
-        let life = life(Box::pin(async {
+        let server = server(Box::pin(async {
             let _asked_or_gone = stopping.await;
         }));
-        tokio::pin!(life);
+        tokio::pin!(server);
         tokio::select! {
             biased;
-            ended = &mut life => return ended.map_err(failure),
+            result = &mut server => return result.map_err(failure),
             _ = signals.next() => {}
         }
         let _gone = stop.send(());
         tokio::select! {
             biased;
-            ended = life => ended.map_err(failure),
+            result = server => result.map_err(failure),
             signal = signals.next() => Err(Failure::quiet(code::SIGNAL + signal)),
         }
     })
-    .map_err(not_started)?
+    .map_err(startup_failure)?
 }
 
 /// The failure for an OS error at startup, such as no thread, pipe or signal handler. A restart may
 /// help.
-pub(crate) fn not_started(error: std::io::Error) -> Failure {
+pub(crate) fn startup_failure(error: std::io::Error) -> Failure {
     failure(ServeError::Start(error))
 }
 
@@ -301,7 +301,7 @@ fn id_of_pod(name: &str) -> Result<u64, &'static str> {
 }
 
 /// Parses a `--peer` value of the form `ID=HOST:PORT`.
-fn peer(text: &str) -> Result<(NodeId, String), Failure> {
+fn parse_peer(text: &str) -> Result<(NodeId, String), Failure> {
     let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address)));
     match parts {
         Some((id, address)) => Ok((NodeId(id), address.to_owned())),
@@ -311,17 +311,20 @@ fn peer(text: &str) -> Result<(NodeId, String), Failure> {
 }
 
 /// Reads the history database setting from `--history-file` or `--history`.
-pub(crate) fn history_of(file: Option<&Path>, url: Option<&str>) -> Result<HistoryChoice, Failure> {
+pub(crate) fn history_option(
+    file: Option<&Path>,
+    url: Option<&str>,
+) -> Result<HistoryChoice, Failure> {
     match (file, url) {
         (Some(path), _) => history("--history-file", &read_url(path)?),
         (None, Some(url)) => history("--history", url),
-        (None, None) => Ok(HistoryChoice::Unsaid),
+        (None, None) => Ok(HistoryChoice::Unspecified),
     }
 }
 
 fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
     let hint = "use sqlite:PATH, postgres://USER@HOST:PORT/DATABASE or none";
-    if PostgresUrl::is_one(url) {
+    if PostgresUrl::has_scheme(url) {
         // The error does not repeat the URL, which may hold a password.
         let url = url.parse::<PostgresUrl>();
         return url
@@ -352,21 +355,25 @@ pub(crate) fn read_url(path: &Path) -> Result<String, Failure> {
 
 /// Checks that an address has the form `HOST:PORT`. The hint suggests `port` as the port.
 pub(crate) fn check_address(option: &str, given: &str, port: u16) -> Result<(), Failure> {
-    if address::is_one(given) {
+    if address::is_valid(given) {
         return Ok(());
     }
-    let meant = address::meant_by(given, port);
+    let meant = address::suggest(given, port);
     Err(Failure::usage(format!("{option}: invalid address `{given}`"))
         .hint(format!("use HOST:PORT, such as {meant}")))
 }
 
 /// Checks a listen address. It must be a loopback address unless `allow_remote` is set.
-pub(crate) fn check_listen(option: &str, address: &str, far: bool) -> Result<(), Failure> {
-    check_address(option, address, if option == "--http" { HTTP } else { GRPC })?;
+pub(crate) fn check_listen(option: &str, address: &str, allow_remote: bool) -> Result<(), Failure> {
+    check_address(
+        option,
+        address,
+        if option == "--http" { DEFAULT_HTTP_PORT } else { DEFAULT_GRPC_PORT },
+    )?;
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     let local = ip.map_or(host == "localhost", |ip| ip.is_loopback());
-    if local || far {
+    if local || allow_remote {
         return Ok(());
     }
     let why = format!(

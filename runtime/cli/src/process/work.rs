@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use dtask_client::ClientConfig;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_worker::watchdog::Heir;
-use dtask_worker::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
+use dtask_worker::watchdog::FailureReporter;
+use dtask_worker::{self, Grace, Handlers, HttpSettings, UrlPrefix, WorkConfig, WorkError};
 
 use super::log::{self, LogOptions};
 use super::secrets::SecretOptions;
-use super::serve::not_started;
-use crate::fail::{Failure, code};
+use super::serve::startup_failure;
+use crate::failure::{Failure, code};
 use crate::show::out;
 use crate::signals::Signals;
 
@@ -167,18 +167,18 @@ impl WorkArgs {
         let config = self.config(servers, client, access)?;
         // Only handlers that start a process need file descriptors.
         let commands = if self.starts_commands() { self.slots } else { 0 };
-        check_files(commands, dtask_client::files::raise())?;
+        check_file_limit(commands, dtask_client::open_files::raise())?;
         log::start(&self.log)?;
         dtask_client::this_thread::run(async {
-            let mut signals = Signals::new().map_err(not_started)?;
+            let mut signals = Signals::new().map_err(startup_failure)?;
             let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
-            let life = dtask_worker::run(config, async {
+            let worker = dtask_worker::run(config, async {
                 let _asked_or_gone = stopping.await;
             });
-            tokio::pin!(life);
+            tokio::pin!(worker);
             let signal = tokio::select! {
                 biased;
-                ended = &mut life => return ended_of(ended),
+                ended = &mut worker => return exit_result(ended),
                 signal = signals.next() => signal,
             };
             let span = &self.drain_timeout;
@@ -188,17 +188,17 @@ impl WorkArgs {
             let _gone = stop.send(());
             tokio::select! {
                 biased;
-                ended = life => ended_of(ended),
+                ended = worker => exit_result(ended),
                 _ = signals.next() => Err(Failure::quiet(code::SIGNAL + signal)),
             }
         })
-        .map_err(not_started)?
+        .map_err(startup_failure)?
     }
 
     /// Refuses to run commands if this user can open a cluster key or an admin socket. Otherwise
     /// anyone who can submit a command would be an administrator (P11.7).
-    pub(crate) fn check_user(&self, within_reach: Option<PathBuf>) -> Result<(), Failure> {
-        let Some(path) = within_reach.filter(|_| self.starts_commands()) else { return Ok(()) };
+    pub(crate) fn check_user(&self, admin_path: Option<PathBuf>) -> Result<(), Failure> {
+        let Some(path) = admin_path.filter(|_| self.starts_commands()) else { return Ok(()) };
         let why = "this worker's user can open this key or admin socket, so any task's command \
                    could gain administrator access";
         Err(Failure::usage(format!("{}: {why}", path.display())).hint(
@@ -211,17 +211,17 @@ impl WorkArgs {
         self.allow_exec || !self.handler.is_empty()
     }
 
-    fn requests(&self) -> Result<Requests, Failure> {
+    fn requests(&self) -> Result<HttpSettings, Failure> {
         let read = |path: &PathBuf| {
             crate::files::input::read_text_up_to(path, super::serve::SECRET_FILE_BYTES_MAX)
         };
-        let mut requests = Requests::to(self.allow_http.clone());
+        let mut requests = HttpSettings::allowing(self.allow_http.clone());
         if let Some(path) = &self.http_secret {
             let signed = read(path).and_then(|text| requests.signed(&text));
             requests = signed.map_err(|why| Failure::usage(format!("--http-secret: {why}")))?;
         }
         if let Some(path) = &self.http_authority {
-            let told = read(path).and_then(|text| requests.believing(&text));
+            let told = read(path).and_then(|text| requests.trusting(&text));
             requests = told.map_err(|why| Failure::usage(format!("--http-authority: {why}")))?;
         }
         Ok(requests)
@@ -241,7 +241,7 @@ impl WorkArgs {
         }
         let drain = parse_duration_ms("drain_timeout", &self.drain_timeout)?;
         let lease = Duration::from_millis(parse_duration_ms("lease", &self.lease)?);
-        let heir = Heir {
+        let identity = FailureReporter {
             name: self.name.clone().unwrap_or_else(host_name),
             instance: dtask_worker::random_instance(),
             lease,
@@ -255,10 +255,10 @@ impl WorkArgs {
             .secrets(self.secrets.parse()?);
         if self.starts_commands() {
             let watched = dtask_client::platform::own_program()
-                .and_then(|program| handlers.watchdog(program, Some(heir.clone())));
+                .and_then(|program| handlers.watchdog(program, Some(identity.clone())));
             handlers = watched.map_err(|error| {
                 let why = format!("the worker's watchdog process failed: {error}");
-                not_started(std::io::Error::new(error.kind(), why))
+                startup_failure(std::io::Error::new(error.kind(), why))
             })?;
         }
         for handler in &self.handler {
@@ -274,9 +274,9 @@ impl WorkArgs {
             handlers = handlers.noop(kind.as_str()).map_err(handler_failure)?;
         }
         Ok(WorkConfig {
-            name: heir.name,
-            instance: heir.instance,
-            servers: heir.servers,
+            name: identity.name,
+            instance: identity.instance,
+            servers: identity.servers,
             client,
             slots: self.slots,
             queues: self.queue.clone(),
@@ -292,7 +292,7 @@ fn handler_failure(error: dtask_worker::HandlerError) -> Failure {
     Failure::usage(format!("--handler: {error}"))
 }
 
-fn ended_of(ended: Result<dtask_worker::Drained, WorkError>) -> Result<(), Failure> {
+fn exit_result(ended: Result<dtask_worker::Drained, WorkError>) -> Result<(), Failure> {
     match ended {
         Ok(dtask_worker::Drained { unacknowledged: 0 }) => Ok(()),
         Ok(dtask_worker::Drained { unacknowledged }) => Err(Failure::new(
@@ -312,15 +312,15 @@ fn host_name() -> String {
 }
 
 /// The file descriptors reserved for the worker's own connections and logs.
-const FILES_OWN: usize = 32;
+const RESERVED_FILES: usize = 32;
 /// The file descriptors that an attempt needs while its command starts: both ends of its pipes, and
 /// `/dev/null`.
-const FILES_OF_A_SLOT: usize = 8;
+const FILES_PER_SLOT: usize = 8;
 
 /// Checks the open file limit up front, or the worker would fail every task that it could not
 /// start.
-fn check_files(slots: u32, files: usize) -> Result<(), Failure> {
-    let fit = files.saturating_sub(FILES_OWN) / FILES_OF_A_SLOT;
+fn check_file_limit(slots: u32, files: usize) -> Result<(), Failure> {
+    let fit = files.saturating_sub(RESERVED_FILES) / FILES_PER_SLOT;
     if slots as usize <= fit {
         return Ok(());
     }

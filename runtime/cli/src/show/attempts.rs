@@ -1,10 +1,10 @@
 //! The table of attempts, and how lists name the tasks that they mention.
 
 use dtask_proto::v1::{self, ExecutionStatus};
-use dtask_server::convert::why;
+use dtask_server::convert::outcome;
 
 use super::out::table;
-use super::tables::{name, took, when};
+use super::tables::{format_time, name, took};
 
 /// The most items that one table cell lists.
 const LISTED_MAX: usize = 3;
@@ -21,9 +21,9 @@ pub(crate) fn executions(executions: &[v1::Execution]) -> String {
             execution.worker_id.clone(),
             name::<ExecutionStatus>(execution.status),
             execution.exit_code.map(|code| code.to_string()).unwrap_or_default(),
-            when(execution.started_at),
+            format_time(execution.started_at),
             took(execution.started_at, execution.finished_at),
-            why(execution),
+            failure_text(execution),
         ]
     });
     table(

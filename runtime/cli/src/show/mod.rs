@@ -1,7 +1,7 @@
 //! Formats and prints the output of commands.
 
 pub(super) mod attempts;
-mod others;
+mod extra_fields;
 pub(super) mod out;
 pub(super) mod pitfalls;
 pub(super) mod schedule;

@@ -8,7 +8,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, ContentArrangement, Table};
 use serde::Serialize;
 
-use crate::fail::Failure;
+use crate::failure::Failure;
 
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -23,11 +23,11 @@ pub(crate) enum Format {
 
 /// Prints results to standard output in the selected format.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Out {
+pub(crate) struct Printer {
     format: Format,
 }
 
-impl Out {
+impl Printer {
     pub(crate) const fn new(format: Format) -> Self {
         Self { format }
     }
@@ -38,9 +38,9 @@ impl Out {
         value: &T,
         table: impl FnOnce(&T) -> String,
     ) -> Result<(), Failure> {
-        let json = || serde_json::to_string_pretty(value).map_err(unwritable);
+        let json = || serde_json::to_string_pretty(value).map_err(encode_failure);
         match self.format {
-            Format::Table => text(&tame(table(value).trim_end())),
+            Format::Table => text(&sanitize(table(value).trim_end())),
             Format::Json => text(&json()?),
             Format::Yaml => text(yaml(&json()?)?.trim_end()),
         }
@@ -70,16 +70,16 @@ fn yaml(json: &str) -> Result<String, Failure> {
     // A payload may hold a number or character that `Value` cannot represent. JSON is valid YAML
     // too.
     let Ok(value) = serde_json::from_str::<serde_json::Value>(json) else { return Ok(json.into()) };
-    super::yaml::to_string(value).map_err(unwritable)
+    super::yaml::to_string(value).map_err(encode_failure)
 }
 
-fn unwritable(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
+fn encode_failure(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
     Failure::output(io::Error::other(error))
 }
 
 /// Writes bytes to standard error or output on a blocking thread. A terminal or pipe may block for
 /// hours, and signals and connections must be served meanwhile.
-pub(crate) async fn raw_apart(stderr: bool, bytes: Bytes) -> Result<(), Failure> {
+pub(crate) async fn write_blocking(stderr: bool, bytes: Bytes) -> Result<(), Failure> {
     let written = tokio::task::spawn_blocking(move || {
         if stderr {
             return io::stderr().lock().write_all(&bytes);
@@ -93,7 +93,7 @@ pub(crate) async fn raw_apart(stderr: bool, bytes: Bytes) -> Result<(), Failure>
 
 /// Writes a line to standard error, ignoring write errors.
 pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", tame(line));
+    let _ = writeln!(io::stderr().lock(), "{}", sanitize(line));
 }
 
 /// A count with its noun: `1 voter`, `2 voters`.
@@ -107,7 +107,7 @@ pub(crate) fn table<const N: usize>(
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
-    let mut table = plain();
+    let mut table = borderless();
     table.set_header(header);
     for row in rows {
         table.add_row(row.map(cell));
@@ -116,8 +116,10 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// Formats one name and value per line, omitting absent values.
-pub(crate) fn facts<N: ToString>(facts: impl IntoIterator<Item = (N, Option<String>)>) -> String {
-    let mut table = plain();
+pub(crate) fn key_values<N: ToString>(
+    facts: impl IntoIterator<Item = (N, Option<String>)>,
+) -> String {
+    let mut table = borderless();
     for (name, value) in facts {
         if let Some(value) = value {
             table.add_row([Cell::new(name), cell(value)]);
@@ -127,15 +129,15 @@ pub(crate) fn facts<N: ToString>(facts: impl IntoIterator<Item = (N, Option<Stri
 }
 
 /// Replaces control characters, so that text from workers and clients cannot control the terminal.
-pub(crate) fn tame(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     text.replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}")
 }
 
 fn cell(text: String) -> Cell {
-    Cell::new(tame(&text))
+    Cell::new(sanitize(&text))
 }
 
-fn plain() -> Table {
+fn borderless() -> Table {
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table
@@ -166,7 +168,7 @@ mod tests {
     #[test]
     fn absent_values_are_omitted() {
         let shown =
-            facts([("id", Some("a".to_owned())), ("at", None), ("queue", Some("q".into()))]);
+            key_values([("id", Some("a".to_owned())), ("at", None), ("queue", Some("q".into()))]);
         assert_eq!(shown, "id     a\nqueue  q");
     }
 }

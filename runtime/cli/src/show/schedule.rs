@@ -1,7 +1,7 @@
 //! Describes a new or changed schedule in words, with its next fire time, so that a mistake shows
 //! when the task is submitted. All of it goes to standard error.
 
-use dtask_core::spec::schedule::{Clock, Clockwork};
+use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::spec::text::{format_duration_ms, format_time_in};
 use dtask_core::spec::{Schedule, zone};
 use dtask_core::time::Timestamp;
@@ -43,7 +43,7 @@ impl Timing {
         let first = || match new_task(spec.clone(), String::new).ok()?.schedule {
             Schedule::Now | Schedule::At(_) => None,
             Schedule::Recurring(it) => {
-                Clock::new(&Clockwork::new(&it.rule).ok()?, &it.details).first(now)
+                FireTimes::new(&ParsedRule::new(&it.rule).ok()?, &it.details).first(now)
             }
         };
         Self { now, next: first().map(Timestamp::as_micros), paused }
@@ -64,7 +64,7 @@ pub(crate) fn lines(spec: &v1::TaskSpec, timing: Timing) -> Vec<String> {
         notes.extend(pitfalls::fixed_offset(&spec.timezone));
     }
     if let Some(at) = spec.at.filter(|at| timing.now.as_micros().saturating_sub(*at) > FAR_PAST) {
-        let (time, ago) = (time(spec, at), times::distance(timing.now, at));
+        let (time, ago) = (time(spec, at), times::relative(timing.now, at));
         notes.push(format!("{time} is in the past ({ago}), so the task is due immediately"));
     }
     let sentence = sentence(spec, timing).map(|it| format!("schedule of {}: {it}", spec.id));
@@ -77,12 +77,12 @@ pub(crate) fn note(id: &str, text: &str) -> String {
 }
 
 fn sentence(spec: &v1::TaskSpec, timing: Timing) -> Option<String> {
-    let with_distance = |at| format!("{} ({})", time(spec, at), times::distance(timing.now, at));
+    let with_distance = |at| format!("{} ({})", time(spec, at), times::relative(timing.now, at));
     let paused = if timing.paused { "; paused until it is resumed" } else { "" };
     let mut text = match (spec.every, spec.at) {
         _ if !spec.cron_expr.is_empty() => {
             let zone = if spec.timezone.is_empty() { zone::UTC } else { &spec.timezone };
-            format!("{} ({zone})", tables::in_words(&spec.cron_expr))
+            format!("{} ({zone})", tables::describe_cron(&spec.cron_expr))
         }
         (Some(every), _) => {
             let every = format_duration_ms(every.unsigned_abs());
@@ -115,7 +115,7 @@ fn time(spec: &v1::TaskSpec, micros: i64) -> String {
     let name = Some(&spec.timezone).filter(|name| !name.is_empty());
     match name.and_then(|name| zone::find("timezone", name).ok()) {
         Some(zone) => format_time_in(seconds, &zone),
-        None => tables::when(Some(micros)),
+        None => tables::format_time(Some(micros)),
     }
 }
 

@@ -8,9 +8,9 @@ use dtask_proto::json::{duration, moment, names};
 use dtask_proto::v1::{self, ExecutionStatus, Role, RunCause, TaskStatus};
 
 use super::attempts::own_name;
-use super::out::{counted, facts, table};
-use super::{others, times};
-use crate::task::update::Edited;
+use super::out::{counted, key_values, table};
+use super::{extra_fields, times};
+use crate::task::update::FieldChange;
 
 pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
     let rows = tasks.iter().map(|task| {
@@ -20,38 +20,39 @@ pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
             task.r#type.clone(),
             name::<TaskStatus>(task.status),
             schedule(task),
-            lately(task, now),
-            kept(task).unwrap_or_else(|| next(task, now)),
+            last_run_summary(task, now),
+            blocked_reason(task).unwrap_or_else(|| next_run(task, now)),
         ]
     });
     table(["ID", "NAME", "TYPE", "STATUS", "SCHEDULE", "LAST RUN", "NEXT RUN"], rows)
 }
 
 /// The wait reason of a run that is due but has not started.
-fn kept(task: &v1::Task) -> Option<String> {
+fn blocked_reason(task: &v1::Task) -> Option<String> {
     let by_time = [v1::WaitCode::NotDue, v1::WaitCode::PausedTask];
     let wait = task.wait.as_ref().filter(|wait| !by_time.contains(&wait.code()))?;
     Some(format!("waiting: {}", wait.message))
 }
 
 /// A task's wait reason, with its queue position if it is not first.
-pub(crate) fn waits(wait: &v1::Wait) -> String {
+pub(crate) fn wait_reason(wait: &v1::Wait) -> String {
     match wait.position {
-        Some(place) if place > 1 => format!("{}; queue position {place}", wait.message),
+        Some(position) if position > 1 => format!("{}; queue position {position}", wait.message),
         Some(_) | None => wait.message.clone(),
     }
 }
 
 /// Summarizes the latest run, as in `failed 6h ago, 3 failed in a row`.
-fn lately(task: &v1::Task, now: Timestamp) -> String {
-    let Some(run) = task.last_run.as_ref().filter(|run| run.attempts > 0 || ended(run)) else {
+fn last_run_summary(task: &v1::Task, now: Timestamp) -> String {
+    let Some(run) = task.last_run.as_ref().filter(|run| run.attempts > 0 || is_finished(run))
+    else {
         return String::new();
     };
     let status = name::<TaskStatus>(run.status);
-    let so_far = match (ended(run), run.started_at) {
+    let so_far = match (is_finished(run), run.started_at) {
         (true, _) => {
             let at = run.finished_at.or(task.finished_at).unwrap_or(run.scheduled_for);
-            format!("{status} {}", times::distance(now, at))
+            format!("{status} {}", times::relative(now, at))
         }
         (false, Some(at)) => format!("{status} for {}", times::span(now.as_micros() - at)),
         (false, None) => status,
@@ -62,7 +63,7 @@ fn lately(task: &v1::Task, now: Timestamp) -> String {
     }
 }
 
-fn ended(run: &v1::Run) -> bool {
+fn is_finished(run: &v1::Run) -> bool {
     match run.status() {
         TaskStatus::Succeeded
         | TaskStatus::Failed
@@ -77,129 +78,134 @@ fn ended(run: &v1::Run) -> bool {
 }
 
 /// The next run, as in `in 17h, 2026-03-17 02:30:00 CET`, or the pause that prevents it.
-fn next(task: &v1::Task, now: Timestamp) -> String {
+fn next_run(task: &v1::Task, now: Timestamp) -> String {
     if let Some(pause) = &task.paused {
-        let since = times::distance(now, pause.since);
-        return format!("paused {since}{}", noted(pause));
+        let since = times::relative(now, pause.since);
+        return format!("paused {since}{}", pause_note(pause));
     }
     if task.wait.as_ref().is_some_and(|wait| wait.code() == v1::WaitCode::PausedCluster) {
         return "the cluster is paused".to_owned();
     }
-    let at = |at| format!("{}, {}", times::distance(now, at), times::local(at, &task.timezone));
+    let at = |at| format!("{}, {}", times::relative(now, at), times::local(at, &task.timezone));
     task.next_run_at.map(at).unwrap_or_default()
 }
 
 pub(crate) fn task(task: &v1::Task) -> String {
     let waits = task.wait.as_ref().map(|wait| {
-        let until = wait.until.map(|at| format!(", until {}", when(Some(at)))).unwrap_or_default();
-        format!("{} ({}{until})", self::waits(wait), name::<v1::WaitCode>(wait.code))
+        let until =
+            wait.until.map(|at| format!(", until {}", format_time(Some(at)))).unwrap_or_default();
+        format!("{} ({}{until})", self::wait_reason(wait), name::<v1::WaitCode>(wait.code))
     });
-    let stands = [
+    let state = [
         ("id", Some(task.id.clone())),
         ("status", Some(name::<TaskStatus>(task.status))),
         ("paused", task.paused.as_ref().map(pause)),
         ("waiting", waits),
-        ("backfill", task.backfill.as_ref().map(stretch)),
+        ("backfill", task.backfill.as_ref().map(backfill_range)),
     ];
-    let went = [
+    let history = [
         ("runs", Some(task.runs_count.to_string())),
         ("last run", task.last_run.as_ref().map(last_run)),
-        ("last success", task.last_success_at.map(|at| when(Some(at)))),
-        ("last failure", task.last_failure_at.map(|at| when(Some(at)))),
+        ("last success", task.last_success_at.map(|at| format_time(Some(at)))),
+        ("last failure", task.last_failure_at.map(|at| format_time(Some(at)))),
         (
             "failures in a row",
             Some(task.consecutive_failures).filter(|n| *n > 0).map(|n| n.to_string()),
         ),
-        ("failing since", task.failing_since.map(|at| when(Some(at)))),
-        ("next run", task.next_run_at.map(|at| when(Some(at)))),
+        ("failing since", task.failing_since.map(|at| format_time(Some(at)))),
+        ("next run", task.next_run_at.map(|at| format_time(Some(at)))),
         ("revision", Some(task.revision.to_string())),
-        ("created", Some(when(Some(task.created_at)))),
-        ("edited", task.spec_changed_at.filter(|_| task.revision > 1).map(|at| when(Some(at)))),
-        ("updated", Some(when(Some(task.updated_at)))),
-        ("finished", task.finished_at.map(|at| when(Some(at)))),
+        ("created", Some(format_time(Some(task.created_at)))),
+        (
+            "edited",
+            task.spec_changed_at.filter(|_| task.revision > 1).map(|at| format_time(Some(at))),
+        ),
+        ("updated", Some(format_time(Some(task.updated_at)))),
+        ("finished", task.finished_at.map(|at| format_time(Some(at)))),
     ];
-    facts(stands.map(named).into_iter().chain(defined(task)).chain(went.map(named)))
+    key_values(state.map(named).into_iter().chain(settings(task)).chain(history.map(named)))
 }
 
 /// Lists the settings that differ between two versions of a task.
-pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Edited> {
-    let told = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
-    let both = defined(before).into_iter().zip(defined(after));
+pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<FieldChange> {
+    let describe = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
+    let both = settings(before).into_iter().zip(settings(after));
     // An update keeps the trace context, which is not part of the definition.
     both.filter(|((what, _), _)| !["traceparent", "tracestate"].contains(&&**what))
         .filter(|(before, after)| before != after)
-        .map(|((what, before), (_, after))| Edited {
+        .map(|((what, before), (_, after))| FieldChange {
             what,
-            before: told(before),
-            after: told(after),
+            before: describe(before),
+            after: describe(after),
         })
         .collect()
 }
 
 /// Formats changes, as in `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
-pub(crate) fn changed(changes: &[Edited]) -> String {
+pub(crate) fn changed(changes: &[FieldChange]) -> String {
     if changes.is_empty() {
         return "no changes: the task already has these values".to_owned();
     }
-    let told = |change: &Edited| {
+    let describe = |change: &FieldChange| {
         let has_default = ["notify", "retain"].contains(&&*change.what);
         let [before, after] = [&change.before, &change.after]
             .map(|value| if has_default && value == "none" { "cluster default" } else { value });
         format!("{before} → {after}")
     };
-    facts(changes.iter().map(|change| (&change.what, Some(told(change)))))
+    key_values(changes.iter().map(|change| (&change.what, Some(describe(change)))))
 }
 
 /// Says whether `what` is paused, and why.
-pub(crate) fn held(what: &str, paused: Option<&v1::Pause>) -> String {
+pub(crate) fn pause_state(what: &str, paused: Option<&v1::Pause>) -> String {
     match paused {
-        Some(pause) => format!("{what} is paused{}", noted(pause)),
+        Some(pause) => format!("{what} is paused{}", pause_note(pause)),
         None => format!("{what} is resumed"),
     }
 }
 
-pub(crate) fn backfilled(task: &v1::Task) -> String {
+pub(crate) fn backfill_state(task: &v1::Task) -> String {
     match &task.backfill {
         Some(backfill) => {
-            let (fires, parallel) = (past_fires(backfill), backfill.parallel);
+            let (fires, parallel) = (backfill_fire_times(backfill), backfill.parallel);
             format!("{} is backfilling {fires}, {parallel} at a time", task.id)
         }
         None => format!("{} has no more fire times to backfill", task.id),
     }
 }
 
-pub(crate) fn past_fires(backfill: &v1::Backfill) -> String {
-    let (first, last) = (when(Some(backfill.next_run_at)), when(backfill.last_run_at));
+pub(crate) fn backfill_fire_times(backfill: &v1::Backfill) -> String {
+    let (first, last) =
+        (format_time(Some(backfill.next_run_at)), format_time(backfill.last_run_at));
     match backfill.fires {
         Some(1) => format!("1 fire time, at {first}"),
         Some(count) => format!("{count} fire times, from {first} to {last}"),
         // The reply to a repeated request has the backfill's progress but no count.
-        None => format!("fire times from {first} to {}", when(Some(backfill.to))),
+        None => format!("fire times from {first} to {}", format_time(Some(backfill.to))),
     }
 }
 
-fn stretch(backfill: &v1::Backfill) -> String {
-    let (next, to) = (when(Some(backfill.next_run_at)), when(Some(backfill.to)));
+fn backfill_range(backfill: &v1::Backfill) -> String {
+    let (next, to) = (format_time(Some(backfill.next_run_at)), format_time(Some(backfill.to)));
     format!("from {next} to {to}, {} at a time", backfill.parallel)
 }
 
 /// Says whether a task is paused, and its next run if it is not.
-pub(crate) fn goes_on(task: &v1::Task, now: Timestamp) -> String {
-    let next = Some(next(task, now)).filter(|next| !next.is_empty() && task.paused.is_none());
+pub(crate) fn resume_state(task: &v1::Task, now: Timestamp) -> String {
+    let next = Some(next_run(task, now)).filter(|next| !next.is_empty() && task.paused.is_none());
     let next = next.map(|next| format!("; next run {next}")).unwrap_or_default();
-    format!("{}{next}", held(&task.id, task.paused.as_ref()))
+    format!("{}{next}", pause_state(&task.id, task.paused.as_ref()))
 }
 
 pub(crate) fn pause(pause: &v1::Pause) -> String {
-    format!("since {}{}", when(Some(pause.since)), noted(pause))
+    format!("since {}{}", format_time(Some(pause.since)), pause_note(pause))
 }
 
-fn noted(pause: &v1::Pause) -> String {
+fn pause_note(pause: &v1::Pause) -> String {
     if pause.note.is_empty() { String::new() } else { format!(": {}", pause.note) }
 }
 
 /// The settings of a task, including defaults.
-fn defined(task: &v1::Task) -> Vec<Named> {
+fn settings(task: &v1::Task) -> Vec<LabelledValue> {
     let recurring = task.every.is_some() || task.cron_expr.is_some();
     let only = |text: String| Some(text).filter(|text| recurring && !text.is_empty());
     let retries = format!(
@@ -226,13 +232,13 @@ fn defined(task: &v1::Task) -> Vec<Named> {
         ("timeout", Some(duration::format(task.timeout))),
         ("payload", Some(payload(&task.payload)).filter(|text| !text.is_empty())),
     ];
-    lines.map(named).into_iter().chain(others::others(task)).collect()
+    lines.map(named).into_iter().chain(extra_fields::others(task)).collect()
 }
 
 /// A label and its value, if it has one.
-pub(crate) type Named = (Cow<'static, str>, Option<String>);
+pub(crate) type LabelledValue = (Cow<'static, str>, Option<String>);
 
-fn named((name, value): (&'static str, Option<String>)) -> Named {
+fn named((name, value): (&'static str, Option<String>)) -> LabelledValue {
     (Cow::Borrowed(name), value)
 }
 
@@ -242,10 +248,10 @@ pub(crate) fn runs(runs: &[v1::Run], zone: &str) -> String {
         [
             run.run.to_string(),
             name::<RunCause>(run.cause),
-            when(Some(run.scheduled_for)),
+            format_time(Some(run.scheduled_for)),
             times::local(run.scheduled_for, zone),
             name::<TaskStatus>(run.status),
-            when(run.started_at),
+            format_time(run.started_at),
             took(run.started_at, run.finished_at),
             run.attempts.to_string(),
             run.execution_id.map(|id| id.to_string()).unwrap_or_default(),
@@ -270,7 +276,7 @@ pub(crate) fn runs(runs: &[v1::Run], zone: &str) -> String {
 }
 
 pub(crate) fn execution(execution: &v1::Execution) -> String {
-    facts([
+    key_values([
         ("id", Some(execution.id.to_string())),
         ("task", Some(execution.task_id.clone())),
         (
@@ -283,21 +289,21 @@ pub(crate) fn execution(execution: &v1::Execution) -> String {
         ("attempt", Some(execution.attempt.to_string())),
         ("worker", Some(execution.worker_id.clone())),
         ("status", Some(name::<ExecutionStatus>(execution.status))),
-        ("progress", execution.progress.as_ref().map(crate::task::runs::how_far)),
+        ("progress", execution.progress.as_ref().map(crate::task::runs::format_progress)),
         ("exit code", execution.exit_code.map(|code| code.to_string())),
         ("signal", execution.signal.map(|signal| signal.to_string())),
         ("error", Some(execution.error.clone()).filter(|text| !text.is_empty())),
         ("output", Some(payload(&execution.output)).filter(|text| !text.is_empty())),
-        ("scheduled for", Some(when(Some(execution.scheduled_for)))),
-        ("assigned", Some(when(Some(execution.opened_at)))),
-        ("started", execution.started_at.map(|at| when(Some(at)))),
-        ("finished", execution.finished_at.map(|at| when(Some(at)))),
+        ("scheduled for", Some(format_time(Some(execution.scheduled_for)))),
+        ("assigned", Some(format_time(Some(execution.opened_at)))),
+        ("started", execution.started_at.map(|at| format_time(Some(at)))),
+        ("finished", execution.finished_at.map(|at| format_time(Some(at)))),
     ])
 }
 
 pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
     let leader = cluster.leader.map_or_else(|| "none".to_owned(), |id| format!("node {id}"));
-    let summary = facts([
+    let summary = key_values([
         ("cluster", Some(cluster.cluster_id.clone()).filter(|id| !id.is_empty())),
         ("paused", cluster.paused.as_ref().map(pause)),
         ("leader", Some(leader)),
@@ -349,7 +355,7 @@ fn level(cluster: &v1::Cluster) -> String {
     let next = cluster.level + 1;
     let (ready, older): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| node.level_to.is_some_and(|to| to >= next));
-    let expected = !ready.is_empty() || next <= dtask_core::member::Levels::OWN.to;
+    let expected = !ready.is_empty() || next <= dtask_core::member::FeatureLevels::SUPPORTED.max;
     if !expected || older.is_empty() {
         return cluster.level.to_string();
     }
@@ -372,20 +378,20 @@ pub(crate) fn name<E: names::Named>(number: i32) -> String {
 fn schedule(task: &v1::Task) -> String {
     match (&task.cron_expr, task.every, task.at) {
         (Some(expr), _, _) => {
-            let from = task.starts_at.map(|at| format!(", from {}", when(Some(at))));
-            format!("{} ({}){}", in_words(expr), task.timezone, from.unwrap_or_default())
+            let from = task.starts_at.map(|at| format!(", from {}", format_time(Some(at))));
+            format!("{} ({}){}", describe_cron(expr), task.timezone, from.unwrap_or_default())
         }
         (None, Some(every), _) => {
-            let from = task.starts_at.map(|at| format!(" from {}", when(Some(at))));
+            let from = task.starts_at.map(|at| format!(" from {}", format_time(Some(at))));
             format!("every {}{}", duration::format(every), from.unwrap_or_default())
         }
-        (None, None, Some(at)) => format!("at {}", when(Some(at))),
+        (None, None, Some(at)) => format!("at {}", format_time(Some(at))),
         (None, None, None) => "now".to_owned(),
     }
 }
 
 /// Describes a cron expression in English. One that only a newer node understands is left as it is.
-pub(super) fn in_words(expr: &str) -> String {
+pub(super) fn describe_cron(expr: &str) -> String {
     let Ok(sentence) = explain(expr) else { return expr.to_owned() };
     let sentence = sentence.trim_end_matches('.');
     let mut letters = sentence.chars();
@@ -398,7 +404,7 @@ fn last_run(run: &v1::Run) -> String {
 }
 
 /// Formats a time to the second, or `None` as an empty string.
-pub(crate) fn when(micros: Option<i64>) -> String {
+pub(crate) fn format_time(micros: Option<i64>) -> String {
     let to_the_second = |micros: i64| micros.saturating_sub(micros.rem_euclid(1_000_000));
     micros.map(|micros| moment::format(to_the_second(micros))).unwrap_or_default()
 }

@@ -14,7 +14,7 @@ pub(crate) fn span(micros: i64) -> String {
 }
 
 /// Formats a time relative to `now`: `6h ago` or `in 17h`.
-pub(crate) fn distance(now: Timestamp, micros: i64) -> String {
+pub(crate) fn relative(now: Timestamp, micros: i64) -> String {
     let ahead = micros.saturating_sub(now.as_micros());
     if ahead > 0 {
         format!("in {}", span(ahead))
@@ -44,7 +44,7 @@ mod tests {
     fn relative_time_uses_one_unit() {
         let now = Timestamp::from_seconds(1_000_000);
         let at = |seconds: i64| (1_000_000 + seconds) * 1_000_000;
-        for (seconds, told) in [
+        for (seconds, expected) in [
             (0, "0s ago"),
             (-90, "90s ago"),
             (-120, "2m ago"),
@@ -52,7 +52,7 @@ mod tests {
             (17 * 3_600 + 5, "in 17h"),
             (3 * 86_400, "in 3d"),
         ] {
-            assert_eq!(distance(now, at(seconds)), told);
+            assert_eq!(relative(now, at(seconds)), expected);
         }
     }
 

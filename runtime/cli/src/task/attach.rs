@@ -3,68 +3,68 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::stream;
 use tokio::sync::watch;
 
-use super::logs::{FOLLOW_MAX, Place, Stop};
+use super::logs::{FOLLOW_TIMEOUT, LogCursor, StreamEnd};
 use crate::client::Client;
-use crate::fail::Failure;
+use crate::failure::Failure;
 use crate::show::out;
 
 /// Prints one stream from `cursor` on, and adds the number of lost bytes to `missing`.
 pub(crate) async fn read(
     client: &Client,
     id: &str,
-    place: &mut Place,
+    cursor: &mut LogCursor,
     missing: &mut u64,
-) -> Result<Stop, Failure> {
+) -> Result<StreamEnd, Failure> {
     let first = v1::AttachLogsRequest {
         task_id: id.to_owned(),
-        execution_id: place.execution,
-        offset: place.offset,
+        execution_id: cursor.execution,
+        offset: cursor.offset,
     };
     // The offset printed so far. Each retry of the call gets a new channel.
-    let printed = Mutex::new(watch::Sender::new(place.offset));
-    let mut pieces = client
-        .call_with_wait(FOLLOW_MAX, Repeat::Read, async |mut to| {
+    let printed = Mutex::new(watch::Sender::new(cursor.offset));
+    let mut chunks = client
+        .call_with_wait(FOLLOW_TIMEOUT, ResendPolicy::Read, async |mut to| {
             let (sender, progress) = watch::channel(first.offset);
             *printed.lock().unwrap_or_else(PoisonError::into_inner) = sender;
-            to.tasks.attach_logs(says(first.clone(), progress)).await
+            to.tasks.attach_logs(request_stream(first.clone(), progress)).await
         })
         .await?;
     let printed = printed.into_inner().unwrap_or_else(PoisonError::into_inner);
     loop {
-        let piece = match pieces.message().await {
-            Ok(Some(piece)) => piece,
-            Ok(None) => return Ok(Stop::Nothing),
+        let chunk = match chunks.message().await {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) => return Ok(StreamEnd::Idle),
             Err(status) => {
                 client.stream_failed(&status).await?;
-                return Ok(Stop::Broken);
+                return Ok(StreamEnd::Broken);
             }
         };
-        if place.execution != Some(piece.execution_id) {
-            *place = Place { execution: Some(piece.execution_id), offset: 0 };
+        if cursor.execution != Some(chunk.execution_id) {
+            *cursor = LogCursor { execution: Some(chunk.execution_id), offset: 0 };
         }
-        *missing += piece.offset.saturating_sub(place.offset);
+        *missing += chunk.offset.saturating_sub(cursor.offset);
         // Skip the bytes that an earlier stream delivered.
-        let known = place.offset.saturating_sub(piece.offset);
-        let known = usize::try_from(known).unwrap_or(usize::MAX).min(piece.data.len());
-        place.offset = place.offset.max(piece.offset + piece.data.len() as u64);
-        if known < piece.data.len() {
-            out::raw_apart(piece.stderr, piece.data.slice(known..)).await?;
+        let duplicate = cursor.offset.saturating_sub(chunk.offset);
+        let duplicate = usize::try_from(duplicate).unwrap_or(usize::MAX).min(chunk.data.len());
+        cursor.offset = cursor.offset.max(chunk.offset + chunk.data.len() as u64);
+        if duplicate < chunk.data.len() {
+            out::write_blocking(chunk.stderr, chunk.data.slice(duplicate..)).await?;
         }
-        printed.send_replace(place.offset);
-        if piece.end {
-            return Ok(Stop::End);
+        printed.send_replace(cursor.offset);
+        if chunk.end {
+            return Ok(StreamEnd::Finished);
         }
     }
 }
 
 /// The request stream: `first`, then an acknowledgement of each printed offset. Unsent
 /// acknowledgements are coalesced.
-fn says(
+fn request_stream(
     first: v1::AttachLogsRequest,
     progress: watch::Receiver<u64>,
 ) -> impl futures_util::Stream<Item = v1::AttachLogsRequest> {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 use super::ListArgs;
-use super::many::ManyArgs;
+use super::bulk::BulkArgs;
 use super::runs::{DueArgs, PageArgs};
 use super::steps::StepsArgs;
 use super::update::UpdateArgs;
@@ -101,7 +101,7 @@ pub(crate) enum TaskCommand {
     Pause {
         /// Which
         #[command(flatten)]
-        many: ManyArgs,
+        many: BulkArgs,
         /// Reason for the pause, shown with the task
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         note: String,
@@ -113,7 +113,7 @@ pub(crate) enum TaskCommand {
     Resume {
         /// Which
         #[command(flatten)]
-        many: ManyArgs,
+        many: BulkArgs,
         /// Policy for fire times that passed during the pause: skip, or run (apply the task's
         /// --misfire policy)
         #[arg(long, value_name = "RULE", default_value = "skip")]
@@ -129,7 +129,7 @@ pub(crate) enum TaskCommand {
     Cancel {
         /// Which
         #[command(flatten)]
-        many: ManyArgs,
+        many: BulkArgs,
         /// Cancel only the run with this number
         #[arg(long, value_name = "N")]
         run: Option<u32>,
@@ -160,7 +160,7 @@ pub(crate) enum TaskCommand {
     Retry {
         /// Which
         #[command(flatten)]
-        many: ManyArgs,
+        many: BulkArgs,
         /// Run number to repeat (default: the latest)
         #[arg(long, value_name = "N")]
         run: Option<u32>,
@@ -206,7 +206,7 @@ pub(crate) enum TaskCommand {
     Delete {
         /// Which
         #[command(flatten)]
-        many: ManyArgs,
+        many: BulkArgs,
         /// Cancel a running task first. Without this option, a running task is not deleted
         #[arg(long)]
         cancel: bool,

@@ -9,8 +9,8 @@ use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
 use dtask_core::spec::secret;
 use dtask_proto::v1;
 
-use super::options::{number, span, word};
-use crate::fail::Failure;
+use super::options::{duration_ms, enum_value, number};
+use crate::failure::Failure;
 
 /// Of `submit`, `run` and `task update`.
 #[derive(Args, Clone, Debug)]
@@ -65,17 +65,17 @@ impl ConditionOptions {
     pub(crate) fn spec(&self) -> Result<v1::TaskSpec, Failure> {
         let rule = self.on_upstream_failure.as_ref();
         Ok(v1::TaskSpec {
-            queue_timeout: span("queue_timeout", self.queue_timeout.as_ref())?,
-            deadline: span("deadline", self.deadline.as_ref())?,
-            delivery: word::<v1::Delivery>("delivery", self.delivery.as_ref())?,
+            queue_timeout: duration_ms("queue_timeout", self.queue_timeout.as_ref())?,
+            deadline: duration_ms("deadline", self.deadline.as_ref())?,
+            delivery: enum_value::<v1::Delivery>("delivery", self.delivery.as_ref())?,
             require: pairs("--require", "NAME=VALUE", &self.require)?,
             prefer: pairs("--prefer", "NAME=VALUE", &self.prefer)?,
             slots: number("slots", self.slots.as_deref(), limits::WORKER_SLOTS_MAX)?,
             broadcast: self.broadcast,
             after_task: self.after_task.clone(),
-            on_upstream_failure: word::<v1::OnUpstreamFailure>("on_upstream_failure", rule)?,
+            on_upstream_failure: enum_value::<v1::OnUpstreamFailure>("on_upstream_failure", rule)?,
             notify: notify(&self.notify, TASK_EVENTS)?,
-            late_after: span("late_after", self.late_after.as_ref())?,
+            late_after: duration_ms("late_after", self.late_after.as_ref())?,
             retain: retain(self.retain.as_ref())?,
             ..v1::TaskSpec::default()
         })
@@ -90,7 +90,7 @@ const TASK_EVENTS: &str = "failure,recovered,late";
 pub(crate) fn retain(text: Option<&String>) -> Result<Option<i64>, Failure> {
     match text {
         Some(text) if text == "forever" => Ok(Some(RETAIN_FOREVER)),
-        text => span("retain", text).map_err(|error| {
+        text => duration_ms("retain", text).map_err(|error| {
             FieldError {
                 hint: "use `forever`, or a duration of at least 1h, such as 30d".into(),
                 ..error

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, NOTIFY_KIND, NOTIFY_QUEUE};
 use dtask_core::spec::settings::NODE_EVENT;
@@ -31,7 +31,7 @@ impl Delivery {
         for spec in specs {
             delivery.uses_defaults |= spec.notify.is_empty();
             if spec.notify.keys().any(|event| event != NO_DEFAULT_NOTIFY.0) {
-                delivery.queues.insert(namespace::whole(namespace::of(&spec.id), NOTIFY_QUEUE));
+                delivery.queues.insert(namespace::qualify(namespace::of(&spec.id), NOTIFY_QUEUE));
             }
         }
         delivery
@@ -62,21 +62,22 @@ impl Delivery {
         if self.queues.is_empty() {
             return None;
         }
-        let list = client.call(Repeat::Read, async |mut to| {
+        let list = client.call(ResendPolicy::Read, async |mut to| {
             to.workers.list_workers(v1::ListWorkersRequest {}).await
         });
         let mut workers = list.await.ok()?.workers;
         workers.retain(|it| {
             it.connected && !it.draining && it.types.iter().any(|kind| kind == NOTIFY_KIND)
         });
-        self.queues.retain(|queue| !workers.iter().any(|it| namespace::covers(&it.queues, queue)));
+        self.queues
+            .retain(|queue| !workers.iter().any(|it| namespace::matches_any(&it.queues, queue)));
         Some(self.queues)
     }
 }
 
 /// False also if the client may not read the settings, or the node is too old to have any.
 async fn has_default_notifications(client: &Client) -> bool {
-    let read = client.call(Repeat::Read, async |mut to| {
+    let read = client.call(ResendPolicy::Read, async |mut to| {
         to.cluster.get_settings(v1::GetSettingsRequest {}).await
     });
     read.await.is_ok_and(|settings| settings.notify.keys().any(|event| event != NODE_EVENT))

@@ -4,8 +4,8 @@ use clap::Args;
 use dtask_proto::v1::{self, TaskStatus};
 
 use super::options;
-use super::runs::moment;
-use crate::fail::Failure;
+use super::runs::time_option;
+use crate::failure::Failure;
 
 /// Options that choose tasks.
 #[derive(Args, Clone, Debug)]
@@ -49,15 +49,15 @@ impl FilterArgs {
         let statuses = self.status.iter();
         Ok(v1::ListTasksRequest {
             status: statuses
-                .map(|word| options::word::<TaskStatus>("status", Some(word)))
+                .map(|word| options::enum_value::<TaskStatus>("status", Some(word)))
                 .collect::<Result<_, _>>()?,
             r#type: self.r#type.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),
             name: self.name.clone().unwrap_or_default(),
             owner: self.owner.clone().unwrap_or_default(),
             tag: self.tag.clone(),
-            created_after: moment("created_after", self.created_after.as_ref())?,
-            created_before: moment("created_before", self.created_before.as_ref())?,
+            created_after: time_option("created_after", self.created_after.as_ref())?,
+            created_before: time_option("created_before", self.created_before.as_ref())?,
             recurring: self.recurring,
             failing: self.failing,
             ..v1::ListTasksRequest::default()

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, TaskStatus};
 
 use crate::client::Client;
-use crate::fail::Failure;
-use crate::show::out::{self, Out};
+use crate::failure::Failure;
+use crate::show::out::{self, Printer};
 
 /// Selects the attempt whose log is read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Which {
+pub(crate) struct LogSelector {
     /// The run number, or `None` for the latest run.
     pub run: Option<u32>,
     /// The execution id, or `None` for the run's latest attempt.
@@ -21,7 +21,7 @@ pub(crate) struct Which {
 
 /// A reader's position in a task's log output.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct LogCursor {
     /// The attempt being read, or `None` before the first chunk.
     pub execution: Option<u64>,
     /// The offset of the next byte.
@@ -30,67 +30,67 @@ pub(crate) struct Place {
 
 /// The reason why a log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StreamEnd {
     /// The attempt has finished, and all its output was read.
-    End,
+    Finished,
     /// There is no more output for now: no attempt exists, or the reader is not following.
-    Nothing,
+    Idle,
     /// The stream broke, and should be reopened at the cursor.
     Broken,
 }
 
 /// The time limit for the first chunk. A task may wait days for a worker.
-pub(super) const FOLLOW_MAX: Duration = Duration::from_secs(365 * 86_400);
+pub(super) const FOLLOW_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// The time limit for fetching the log of a failed attempt.
-const KEPT_MAX: Duration = Duration::from_secs(2);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of a task that has no output yet.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints an attempt's log, as raw bytes or, for JSON and YAML, as chunks.
 pub(crate) async fn print(
     client: &Client,
-    out: &Out,
+    out: &Printer,
     id: &str,
-    which: Which,
+    selector: LogSelector,
     follow: bool,
 ) -> Result<(), Failure> {
-    let mut place = Place { execution: which.execution, offset: 0 };
+    let mut cursor = LogCursor { execution: selector.execution, offset: 0 };
     loop {
-        match read((client, out), id, which, follow, &mut place).await? {
-            Stop::End => return Ok(()),
-            Stop::Nothing if !follow || has_ended(client, id).await? => return Ok(()),
-            Stop::Nothing => tokio::time::sleep(PAUSE).await,
-            Stop::Broken => {}
+        match read((client, out), id, selector, follow, &mut cursor).await? {
+            StreamEnd::Finished => return Ok(()),
+            StreamEnd::Idle if !follow || is_finished(client, id).await? => return Ok(()),
+            StreamEnd::Idle => tokio::time::sleep(POLL_INTERVAL).await,
+            StreamEnd::Broken => {}
         }
     }
 }
 
 /// Fetches the retained log of a finished attempt. Errors are ignored.
-pub(crate) async fn kept(client: &Client, execution: &v1::Execution) -> Vec<u8> {
+pub(crate) async fn fetch_retained(client: &Client, execution: &v1::Execution) -> Vec<u8> {
     let request = v1::StreamLogsRequest {
         task_id: execution.task_id.clone(),
         execution_id: Some(execution.id),
         ..v1::StreamLogsRequest::default()
     };
     let read = async {
-        let pieces = client
-            .call(Repeat::Read, async |mut to| to.tasks.stream_logs(request.clone()).await)
+        let chunks = client
+            .call(ResendPolicy::Read, async |mut to| to.tasks.stream_logs(request.clone()).await)
             .await;
-        let mut pieces = pieces.ok()?;
+        let mut chunks = chunks.ok()?;
         let mut log = Vec::new();
-        while let Ok(Some(piece)) = pieces.message().await {
-            log.extend_from_slice(&piece.data);
+        while let Ok(Some(chunk)) = chunks.message().await {
+            log.extend_from_slice(&chunk.data);
         }
         Some(log)
     };
-    tokio::time::timeout(KEPT_MAX, read).await.ok().flatten().unwrap_or_default()
+    tokio::time::timeout(FETCH_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
 }
 
 /// Whether a task has finished.
-pub(crate) async fn has_ended(client: &Client, id: &str) -> Result<bool, Failure> {
+pub(crate) async fn is_finished(client: &Client, id: &str) -> Result<bool, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let status = client
-        .call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await)
+        .call(ResendPolicy::Read, async |mut to| to.tasks.get_status(request.clone()).await)
         .await?;
     Ok(match status.status() {
         TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running | TaskStatus::Pending => {
@@ -106,60 +106,61 @@ pub(crate) async fn has_ended(client: &Client, id: &str) -> Result<bool, Failure
 
 /// Prints one stream from `cursor` on.
 async fn read(
-    (client, out): (&Client, &Out),
+    (client, out): (&Client, &Printer),
     id: &str,
-    which: Which,
+    selector: LogSelector,
     follow: bool,
-    place: &mut Place,
-) -> Result<Stop, Failure> {
+    cursor: &mut LogCursor,
+) -> Result<StreamEnd, Failure> {
     let request = v1::StreamLogsRequest {
         task_id: id.to_owned(),
-        execution_id: place.execution,
-        run: which.run,
-        offset: place.offset,
+        execution_id: cursor.execution,
+        run: selector.run,
+        offset: cursor.offset,
         follow,
     };
     // The response headers arrive with the first chunk, which a waiting task may not produce for
     // long.
-    let wait = if follow { FOLLOW_MAX } else { Duration::ZERO };
-    let mut pieces = client
-        .call_with_wait(wait, Repeat::Read, async |mut to| {
+    let wait = if follow { FOLLOW_TIMEOUT } else { Duration::ZERO };
+    let mut chunks = client
+        .call_with_wait(wait, ResendPolicy::Read, async |mut to| {
             to.tasks.stream_logs(request.clone()).await
         })
         .await?;
     loop {
-        match pieces.message().await {
-            Ok(Some(piece)) => {
-                print_piece(out, &piece, place)?;
-                if piece.end {
-                    return Ok(Stop::End);
+        match chunks.message().await {
+            Ok(Some(chunk)) => {
+                print_chunk(out, &chunk, cursor)?;
+                if chunk.end {
+                    return Ok(StreamEnd::Finished);
                 }
             }
-            Ok(None) => return Ok(Stop::Nothing),
+            Ok(None) => return Ok(StreamEnd::Idle),
             Err(status) => {
                 client.stream_failed(&status).await?;
-                return Ok(Stop::Broken);
+                return Ok(StreamEnd::Broken);
             }
         }
     }
 }
 
-fn print_piece(out: &Out, piece: &v1::LogChunk, place: &mut Place) -> Result<(), Failure> {
-    if place.execution != Some(piece.execution_id) {
-        *place = Place { execution: Some(piece.execution_id), offset: 0 };
+fn print_chunk(out: &Printer, chunk: &v1::LogChunk, cursor: &mut LogCursor) -> Result<(), Failure> {
+    if cursor.execution != Some(chunk.execution_id) {
+        *cursor = LogCursor { execution: Some(chunk.execution_id), offset: 0 };
     }
-    if piece.offset > place.offset {
+    if chunk.offset > cursor.offset {
         out::note(&format!(
             "note: {} bytes of output were not retained",
-            piece.offset - place.offset
+            chunk.offset - cursor.offset
         ));
     }
     // Skip the bytes that an earlier stream delivered.
-    let known = usize::try_from(place.offset.saturating_sub(piece.offset)).unwrap_or(usize::MAX);
-    let fresh = piece.data.get(known..).unwrap_or_default();
-    place.offset = place.offset.max(piece.offset + piece.data.len() as u64);
+    let duplicate =
+        usize::try_from(cursor.offset.saturating_sub(chunk.offset)).unwrap_or(usize::MAX);
+    let fresh = chunk.data.get(duplicate..).unwrap_or_default();
+    cursor.offset = cursor.offset.max(chunk.offset + chunk.data.len() as u64);
     if !out.is_table() {
-        return out.show(piece, |_| String::new());
+        return out.show(chunk, |_| String::new());
     }
     if fresh.is_empty() { Ok(()) } else { out::raw(fresh) }
 }
@@ -174,16 +175,16 @@ mod tests {
 
     #[test]
     fn cursor_resumes_at_its_offset() {
-        let out = Out::new(out::Format::Table);
-        let mut place = Place::default();
-        print_piece(&out, &piece(7, 0, ""), &mut place).expect("nothing is printed");
-        assert_eq!((place.execution, place.offset), (Some(7), 0));
-        place.offset = 10;
+        let out = Printer::new(out::Format::Table);
+        let mut cursor = LogCursor::default();
+        print_chunk(&out, &piece(7, 0, ""), &mut cursor).expect("nothing is printed");
+        assert_eq!((cursor.execution, cursor.offset), (Some(7), 0));
+        cursor.offset = 10;
         // After a reconnect, a chunk with only known bytes does not move the cursor.
-        print_piece(&out, &piece(7, 4, "abcdef"), &mut place).expect("nothing is printed");
-        assert_eq!(place.offset, 10);
+        print_chunk(&out, &piece(7, 4, "abcdef"), &mut cursor).expect("nothing is printed");
+        assert_eq!(cursor.offset, 10);
         // A retry is a new attempt, whose output starts at offset 0.
-        print_piece(&out, &piece(8, 0, ""), &mut place).expect("nothing is printed");
-        assert_eq!((place.execution, place.offset), (Some(8), 0));
+        print_chunk(&out, &piece(8, 0, ""), &mut cursor).expect("nothing is printed");
+        assert_eq!((cursor.execution, cursor.offset), (Some(8), 0));
     }
 }

@@ -1,13 +1,13 @@
 //! The `dtask task` commands, and the other commands that submit or follow one task.
 
 mod attach;
+mod bulk;
 mod cancelling;
 mod command;
 pub(super) mod conditions;
 pub(super) mod delivery;
 pub(super) mod filter;
 mod logs;
-mod many;
 pub(super) mod options;
 pub(super) mod run;
 pub(super) mod runs;
@@ -20,18 +20,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
 
 use super::client::Client;
-use super::fail::{Failure, code};
-use super::show::out::Out;
+use super::failure::{Failure, code};
+use super::show::out::Printer;
 use super::show::tables;
 pub(crate) use command::TaskCommand;
 use filter::FilterArgs;
-use logs::Which;
-use runs::{PageArgs, moment};
+use logs::LogSelector;
+use runs::{PageArgs, time_option};
 
 /// `dtask task list`
 #[derive(Args, Debug)]
@@ -60,13 +60,15 @@ pub(crate) struct ListArgs {
 }
 
 impl TaskCommand {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::List(args) => args.run(client, out).await,
             Self::Get { id, stale } => {
                 let request = v1::GetTaskRequest { id: id.clone(), stale: *stale };
                 let task = client
-                    .call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await)
+                    .call(ResendPolicy::Read, async |mut to| {
+                        to.tasks.get_task(request.clone()).await
+                    })
                     .await?;
                 let progress = runs::progress(client, &task, *stale).await;
                 out.show(&task, |task| tables::task(task) + &progress)
@@ -77,13 +79,15 @@ impl TaskCommand {
                 runs::executions(client, out, id, *run, page).await
             }
             Self::Logs { id, follow, run, attempt } => {
-                let which =
-                    Which { run: *run, execution: execution(client, id, *run, *attempt).await? };
+                let which = LogSelector {
+                    run: *run,
+                    execution: execution(client, id, *run, *attempt).await?,
+                };
                 logs::print(client, out, id, which, *follow).await?;
                 steps::print_logs(client, out, id, *run).await
             }
             Self::Wait { id, run, timeout } => {
-                let timeout = options::span("timeout", timeout.as_ref())?;
+                let timeout = options::duration_ms("timeout", timeout.as_ref())?;
                 let ended = wait::until_done(client, id, *run, timeout).await?;
                 out.show(&ended.task, |task| {
                     format!("{} {}", task.id, tables::status(ended.status()))
@@ -92,26 +96,27 @@ impl TaskCommand {
             }
             Self::Update(args) => args.run(client, out).await,
             Self::Pause { many, note } => {
-                let Some(id) = many.one(None)? else {
-                    let with = v1::ActOnTasksRequest { note: note.clone(), ..deed(Act::Pause) };
-                    return many.act(client, out, with).await;
+                let Some(id) = many.single_id(None)? else {
+                    let with =
+                        v1::ActOnTasksRequest { note: note.clone(), ..bulk_request(Act::Pause) };
+                    return many.run_bulk(client, out, with).await;
                 };
                 let task = pause(client, id, note).await?;
-                out.show(&task, |task| tables::held(&task.id, task.paused.as_ref()))
+                out.show(&task, |task| tables::pause_state(&task.id, task.paused.as_ref()))
             }
             Self::Resume { many, missed } => {
-                let Some(id) = many.one(None)? else {
-                    let missed = options::word::<v1::Missed>("missed", Some(missed))?;
-                    let with = v1::ActOnTasksRequest { missed, ..deed(Act::Resume) };
-                    return many.act(client, out, with).await;
+                let Some(id) = many.single_id(None)? else {
+                    let missed = options::enum_value::<v1::Missed>("missed", Some(missed))?;
+                    let with = v1::ActOnTasksRequest { missed, ..bulk_request(Act::Resume) };
+                    return many.run_bulk(client, out, with).await;
                 };
                 let task = resume(client, id, missed).await?;
-                out.show(&task, |task| tables::goes_on(task, super::now()))
+                out.show(&task, |task| tables::resume_state(task, super::now()))
             }
             Self::Cancel { many, run } => cancelling::run(client, out, many, *run).await,
             Self::Trigger { id, payload, overlap } => {
-                let payload = own_payload(payload.as_ref())?;
-                let overlap = options::word::<v1::Overlap>("overlap", overlap.as_ref())?;
+                let payload = payload_override(payload.as_ref())?;
+                let overlap = options::enum_value::<v1::Overlap>("overlap", overlap.as_ref())?;
                 // The request id keeps a resend after a lost reply from adding a second run (P8.3).
                 let request_id = fresh_id();
                 let request = |retry| v1::TriggerTaskRequest {
@@ -122,21 +127,21 @@ impl TaskCommand {
                     retry,
                 };
                 let task = client
-                    .call(Repeat::SameId, async |mut to| {
-                        to.tasks.trigger_task(request(to.again)).await
+                    .call(ResendPolicy::SameId, async |mut to| {
+                        to.tasks.trigger_task(request(to.is_resend)).await
                     })
                     .await?;
-                out.show(&task, brief)
+                out.show(&task, status_line)
             }
             Self::Retry { many, run, payload, all_steps } => {
-                let alone = run
+                let single_only = run
                     .map(|_| "--run")
                     .or(payload.as_ref().map(|_| "--payload"))
                     .or(all_steps.then_some("--all-steps"));
-                let Some(id) = many.one(alone)? else {
-                    return many.act(client, out, deed(Act::Retry)).await;
+                let Some(id) = many.single_id(single_only)? else {
+                    return many.run_bulk(client, out, bulk_request(Act::Retry)).await;
                 };
-                let payload = own_payload(payload.as_ref())?;
+                let payload = payload_override(payload.as_ref())?;
                 let request_id = fresh_id();
                 let request = |retry| v1::RetryTaskRequest {
                     all_steps: *all_steps,
@@ -147,15 +152,16 @@ impl TaskCommand {
                     retry,
                 };
                 let task = client
-                    .call(Repeat::SameId, async |mut to| {
-                        to.tasks.retry_task(request(to.again)).await
+                    .call(ResendPolicy::SameId, async |mut to| {
+                        to.tasks.retry_task(request(to.is_resend)).await
                     })
                     .await?;
-                out.show(&task, brief)
+                out.show(&task, status_line)
             }
             Self::Backfill { id, from, to, parallel, stop, dry_run } => {
                 let request_id = fresh_id();
-                let (from, to) = (moment("from", from.as_ref())?, moment("to", to.as_ref())?);
+                let (from, to) =
+                    (time_option("from", from.as_ref())?, time_option("to", to.as_ref())?);
                 let request = |retry| v1::BackfillTaskRequest {
                     id: id.clone(),
                     from,
@@ -167,19 +173,20 @@ impl TaskCommand {
                     retry,
                 };
                 let task = client
-                    .call(Repeat::SameId, async |mut to| {
-                        to.tasks.backfill_task(request(to.again)).await
+                    .call(ResendPolicy::SameId, async |mut to| {
+                        to.tasks.backfill_task(request(to.is_resend)).await
                     })
                     .await?;
                 match &task.backfill {
-                    Some(backfill) if *dry_run => out.show(backfill, tables::past_fires),
-                    Some(_) | None => out.show(&task, tables::backfilled),
+                    Some(backfill) if *dry_run => out.show(backfill, tables::backfill_fire_times),
+                    Some(_) | None => out.show(&task, tables::backfill_state),
                 }
             }
             Self::Delete { many, cancel } => {
-                let Some(id) = many.one(None)? else {
-                    let with = v1::ActOnTasksRequest { cancel: *cancel, ..deed(Act::Delete) };
-                    return many.act(client, out, with).await;
+                let Some(id) = many.single_id(None)? else {
+                    let with =
+                        v1::ActOnTasksRequest { cancel: *cancel, ..bulk_request(Act::Delete) };
+                    return many.run_bulk(client, out, with).await;
                 };
                 let task = delete(client, id, *cancel).await?;
                 out.show(&task, |task| format!("{} deleted", task.id))
@@ -189,7 +196,7 @@ impl TaskCommand {
 }
 
 impl ListArgs {
-    async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let request = v1::ListTasksRequest {
             order_by: match (self.by_next_run, self.page.oldest_first) {
                 (true, _) => "next_run_at",
@@ -205,28 +212,32 @@ impl ListArgs {
             ..self.filter.request()?
         };
         let page = client
-            .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
         out.show(&page, |page| tables::tasks(&page.tasks, super::now()))?;
-        runs::rest(out, page.partial, &page.next_page_token);
+        runs::print_page_notes(out, page.partial, &page.next_page_token);
         Ok(())
     }
 }
 
 /// An empty bulk request for an action.
-fn deed(act: Act) -> v1::ActOnTasksRequest {
+fn bulk_request(act: Act) -> v1::ActOnTasksRequest {
     v1::ActOnTasksRequest { act: act.into(), ..v1::ActOnTasksRequest::default() }
 }
 
 async fn pause(client: &Client, id: &str, note: &str) -> Result<v1::Task, Failure> {
     let request = v1::PauseTaskRequest { id: id.to_owned(), note: note.to_owned() };
-    client.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await).await
+    client
+        .call(ResendPolicy::SameId, async |mut to| to.tasks.pause_task(request.clone()).await)
+        .await
 }
 
 async fn resume(client: &Client, id: &str, missed: &String) -> Result<v1::Task, Failure> {
-    let missed = options::word::<v1::Missed>("missed", Some(missed))?;
+    let missed = options::enum_value::<v1::Missed>("missed", Some(missed))?;
     let request = v1::ResumeTaskRequest { id: id.to_owned(), missed };
-    client.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
+    client
+        .call(ResendPolicy::SameId, async |mut to| to.tasks.resume_task(request.clone()).await)
+        .await
 }
 
 /// Cancels a task or a run. A resend after a lost reply does not stop a run that started since
@@ -243,34 +254,38 @@ pub(super) async fn cancel(
         request_id: request_id.clone(),
         retry,
     };
-    client.call(Repeat::SameId, async |mut to| to.tasks.cancel_task(request(to.again)).await).await
+    client
+        .call(ResendPolicy::SameId, async |mut to| {
+            to.tasks.cancel_task(request(to.is_resend)).await
+        })
+        .await
 }
 
 /// Deletes a task. "Not found" on a resend counts as success, because the request whose reply was
 /// lost may have deleted it (P8.3).
 pub(super) async fn delete(client: &Client, id: &str, cancel: bool) -> Result<v1::Task, Failure> {
     let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
-    let again = AtomicBool::new(false);
+    let is_resend = AtomicBool::new(false);
     let answer = client
-        .call(Repeat::SameId, async |mut to| {
-            again.store(to.again, Ordering::Relaxed);
+        .call(ResendPolicy::SameId, async |mut to| {
+            is_resend.store(to.is_resend, Ordering::Relaxed);
             to.tasks.delete_task(request.clone()).await
         })
         .await;
     match answer {
-        Err(gone) if gone.code == code::NOT_FOUND && again.load(Ordering::Relaxed) => {
+        Err(gone) if gone.code == code::NOT_FOUND && is_resend.load(Ordering::Relaxed) => {
             Ok(v1::Task { id: id.to_owned(), ..v1::Task::default() })
         }
         answer => answer,
     }
 }
 
-fn own_payload(text: Option<&String>) -> Result<Bytes, Failure> {
+fn payload_override(text: Option<&String>) -> Result<Bytes, Failure> {
     text.map(|text| options::payload(text)).transpose().map(Option::unwrap_or_default)
 }
 
 /// Formats a task's id, status and latest run number on one line.
-fn brief(task: &v1::Task) -> String {
+fn status_line(task: &v1::Task) -> String {
     match &task.last_run {
         Some(run) => format!("{} {} (run {})", task.id, tables::status(task.status()), run.run),
         None => format!("{} {}", task.id, tables::status(task.status())),
@@ -295,7 +310,7 @@ async fn execution(
         ..v1::ListExecutionsRequest::default()
     };
     let page = client
-        .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+        .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     let found = page.executions.iter().find(|execution| execution.attempt == attempt);
     match found {

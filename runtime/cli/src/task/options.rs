@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use super::conditions::ConditionOptions;
 use crate::cron;
-use crate::fail::Failure;
+use crate::failure::Failure;
 use crate::files::input;
 use crate::show::{out, pitfalls};
 
@@ -256,7 +256,7 @@ impl SpecOptions {
         let at = match (&when.at, &when.r#in) {
             (Some(at), _) => Some(parse_time("at", at, zone)?.as_micros()),
             (None, Some(span)) => {
-                let span = span_ms("in", span)?;
+                let span = parse_ms("in", span)?;
                 Some(now.plus_micros(span.saturating_mul(1_000)).as_micros())
             }
             (None, None) => None,
@@ -271,12 +271,12 @@ impl SpecOptions {
             queue: self.queue.clone().unwrap_or_default(),
             priority: number("priority", self.priority.as_deref(), limits::PRIORITY_MAX.into())?,
             at,
-            every: span("every", when.every.as_ref())?,
-            every_from: word::<v1::EveryFrom>("every_from", when.every_from.as_ref())?,
+            every: duration_ms("every", when.every.as_ref())?,
+            every_from: enum_value::<v1::EveryFrom>("every_from", when.every_from.as_ref())?,
             starts_at: starts_at.transpose()?.map(Timestamp::as_micros),
             ends_at: ends_at.transpose()?.map(Timestamp::as_micros),
             except: when.except.clone(),
-            jitter: span("jitter", when.jitter.as_ref())?,
+            jitter: duration_ms("jitter", when.jitter.as_ref())?,
             max_runs: number("max_runs", when.max_runs.as_deref(), u32::MAX)?,
             pause_after_failures: {
                 let text = when.pause_after_failures.as_deref();
@@ -284,21 +284,21 @@ impl SpecOptions {
             },
             cron_expr: when.cron.clone().unwrap_or_default(),
             timezone: when.timezone.clone().unwrap_or_default(),
-            dst_gap: word::<v1::DstGap>("dst_gap", when.dst_gap.as_ref())?,
-            dst_fold: word::<v1::DstFold>("dst_fold", when.dst_fold.as_ref())?,
-            misfire: word::<v1::Misfire>("misfire", when.misfire.as_ref())?,
-            catch_up: span("catch_up", when.catch_up.as_ref())?,
-            overlap: word::<v1::Overlap>("overlap", when.overlap.as_ref())?,
-            postpone_max: span("postpone_max", when.postpone_max.as_ref())?,
+            dst_gap: enum_value::<v1::DstGap>("dst_gap", when.dst_gap.as_ref())?,
+            dst_fold: enum_value::<v1::DstFold>("dst_fold", when.dst_fold.as_ref())?,
+            misfire: enum_value::<v1::Misfire>("misfire", when.misfire.as_ref())?,
+            catch_up: duration_ms("catch_up", when.catch_up.as_ref())?,
+            overlap: enum_value::<v1::Overlap>("overlap", when.overlap.as_ref())?,
+            postpone_max: duration_ms("postpone_max", when.postpone_max.as_ref())?,
             max_retries: {
                 let max = limits::RETRIES_MAX.into();
                 number("max_retries", retry.max_retries.as_deref(), max)?
             },
-            backoff: word::<v1::Backoff>("backoff", retry.backoff.as_ref())?,
-            backoff_base: span("backoff_base", retry.backoff_base.as_ref())?,
-            backoff_max: span("backoff_max", retry.backoff_max.as_ref())?,
+            backoff: enum_value::<v1::Backoff>("backoff", retry.backoff.as_ref())?,
+            backoff_base: duration_ms("backoff_base", retry.backoff_base.as_ref())?,
+            backoff_max: duration_ms("backoff_max", retry.backoff_max.as_ref())?,
             no_retry_exit: retry.no_retry_exit.clone(),
-            timeout: span("timeout", retry.timeout.as_ref())?,
+            timeout: duration_ms("timeout", retry.timeout.as_ref())?,
             key: self.key.clone().unwrap_or_default(),
             owner: self.owner.clone().unwrap_or_default(),
             tags: self
@@ -329,7 +329,7 @@ impl SpecOptions {
     }
 
     /// The flag of the first option that is set and applies only to a command.
-    pub(crate) fn of_command(&self) -> Option<&'static str> {
+    pub(crate) fn command_only_option(&self) -> Option<&'static str> {
         let given = [
             ("--env", !self.env.is_empty()),
             ("--secret-env", !self.secret_env.is_empty()),
@@ -402,16 +402,16 @@ pub(crate) fn read(option: &str, path: &str) -> Result<Vec<u8>, Failure> {
 }
 
 /// Parses an optional duration into milliseconds.
-pub(crate) fn span(field: &str, text: Option<&String>) -> Result<Option<i64>, FieldError> {
-    text.map(|text| span_ms(field, text)).transpose()
+pub(crate) fn duration_ms(field: &str, text: Option<&String>) -> Result<Option<i64>, FieldError> {
+    text.map(|text| parse_ms(field, text)).transpose()
 }
 
-fn span_ms(field: &str, text: &str) -> Result<i64, FieldError> {
+fn parse_ms(field: &str, text: &str) -> Result<i64, FieldError> {
     parse_duration_ms(field, text).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX))
 }
 
 /// Parses the name of an enum value into its protobuf number, or 0 if it is absent.
-pub(crate) fn word<E: Named>(field: &str, word: Option<&String>) -> Result<i32, FieldError> {
+pub(crate) fn enum_value<E: Named>(field: &str, word: Option<&String>) -> Result<i32, FieldError> {
     let Some(word) = word else { return Ok(0) };
     names::number::<E>(word).map_err(|detail| FieldError::invalid(field, detail, ""))
 }

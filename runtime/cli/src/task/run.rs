@@ -2,19 +2,19 @@
 
 use clap::Args;
 use dtask_client::api::exec::EXEC;
-use dtask_core::client::Repeat;
-use dtask_core::spec::text::quoted;
+use dtask_core::client::ResendPolicy;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_server::convert::why;
+use dtask_server::convert::outcome;
 use serde_json::Value;
 
-use super::logs::{Place, Stop};
+use super::logs::{LogCursor, StreamEnd};
 use super::options::{TaskOptions, read};
 use super::submit::submit;
 use super::{attach, wait};
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer};
 use crate::{signals, task};
 
 /// `dtask run`
@@ -43,9 +43,9 @@ impl RunArgs {
     /// Runs the command. The exit code is the command's own, or 124 for a timeout, 128 + n for
     /// signal n, 125 if it could not be run, and 123 if it succeeded but output was lost or
     /// repeated.
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
-            let command: Vec<_> = self.command.iter().map(|word| quoted(word)).collect();
+            let command: Vec<_> = self.command.iter().map(|word| shell_quote(word)).collect();
             return Err(Failure::usage(format!(
                 "{option}: `dtask run` only runs a command immediately"
             ))
@@ -80,34 +80,34 @@ impl RunArgs {
         let (id, once) = (spec.id.clone(), spec.max_retries == Some(0));
         let accepted = tokio::select! {
             biased;
-            stopped = signals::asked() => {
+            stopped = signals::next_stop_signal() => {
                 // The submit may already be accepted or in flight.
-                return cancel(client, &id, stopped.map_err(deaf)?).await;
+                return cancel(client, &id, stopped.map_err(signal_failure)?).await;
             }
-            accepted = submit(client, spec, None) => accepted.map_err(own)?,
+            accepted = submit(client, spec, None) => accepted.map_err(run_failure)?,
         };
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
         }
-        attend(client, &accepted.id, once).await
+        follow(client, &accepted.id, once).await
     }
 }
 
 /// Streams the task's output until it finishes. A signal cancels the task.
-async fn attend(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
+async fn follow(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;
-        stopped = signals::asked() => cancel(client, id, stopped.map_err(deaf)?).await,
-        ended = to_the_end(client, id) => {
-            if ended.as_ref().is_err_and(|failure| *failure == Failure::quiet(code::DONE)) {
+        stopped = signals::next_stop_signal() => cancel(client, id, stopped.map_err(signal_failure)?).await,
+        ended = stream_until_done(client, id) => {
+            if ended.as_ref().is_err_and(|failure| *failure == Failure::quiet(code::SUCCESS)) {
                 // Our output pipe has closed (`dtask run … | head`), so stop the command as a local
                 // one would stop. It may have finished already.
                 let _ = task::cancel(client, id, None).await;
             }
-            let (ended, last, Flaws { missing, twice, printed }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
+            let (ended, last, OutputStats { missing, restarted, printed }) = ended.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
             let mut outcome = outcome(&ended, last.as_ref(), printed);
             // Repeated output is expected if the user asked for retries.
-            if twice && once {
+            if restarted && once {
                 outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));
             }
             if missing == 0 {
@@ -119,58 +119,60 @@ async fn attend(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
             ));
             outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)))
         }
-        never = wait::say_why(client, id, String::new()) => match never {},
+        never = wait::report_wait_reason(client, id, String::new()) => match never {},
     }
 }
 
-async fn to_the_end(
+async fn stream_until_done(
     client: &Client,
     id: &str,
-) -> Result<(wait::Ended, Option<v1::Execution>, Flaws), Failure> {
-    let flaws = stream(client, id).await?;
+) -> Result<(wait::WaitOutcome, Option<v1::Execution>, OutputStats), Failure> {
+    let stats = stream(client, id).await?;
     let ended = wait::until_done(client, id, None, None).await?;
     let last = wait::last_execution(client, id, None).await?;
-    Ok((ended, last, flaws))
+    Ok((ended, last, stats))
 }
 
 /// Gives DTask's own failures exit code 125, because the other codes belong to the command.
-fn own(failure: Failure) -> Failure {
+fn run_failure(failure: Failure) -> Failure {
     if failure.message.is_empty() { failure } else { Failure { code: code::RUN_FAILED, ..failure } }
 }
 
 /// The failure for a signal handler that cannot be installed.
-fn deaf(error: std::io::Error) -> Failure {
+fn signal_failure(error: std::io::Error) -> Failure {
     Failure::new(code::RUN_FAILED, format!("cannot wait for signals: {error}"))
 }
 
 /// What happened to the output while it was streamed.
 #[derive(Default)]
-struct Flaws {
+struct OutputStats {
     /// The number of bytes lost while this client was disconnected.
     missing: u64,
     /// Whether the output restarted with another attempt.
-    twice: bool,
+    restarted: bool,
     /// Whether the last attempt printed anything.
     printed: bool,
 }
 
 /// Prints the output of every attempt until the task has ended.
-async fn stream(client: &Client, id: &str) -> Result<Flaws, Failure> {
-    let (mut place, mut flaws) = (Place::default(), Flaws::default());
+async fn stream(client: &Client, id: &str) -> Result<OutputStats, Failure> {
+    let (mut cursor, mut stats) = (LogCursor::default(), OutputStats::default());
     loop {
-        match attach::read(client, id, &mut place, &mut flaws.missing).await? {
-            Stop::Broken => continue,
-            Stop::End | Stop::Nothing => {}
+        match attach::read(client, id, &mut cursor, &mut stats.missing).await? {
+            StreamEnd::Broken => continue,
+            StreamEnd::Finished | StreamEnd::Idle => {}
         }
-        flaws.printed = place.offset > 0;
-        let Some(next) = next_attempt(client, id, place.execution).await? else { return Ok(flaws) };
-        if place.offset > 0 {
-            flaws.twice = true;
+        stats.printed = cursor.offset > 0;
+        let Some(next) = next_attempt(client, id, cursor.execution).await? else {
+            return Ok(stats);
+        };
+        if cursor.offset > 0 {
+            stats.restarted = true;
             out::note(
                 "note: the command is running again, so its output restarts from the beginning",
             );
         }
-        place = Place { execution: Some(next), offset: 0 };
+        cursor = LogCursor { execution: Some(next), offset: 0 };
     }
 }
 
@@ -184,7 +186,7 @@ async fn next_attempt(
         let request =
             v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(200), ..Default::default() };
         let answer = client
-            .call(Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
             .await?;
         // List after the wait, so that an attempt that finished the task is not missed.
         let all = wait::executions(client, id, None).await?;
@@ -205,7 +207,7 @@ async fn cancel(client: &Client, id: &str, signal: u8) -> Result<(), Failure> {
     };
     tokio::select! {
         biased;
-        _ = signals::asked() => Err(Failure::quiet(interrupted)),
+        _ = signals::next_stop_signal() => Err(Failure::quiet(interrupted)),
         ended = cancelled => match ended {
             Ok(_) => Err(Failure::new(interrupted, format!("task {id} was cancelled"))),
             Err(failure) => Err(Failure { code: interrupted, ..failure }),
@@ -215,7 +217,7 @@ async fn cancel(client: &Client, id: &str, signal: u8) -> Result<(), Failure> {
 
 /// Maps the task's outcome to the exit code of `dtask run` (docs/reference/errors.md).
 fn outcome(
-    ended: &wait::Ended,
+    ended: &wait::WaitOutcome,
     last: Option<&v1::Execution>,
     printed: bool,
 ) -> Result<(), Failure> {
@@ -230,7 +232,7 @@ fn outcome(
         };
         return Err(Failure::new(code::RUN_FAILED, why));
     };
-    let why = why(last);
+    let why = failure_text(last);
     match (last.status(), last.exit_code, last.signal) {
         (ExecutionStatus::Succeeded, _, _) => Ok(()),
         (ExecutionStatus::TimedOut, _, _) => {
@@ -272,7 +274,7 @@ mod tests {
 
     fn exit(execution: v1::Execution) -> u8 {
         let task = v1::Task { id: "a".into(), ..v1::Task::default() };
-        let ended = wait::Ended::of(task);
+        let ended = wait::WaitOutcome::of(task);
         outcome(&ended, Some(&execution), true).map_or_else(|failure| failure.code, |()| 0)
     }
 
@@ -282,7 +284,7 @@ mod tests {
 
     #[test]
     fn error_is_printed_only_for_a_command_that_did_not_start() {
-        let ended = wait::Ended::of(v1::Task::default());
+        let ended = wait::WaitOutcome::of(v1::Task::default());
         let message = |exit_code, printed| {
             let failed = attempt(ExecutionStatus::Failed);
             let last = v1::Execution { exit_code: Some(exit_code), error: "why".into(), ..failed };

@@ -3,14 +3,14 @@
 
 use clap::Args;
 use dtask_client::api::when;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, ExecutionStatus};
 
 use super::options;
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer};
 use crate::show::{attempts, tables};
 
 /// Which part of a long list.
@@ -91,13 +91,13 @@ impl PageArgs {
     }
 
     /// Whether this page includes the oldest row.
-    fn reaches_back(&self, next_page_token: &str) -> bool {
+    fn includes_oldest(&self, next_page_token: &str) -> bool {
         if self.oldest_first { self.page_token.is_empty() } else { next_page_token.is_empty() }
     }
 }
 
 /// Prints notes on what a table omits: rows of an unavailable history database, and further pages.
-pub(crate) fn rest(out: &Out, partial: bool, next_page_token: &str) {
+pub(crate) fn print_page_notes(out: &Printer, partial: bool, next_page_token: &str) {
     if !out.is_table() {
         return;
     }
@@ -112,30 +112,31 @@ pub(crate) fn rest(out: &Out, partial: bool, next_page_token: &str) {
 }
 
 /// The view for a list: a table shows no payloads or outputs, JSON and YAML do.
-pub(crate) fn view(out: &Out) -> v1::View {
+pub(crate) fn view(out: &Printer) -> v1::View {
     if out.is_table() { v1::View::Brief } else { v1::View::Full }
 }
 
 /// Parses an optional absolute or relative time into microseconds.
-pub(crate) fn moment(field: &str, text: Option<&String>) -> Result<Option<i64>, Failure> {
-    let read = |text: &String| when::moment(field, text, when::now()).map(Timestamp::as_micros);
+pub(crate) fn time_option(field: &str, text: Option<&String>) -> Result<Option<i64>, Failure> {
+    let read =
+        |text: &String| when::parse_query_time(field, text, when::now()).map(Timestamp::as_micros);
     Ok(text.map(read).transpose()?)
 }
 
 impl ExecutionsArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let status = self
             .status
             .iter()
-            .map(|word| options::word::<ExecutionStatus>("status", Some(word)))
+            .map(|word| options::enum_value::<ExecutionStatus>("status", Some(word)))
             .collect::<Result<_, _>>()?;
         let request = v1::ListExecutionsRequest {
             status,
             worker: self.worker.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),
             r#type: self.r#type.clone().unwrap_or_default(),
-            from: moment("from", self.from.as_ref())?,
-            to: moment("to", self.to.as_ref())?,
+            from: time_option("from", self.from.as_ref())?,
+            to: time_option("to", self.to.as_ref())?,
             ..v1::ListExecutionsRequest::default()
         };
         list(client, out, request, &self.page).await
@@ -145,7 +146,7 @@ impl ExecutionsArgs {
 /// Runs `dtask task executions`.
 pub(crate) async fn executions(
     client: &Client,
-    out: &Out,
+    out: &Printer,
     id: &str,
     run: Option<u32>,
     page: &PageArgs,
@@ -160,7 +161,7 @@ pub(crate) async fn executions(
 
 async fn list(
     client: &Client,
-    out: &Out,
+    out: &Printer,
     mut request: v1::ListExecutionsRequest,
     page: &PageArgs,
 ) -> Result<(), Failure> {
@@ -170,27 +171,28 @@ async fn list(
     request.stale = page.stale;
     request.view = view(out).into();
     let list = client
-        .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+        .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     out.show(&list, |list| attempts::executions(&list.executions))?;
-    rest(out, list.partial, &list.next_page_token);
+    print_page_notes(out, list.partial, &list.next_page_token);
     let of_all_runs = !request.task_id.is_empty() && request.run.is_none();
-    if out.is_table() && of_all_runs && page.reaches_back(&list.next_page_token) {
+    if out.is_table() && of_all_runs && page.includes_oldest(&list.next_page_token) {
         let first = v1::ListRunsRequest {
             task_id: request.task_id,
             page_size: Some(1),
             ..v1::ListRunsRequest::default()
         };
-        let ask = client.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
+        let ask =
+            client.call(ResendPolicy::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
         // This request only serves a note, so its failure is ignored.
-        ask.await.iter().for_each(say_what_is_gone);
+        ask.await.iter().for_each(note_missing_runs);
     }
     Ok(())
 }
 
 /// Prints a note if the earliest runs are missing from the history database. Runs are numbered from
 /// 1 without gaps, and `list` must include the oldest known run.
-fn say_what_is_gone(list: &v1::ListRunsResponse) {
+fn note_missing_runs(list: &v1::ListRunsResponse) {
     let first = list.runs.iter().map(|run| run.run).min();
     if let Some(first) = first.filter(|first| *first > 1 && !list.partial) {
         out::note(&format!("note: runs before run {first} are no longer in the history database"));
@@ -200,7 +202,7 @@ fn say_what_is_gone(list: &v1::ListRunsResponse) {
 /// Runs `dtask task runs`.
 pub(crate) async fn runs(
     client: &Client,
-    out: &Out,
+    out: &Printer,
     id: &str,
     due: &DueArgs,
     page: &PageArgs,
@@ -211,17 +213,18 @@ pub(crate) async fn runs(
         page_size: Some(page.page_size),
         page_token: page.page_token.clone(),
         stale: page.stale,
-        from: moment("from", due.from.as_ref())?,
-        to: moment("to", due.to.as_ref())?,
+        from: time_option("from", due.from.as_ref())?,
+        to: time_option("to", due.to.as_ref())?,
     };
-    let list =
-        client.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
+    let list = client
+        .call(ResendPolicy::Read, async |mut to| to.tasks.list_runs(request.clone()).await)
+        .await?;
     let zone = if out.is_table() { zone(client, id).await? } else { String::new() };
     out.show(&list, |list| tables::runs(&list.runs, &zone))?;
-    rest(out, list.partial, &list.next_page_token);
+    print_page_notes(out, list.partial, &list.next_page_token);
     let is_filtered = request.from.or(request.to).is_some();
-    if out.is_table() && !is_filtered && page.reaches_back(&list.next_page_token) {
-        say_what_is_gone(&list);
+    if out.is_table() && !is_filtered && page.includes_oldest(&list.next_page_token) {
+        note_missing_runs(&list);
     }
     Ok(())
 }
@@ -229,7 +232,10 @@ pub(crate) async fn runs(
 /// The time zone of a task's schedule, or an empty string if the task is gone.
 async fn zone(client: &Client, id: &str) -> Result<String, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: true };
-    match client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
+    match client
+        .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await)
+        .await
+    {
         Ok(task) => Ok(task.timezone),
         Err(gone) if gone.code == code::NOT_FOUND => Ok(String::new()),
         Err(failure) => Err(failure),
@@ -248,17 +254,21 @@ pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> S
         view: v1::View::Brief.into(),
         ..v1::ListExecutionsRequest::default()
     };
-    let list =
-        client.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
+    let list = client
+        .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
     let running = list.await.unwrap_or_default().executions;
     let lines = running.iter().filter_map(|it| {
-        Some(format!("\nprogress of execution {}: {}", it.id, how_far(it.progress.as_ref()?)))
+        Some(format!(
+            "\nprogress of execution {}: {}",
+            it.id,
+            format_progress(it.progress.as_ref()?)
+        ))
     });
     lines.collect()
 }
 
 /// Formats progress, as in `40% rows (2026-01-05T09:00:00Z)`.
-pub(crate) fn how_far(progress: &v1::Progress) -> String {
-    let said = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
-    format!("{} ({})", said.trim_end(), tables::when(Some(progress.at)))
+pub(crate) fn format_progress(progress: &v1::Progress) -> String {
+    let text = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
+    format!("{} ({})", text.trim_end(), tables::format_time(Some(progress.at)))
 }

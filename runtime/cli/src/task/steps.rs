@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
-use super::logs::{self, Which};
+use super::logs::{self, LogSelector};
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out, table};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer, table};
 use crate::show::tables::name;
 
 /// The most predecessors that a row lists by name.
@@ -30,10 +30,10 @@ pub(crate) struct StepsArgs {
 }
 
 impl StepsArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let request = v1::GetGraphRequest { id: self.id.clone(), run: self.run };
         let graph = client
-            .call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.tasks.get_graph(request.clone()).await)
             .await?;
         out.show(&graph, |graph| {
             table(["STEP", "STATUS", "AFTER", "TASK", "REASON"], graph.steps.iter().map(row))
@@ -55,7 +55,7 @@ impl StepsArgs {
 /// The output of a step cannot be read.
 pub(crate) async fn print_logs(
     client: &Client,
-    out: &Out,
+    out: &Printer,
     id: &str,
     run: Option<u32>,
 ) -> Result<(), Failure> {
@@ -63,7 +63,8 @@ pub(crate) async fn print_logs(
         return Ok(());
     }
     let request = v1::GetGraphRequest { id: id.to_owned(), run };
-    let graph = client.call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
+    let graph =
+        client.call(ResendPolicy::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
     let Ok(Ok(graph)) = tokio::time::timeout(GRAPH_MAX, graph).await else { return Ok(()) };
     let mut steps: Vec<_> = graph.steps.iter().filter(|step| !step.task_id.is_empty()).collect();
     if steps.len() > LOGS_MAX {
@@ -76,8 +77,8 @@ pub(crate) async fn print_logs(
     }
     for step in steps {
         let status = name::<v1::TaskStatus>(step.status);
-        out::raw(out::tame(&format!("\n==> {} ({status}) <==\n", step.task_id)).as_bytes())?;
-        let which = Which { run: None, execution: step.execution_id };
+        out::raw(out::sanitize(&format!("\n==> {} ({status}) <==\n", step.task_id)).as_bytes())?;
+        let which = LogSelector { run: None, execution: step.execution_id };
         match logs::print(client, out, &step.task_id, which, false).await {
             // The step has had no attempt, or its retention has expired.
             Err(gone) if gone.code == code::NOT_FOUND => {}

@@ -8,24 +8,24 @@ use bytes::Bytes;
 use clap::Args;
 use dtask_client::api::exec::EXEC;
 use dtask_client::api::fields;
-use dtask_core::client::Repeat;
-use dtask_core::spec::text::quoted;
+use dtask_core::client::ResendPolicy;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, TaskStatus, WaitCode};
 use dtask_server::convert;
 use serde_json::Value;
 
-use super::options::{TaskOptions, payload, span};
+use super::options::{TaskOptions, duration_ms, payload};
 use super::wait;
 use crate::client::Client;
-use crate::fail::{Failure, code};
+use crate::failure::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
-use crate::show::out::{self, Out};
+use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
 use crate::show::tables;
 
 /// The time limit for a request that only serves a note.
-const NOTE_MAX: Duration = Duration::from_secs(1);
+const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `dtask submit`
 #[derive(Args, Clone, Debug)]
@@ -65,15 +65,15 @@ pub(crate) struct SubmitArgs {
 
 impl SubmitArgs {
     /// Submits the task. With `--wait`, also fails if the task does.
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
-        if let (Some(kind), Some(option)) = (&self.kind, self.options.what.of_command()) {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        if let (Some(kind), Some(option)) = (&self.kind, self.options.what.command_only_option()) {
             let wrong = format!("{option}: applies only to a command, but `{kind}` is a task type");
             return Err(Failure::usage(wrong)
                 .hint("put the command after --, or pass the handler's input with --payload"));
         }
         let now = crate::now();
         let spec = match (&self.kind, &self.file) {
-            (_, Some(file)) => self.of_file(file)?,
+            (_, Some(file)) => self.spec_from_file(file)?,
             (Some(kind), None) => {
                 let given = self.payload.as_deref().map(payload).transpose()?;
                 self.options.spec(kind, given.unwrap_or_default(), now)?
@@ -84,7 +84,7 @@ impl SubmitArgs {
                 self.options.spec(EXEC, payload.into(), now)?
             }
         };
-        let timeout = span("wait_timeout", self.wait_timeout.as_ref())?;
+        let timeout = duration_ms("wait_timeout", self.wait_timeout.as_ref())?;
         let recurring = spec.every.is_some() || !spec.cron_expr.is_empty();
         if self.wait && recurring {
             return Err(Failure::usage("--wait: cannot wait for a recurring task to finish")
@@ -95,7 +95,7 @@ impl SubmitArgs {
             true => "another task with the same concurrency key is already waiting",
             false => "the outcome of its --after-task tasks does not satisfy --on-upstream-failure",
         };
-        let delay = span("in", self.options.what.schedule.r#in.as_ref())?;
+        let delay = duration_ms("in", self.options.what.schedule.r#in.as_ref())?;
         let accepted = submit(client, spec.clone(), delay).await?;
         if accepted.created {
             super::delivery::Delivery::of_tasks([&spec]).warn(client).await;
@@ -120,7 +120,7 @@ impl SubmitArgs {
                 }
                 out::note(&format!("note: task {id} was skipped: {why_skipped}"));
             }
-            if let Some(how) = ended_before(&accepted) {
+            if let Some(how) = finished_status(&accepted) {
                 // Resubmitting a cancelled schedule is an error, because the user expects it to
                 // fire. One that ran to its end has fired.
                 if recurring && accepted.status() == TaskStatus::Cancelled {
@@ -133,7 +133,11 @@ impl SubmitArgs {
                     );
                     return Err(Failure::new(code::REFUSED, why).hint(remedy));
                 }
-                out::note(&ended_note(&accepted.id, &how, is_known(client, &accepted.id).await));
+                out::note(&finished_note(
+                    &accepted.id,
+                    &how,
+                    is_in_history(client, &accepted.id).await,
+                ));
             }
         }
         let said = match accepted.created && accepted.status() == TaskStatus::Ready {
@@ -147,34 +151,34 @@ impl SubmitArgs {
         let ended = tokio::select! {
             biased;
             ended = wait::until_done(client, id, None, timeout) => {
-                ended.map_err(|it| wait::left_alone(id, it))?
+                ended.map_err(|it| wait::after_accepted(id, it))?
             }
-            never = wait::say_why(client, id, said.unwrap_or_default()) => match never {},
+            never = wait::report_wait_reason(client, id, said.unwrap_or_default()) => match never {},
         };
-        ended.show(client, out).await.map_err(|it| wait::left_alone(id, it))
+        ended.show(client, out).await.map_err(|it| wait::after_accepted(id, it))
     }
 
     /// Reads the task from a file, and applies the other options on top.
-    fn of_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
-        if let Some(option) = self.options.what.of_command() {
+    fn spec_from_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
+        if let Some(option) = self.options.what.command_only_option() {
             let hint = "set it in the payload in the file";
-            return Err(dtask_client::api::Fault::invalid(
+            return Err(dtask_client::api::ApiError::invalid(
                 option,
                 "cannot be used with --file",
                 hint,
             )
             .into());
         }
-        let Declared { spec: read, paused, notes } = files::read::one(&files::source(file)?)?;
+        let Declared { spec: read, paused, notes } = files::read::one(&files::read_source(file)?)?;
         if paused == Some(true) {
             return Err(Failure::usage("paused: `dtask submit` cannot create a paused task")
                 .hint("use `dtask apply -f FILE`"));
         }
-        let mut said = fields::given(&read)?;
-        said.extend(fields::given(&self.options.what.spec(crate::now())?)?);
+        let mut said = fields::of_spec(&read)?;
+        said.extend(fields::of_spec(&self.options.what.spec(crate::now())?)?);
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
-        let spec = v1::TaskSpec { id, payload: read.payload, ..fields::spec(&said)? };
+        let spec = v1::TaskSpec { id, payload: read.payload, ..fields::to_spec(&said)? };
         convert::spec::new_task(spec.clone(), String::new)?;
         self.options.what.warn_of_empty_values(false);
         notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));
@@ -185,9 +189,9 @@ impl SubmitArgs {
     /// its queue or cluster is paused. Returns the wait reason that it printed.
     async fn note_wait(&self, client: &Client, id: &str) -> Option<String> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        let ask =
-            client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await);
-        let task = tokio::time::timeout(NOTE_MAX, ask).await.ok()?.ok()?;
+        let ask = client
+            .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await);
+        let task = tokio::time::timeout(NOTE_TIMEOUT, ask).await.ok()?.ok()?;
         let wait = task.wait?;
         let hint = match (wait.code(), &self.kind) {
             (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_client::api::http::HTTP => {
@@ -204,7 +208,7 @@ impl SubmitArgs {
                 "run `dtask worker list` to see the workers' labels and slots".to_owned()
             }
             (WaitCode::PausedQueue, _) => {
-                format!("resume the queue with `dtask queue resume {}`", quoted(&task.queue))
+                format!("resume the queue with `dtask queue resume {}`", shell_quote(&task.queue))
             }
             // A cluster that a restore has replaced is paused too, and must not be resumed.
             (WaitCode::PausedCluster, _) => {
@@ -231,8 +235,8 @@ pub(crate) async fn submit(
         ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
     convert::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
     let answer = client
-        .call(Repeat::SameId, async |mut to| {
-            let retry = to.again;
+        .call(ResendPolicy::SameId, async |mut to| {
+            let retry = to.is_resend;
             to.tasks
                 .submit_task(v1::SubmitTaskRequest {
                     task: Some(Box::new(spec.clone())),
@@ -251,15 +255,16 @@ pub(crate) async fn submit(
 }
 
 /// Whether a finished task is still in the history database. True if that cannot be determined.
-async fn is_known(client: &Client, id: &str) -> bool {
+async fn is_in_history(client: &Client, id: &str) -> bool {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-    let asked =
-        client.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await;
+    let asked = client
+        .call(ResendPolicy::Read, async |mut to| to.tasks.get_status(request.clone()).await)
+        .await;
     !asked.is_err_and(|failure| failure.code == code::NOT_FOUND)
 }
 
 /// The note for a submit whose id belongs to a finished task.
-fn ended_note(id: &str, how: &str, known: bool) -> String {
+fn finished_note(id: &str, how: &str, known: bool) -> String {
     let remedy = if known {
         format!(
             "run it again with `dtask task retry {id}`, or free its id for a new task with \
@@ -277,7 +282,7 @@ fn ended_note(id: &str, how: &str, known: bool) -> String {
 }
 
 /// The status of the existing task, if the submit matched one that has finished.
-fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
+fn finished_status(accepted: &v1::SubmitTaskResponse) -> Option<String> {
     let ended = match accepted.status() {
         TaskStatus::Succeeded
         | TaskStatus::Failed
@@ -294,7 +299,7 @@ fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
 
 /// Prints a handler's result, followed by a newline.
 pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
-    let bytes = given(output);
+    let bytes = unquoted(output);
     if bytes.is_empty() {
         return Ok(());
     }
@@ -303,6 +308,6 @@ pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
 }
 
 /// Returns a handler's result, unquoted if it is a JSON string.
-pub(crate) fn given(output: &Bytes) -> Bytes {
+pub(crate) fn unquoted(output: &Bytes) -> Bytes {
     serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
 }

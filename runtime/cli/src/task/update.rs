@@ -4,18 +4,18 @@ use std::borrow::Cow;
 
 use clap::Args;
 use dtask_client::api::exec::EXEC;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_proto::v1;
-use dtask_server::convert::edit::{edited, spec_of};
+use dtask_server::convert::edit::{merge_update, spec_of};
 use dtask_server::convert::{spec, views};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::options::{SpecOptions, payload};
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
 use crate::show::{pitfalls, tables};
 
@@ -54,7 +54,7 @@ pub(crate) struct UpdateArgs {
 
 /// A setting that an update changes.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Edited {
+pub(crate) struct FieldChange {
     /// The setting's label, as `dtask task get` shows it.
     pub what: Cow<'static, str>,
     pub before: String,
@@ -62,38 +62,39 @@ pub(crate) struct Edited {
 }
 
 impl UpdateArgs {
-    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let look = v1::GetTaskRequest { id: self.id.clone(), stale: false };
-        let held =
-            client.call(Repeat::Read, async |mut to| to.tasks.get_task(look.clone()).await).await?;
-        let edit = self.edit(&held)?;
+        let current = client
+            .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(look.clone()).await)
+            .await?;
+        let edit = self.edit(&current)?;
         // The node validates again. Checking here also covers a dry run.
-        let wanted = edited(held.clone(), &edit)?;
+        let wanted = merge_update(current.clone(), &edit)?;
         let after = spec::new_task(wanted.clone(), String::new)?;
-        let keeps_clock = keeps_clock(&held, &after)?;
+        let keeps_clock = keeps_clock(&current, &after)?;
         self.options.warn_of_empty_values(true);
         let announce = |timing| {
-            if !keeps_clock || wanted.at != held.at {
+            if !keeps_clock || wanted.at != current.at {
                 schedule::announce(&wanted, timing);
             } else if let Some(note) = pitfalls::ignored_zone(&wanted) {
                 out::note(&schedule::note(&wanted.id, &note));
             }
         };
-        let changes = tables::changes(&held, &views::defined(after));
+        let changes = tables::changes(&current, &views::from_spec(after));
         if self.dry_run {
-            if is_fixed(&held) {
+            if is_immutable(&current) {
                 let why =
                     format!("cannot update task {}: it has already started or ended", self.id);
                 return Err(Failure::new(code::REFUSED, why));
             }
-            say_what_ends(&held, keeps_clock);
-            announce(Timing::predicted(&wanted, crate::now(), held.paused.is_some()));
+            note_backfill_end(&current, keeps_clock);
+            announce(Timing::predicted(&wanted, crate::now(), current.paused.is_some()));
             return out.show(&changes, |changes| tables::changed(changes));
         }
         let task = client
-            .call(Repeat::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
+            .call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
             .await?;
-        say_what_ends(&held, keeps_clock);
+        note_backfill_end(&current, keeps_clock);
         announce(Timing::changed(&task));
         pitfalls::warn_of_literal_secrets(&wanted);
         super::delivery::Delivery::of_tasks([&wanted]).warn(client).await;
@@ -104,7 +105,7 @@ impl UpdateArgs {
         Ok(())
     }
 
-    fn edit(&self, held: &v1::Task) -> Result<v1::UpdateTaskRequest, Failure> {
+    fn edit(&self, current: &v1::Task) -> Result<v1::UpdateTaskRequest, Failure> {
         let mut task = self.options.spec(crate::now())?;
         let mut revision = self.revision;
         let mut reset: Vec<_> = self.reset.iter().map(|field| field.replace('-', "_")).collect();
@@ -112,9 +113,9 @@ impl UpdateArgs {
         task.r#type = self.r#type.clone().unwrap_or_default();
         if !self.command.is_empty() {
             // Keep the variables and working directory unless they are given.
-            let old: Option<Map<String, Value>> = Some(held)
-                .filter(|held| held.r#type == EXEC)
-                .and_then(|held| serde_json::from_slice(&held.payload).ok());
+            let old: Option<Map<String, Value>> = Some(current)
+                .filter(|current| current.r#type == EXEC)
+                .and_then(|current| serde_json::from_slice(&current.payload).ok());
             let mut command = old.unwrap_or_default();
             let given = self.options.exec_payload(&self.command)?;
             // A variable moves between `env` and `secret_env` when it is set the other way.
@@ -128,7 +129,7 @@ impl UpdateArgs {
             command.extend(given);
             // The new payload is based on this revision, so a concurrent change must fail the
             // update.
-            revision.get_or_insert(held.revision);
+            revision.get_or_insert(current.revision);
             task.r#type = EXEC.to_owned();
             task.payload = Value::from(command).to_string().into();
         }
@@ -156,25 +157,26 @@ impl UpdateArgs {
 
 /// Whether the update keeps the task's fire times. Fails if it would convert between a one-off task
 /// and a schedule.
-fn keeps_clock(held: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
-    let before = spec::new_task(spec_of(held)?, String::new)?;
+fn keeps_clock(current: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
+    let before = spec::new_task(spec_of(current)?, String::new)?;
     match (&before.schedule, &after.schedule) {
-        (Schedule::Recurring(old), Schedule::Recurring(new)) => Ok(new.same_clock(old)),
+        (Schedule::Recurring(old), Schedule::Recurring(new)) => Ok(new.same_fire_times(old)),
         (Schedule::Now | Schedule::At(_), Schedule::Now | Schedule::At(_)) => Ok(true),
         (Schedule::Recurring(_), Schedule::Now | Schedule::At(_))
         | (Schedule::Now | Schedule::At(_), Schedule::Recurring(_)) => {
             let why = "cannot change a one-off task into a schedule, or a schedule into a \
                        one-off task";
-            let anew = format!("run `dtask task delete {}`, then submit the task again", held.id);
-            Err(Failure::usage(why).hint(anew))
+            let hint =
+                format!("run `dtask task delete {}`, then submit the task again", current.id);
+            Err(Failure::usage(why).hint(hint))
         }
     }
 }
 
 /// Prints a note if the update ends a backfill, which the list of changes would not show.
-fn say_what_ends(held: &v1::Task, keeps_clock: bool) {
-    if let Some(backfill) = held.backfill.as_ref().filter(|_| !keeps_clock) {
-        let left = tables::when(Some(backfill.next_run_at));
+fn note_backfill_end(current: &v1::Task, keeps_clock: bool) {
+    if let Some(backfill) = current.backfill.as_ref().filter(|_| !keeps_clock) {
+        let left = tables::format_time(Some(backfill.next_run_at));
         out::note(&format!(
             "note: changing the schedule ends its backfill; fire times from {left} on are not \
              backfilled"
@@ -183,10 +185,10 @@ fn say_what_ends(held: &v1::Task, keeps_clock: bool) {
 }
 
 /// Whether a task can no longer be updated.
-fn is_fixed(task: &v1::Task) -> bool {
+fn is_immutable(task: &v1::Task) -> bool {
     let once = task.every.is_none() && task.cron_expr.is_none();
-    let begun = task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
-    task.finished_at.is_some() || once && begun
+    let started = task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
+    task.finished_at.is_some() || once && started
 }
 
 #[cfg(test)]
@@ -200,8 +202,8 @@ mod tests {
 
     #[test]
     fn update_detects_a_schedule_change() {
-        let held = views::defined(given(r#"{"id":"a","type":"x","cron_expr":"0 2 * * *"}"#));
-        let kept = |after| keeps_clock(&held, &given(after)).map_err(|failure| failure.code);
+        let current = views::from_spec(given(r#"{"id":"a","type":"x","cron_expr":"0 2 * * *"}"#));
+        let kept = |after| keeps_clock(&current, &given(after)).map_err(|failure| failure.code);
         let urgent = r#"{"id":"a","type":"x","cron_expr":"0 2 * * *","priority":9}"#;
         assert_eq!(kept(urgent), Ok(true));
         assert_eq!(kept(r#"{"id":"a","type":"x","cron_expr":"0 3 * * *"}"#), Ok(false));

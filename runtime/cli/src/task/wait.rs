@@ -3,26 +3,26 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::json::{duration, names};
 use dtask_proto::v1::{self, TaskStatus};
-use dtask_server::convert::why;
+use dtask_server::convert::outcome;
 use tokio::time::sleep;
 
 use super::{logs, submit};
 use crate::client::Client;
-use crate::fail::{Failure, code};
-use crate::show::out::{self, Out};
+use crate::failure::{Failure, code};
+use crate::show::out::{self, Printer};
 use crate::show::tables;
 
 /// The longest single wait request. A longer wait takes several, so that a lost node is noticed.
-const CALL: Duration = Duration::from_secs(20);
+const MAX_REQUEST_WAIT: Duration = Duration::from_secs(20);
 /// The interval between checks of a task's wait reason.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A task whose awaited run has finished.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct WaitOutcome {
     pub task: v1::Task,
     run: Option<u32>,
 }
@@ -33,11 +33,13 @@ pub(crate) async fn until_done(
     id: &str,
     run: Option<u32>,
     timeout_ms: Option<i64>,
-) -> Result<Ended, Failure> {
-    let begun = Instant::now();
-    let whole = timeout_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
+) -> Result<WaitOutcome, Failure> {
+    let started = Instant::now();
+    let total = timeout_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
     loop {
-        let left = whole.map_or(CALL, |whole| whole.saturating_sub(begun.elapsed()).min(CALL));
+        let left = total.map_or(MAX_REQUEST_WAIT, |total| {
+            total.saturating_sub(started.elapsed()).min(MAX_REQUEST_WAIT)
+        });
         let request = v1::WaitTaskRequest {
             id: id.to_owned(),
             run,
@@ -45,16 +47,16 @@ pub(crate) async fn until_done(
             ..Default::default()
         };
         let answer = client
-            .call_with_wait(left, Repeat::Read, async |mut to| {
+            .call_with_wait(left, ResendPolicy::Read, async |mut to| {
                 to.tasks.wait_task(request.clone()).await
             })
             .await?;
         match answer {
             v1::WaitTaskResponse { done: true, task: Some(task), .. } => {
-                return Ok(Ended { task, run });
+                return Ok(WaitOutcome { task, run });
             }
             v1::WaitTaskResponse { task, .. } => {
-                if whole.is_some_and(|whole| begun.elapsed() >= whole) {
+                if total.is_some_and(|total| started.elapsed() >= total) {
                     return Err(timed_out(id, timeout_ms, task.as_ref()));
                 }
             }
@@ -64,21 +66,21 @@ pub(crate) async fn until_done(
 
 /// Prints the task's wait reason whenever it changes. Never returns, and leaves it to the caller's
 /// own request to report cluster errors.
-pub(crate) async fn say_why(client: &Client, id: &str, mut said: String) -> Infallible {
+pub(crate) async fn report_wait_reason(client: &Client, id: &str, mut shown: String) -> Infallible {
     loop {
-        sleep(PATIENCE).await;
+        sleep(POLL_INTERVAL).await;
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
         let asked = client
-            .call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| to.tasks.get_status(request.clone()).await)
             .await;
         let Ok(status) = asked else { continue };
-        match status.wait.as_ref().map(crate::show::tables::waits) {
-            Some(why) if why != said => {
+        match status.wait.as_ref().map(crate::show::tables::wait_reason) {
+            Some(why) if why != shown => {
                 out::note(&format!("waiting: {why}"));
-                said = why;
+                shown = why;
             }
             Some(_) => {}
-            None => said.clear(),
+            None => shown.clear(),
         }
     }
 }
@@ -95,7 +97,7 @@ fn timed_out(id: &str, timeout_ms: Option<i64>, task: Option<&v1::Task>) -> Fail
 
 /// Rewrites an "unreachable" failure that occurs after the task was accepted. "Nothing was changed"
 /// would make the user submit it again.
-pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
+pub(crate) fn after_accepted(id: &str, failure: Failure) -> Failure {
     if failure.code != code::UNREACHABLE {
         return failure;
     }
@@ -103,7 +105,7 @@ pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
         .hint(format!("wait for it with `dtask task wait {id}`"))
 }
 
-impl Ended {
+impl WaitOutcome {
     #[cfg(test)]
     pub(crate) const fn of(task: v1::Task) -> Self {
         Self { task, run: None }
@@ -117,7 +119,7 @@ impl Ended {
     }
 
     /// Prints the result. Exits with status 1 if the task did not succeed.
-    pub(crate) async fn show(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn show(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let execution = last_execution(client, &self.task.id, self.run).await?;
         match (&execution, out.is_table()) {
             (Some(execution), true) => submit::show_output(&execution.output)?,
@@ -127,10 +129,13 @@ impl Ended {
         }
         let outcome = self.outcome(execution.as_ref());
         if let (Err(_), Some(execution), true) = (&outcome, &execution, out.is_table()) {
-            let log = logs::kept(client, execution).await;
-            let said = beside(&String::from_utf8_lossy(&log), &submit::given(&execution.output));
-            if !said.is_empty() {
-                out::note(&said);
+            let log = logs::fetch_retained(client, execution).await;
+            let shown = log_without_output(
+                &String::from_utf8_lossy(&log),
+                &submit::unquoted(&execution.output),
+            );
+            if !shown.is_empty() {
+                out::note(&shown);
             }
         }
         outcome
@@ -143,7 +148,7 @@ impl Ended {
             return Ok(());
         }
         let word = names::name::<TaskStatus>(status.into()).unwrap_or("is in an unknown state");
-        let why = execution.map(why).unwrap_or_default();
+        let why = execution.map(failure_text).unwrap_or_default();
         let why = match &self.task.last_run {
             Some(run) if why.is_empty() => run.reason.clone(),
             _ => why,
@@ -165,7 +170,7 @@ impl Ended {
 
 /// Removes the already printed output from a command's log, which contains it too. Lines are
 /// matched from the end, because truncation keeps the end of both.
-fn beside(log: &str, output: &[u8]) -> String {
+fn log_without_output(log: &str, output: &[u8]) -> String {
     let output = String::from_utf8_lossy(output);
     let mut printed = output.lines().rev().peekable();
     let mut rest: Vec<&str> =
@@ -189,7 +194,7 @@ pub(crate) async fn last_execution(
         ..v1::ListExecutionsRequest::default()
     };
     let page = client
-        .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+        .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     Ok(page.executions.into_iter().next())
 }
@@ -210,7 +215,9 @@ pub(crate) async fn executions(
     };
     loop {
         let page = client
-            .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+            .call(ResendPolicy::Read, async |mut to| {
+                to.tasks.list_executions(request.clone()).await
+            })
             .await?;
         all.extend(page.executions);
         if page.next_page_token.is_empty() {
@@ -226,9 +233,9 @@ mod tests {
 
     #[test]
     fn printed_output_is_removed_from_the_log() {
-        assert_eq!(beside("one\nwarning\ntwo\n", b"one\ntwo"), "warning");
-        assert_eq!(beside("warning\nlost\n", b"one\ntwo"), "warning\nlost");
-        assert_eq!(beside("two\n", b"one\ntwo\n"), "", "the log has less of it");
-        assert_eq!(beside("", b"{\"n\":1}"), "");
+        assert_eq!(log_without_output("one\nwarning\ntwo\n", b"one\ntwo"), "warning");
+        assert_eq!(log_without_output("warning\nlost\n", b"one\ntwo"), "warning\nlost");
+        assert_eq!(log_without_output("two\n", b"one\ntwo\n"), "", "the log has less of it");
+        assert_eq!(log_without_output("", b"{\"n\":1}"), "");
     }
 }

@@ -14,7 +14,7 @@ pub const EXAMPLE: &str = r#"{"argv":["sh","-c","…"],"env":{…},"cwd":"…","
 /// The validated payload of an `exec` task.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Payload {
+pub struct ExecPayload {
     /// The program, which is not empty, and its arguments.
     pub argv: Vec<String>,
     /// Environment variables in addition to those that every command gets.
@@ -34,11 +34,11 @@ pub struct Payload {
 }
 
 /// Parses and validates a payload. The error message does not include [`EXAMPLE`].
-pub fn parse(payload: &[u8]) -> Result<Payload, String> {
+pub fn parse(payload: &[u8]) -> Result<ExecPayload, String> {
     if payload.is_empty() {
         return Err("the payload is empty".to_owned());
     }
-    let payload: Payload = serde_json::from_slice(payload)
+    let payload: ExecPayload = serde_json::from_slice(payload)
         .map_err(|error| format!("malformed JSON payload: {error}"))?;
     if payload.argv.first().is_none_or(String::is_empty) {
         return Err("argv must start with the program to run".to_owned());

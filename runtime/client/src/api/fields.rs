@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::Fault;
+use super::ApiError;
 use super::json::decode::read;
 
 /// JSON values by field name.
@@ -24,32 +24,33 @@ pub static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
 
 /// Returns the fields that are set in a spec. The payload is left out, because a round trip through
 /// JSON would drop its surrounding whitespace.
-pub fn given(spec: &v1::TaskSpec) -> Result<Fields, Fault> {
-    let mut given = all(spec)?;
-    let empty = all(&v1::TaskSpec::default())?;
+pub fn of_spec(spec: &v1::TaskSpec) -> Result<Fields, ApiError> {
+    let mut given = to_fields(spec)?;
+    let empty = to_fields(&v1::TaskSpec::default())?;
     given.retain(|name, value| name != "payload" && empty[name].get() != value.get());
     Ok(given)
 }
 
 /// Returns the spec fields of a stored task, without its payload and its trace context, which is
 /// not part of its definition.
-pub fn held(task: &v1::Task) -> Result<Fields, Fault> {
-    let mut held = all(task)?;
+pub fn of_task(task: &v1::Task) -> Result<Fields, ApiError> {
+    let mut held = to_fields(task)?;
     let is_left_out = |name: &str| ["payload", "traceparent", "tracestate"].contains(&name);
     held.retain(|name, value| !is_left_out(name) && value.get() != "null" && NAMES.contains(name));
     Ok(held)
 }
 
-fn all(message: &impl Serialize) -> Result<Fields, Fault> {
-    let text = serde_json::to_vec(message)
-        .map_err(|error| Fault::internal(format!("cannot serialize a message as JSON: {error}")))?;
+fn to_fields(message: &impl Serialize) -> Result<Fields, ApiError> {
+    let text = serde_json::to_vec(message).map_err(|error| {
+        ApiError::internal(format!("cannot serialize a message as JSON: {error}"))
+    })?;
     read(&text)
 }
 
 /// Builds a spec from these fields. An unknown field is an error.
-pub fn spec(fields: &Fields) -> Result<v1::TaskSpec, Fault> {
+pub fn to_spec(fields: &Fields) -> Result<v1::TaskSpec, ApiError> {
     let text = serde_json::to_vec(fields).map_err(|error| {
-        Fault::internal(format!("cannot serialize the fields as JSON: {error}"))
+        ApiError::internal(format!("cannot serialize the fields as JSON: {error}"))
     })?;
     read(&text)
 }

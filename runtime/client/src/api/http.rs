@@ -30,13 +30,13 @@ const FRAMING: [&str; 7] = [
     "upgrade",
 ];
 /// The prefixes of headers that only the worker may set.
-const OWN: [&str; 2] = ["dtask-", "webhook-"];
+const RESERVED_PREFIXES: [&str; 2] = ["dtask-", "webhook-"];
 /// Many servers reject requests with more headers.
 const HEADERS_MAX: usize = 64;
 
 /// The address of a request.
 #[derive(Clone, Debug)]
-pub enum Target {
+pub enum UrlSource {
     /// A URL that is part of the payload.
     Url(Url),
     /// The name of the secret that contains the URL.
@@ -55,9 +55,9 @@ pub struct SecretHeader {
 
 /// A request, ready to be sent once its secrets are resolved.
 #[derive(Debug)]
-pub struct Payload {
+pub struct HttpPayload {
     /// The first address. Redirects can lead to others.
-    pub target: Target,
+    pub target: UrlSource,
     /// Headers that the worker adds to `headers`.
     pub secret_headers: Vec<SecretHeader>,
     pub method: Method,
@@ -74,7 +74,7 @@ pub struct Payload {
 /// The payload as JSON, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written<'a> {
+struct RawPayload<'a> {
     url: String,
     method: Option<String>,
     #[serde(default)]
@@ -90,17 +90,17 @@ struct Written<'a> {
 }
 
 /// Parses and validates a payload. The error message does not include [`EXAMPLE`].
-pub fn parse(payload: &[u8]) -> Result<Payload, String> {
+pub fn parse(payload: &[u8]) -> Result<HttpPayload, String> {
     if payload.is_empty() {
         return Err("the payload is empty".to_owned());
     }
-    let Written { url, method, headers, secret_headers, body, expect_status, upstreams } =
+    let RawPayload { url, method, headers, secret_headers, body, expect_status, upstreams } =
         serde_json::from_slice(payload)
             .map_err(|error| format!("malformed JSON payload: {error}"))?;
     let target = match url.strip_prefix(URL_PREFIX) {
-        Some(name) if is_valid_name(name) => Target::Secret(name.to_owned()),
+        Some(name) if is_valid_name(name) => UrlSource::Secret(name.to_owned()),
         Some(_) => return Err(format!("url must name a secret after {URL_PREFIX}; {NAME_RULE}")),
-        None => Target::Url(address(None, &url).map_err(|wrong| format!("url {wrong}"))?),
+        None => UrlSource::Url(parse_url(None, &url).map_err(|wrong| format!("url {wrong}"))?),
     };
     let body = body.map(RawValue::get).or(upstreams.then_some("{}"));
     if upstreams && body.is_some_and(|body| !body.starts_with('{')) {
@@ -120,7 +120,7 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
         headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
         text.unwrap_or_else(|| json.to_owned())
     });
-    Ok(Payload {
+    Ok(HttpPayload {
         target,
         secret_headers,
         method,
@@ -133,7 +133,7 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
 
 /// Parses a URL that a worker could request, optionally relative to `base`. The error message is a
 /// sentence without its subject.
-pub fn address(base: Option<&Url>, text: &str) -> Result<Url, String> {
+pub fn parse_url(base: Option<&Url>, text: &str) -> Result<Url, String> {
     let url = Url::options().base_url(base).parse(text);
     let url =
         url.map_err(|error| format!("is not a valid URL such as https://host/path: {error}"))?;
@@ -188,7 +188,8 @@ fn header_map(written: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
         };
         // Some servers treat `_` and other punctuation in a name like `-`.
         let plain = name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        if FRAMING.contains(&&*plain) || OWN.iter().any(|own| plain.starts_with(own)) {
+        if FRAMING.contains(&&*plain) || RESERVED_PREFIXES.iter().any(|own| plain.starts_with(own))
+        {
             return Err(format!("header {name:?} is set by the worker and cannot be overridden"));
         }
         headers.insert(name, value);

@@ -1,8 +1,8 @@
 //! The parts of the API that clients, workers and the server share: errors, the JSON mapping, and
 //! the payloads of the built-in task types.
 
+pub mod error;
 pub mod exec;
-pub mod fault;
 pub mod fields;
 #[cfg(feature = "http-task")]
 pub mod http;
@@ -10,5 +10,5 @@ pub mod json;
 mod reason;
 pub mod when;
 
-pub use fault::Fault;
+pub use error::ApiError;
 pub use reason::Reason;

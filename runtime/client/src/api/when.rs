@@ -14,7 +14,7 @@ pub fn now() -> Timestamp {
 
 /// Parses `now`, a time such as `2026-01-05T09:00:00Z`, or an offset from `now` such as `-12h` or
 /// `+12h`. A leading space counts as a plus sign, which a query string decodes to a space.
-pub fn moment(field: &str, text: &str, now: Timestamp) -> Result<Timestamp, FieldError> {
+pub fn parse_query_time(field: &str, text: &str, now: Timestamp) -> Result<Timestamp, FieldError> {
     let (sign, span) = match (text.strip_prefix('-'), text.strip_prefix(['+', ' '])) {
         (Some(span), _) => (-1_000, span),
         (None, Some(span)) => (1_000, span),
@@ -50,25 +50,25 @@ mod tests {
     #[test]
     fn query_time_is_absolute_or_relative() {
         let now = Timestamp::from_seconds(1_767_603_600);
-        let nine = moment("from", "2026-01-05T09:00:00Z", now).expect("a time");
-        assert_eq!((nine, moment("from", "now", now)), (now, Ok(now)));
-        let earlier = moment("from", "-1h30m", now).expect("a span");
+        let nine = parse_query_time("from", "2026-01-05T09:00:00Z", now).expect("a time");
+        assert_eq!((nine, parse_query_time("from", "now", now)), (now, Ok(now)));
+        let earlier = parse_query_time("from", "-1h30m", now).expect("a span");
         assert_eq!(earlier, Timestamp::from_seconds(1_767_603_600 - 5_400));
         for ahead in ["+30m", " 30m"] {
-            let later = moment("to", ahead, now).expect("a span");
+            let later = parse_query_time("to", ahead, now).expect("a span");
             assert_eq!(later, Timestamp::from_seconds(1_767_603_600 + 1_800));
         }
         for wrong in ["12h", "-", "yesterday", "--1h"] {
-            assert_eq!(moment("from", wrong, now).expect_err(wrong).field, "from");
+            assert_eq!(parse_query_time("from", wrong, now).expect_err(wrong).field, "from");
         }
     }
 
     #[test]
     fn hints_offer_only_forms_that_a_query_accepts() {
         for (wrong, right) in [("2026-12-22", "2026-12-22T00:00:00Z"), ("12h", "-12h")] {
-            let hint = moment("from", wrong, now()).expect_err(wrong).hint;
+            let hint = parse_query_time("from", wrong, now()).expect_err(wrong).hint;
             assert!(hint.contains(right) && !hint.contains("time zone"), "{hint}");
-            assert!(moment("from", right, now()).is_ok());
+            assert!(parse_query_time("from", right, now()).is_ok());
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The content of an access file.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Access {
+pub struct AccessFile {
     /// The gRPC addresses (`host:port`) of the nodes.
     pub servers: Vec<String>,
     /// The access token, which is sent only to a node whose certificate has been verified.
@@ -17,15 +17,15 @@ pub struct Access {
     pub authority: String,
 }
 
-impl Access {
+impl AccessFile {
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        Self::of(path, &text)
+        Self::parse(path, &text)
     }
 
     /// Parses `text`. `path` is used only in the error message.
-    pub fn of(path: &Path, text: &str) -> Result<Self, String> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self, String> {
         toml::from_str(text).map_err(|error| {
             let why = error.message();
             format!(

@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use dtask_core::spec::FieldError;
-use dtask_core::spec::home::check_namespace;
+use dtask_core::spec::qualify::check_namespace;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use super::access::Access;
+use super::access::AccessFile;
 use super::tls::ClientTls;
 
 /// The request header that selects a namespace.
@@ -42,7 +42,7 @@ impl ClientConfig {
     ///
     /// # Errors
     /// The token or a CA certificate is malformed.
-    pub fn with_access(mut self, access: &Access) -> Result<Self, String> {
+    pub fn with_access(mut self, access: &AccessFile) -> Result<Self, String> {
         let bearer = format!("Bearer {}", access.token).parse::<AsciiMetadataValue>();
         let mut bearer = bearer.map_err(|_| {
             "the access token contains characters that are not allowed in an HTTP header".to_owned()

@@ -22,29 +22,30 @@ use super::trust::DERIVED_CA_NAME;
 use crate::api::when;
 
 /// The last line of each key in the file.
-const END: &str = "-----END PRIVATE KEY-----";
+const PEM_END: &str = "-----END PRIVATE KEY-----";
 /// The validity period, in years, of the CA and of the certificates that DTask's own programs
 /// check.
-const YEARS: (i32, i32) = (2000, 2100);
+const VALIDITY_YEARS: (i32, i32) = (2000, 2100);
 /// The lifetime of the certificate for browsers and other clients. Browsers reject long-lived ones.
-const OUTER_DAYS: i64 = 90;
+const PUBLIC_CERT_DAYS: i64 = 90;
 const DAY_MICROS: i64 = 24 * 60 * 60 * 1_000_000;
 
 /// The keys of a cluster key file. There is at least one.
-pub struct Keys(Vec<KeyPair>);
+pub struct ClusterKeys(Vec<KeyPair>);
 
 /// A certificate and its private key.
-pub type Signed = (CertificateDer<'static>, PrivateKeyDer<'static>);
+pub type CertificateAndKey = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
-impl std::fmt::Debug for Keys {
+impl std::fmt::Debug for ClusterKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} keys", self.0.len())
     }
 }
 
 /// Creates a cluster key file that only its owner can read. An existing file is an error.
-pub fn make(path: &Path) -> Result<(), String> {
-    let key = Keys::fresh().map_err(|error| format!("cannot generate a cluster key: {error}"))?;
+pub fn create_file(path: &Path) -> Result<(), String> {
+    let key = ClusterKeys::generate_pem()
+        .map_err(|error| format!("cannot generate a cluster key: {error}"))?;
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let written = file.and_then(|mut file| {
         file.write_all(key.as_bytes())?;
@@ -63,23 +64,23 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
-impl Keys {
+impl ClusterKeys {
     pub fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
         let cannot = |error| format!("cannot read {shown}: {error}");
-        secret(path)?;
+        check_permissions(path)?;
         Self::parse(&fs::read_to_string(path).map_err(cannot)?).map_err(|why| {
             format!("{shown}: {why}; create a cluster key with `dtask cluster key FILE`")
         })
     }
 
     /// Generates a key and returns it as PEM.
-    pub fn fresh() -> Result<String, rcgen::Error> {
+    pub fn generate_pem() -> Result<String, rcgen::Error> {
         new_key().map(|key| key.serialize_pem())
     }
 
     pub fn parse(text: &str) -> Result<Self, String> {
-        let keys = text.split_inclusive(END).filter(|part| !part.trim().is_empty());
+        let keys = text.split_inclusive(PEM_END).filter(|part| !part.trim().is_empty());
         let keys: Result<Vec<KeyPair>, _> = keys.map(|key| KeyPair::from_pem(key.trim())).collect();
         match keys {
             Ok(keys) if !keys.is_empty() => Ok(Self(keys)),
@@ -89,14 +90,14 @@ impl Keys {
     }
 
     /// Returns one CA certificate for each key, as PEM.
-    pub fn authorities(&self) -> Result<String, rcgen::Error> {
-        self.0.iter().map(|key| Ok(authority().self_signed(key)?.pem())).collect()
+    pub fn ca_certificates(&self) -> Result<String, rcgen::Error> {
+        self.0.iter().map(|key| Ok(ca_params().self_signed(key)?.pem())).collect()
     }
 
     /// Issues the certificate that nodes and administrators present, both as server and as client.
-    pub(super) fn inner(&self) -> Result<Signed, rcgen::Error> {
+    pub(super) fn node_certificate(&self) -> Result<CertificateAndKey, rcgen::Error> {
         let mut params = CertificateParams::new([NODE.to_owned()])?;
-        for_ever(&mut params);
+        set_long_validity(&mut params);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(params)
@@ -104,7 +105,7 @@ impl Keys {
 
     /// Issues the certificate that a node with these host names and addresses presents to browsers
     /// and other HTTP clients.
-    pub fn outer(&self, names: &[String]) -> Result<Signed, rcgen::Error> {
+    pub fn public_certificate(&self, names: &[String]) -> Result<CertificateAndKey, rcgen::Error> {
         let mut params = CertificateParams::new(names)?;
         let day = |days: i64| {
             let moment = when::now().plus_micros(days * DAY_MICROS).as_micros();
@@ -114,15 +115,15 @@ impl Keys {
             date_time_ymd(i32::from(date.year()), month, day)
         };
         // It starts a day early, because a client's clock may be behind.
-        (params.not_before, params.not_after) = (day(-1), day(OUTER_DAYS));
+        (params.not_before, params.not_after) = (day(-1), day(PUBLIC_CERT_DAYS));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         self.sign(params)
     }
 
-    fn sign(&self, mut params: CertificateParams) -> Result<Signed, rcgen::Error> {
-        params.distinguished_name = name("DTask node");
+    fn sign(&self, mut params: CertificateParams) -> Result<CertificateAndKey, rcgen::Error> {
+        params.distinguished_name = common_name("DTask node");
         params.use_authority_key_identifier_extension = true;
-        let (key, authority) = (new_key()?, authority());
+        let (key, authority) = (new_key()?, ca_params());
         let certificate = params.signed_by(&key, &Issuer::from_params(&authority, &self.0[0]))?;
         let key = PrivateKeyDer::try_from(key.serialize_der());
         let key = key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
@@ -131,7 +132,7 @@ impl Keys {
 }
 
 /// Fails if other users have access to a key file.
-pub(super) fn secret(path: &Path) -> Result<(), String> {
+pub(super) fn check_permissions(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
     if !is_private(file.uid(), file.mode()) {
@@ -151,23 +152,23 @@ pub const fn is_private(owner: u32, mode: u32) -> bool {
     mode & forbidden == 0
 }
 
-fn authority() -> CertificateParams {
+fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = name(DERIVED_CA_NAME);
-    for_ever(&mut params);
+    params.distinguished_name = common_name(DERIVED_CA_NAME);
+    set_long_validity(&mut params);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
     params
 }
 
-fn name(text: &str) -> DistinguishedName {
+fn common_name(text: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, text);
     name
 }
 
 /// Sets a validity period that contains the fixed time at which derived certificates are checked.
-fn for_ever(params: &mut CertificateParams) {
-    params.not_before = date_time_ymd(YEARS.0, 1, 1);
-    params.not_after = date_time_ymd(YEARS.1, 1, 1);
+fn set_long_validity(params: &mut CertificateParams) {
+    params.not_before = date_time_ymd(VALIDITY_YEARS.0, 1, 1);
+    params.not_after = date_time_ymd(VALIDITY_YEARS.1, 1, 1);
 }

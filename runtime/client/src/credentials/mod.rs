@@ -5,9 +5,9 @@ pub mod config;
 #[cfg(feature = "node")]
 pub mod keys;
 #[cfg(feature = "node")]
-pub mod proof;
+pub mod node;
 #[cfg(feature = "node")]
-pub mod shown;
+pub mod resolver;
 pub mod tls;
 #[cfg(feature = "node")]
 pub mod token;

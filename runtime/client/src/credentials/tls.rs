@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     CertificateError, CipherSuite, ClientConfig, Error, SupportedProtocolVersion,
 };
 
-use super::trust::{clock, trusted};
+use super::trust::{clock, parse_cas};
 
 /// The DNS name in every node certificate. Clients verify this name instead of the node's address.
 pub const NODE: &str = "node.dtask.internal";
@@ -54,7 +54,7 @@ impl ClientTls {
         let builder = ClientConfig::builder_with_details(provider(), clock(ca_certificates)?)
             .with_protocol_versions(VERSIONS)
             .map_err(|error| format!("cannot configure TLS: {error}"))?
-            .with_root_certificates(trusted(ca_certificates)?);
+            .with_root_certificates(parse_cas(ca_certificates)?);
         let mut config = match certificate {
             Some(certificate) => builder.with_client_cert_resolver(certificate),
             None => builder.with_no_client_auth(),

@@ -9,7 +9,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 const PREFIX: &str = "dtask_";
 
 /// Generates a token. Returns `None` if the system's random number generator fails.
-pub fn fresh_token() -> Option<String> {
+pub fn generate_token() -> Option<String> {
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).ok()?;
     Some(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(secret)))

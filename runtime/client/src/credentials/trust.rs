@@ -24,7 +24,7 @@ const FIXED_TIME: Duration = Duration::from_secs(2_000_000_000);
 ///
 /// # Errors
 /// There is none, or one is invalid.
-pub fn trusted(ca_certificates: &str) -> Result<RootCertStore, String> {
+pub fn parse_cas(ca_certificates: &str) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(ca_certificates.as_bytes()) {
         let added = certificate.map_err(|error| error.to_string());
@@ -57,7 +57,7 @@ fn only_attribute(name: &[u8]) -> Option<&[u8]> {
 /// Returns the clock for certificates that these CAs have signed: a fixed time if they are derived
 /// from cluster keys, and the system clock for an organization's own CAs.
 pub fn clock(ca_certificates: &str) -> Result<Arc<dyn TimeProvider>, String> {
-    let derived = are_derived(&trusted(ca_certificates)?);
+    let derived = are_derived(&parse_cas(ca_certificates)?);
     Ok(if derived { Arc::new(FixedTime) } else { Arc::new(DefaultTimeProvider) })
 }
 
@@ -81,7 +81,7 @@ mod tests {
         params.distinguished_name = DistinguishedName::new();
         name.iter().for_each(|(kind, value)| params.distinguished_name.push(kind.clone(), *value));
         let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("a CA");
-        are_derived(&trusted(&certificate.pem()).expect("valid PEM"))
+        are_derived(&parse_cas(&certificate.pem()).expect("valid PEM"))
     }
 
     #[test]

@@ -10,11 +10,11 @@ use super::transport::{Channel, ClientConfig};
 use crate::cause::cause;
 
 /// The prefix of an address that is the path of an admin socket.
-pub const SOCKET: &str = "unix://";
+pub const SOCKET_PREFIX: &str = "unix://";
 
 /// Returns the path in an admin socket's address, or `None` for any other address.
-pub fn socket_of(address: &str) -> Option<&str> {
-    address.strip_prefix(SOCKET)
+pub fn socket_path_of(address: &str) -> Option<&str> {
+    address.strip_prefix(SOCKET_PREFIX)
 }
 
 impl ClientConfig {
@@ -47,8 +47,8 @@ impl ClientConfig {
 }
 
 /// Returns the message of a status, or an explanation if the node requires authentication.
-pub fn said(status: &Status) -> &str {
-    if is_closed(status) {
+pub fn status_text(status: &Status) -> &str {
+    if requires_authentication(status) {
         "the node requires authentication; pass --access FILE or --cluster-key FILE"
     } else {
         status.message()
@@ -57,6 +57,6 @@ pub fn said(status: &Status) -> &str {
 
 /// Whether a secured node has rejected a connection without TLS. It can do that only with an HTTP/2
 /// error code, so the status has no details.
-pub fn is_closed(status: &Status) -> bool {
+pub fn requires_authentication(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.details().is_empty()
 }

@@ -10,6 +10,6 @@ mod settings;
 mod transport;
 
 pub use activity::Activity;
-pub use connect::{SOCKET, is_closed, said, socket_of};
+pub use connect::{SOCKET_PREFIX, requires_authentication, socket_path_of, status_text};
 pub use settings::{FRAME_BYTES, WINDOW_BYTES};
 pub use transport::*;

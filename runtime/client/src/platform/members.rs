@@ -18,14 +18,14 @@ const LISTING_VALID_FOR: Duration = Duration::from_secs(1);
 
 /// A running process of a group.
 #[derive(Debug)]
-pub struct Member {
+pub struct GroupMember {
     pid: i32,
     found_at: Instant,
     /// The program's name, as `ps` shows it.
     pub name: String,
 }
 
-impl Member {
+impl GroupMember {
     fn new(pid: i32, name: &str) -> Self {
         Self { pid, found_at: Instant::now(), name: name.to_owned() }
     }
@@ -47,11 +47,11 @@ impl Member {
 ///
 /// # Errors
 /// The processes cannot be listed, for example because no file descriptor is left.
-pub fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
+pub fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<GroupMember>> {
     #[cfg(target_os = "linux")]
     if !super::is_portable() {
         let found = super::linux::procfs::members(group, exited)?;
-        return Ok(found.iter().map(|(pid, name)| Member::new(*pid, name)).collect());
+        return Ok(found.iter().map(|(pid, name)| GroupMember::new(*pid, name)).collect());
     }
     match test_kill_process_group(group) {
         Err(Errno::SRCH) => return Ok(Vec::new()),
@@ -65,7 +65,7 @@ pub fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
     if members.is_empty() { list(group) } else { Ok(members) }
 }
 
-fn list(group: Pid) -> io::Result<Vec<Member>> {
+fn list(group: Pid) -> io::Result<Vec<GroupMember>> {
     let output = Command::new("ps")
         .args(["-A", "-o", "pid=", "-o", "pgid=", "-o", "stat=", "-o", "ucomm="])
         .env_clear()
@@ -80,7 +80,7 @@ fn list(group: Pid) -> io::Result<Vec<Member>> {
 }
 
 /// Parses `pid pgid state name`, if it describes a running process of `group`.
-fn parse(line: &str, group: Pid) -> Option<Member> {
+fn parse(line: &str, group: Pid) -> Option<GroupMember> {
     let mut rest = line;
     let [pid, pgid, state] = std::array::from_fn(|_| {
         let field;
@@ -90,7 +90,7 @@ fn parse(line: &str, group: Pid) -> Option<Member> {
     // Linux shows `Zl` for a process whose main thread has exited while other threads run.
     let exited = state.starts_with(['Z', 'X']) && !state.contains('l');
     let is_member = pgid.parse() == Ok(group.as_raw_nonzero().get()) && !exited;
-    pid.parse().ok().filter(|_| is_member).map(|pid| Member::new(pid, rest.trim()))
+    pid.parse().ok().filter(|_| is_member).map(|pid| GroupMember::new(pid, rest.trim()))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::bench::percentiles::Percentiles;
 
 /// The results of one benchmark. The JSON keys are a public interface.
 #[derive(Clone, Debug, Serialize)]
-pub struct Figures {
+pub struct BenchResults {
     /// Tasks submitted and completed.
     pub tasks: u64,
     /// Tasks per request.
@@ -38,7 +38,7 @@ pub struct Figures {
     pub failover_gap_ms: Option<f64>,
 }
 
-impl Figures {
+impl BenchResults {
     pub(crate) fn new(
         config: &BenchConfig,
         load: &Load,
@@ -63,7 +63,7 @@ impl Figures {
     }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for BenchResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

@@ -33,7 +33,7 @@ pub(crate) struct Load {
 }
 
 /// The results of one client.
-struct Told {
+struct ClientResults {
     accepted: u64,
     submit_us: Histogram<u64>,
     samples: Vec<(String, SystemTime)>,
@@ -52,33 +52,33 @@ pub(crate) async fn submit(config: &BenchConfig, leader: &str) -> Result<Load> {
         .map(|caller| {
             let client = TaskServiceClient::new(channels[caller % channels.len()].clone())
                 .max_decoding_message_size(16 << 20);
-            tokio::spawn(call(config.clone(), client, next.clone(), begin))
+            tokio::spawn(run_client(config.clone(), client, next.clone(), begin))
         })
         .collect();
     let mut load = Load { accepted: 0, submit_us: histogram()?, samples: Vec::new() };
     for caller in callers {
-        let told = caller.await??;
-        load.accepted += told.accepted;
-        load.submit_us.add(&told.submit_us)?;
-        load.samples.extend(told.samples);
+        let results = caller.await??;
+        load.accepted += results.accepted;
+        load.submit_us.add(&results.submit_us)?;
+        load.samples.extend(results.samples);
     }
     Ok(load)
 }
 
-async fn call(
+async fn run_client(
     config: BenchConfig,
     mut client: TaskServiceClient<Channel>,
     next: Arc<AtomicU64>,
     begin: Instant,
-) -> Result<Told> {
+) -> Result<ClientResults> {
     let payload = Bytes::from(vec![b'x'; config.payload_bytes]);
     let at = config.waiting.then(in_an_hour).transpose()?;
     let sample_every = (config.tasks / SAMPLES as u64).max(1);
-    let mut told = Told { accepted: 0, submit_us: histogram()?, samples: Vec::new() };
+    let mut results = ClientResults { accepted: 0, submit_us: histogram()?, samples: Vec::new() };
     loop {
         let first = next.fetch_add(config.batch as u64, Ordering::Relaxed);
         if first >= config.tasks {
-            return Ok(told);
+            return Ok(results);
         }
         if let Some(rate) = config.rate {
             let due = begin + Duration::from_micros(first * 1_000_000 / rate.max(1));
@@ -90,9 +90,9 @@ async fn call(
         let sample = sampled.map(|n| ids[(n - first) as usize].to_string());
         let (called, start) = (SystemTime::now(), Instant::now());
         send(&mut client, &ids, |id| spec(id, &payload, at)).await?;
-        told.submit_us.saturating_record(start.elapsed().as_micros() as u64);
-        told.accepted += count;
-        told.samples.extend(sample.map(|id| (id, called)));
+        results.submit_us.saturating_record(start.elapsed().as_micros() as u64);
+        results.accepted += count;
+        results.samples.extend(sample.map(|id| (id, called)));
     }
 }
 

@@ -23,7 +23,7 @@ const TRIES_MAX: usize = 400;
 
 /// A local benchmark cluster. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]
-pub(crate) struct Local {
+pub(crate) struct LocalCluster {
     folder: PathBuf,
     /// The cluster key file, if the cluster is secured.
     pub(super) key: Option<PathBuf>,
@@ -40,25 +40,25 @@ struct Process {
     child: Child,
 }
 
-impl Local {
+impl LocalCluster {
     /// Starts `nodes` nodes, and `workers` workers with `slots` slots each. Without a `history`
     /// URL, they use a temporary SQLite file.
     pub(crate) async fn start(
         nodes: usize,
         (workers, slots): (usize, u32),
         history: Option<&str>,
-        closed: bool,
+        secured: bool,
     ) -> Result<Self> {
         ensure!((1..=7).contains(&nodes), "--local must be 1 to 7 scheduler nodes, not {nodes}");
         let folder = std::env::temp_dir().join(format!("dtask-bench-{}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
         let database = match history {
-            Some(url) => postgres::first_process(url).await?,
+            Some(url) => postgres::main_process(url).await?,
             None => None,
         };
-        let key = closed.then(|| folder.join("key"));
+        let key = secured.then(|| folder.join("key"));
         if let Some(key) = &key {
-            keys::make(key).map_err(anyhow::Error::msg)?;
+            keys::create_file(key).map_err(anyhow::Error::msg)?;
         }
         let mut local = Self { folder, key, nodes: Vec::new(), workers: Vec::new(), database };
         let file = format!("sqlite:{}", local.folder.join("history.db").display());
@@ -67,30 +67,30 @@ impl Local {
         let grpc: Vec<_> = (0..nodes).map(|i| format!("127.0.0.1:{}", ports[2 * i])).collect();
         for (index, address) in grpc.iter().enumerate() {
             let id = (index + 1).to_string();
-            let mut words = vec!["serve".to_owned(), "--id".into(), id.clone()];
-            words.extend(["--grpc".into(), address.clone()]);
-            words.extend(["--http".into(), format!("127.0.0.1:{}", ports[2 * index + 1])]);
+            let mut args = vec!["serve".to_owned(), "--id".into(), id.clone()];
+            args.extend(["--grpc".into(), address.clone()]);
+            args.extend(["--http".into(), format!("127.0.0.1:{}", ports[2 * index + 1])]);
             for (peer, address) in grpc.iter().enumerate() {
-                words.extend(["--peer".into(), format!("{}={address}", peer + 1)]);
+                args.extend(["--peer".into(), format!("{}={address}", peer + 1)]);
             }
             let path = |name: &str| local.folder.join(name).display().to_string();
-            words.extend(["--data".into(), path(&format!("node{id}"))]);
-            let child = local.spawn(&words, &format!("node{id}"), Some(&history))?;
+            args.extend(["--data".into(), path(&format!("node{id}"))]);
+            let child = local.spawn(&args, &format!("node{id}"), Some(&history))?;
             let name = format!("scheduler {id}");
             local.nodes.push(Process { name, grpc: Some(address.clone()), child });
         }
         for index in 1..=workers {
             let name = format!("worker {index}");
-            let mut words = vec!["work".to_owned(), "--server".into(), grpc.join(",")];
-            words.extend(["--name".into(), format!("bench{index}")]);
-            words.extend(["--slots".into(), slots.to_string(), "--noop".into(), KIND.into()]);
-            let child = local.spawn(&words, &format!("worker{index}"), None)?;
+            let mut args = vec!["work".to_owned(), "--server".into(), grpc.join(",")];
+            args.extend(["--name".into(), format!("bench{index}")]);
+            args.extend(["--slots".into(), slots.to_string(), "--noop".into(), KIND.into()]);
+            let child = local.spawn(&args, &format!("worker{index}"), None)?;
             local.workers.push(Process { name, grpc: None, child });
         }
         Ok(local)
     }
 
-    fn spawn(&self, words: &[String], log: &str, history: Option<&str>) -> Result<Child> {
+    fn spawn(&self, args: &[String], log: &str, history: Option<&str>) -> Result<Child> {
         let log = std::fs::File::create(self.folder.join(format!("{log}.log")))?;
         let mut command = Command::new(std::env::current_exe()?);
         // Do not inherit the credentials of another cluster.
@@ -101,7 +101,7 @@ impl Local {
             command.env("DTASK_HISTORY", url);
         }
         command
-            .args(words)
+            .args(args)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -234,7 +234,7 @@ impl Local {
     }
 }
 
-impl Drop for Local {
+impl Drop for LocalCluster {
     fn drop(&mut self) {
         for process in self.nodes.iter_mut().chain(&mut self.workers) {
             // These fail only if the process has already exited.

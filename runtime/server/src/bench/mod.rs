@@ -15,13 +15,13 @@ mod usage;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dtask_client::credentials::proof::Proof;
+use dtask_client::credentials::node::CredentialSource;
 use dtask_client::net::{Channel, ClientConfig};
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::{Cluster, GetClusterRequest};
 use tonic::transport::Endpoint;
 
-pub use figures::Figures;
+pub use figures::BenchResults;
 
 /// The options of `dtask bench`.
 #[derive(Clone, Debug)]
@@ -64,35 +64,43 @@ const DRAIN: Duration = Duration::from_secs(120);
 
 /// Runs the benchmark. The future is boxed so that it is compiled with this crate's optimization
 /// level.
-pub fn run(config: BenchConfig) -> futures_util::future::LocalBoxFuture<'static, Result<Figures>> {
+pub fn run(
+    config: BenchConfig,
+) -> futures_util::future::LocalBoxFuture<'static, Result<BenchResults>> {
     Box::pin(measure(config))
 }
 
-async fn measure(mut config: BenchConfig) -> Result<Figures> {
+async fn measure(mut config: BenchConfig) -> Result<BenchResults> {
     let mut local = match config.local {
         Some(nodes) => {
             let workers = (config.workers, config.slots);
             Some(
-                local::Local::start(nodes, workers, config.history.as_deref(), config.closed)
-                    .await?,
+                local::LocalCluster::start(
+                    nodes,
+                    workers,
+                    config.history.as_deref(),
+                    config.closed,
+                )
+                .await?,
             )
         }
         None => None,
     };
     if let Some(key) = local.as_ref().and_then(|local| local.key.clone()) {
-        let secured = config.client.with_credentials_from(&Proof::Key(key));
+        let secured = config.client.with_credentials_from(&CredentialSource::Key(key));
         config.client = secured.map_err(anyhow::Error::msg)?;
     }
     let client = &config.client;
-    let servers = local.as_ref().map_or_else(|| config.servers.clone(), local::Local::servers);
+    let servers =
+        local.as_ref().map_or_else(|| config.servers.clone(), local::LocalCluster::servers);
     let leader = leader(client, &servers, Duration::from_secs(30)).await?;
     if let Some(local) = &local {
         local.wait_for_workers(client, &leader).await?;
     }
     let mut status = ClusterServiceClient::new(connect(client, &leader).await?);
     let before = cluster(&mut status).await?;
-    let memory_before = local.as_ref().map(local::Local::memory).unwrap_or_default();
-    let cpu_before = local.as_ref().map(local::Local::cpu_times).unwrap_or_default();
+    let memory_before = local.as_ref().map(local::LocalCluster::memory).unwrap_or_default();
+    let cpu_before = local.as_ref().map(local::LocalCluster::cpu_times).unwrap_or_default();
     let own_cpu = || usage::cpu_time(std::process::id()).ok();
     let own_before = own_cpu();
 
@@ -107,7 +115,7 @@ async fn measure(mut config: BenchConfig) -> Result<Figures> {
     until(&mut status, |c| c.history_lag == 0).await?;
     let stored = begin.elapsed();
 
-    let mut figures = Figures::new(&config, &load, submitted, completed, stored);
+    let mut figures = BenchResults::new(&config, &load, submitted, completed, stored);
     if !config.waiting {
         figures.start_ms = load::start_latency(client, &leader, &load).await?;
     }

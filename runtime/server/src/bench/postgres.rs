@@ -5,17 +5,18 @@ use sqlx::Row as _;
 
 use super::usage;
 use crate::history::PostgresUrl;
-use crate::history::postgres::{Connector, Purpose};
+use crate::history::postgres::{ConnectionPurpose, Connector};
 
 /// The id of the server's main process. `None` if the URL is not PostgreSQL's, or the server is
 /// remote.
-pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
-    if !PostgresUrl::is_one(url) {
+pub(crate) async fn main_process(url: &str) -> Result<Option<u32>> {
+    if !PostgresUrl::has_scheme(url) {
         return Ok(None);
     }
     let url: PostgresUrl = url.parse()?;
     let asked = async {
-        let mut connection = Connector::new(url.clone(), Purpose::Write).connect().await?;
+        let mut connection =
+            Connector::new(url.clone(), ConnectionPurpose::Write).connect().await?;
         let rows = connection.rows("SELECT pg_backend_pid()").await?;
         let pid: i32 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
         // The connection's process is a child of the main one, and exits when the connection

@@ -7,7 +7,7 @@ use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREV
 use dtask_core::spec::{Conditions, ConditionsDraft, FieldError, OnFailure};
 use dtask_proto::v1::{self, Delivery, OnUpstreamFailure};
 
-use super::spec::choice;
+use super::spec::decode_enum;
 use super::views::millis;
 
 /// Collects the unvalidated conditions of a spec. Unrecognized enum values are added to `unknown`.
@@ -18,14 +18,19 @@ pub(super) fn draft<'a>(
     ConditionsDraft {
         queue_timeout_ms: spec.queue_timeout,
         deadline_ms: spec.deadline,
-        at_most_once: choice("delivery", spec.delivery, Some, unknown)
+        at_most_once: decode_enum("delivery", spec.delivery, Some, unknown)
             == Some(Delivery::AtMostOnce),
         require: pairs(&spec.require),
         prefer: pairs(&spec.prefer),
         slots: spec.slots,
         broadcast: spec.broadcast,
         after: &spec.after_task,
-        on_failure: choice("on_upstream_failure", spec.on_upstream_failure, on_failure, unknown),
+        on_failure: decode_enum(
+            "on_upstream_failure",
+            spec.on_upstream_failure,
+            on_failure,
+            unknown,
+        ),
         notify: pairs(&spec.notify),
         late_after_ms: spec.late_after,
         retain_ms: spec.retain,
@@ -33,7 +38,7 @@ pub(super) fn draft<'a>(
 }
 
 /// Copies the conditions into the fields of `task`.
-pub(super) fn show(conditions: &Conditions, task: &mut v1::Task) {
+pub(super) fn fill_task(conditions: &Conditions, task: &mut v1::Task) {
     let Conditions { needs, after, notify, .. } = conditions;
     task.queue_timeout = conditions.queue_timeout_ms.map(millis);
     task.deadline = conditions.deadline_ms.map(millis);
@@ -42,7 +47,7 @@ pub(super) fn show(conditions: &Conditions, task: &mut v1::Task) {
     task.slots = Some(needs.slots()).filter(|slots| *slots > 1);
     task.broadcast = needs.broadcast;
     task.after_task = after.iter().map(ToString::to_string).collect();
-    task.on_upstream_failure = word(conditions.on_failure).into();
+    task.on_upstream_failure = on_failure_to_proto(conditions.on_failure).into();
     task.notify =
         notify.iter().map(|(event, url)| (event.name().into(), url.to_string())).collect();
     if conditions.no_default_notify {
@@ -66,8 +71,8 @@ pub(super) fn labels(labels: &[Box<str>]) -> BTreeMap<String, String> {
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-pub(super) const fn on_failure(word: OnUpstreamFailure) -> Option<OnFailure> {
-    match word {
+pub(super) const fn on_failure(value: OnUpstreamFailure) -> Option<OnFailure> {
+    match value {
         OnUpstreamFailure::Unspecified => None,
         OnUpstreamFailure::Skip => Some(OnFailure::Skip),
         OnUpstreamFailure::Run => Some(OnFailure::Run),
@@ -77,7 +82,7 @@ pub(super) const fn on_failure(word: OnUpstreamFailure) -> Option<OnFailure> {
 }
 
 /// Converts a rule to its API value. The default rule is shown as unspecified.
-pub(super) const fn word(rule: OnFailure) -> OnUpstreamFailure {
+pub(super) const fn on_failure_to_proto(rule: OnFailure) -> OnUpstreamFailure {
     match rule {
         OnFailure::Skip => OnUpstreamFailure::Unspecified,
         OnFailure::Run => OnUpstreamFailure::Run,

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use dtask_client::api::fields::{self, Fields};
-use dtask_client::api::{Fault, json as body};
+use dtask_client::api::{ApiError, json as body};
 use dtask_core::limits;
 use dtask_core::spec::task::defaults;
 use dtask_proto::v1;
@@ -11,14 +11,14 @@ use prost::Message as _;
 use serde_json::json;
 
 /// The fields that set when a task runs. Setting one of them removes the others.
-const RULES: [&str; 3] = ["at", "every", "cron_expr"];
+const TIMING_FIELDS: [&str; 3] = ["at", "every", "cron_expr"];
 /// Fields that apply only to recurring tasks.
-const OF_SCHEDULES: [&str; 7] =
+const SCHEDULE_FIELDS: [&str; 7] =
     ["misfire", "catch_up", "starts_at", "ends_at", "max_runs", "pause_after_failures", "jitter"];
 /// Fields whose meaning differs between one-off and recurring tasks.
-const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
+const OVERLAP_FIELDS: [&str; 2] = ["overlap", "postpone_max"];
 /// Fields that apply only to cron schedules.
-const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
+const CRON_FIELDS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
 /// More list items than any valid task has in total.
 const ITEMS_MAX: usize = 110_000;
 /// More bytes than any valid task has besides its payload. Its steps can be as large as one
@@ -27,59 +27,62 @@ const TEXT_BYTES_MAX: usize = 2 * limits::PAYLOAD_BYTES_MAX;
 
 /// Returns the complete spec that results from an update. The caller must validate it like a
 /// submit. Fails if the update is too large, or resets an unknown field or one that has no default.
-pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSpec, Fault> {
+pub fn merge_update(
+    task: v1::Task,
+    edit: &v1::UpdateTaskRequest,
+) -> Result<v1::TaskSpec, ApiError> {
     edit.task.iter().try_for_each(check_lists)?;
     let bytes = edit.encoded_len() - edit.task.as_ref().map_or(0, |task| task.payload.len());
     if bytes > TEXT_BYTES_MAX {
         let detail = format!(
             "the update has {bytes} bytes excluding the payload, but the limit is {TEXT_BYTES_MAX}"
         );
-        return Err(Fault::invalid("task", detail, "shorten the task's names, lists or steps"));
+        return Err(ApiError::invalid("task", detail, "shorten the task's names, lists or steps"));
     }
     let change = edit.task.clone().unwrap_or_default();
     if edit.replace {
         return Ok(v1::TaskSpec { id: task.id, ..change });
     }
     let mut payload = task.payload.clone();
-    let mut held = told(&task)?;
+    let mut current = spec_fields(&task)?;
     for field in &edit.reset {
-        reset(&mut held, &mut payload, field)?;
+        reset(&mut current, &mut payload, field)?;
     }
-    let mut new = fields::given(&change)?;
+    let mut new = fields::of_spec(&change)?;
     new.remove("id");
     let recurred = task.every.is_some() || task.cron_expr.is_some();
-    if RULES.iter().any(|rule| new.contains_key(*rule)) {
+    if TIMING_FIELDS.iter().any(|rule| new.contains_key(*rule)) {
         // For an interval, `starts_at` is its origin. For a cron schedule it is only a lower limit.
-        if new.contains_key("every") != held.contains_key("every") {
-            drop_all(&mut held, &["starts_at"]);
+        if new.contains_key("every") != current.contains_key("every") {
+            drop_all(&mut current, &["starts_at"]);
         }
-        drop_all(&mut held, &RULES);
+        drop_all(&mut current, &TIMING_FIELDS);
     }
-    let given = |field: &str| held.contains_key(field) || new.contains_key(field);
-    let (every, calendar) = (given("every"), given("cron_expr"));
+    let given = |field: &str| current.contains_key(field) || new.contains_key(field);
+    let (every, cron) = (given("every"), given("cron_expr"));
     // Drop the fields that belonged to the replaced schedule.
     if !every {
-        drop_all(&mut held, &["every_from"]);
+        drop_all(&mut current, &["every_from"]);
     }
-    if !calendar {
-        drop_all(&mut held, &OF_CALENDARS);
+    if !cron {
+        drop_all(&mut current, &CRON_FIELDS);
     }
-    if !every && !calendar {
-        drop_all(&mut held, &OF_SCHEDULES);
+    if !every && !cron {
+        drop_all(&mut current, &SCHEDULE_FIELDS);
     }
-    if recurred != (every || calendar) {
-        drop_all(&mut held, &OF_EITHER);
+    if recurred != (every || cron) {
+        drop_all(&mut current, &OVERLAP_FIELDS);
     }
-    held.extend(new);
+    current.extend(new);
     if !change.payload.is_empty() {
         payload = change.payload;
     }
-    Ok(v1::TaskSpec { payload, ..fields::spec(&held)? })
+    Ok(v1::TaskSpec { payload, ..fields::to_spec(&current)? })
 }
 
 /// Limits the lists of an update. It is converted to JSON before validation, and even an empty step
 /// takes a kilobyte there.
-fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
+fn check_lists(spec: &v1::TaskSpec) -> Result<(), ApiError> {
     let of_step = |step: &v1::Step| {
         1 + step.after.len() + step.require.len() + step.prefer.len() + step.no_retry_exit.len()
     };
@@ -95,30 +98,30 @@ fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
     );
     let hint =
         format!("a task can have at most {} steps and {ITEMS_MAX} list items", limits::STEPS_MAX);
-    Err(Fault::invalid("task", detail, hint))
+    Err(ApiError::invalid("task", detail, hint))
 }
 
 /// Returns the spec that would create an identical task.
-pub fn spec_of(task: &v1::Task) -> Result<v1::TaskSpec, Fault> {
-    Ok(v1::TaskSpec { payload: task.payload.clone(), ..fields::spec(&told(task)?)? })
+pub fn spec_of(task: &v1::Task) -> Result<v1::TaskSpec, ApiError> {
+    Ok(v1::TaskSpec { payload: task.payload.clone(), ..fields::to_spec(&spec_fields(task)?)? })
 }
 
 /// Returns the fields of that spec, except for the payload.
-fn told(task: &v1::Task) -> Result<Fields, Fault> {
-    let mut told = fields::held(task)?;
+fn spec_fields(task: &v1::Task) -> Result<Fields, ApiError> {
+    let mut spec = fields::of_task(task)?;
     if task.name == task.id {
-        told.remove("name");
+        spec.remove("name");
     }
     if task.cron_expr.is_none() {
-        told.remove("timezone");
+        spec.remove("timezone");
     }
     // The default of `backoff_max` depends on `backoff_base`, so it must not become explicit.
     let default =
         i64::try_from(defaults::BACKOFF_MAX_MS).unwrap_or(i64::MAX).max(task.backoff_base);
     if task.backoff_max == default {
-        told.remove("backoff_max");
+        spec.remove("backoff_max");
     }
-    Ok(told)
+    Ok(spec)
 }
 
 fn drop_all(from: &mut Fields, fields: &[&str]) {
@@ -126,9 +129,9 @@ fn drop_all(from: &mut Fields, fields: &[&str]) {
 }
 
 /// Removes a field, so that its default applies.
-fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Fault> {
+fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), ApiError> {
     match field {
-        "id" | "type" => Err(Fault::invalid(
+        "id" | "type" => Err(ApiError::invalid(
             field,
             "cannot be reset because it has no default",
             "omit this field",
@@ -150,10 +153,10 @@ fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Faul
 }
 
 /// Validates the note of a pause. It must be a single line that is safe to print in a terminal.
-pub fn check_note(note: &str) -> Result<(), Fault> {
+pub fn check_note(note: &str) -> Result<(), ApiError> {
     let (bytes, max) = (note.len(), limits::NOTE_BYTES_MAX);
     if bytes > max {
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "note",
             format!("has {bytes} bytes, but the limit is {max}"),
             "shorten it",
@@ -161,7 +164,7 @@ pub fn check_note(note: &str) -> Result<(), Fault> {
     }
     if note.contains(char::is_control) {
         let hint = "use a single line of printable characters";
-        return Err(Fault::invalid("note", "contains a control character", hint));
+        return Err(ApiError::invalid("note", "contains a control character", hint));
     }
     Ok(())
 }
@@ -185,14 +188,14 @@ mod tests {
     }
 
     fn task(spec: v1::TaskSpec) -> v1::Task {
-        views::defined(spec::new_task(spec, String::new).expect("it is legal"))
+        views::from_spec(spec::new_task(spec, String::new).expect("it is legal"))
     }
 
     #[track_caller]
-    fn after(held: v1::TaskSpec, change: v1::TaskSpec, reset: &[&str]) -> v1::Task {
+    fn after(current: v1::TaskSpec, change: v1::TaskSpec, reset: &[&str]) -> v1::Task {
         let reset = reset.iter().map(ToString::to_string).collect();
         let edit = v1::UpdateTaskRequest { task: Some(change), reset, ..Default::default() };
-        task(edited(task(held), &edit).expect("its fields are known"))
+        task(merge_update(task(current), &edit).expect("its fields are known"))
     }
 
     #[test]
@@ -266,8 +269,8 @@ mod tests {
         {
             let reset = vec![field.to_owned()];
             let edit = v1::UpdateTaskRequest { reset, ..Default::default() };
-            let wrong = edited(task(full.clone()), &edit).expect_err(field);
-            assert_eq!(wrong.0.errors[0].hint, hint);
+            let error = merge_update(task(full.clone()), &edit).expect_err(field);
+            assert_eq!(error.0.errors[0].hint, hint);
         }
     }
 
@@ -275,9 +278,12 @@ mod tests {
     fn spec_round_trips_through_a_task() {
         let spaced = Bytes::from_static(b" {\"pages\": 3}\n");
         for spec in [nightly(), v1::TaskSpec { payload: spaced, priority: Some(0), ..nightly() }] {
-            let held = task(spec);
-            assert_eq!(task(spec_of(&held).expect("its fields are known")), held);
-            assert_eq!(after(spec_of(&held).expect("known"), v1::TaskSpec::default(), &[]), held);
+            let current = task(spec);
+            assert_eq!(task(spec_of(&current).expect("its fields are known")), current);
+            assert_eq!(
+                after(spec_of(&current).expect("known"), v1::TaskSpec::default(), &[]),
+                current
+            );
         }
     }
 

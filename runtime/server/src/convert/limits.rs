@@ -1,45 +1,45 @@
 //! Parses a request that changes a queue's concurrency, rate and per-key limits.
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_core::spec::Rate;
-use dtask_core::state::{Becomes, NewLimits};
+use dtask_core::state::{LimitsPatch, Patch};
 use dtask_proto::v1;
 
-use super::spec::wrong_fields;
+use super::spec::invalid_fields;
 
 /// Validates the request. A limit that it neither sets nor resets stays unchanged.
-pub fn limits(asked: &v1::LimitQueueRequest) -> Result<NewLimits, Fault> {
-    let mut new = NewLimits::default();
-    for field in &asked.reset {
+pub fn parse_limits(request: &v1::LimitQueueRequest) -> Result<LimitsPatch, ApiError> {
+    let mut new = LimitsPatch::default();
+    for field in &request.reset {
         match &**field {
-            "concurrency" => new.concurrency = Becomes::Lifted,
-            "rate" => new.rate = Becomes::Lifted,
-            "per_key" => new.per_key = Becomes::Lifted,
+            "concurrency" => new.concurrency = Patch::Clear,
+            "rate" => new.rate = Patch::Clear,
+            "per_key" => new.per_key = Patch::Clear,
             other => {
                 let detail = format!("{other:?} is not a queue limit");
-                return Err(Fault::invalid("reset", detail, "use concurrency, rate or per_key"));
+                return Err(ApiError::invalid("reset", detail, "use concurrency, rate or per_key"));
             }
         }
     }
-    if let Some(most) = asked.concurrency {
-        if most == 0 {
-            let remedy = "to stop a queue from starting runs, pause it";
-            return Err(Fault::invalid("concurrency", "must be at least 1", remedy));
+    if let Some(max) = request.concurrency {
+        if max == 0 {
+            let hint = "to stop a queue from starting runs, pause it";
+            return Err(ApiError::invalid("concurrency", "must be at least 1", hint));
         }
-        new.concurrency = Becomes::Is(most);
+        new.concurrency = Patch::Set(max);
     }
-    if let Some(most) = asked.per_key {
-        if most == 0 {
-            return Err(Fault::invalid(
+    if let Some(max) = request.per_key {
+        if max == 0 {
+            return Err(ApiError::invalid(
                 "per_key",
                 "must be at least 1",
                 "use 1 or more, or remove the limit",
             ));
         }
-        new.per_key = Becomes::Is(most);
+        new.per_key = Patch::Set(max);
     }
-    if let Some(rate) = &asked.rate {
-        new.rate = Becomes::Is(Rate::parse("rate", rate).map_err(|wrong| wrong_fields(&[wrong]))?);
+    if let Some(rate) = &request.rate {
+        new.rate = Patch::Set(Rate::parse("rate", rate).map_err(|error| invalid_fields(&[error]))?);
     }
     Ok(new)
 }
@@ -50,28 +50,28 @@ mod tests {
 
     #[test]
     fn omitted_limit_is_unchanged() {
-        let asked = v1::LimitQueueRequest {
+        let request = v1::LimitQueueRequest {
             rate: Some("5/s".into()),
             reset: vec!["concurrency".into()],
             ..Default::default()
         };
-        let rate = Becomes::Is(Rate { starts: 5, period_ms: 1_000 });
+        let rate = Patch::Set(Rate { starts: 5, period_ms: 1_000 });
         assert_eq!(
-            limits(&asked),
-            Ok(NewLimits { concurrency: Becomes::Lifted, rate, per_key: Becomes::Same })
+            parse_limits(&request),
+            Ok(LimitsPatch { concurrency: Patch::Clear, rate, per_key: Patch::Keep })
         );
         let nothing = v1::LimitQueueRequest::default();
-        assert_eq!(limits(&nothing), Ok(NewLimits::default()));
+        assert_eq!(parse_limits(&nothing), Ok(LimitsPatch::default()));
     }
 
     #[test]
     fn invalid_limit_names_its_field() {
-        let asked =
+        let request =
             |rate: &str| v1::LimitQueueRequest { rate: Some(rate.into()), ..Default::default() };
-        let field = |wrong: Fault| wrong.0.errors[0].field.clone();
-        assert_eq!(limits(&asked("fast")).map_err(field), Err("rate".to_owned()));
+        let field = |error: ApiError| error.0.errors[0].field.clone();
+        assert_eq!(parse_limits(&request("fast")).map_err(field), Err("rate".to_owned()));
         let reset = vec!["priority".into()];
-        let asked = v1::LimitQueueRequest { reset, ..Default::default() };
-        assert_eq!(limits(&asked).map_err(field), Err("reset".to_owned()));
+        let request = v1::LimitQueueRequest { reset, ..Default::default() };
+        assert_eq!(parse_limits(&request).map_err(field), Err("reset".to_owned()));
     }
 }

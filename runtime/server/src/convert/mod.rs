@@ -1,10 +1,11 @@
 //! Converts between the API's protobuf messages and the requests, views and rejections of
 //! `dtask_core`. gRPC, HTTP and the CLI all use these functions, so they cannot drift apart.
 
-pub mod behind;
 mod conditions;
 pub mod edit;
+pub mod history_lag;
 pub mod limits;
+pub mod outcome;
 #[cfg(all(test, not(madsim)))]
 mod payload_tests;
 mod rejection;
@@ -12,8 +13,7 @@ pub mod spec;
 mod steps;
 pub mod trace;
 pub mod views;
-pub mod why;
 
-pub use behind::{REMEDY, behind};
+pub use history_lag::{HISTORY_LAG_HINT, history_lag_message};
+pub use outcome::failure_text;
 pub use rejection::rejected;
-pub use why::why;

@@ -1,6 +1,6 @@
 //! Tests that malformed payloads of the built-in task types are refused.
 
-use super::spec::wrong_payload;
+use super::spec::payload_error;
 
 #[test]
 fn a_malformed_payload_is_refused_at_submit() {
@@ -21,7 +21,7 @@ fn a_malformed_payload_is_refused_at_submit() {
         (r#""url":"http://a","secret_headers":{"A":"a b c"}"#, "must be a secret's name"),
         (r#""url":"http://a","secret_headers":{"A":"a"},"headers":{"a":""}"#, "set in both"),
     ] {
-        let wrong = wrong_payload("http", format!("{{{fields}}}").as_bytes()).expect(fields);
+        let wrong = payload_error("http", format!("{{{fields}}}").as_bytes()).expect(fields);
         assert!(wrong.detail.contains(part), "{fields}: {}", wrong.detail);
     }
 }

@@ -1,15 +1,15 @@
 //! Turns the rejections of `dtask-core` into API errors.
 
-use dtask_client::api::fault::ELECTION_RETRY_MS;
-use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::Rejection;
+use dtask_client::api::error::ELECTION_RETRY_MS;
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::Rejection;
 use tonic::Code;
 
 use super::views;
 
-pub fn rejected(rejection: Rejection) -> Fault {
+pub fn rejected(rejection: Rejection) -> ApiError {
     match rejection {
-        Rejection::IdConflict { id } => Fault::new(
+        Rejection::IdConflict { id } => ApiError::new(
             Code::AlreadyExists,
             Reason::IdConflict,
             format!(
@@ -17,22 +17,24 @@ pub fn rejected(rejection: Rejection) -> Fault {
                      or delete that task, or use another id"
             ),
         ),
-        Rejection::RequestReused => Fault::new(
+        Rejection::RequestReused => ApiError::new(
             Code::AlreadyExists,
             Reason::IdempotencyKeyReused,
             "this idempotency key (request id) was already used for a different request; use a \
                  new one",
         ),
-        Rejection::NotFound { id } => Fault::not_found("task", &id),
-        Rejection::Terminal { status } => Fault::new(
+        Rejection::NotFound { id } => ApiError::not_found("task", &id),
+        Rejection::Terminal { status } => ApiError::new(
             Code::FailedPrecondition,
             Reason::Terminal,
-            format!("the task has already finished with status {}", views::status_word(status)),
+            format!("the task has already finished with status {}", views::status_name(status)),
         ),
-        Rejection::Running => {
-            Fault::new(Code::FailedPrecondition, Reason::Running, "the task has an unfinished run")
-        }
-        Rejection::Revision { is } => Fault::new(
+        Rejection::Running => ApiError::new(
+            Code::FailedPrecondition,
+            Reason::Running,
+            "the task has an unfinished run",
+        ),
+        Rejection::Revision { is } => ApiError::new(
             Code::Aborted,
             Reason::RevisionMismatch,
             format!(
@@ -40,31 +42,31 @@ pub fn rejected(rejection: Rejection) -> Fault {
                      your change"
             ),
         ),
-        Rejection::Forbidden => Fault::new(
+        Rejection::Forbidden => ApiError::new(
             Code::PermissionDenied,
             Reason::Forbidden,
             "the access token was revoked, or does not allow the queue or type of the task, a \
                  step or `notify` (the types `exec` and `http` must be allowed explicitly); an \
                  administrator can check with `dtask token list`",
         ),
-        Rejection::UpstreamUnknown => Fault::new(
+        Rejection::UpstreamUnknown => ApiError::new(
             Code::NotFound,
             Reason::UpstreamUnknown,
             "after_task refers to a task that does not exist or was deleted; submit that task \
                  first",
         ),
-        Rejection::Begun => Fault::new(
+        Rejection::Begun => ApiError::new(
             Code::FailedPrecondition,
             Reason::Begun,
             "the task's only run has already started, so the task cannot be changed; cancel it \
                  and submit a new task",
         ),
-        Rejection::Backfilling => Fault::new(
+        Rejection::Backfilling => ApiError::new(
             Code::FailedPrecondition,
             Reason::BackfillUnderWay,
             "a backfill of this task is already in progress; wait for it to finish, or stop it",
         ),
-        Rejection::NeedsLevel { feature, needed, level } => Fault::new(
+        Rejection::NeedsLevel { feature, needed, level } => ApiError::new(
             Code::FailedPrecondition,
             Reason::FeatureLevelTooLow,
             format!(
@@ -74,15 +76,15 @@ pub fn rejected(rejection: Rejection) -> Fault {
             ),
         ),
         Rejection::RunInputUnknown { detail } => {
-            Fault::new(Code::FailedPrecondition, Reason::RunInputUnknown, detail)
+            ApiError::new(Code::FailedPrecondition, Reason::RunInputUnknown, detail)
         }
         Rejection::QuorumAtRisk { detail } => {
-            Fault::new(Code::FailedPrecondition, Reason::QuorumAtRisk, detail)
+            ApiError::new(Code::FailedPrecondition, Reason::QuorumAtRisk, detail)
         }
-        Rejection::NotLeader { leader: _ } | Rejection::NoLeader => Fault::no_leader(),
-        Rejection::OutcomeUnknown => Fault::outcome_unknown(),
-        Rejection::Forgotten => Fault::forgotten(),
-        Rejection::Deleted { id } => Fault::new(
+        Rejection::NotLeader { leader: _ } | Rejection::NoLeader => ApiError::no_leader(),
+        Rejection::OutcomeUnknown => ApiError::outcome_unknown(),
+        Rejection::Forgotten => ApiError::forgotten(),
+        Rejection::Deleted { id } => ApiError::new(
             Code::NotFound,
             Reason::Deleted,
             format!(
@@ -90,7 +92,7 @@ pub fn rejected(rejection: Rejection) -> Fault {
                      deleted; it was not submitted again"
             ),
         ),
-        Rejection::InGap => Fault::new(
+        Rejection::InGap => ApiError::new(
             Code::FailedPrecondition,
             Reason::HistoryGap,
             "the task's current state is unknown because the history has a gap (the database \
@@ -98,14 +100,14 @@ pub fn rejected(rejection: Rejection) -> Fault {
                  not changed. Submit a new task instead",
         ),
         Rejection::Full { what, retry_after_ms } => {
-            Fault::new(Code::ResourceExhausted, Reason::QueueFull, what)
+            ApiError::new(Code::ResourceExhausted, Reason::QueueFull, what)
                 .retry_after_ms(i64::try_from(retry_after_ms).unwrap_or(i64::MAX))
         }
         Rejection::Unavailable { reason } => {
-            Fault::new(Code::Unavailable, Reason::Unavailable, reason)
+            ApiError::new(Code::Unavailable, Reason::Unavailable, reason)
                 .retry_after_ms(ELECTION_RETRY_MS)
         }
-        Rejection::Invalid { field, detail } => Fault::invalid(&field, detail, ""),
+        Rejection::Invalid { field, detail } => ApiError::invalid(&field, detail, ""),
     }
 }
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 
 #[cfg(not(madsim))]
 use dtask_client::api::http;
-use dtask_client::api::{Fault, Reason, exec};
-use dtask_core::ask::TaskFilter;
+use dtask_client::api::{ApiError, Reason, exec};
+use dtask_core::api::TaskFilter;
 use dtask_core::limits;
-use dtask_core::spec::draft::check_moment;
+use dtask_core::spec::draft::check_time;
 use dtask_core::spec::steps::KIND as STEPS;
-use dtask_core::spec::{Backoff, Draft, DstFold, DstGap, FieldError, Misfire, NewTask, Overlap};
+use dtask_core::spec::{
+    Backoff, DstFold, DstGap, FieldError, Misfire, NewTask, Overlap, TaskDraft,
+};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -23,7 +25,7 @@ use super::conditions;
 pub fn new_task(
     mut spec: v1::TaskSpec,
     fresh_id: impl FnOnce() -> String,
-) -> Result<NewTask, Fault> {
+) -> Result<NewTask, ApiError> {
     if spec.id.is_empty() {
         spec.id = fresh_id();
     }
@@ -32,20 +34,23 @@ pub fn new_task(
 
 /// Validates a spec that has an id, and also returns that id for the reply. The spec is consumed in
 /// place, because it is too large to move cheaply.
-pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), Fault> {
+pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), ApiError> {
     let id = std::mem::take(&mut spec.id);
     let has_steps = !spec.steps.is_empty() || spec.r#type == STEPS;
-    let task =
-        if has_steps { super::steps::task(std::mem::take(spec), &id) } else { check(spec, &id) };
-    task.map(|task| (task, id)).map_err(|faults| wrong_fields(&faults))
+    let task = if has_steps {
+        super::steps::workflow(std::mem::take(spec), &id)
+    } else {
+        check(spec, &id)
+    };
+    task.map(|task| (task, id)).map_err(|errors| invalid_fields(&errors))
 }
 
 /// Validates a spec that has no steps.
 pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
     let mut unknown = Vec::new();
-    unknown.extend(wrong_payload(&spec.r#type, &spec.payload));
+    unknown.extend(payload_error(&spec.r#type, &spec.payload));
     let payload = std::mem::take(&mut spec.payload);
-    let draft = Draft {
+    let draft = TaskDraft {
         id,
         name: &spec.name,
         kind: &spec.r#type,
@@ -60,17 +65,17 @@ pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fi
         max_runs: spec.max_runs,
         pause_after_failures: spec.pause_after_failures,
         jitter_ms: spec.jitter,
-        from_finish: choice("every_from", spec.every_from, from_finish, &mut unknown),
-        cron: given(&spec.cron_expr),
-        timezone: given(&spec.timezone),
-        dst_gap: choice("dst_gap", spec.dst_gap, gap, &mut unknown),
-        dst_fold: choice("dst_fold", spec.dst_fold, fold, &mut unknown),
-        misfire: choice("misfire", spec.misfire, misfire, &mut unknown),
+        from_finish: decode_enum("every_from", spec.every_from, from_finish, &mut unknown),
+        cron: non_empty(&spec.cron_expr),
+        timezone: non_empty(&spec.timezone),
+        dst_gap: decode_enum("dst_gap", spec.dst_gap, gap, &mut unknown),
+        dst_fold: decode_enum("dst_fold", spec.dst_fold, fold, &mut unknown),
+        misfire: decode_enum("misfire", spec.misfire, misfire, &mut unknown),
         catch_up_ms: spec.catch_up,
-        overlap: choice("overlap", spec.overlap, overlap, &mut unknown),
+        overlap: decode_enum("overlap", spec.overlap, overlap, &mut unknown),
         postpone_max_ms: spec.postpone_max,
         max_retries: spec.max_retries,
-        backoff: choice("backoff", spec.backoff, backoff, &mut unknown),
+        backoff: decode_enum("backoff", spec.backoff, backoff, &mut unknown),
         backoff_base_ms: spec.backoff_base,
         backoff_max_ms: spec.backoff_max,
         no_retry_exit: &spec.no_retry_exit,
@@ -85,38 +90,38 @@ pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fi
     match draft.check() {
         Ok(task) if unknown.is_empty() => Ok(task),
         Ok(_) => Err(unknown),
-        Err(mut faults) => {
-            faults.append(&mut unknown);
-            Err(faults)
+        Err(mut errors) => {
+            errors.append(&mut unknown);
+            Err(errors)
         }
     }
 }
 
 /// Validates the payload of a built-in task type. An oversized payload is left to the size check.
-pub fn wrong_payload(kind: &str, payload: &[u8]) -> Option<FieldError> {
+pub fn payload_error(kind: &str, payload: &[u8]) -> Option<FieldError> {
     if payload.len() > limits::PAYLOAD_BYTES_MAX {
         return None;
     }
-    let (wrong, what, example) = match kind {
+    let (detail, what, example) = match kind {
         exec::EXEC => (exec::parse(payload).err()?, "a command", exec::EXAMPLE),
         #[cfg(not(madsim))]
         http::HTTP => (http::parse(payload).err()?, "an HTTP request", http::EXAMPLE),
         _ => return None,
     };
     let hint = format!("the payload of an {kind} task describes {what}, such as {example}");
-    Some(match unquoted(payload) {
+    Some(match first_non_string(payload) {
         Some((path, value)) => FieldError::invalid(
             "payload",
             format!("{path} is {value}, but it must be a string"),
             format!("quote it; {hint}"),
         ),
-        None => FieldError::invalid("payload", wrong, hint),
+        None => FieldError::invalid("payload", detail, hint),
     })
 }
 
 /// The first argument, variable or header that is not a string, with its path. YAML reads the bare
 /// `5` in `argv: [sleep, 5]` as a number.
-fn unquoted(payload: &[u8]) -> Option<(String, String)> {
+fn first_non_string(payload: &[u8]) -> Option<(String, String)> {
     #[derive(serde::Deserialize)]
     struct Texts<'a> {
         #[serde(default, borrow)]
@@ -136,34 +141,34 @@ fn unquoted(payload: &[u8]) -> Option<(String, String)> {
 }
 
 /// Parses the policies for daylight saving changes. Unspecified means `Auto`.
-pub fn clocks(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), Fault> {
+pub fn dst_policies(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), ApiError> {
     let mut unknown = Vec::new();
-    let gap = choice("dst_gap", dst_gap, gap, &mut unknown).unwrap_or(DstGap::Auto);
-    let fold = choice("dst_fold", dst_fold, fold, &mut unknown).unwrap_or(DstFold::Auto);
-    if unknown.is_empty() { Ok((gap, fold)) } else { Err(wrong_fields(&unknown)) }
+    let gap = decode_enum("dst_gap", dst_gap, gap, &mut unknown).unwrap_or(DstGap::Auto);
+    let fold = decode_enum("dst_fold", dst_fold, fold, &mut unknown).unwrap_or(DstFold::Auto);
+    if unknown.is_empty() { Ok((gap, fold)) } else { Err(invalid_fields(&unknown)) }
 }
 
 /// Combines field errors into one API error, which has the reason of the first.
-pub fn wrong_fields(faults: &[FieldError]) -> Fault {
+pub fn invalid_fields(errors: &[FieldError]) -> ApiError {
     /// Larger than the number of fields of a task.
-    const TOLD_MAX: usize = 100;
-    let faults = &faults[..faults.len().min(TOLD_MAX)];
-    let reason = faults.first().map_or(Reason::FieldInvalid, |fault| fault.reason.into());
-    let lines: Vec<_> = faults.iter().map(|f| format!("{}: {}", f.field, f.detail)).collect();
-    let mut answer = Fault::new(Code::InvalidArgument, reason, lines.join("; "));
-    answer.0.errors = faults
+    const ERRORS_MAX: usize = 100;
+    let errors = &errors[..errors.len().min(ERRORS_MAX)];
+    let reason = errors.first().map_or(Reason::FieldInvalid, |error| error.reason.into());
+    let lines: Vec<_> = errors.iter().map(|f| format!("{}: {}", f.field, f.detail)).collect();
+    let mut reply = ApiError::new(Code::InvalidArgument, reason, lines.join("; "));
+    reply.0.errors = errors
         .iter()
-        .map(|fault| v1::FieldError {
-            field: fault.field.clone(),
-            detail: fault.detail.clone(),
-            hint: fault.hint.clone(),
+        .map(|error| v1::FieldError {
+            field: error.field.clone(),
+            detail: error.detail.clone(),
+            hint: error.hint.clone(),
         })
         .collect();
-    answer
+    reply
 }
 
 /// Parses a status filter and removes duplicates. `Pending` expands to `Waiting` and `Ready`.
-pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
+pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, ApiError> {
     let mut statuses = Vec::new();
     for number in numbers {
         match v1::TaskStatus::try_from(*number) {
@@ -178,7 +183,7 @@ pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
             Ok(v1::TaskStatus::Cancelled) => statuses.push(TaskStatus::Cancelled),
             Ok(v1::TaskStatus::Skipped) => statuses.push(TaskStatus::Skipped),
             Ok(v1::TaskStatus::Unspecified) | Err(_) => {
-                return Err(Fault::invalid(
+                return Err(ApiError::invalid(
                     "status",
                     format!("this node does not recognize status {number}"),
                     "upgrade the node, or omit the status",
@@ -192,62 +197,62 @@ pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
 }
 
 /// Parses the filter of a list request, for the tasks in memory.
-pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, Fault> {
+pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, ApiError> {
     if request.tag.len() > limits::TAGS_MAX {
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "tag",
             format!("too many tags; a task has at most {}", limits::TAGS_MAX),
             "filter by fewer tags",
         ));
     }
     let statuses = statuses(&request.status)?;
-    let moment = |field, micros: Option<i64>| {
-        let moment = micros.map(Timestamp::from_micros);
-        check_moment(field, moment).map_err(|fault| wrong_fields(&[fault]))?;
-        Ok::<_, Fault>(moment)
+    let time = |field, micros: Option<i64>| {
+        let time = micros.map(Timestamp::from_micros);
+        check_time(field, time).map_err(|error| invalid_fields(&[error]))?;
+        Ok::<_, ApiError>(time)
     };
     Ok(TaskFilter {
         statuses,
-        kind: given(&request.r#type).map(Into::into),
-        queue: given(&request.queue).map(Into::into),
-        name: given(&request.name).map(Into::into),
-        owner: given(&request.owner).map(Into::into),
+        kind: non_empty(&request.r#type).map(Into::into),
+        queue: non_empty(&request.queue).map(Into::into),
+        name: non_empty(&request.name).map(Into::into),
+        owner: non_empty(&request.owner).map(Into::into),
         tags: request.tag.iter().map(|tag| self::tag("tag", tag)).collect::<Result<_, _>>()?,
-        created_after: moment("created_after", request.created_after)?,
-        created_before: moment("created_before", request.created_before)?,
+        created_after: time("created_after", request.created_after)?,
+        created_before: time("created_before", request.created_before)?,
         recurring: request.recurring,
         failing: request.failing,
         unplanned: false,
-        prefix: given(&request.prefix).map(Into::into),
+        prefix: non_empty(&request.prefix).map(Into::into),
     })
 }
 
 /// Parses a tag of the form `NAME=VALUE`.
-pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), Fault> {
+pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), ApiError> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => {
             Ok((name.to_owned().into(), value.to_owned().into()))
         }
         Some(_) | None => {
-            Err(Fault::invalid(field, format!("{text:?} is not a valid tag"), "use NAME=VALUE"))
+            Err(ApiError::invalid(field, format!("{text:?} is not a valid tag"), "use NAME=VALUE"))
         }
     }
 }
 
-fn given(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     if text.is_empty() { None } else { Some(text) }
 }
 
 /// Decodes a protobuf enum field. Returns `None` if it is unspecified or unrecognized, and adds an
 /// error to `unknown` in the second case.
-pub(super) fn choice<W: TryFrom<i32>, T>(
+pub(super) fn decode_enum<W: TryFrom<i32>, T>(
     field: &str,
     number: i32,
-    domain: fn(W) -> Option<T>,
+    convert: fn(W) -> Option<T>,
     unknown: &mut Vec<FieldError>,
 ) -> Option<T> {
     match W::try_from(number) {
-        Ok(word) => domain(word),
+        Ok(value) => convert(value),
         Err(_) => {
             let detail = format!("this node does not recognize the value {number}");
             unknown.push(FieldError::invalid(
@@ -260,8 +265,8 @@ pub(super) fn choice<W: TryFrom<i32>, T>(
     }
 }
 
-const fn gap(word: v1::DstGap) -> Option<DstGap> {
-    match word {
+const fn gap(value: v1::DstGap) -> Option<DstGap> {
+    match value {
         v1::DstGap::Unspecified => None,
         v1::DstGap::Auto => Some(DstGap::Auto),
         v1::DstGap::Skip => Some(DstGap::Skip),
@@ -269,8 +274,8 @@ const fn gap(word: v1::DstGap) -> Option<DstGap> {
     }
 }
 
-const fn fold(word: v1::DstFold) -> Option<DstFold> {
-    match word {
+const fn fold(value: v1::DstFold) -> Option<DstFold> {
+    match value {
         v1::DstFold::Unspecified => None,
         v1::DstFold::Auto => Some(DstFold::Auto),
         v1::DstFold::First => Some(DstFold::First),
@@ -279,8 +284,8 @@ const fn fold(word: v1::DstFold) -> Option<DstFold> {
     }
 }
 
-const fn misfire(word: v1::Misfire) -> Option<Misfire> {
-    match word {
+const fn misfire(value: v1::Misfire) -> Option<Misfire> {
+    match value {
         v1::Misfire::Unspecified => None,
         v1::Misfire::Skip => Some(Misfire::Skip),
         v1::Misfire::FireOnce => Some(Misfire::FireOnce),
@@ -288,16 +293,16 @@ const fn misfire(word: v1::Misfire) -> Option<Misfire> {
     }
 }
 
-const fn from_finish(word: v1::EveryFrom) -> Option<bool> {
-    match word {
+const fn from_finish(value: v1::EveryFrom) -> Option<bool> {
+    match value {
         v1::EveryFrom::Unspecified => None,
         v1::EveryFrom::Start => Some(false),
         v1::EveryFrom::Finish => Some(true),
     }
 }
 
-const fn overlap(word: v1::Overlap) -> Option<Overlap> {
-    match word {
+const fn overlap(value: v1::Overlap) -> Option<Overlap> {
+    match value {
         v1::Overlap::Unspecified => None,
         v1::Overlap::Allow => Some(Overlap::Allow),
         v1::Overlap::Skip => Some(Overlap::Skip),
@@ -309,8 +314,8 @@ const fn overlap(word: v1::Overlap) -> Option<Overlap> {
     }
 }
 
-const fn backoff(word: v1::Backoff) -> Option<Backoff> {
-    match word {
+const fn backoff(value: v1::Backoff) -> Option<Backoff> {
+    match value {
         v1::Backoff::Unspecified => None,
         v1::Backoff::Fixed => Some(Backoff::Fixed),
         v1::Backoff::Exponential => Some(Backoff::Exponential),
@@ -338,17 +343,17 @@ mod tests {
 
     #[test]
     fn error_lists_every_invalid_field_and_has_the_first_reason() {
-        let wrong = v1::TaskSpec {
+        let detail = v1::TaskSpec {
             cron_expr: "0 0 * * *".into(),
             timezone: "Europe/Pariss".into(),
             priority: Some(10),
             ..spec()
         };
-        let fault = new_task(wrong, no_id).expect_err("two fields are wrong");
-        let fields: Vec<_> = fault.0.errors.iter().map(|e| e.field.as_str()).collect();
+        let error = new_task(detail, no_id).expect_err("two fields are wrong");
+        let fields: Vec<_> = error.0.errors.iter().map(|e| e.field.as_str()).collect();
         assert_eq!(fields, ["priority", "timezone"]);
-        assert_eq!(fault.code(), Code::InvalidArgument);
-        assert_eq!(fault.0.reason, "FIELD_INVALID");
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert_eq!(error.0.reason, "FIELD_INVALID");
     }
 
     #[test]
@@ -359,9 +364,9 @@ mod tests {
         };
         assert!(exec(r#"{"argv":["date"]}"#).is_ok());
         for payload in ["", r#"{"argv":[]}"#, r#"{"argv":"date"}"#, r#"{"command":["date"]}"#] {
-            let fault = exec(payload).expect_err(payload);
-            assert_eq!(fault.0.errors[0].field, "payload", "{payload}");
-            assert!(fault.0.errors[0].hint.contains("argv"), "{payload}");
+            let error = exec(payload).expect_err(payload);
+            assert_eq!(error.0.errors[0].field, "payload", "{payload}");
+            assert!(error.0.errors[0].hint.contains("argv"), "{payload}");
         }
         // The payloads of other task types are not validated.
         assert!(new_task(spec(), no_id).is_ok());
@@ -370,8 +375,8 @@ mod tests {
     #[test]
     fn unknown_enum_value_is_refused() {
         let newer = v1::TaskSpec { every: Some(60_000), overlap: 99, ..spec() };
-        let fault = new_task(newer, no_id).expect_err("99 is unknown");
-        assert_eq!(fault.0.errors[0].field, "overlap");
+        let error = new_task(newer, no_id).expect_err("99 is unknown");
+        assert_eq!(error.0.errors[0].field, "overlap");
     }
 
     #[test]
@@ -393,7 +398,7 @@ mod tests {
                 "env.DEBUG is true, but it must be a string",
             ),
         ] {
-            let error = wrong_payload("exec", payload.as_bytes()).expect(payload);
+            let error = payload_error("exec", payload.as_bytes()).expect(payload);
             assert_eq!(error.detail, detail);
             assert!(error.hint.starts_with("quote it"), "{error}");
         }

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use dtask_core::ask::{Accepted, ClusterView, NodeView, QueueView, WorkerView};
-use dtask_core::consensus::Role;
+use dtask_core::api::{Accepted, ClusterView, NodeView, QueueView, WorkerView};
+use dtask_core::consensus::RaftRole;
 use dtask_core::limits;
-use dtask_core::spec::Trace;
+use dtask_core::spec::TraceContext;
 use dtask_core::spec::{
-    AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Rule,
-    Schedule,
+    AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile,
+    RecurrenceRule, Schedule,
 };
 use dtask_core::state::view::{
     AttemptView, BackfillView, PauseView, RunCause, RunView, TaskStatus, TaskView, WaitCode,
@@ -49,8 +49,8 @@ pub fn task(view: TaskView) -> v1::Task {
         priority: view.priority,
         schedule,
         profile: Arc::unwrap_or_clone(view.profile),
-        recalled: Vec::new(),
-        trace: Trace::default(),
+        archived_upstreams: Vec::new(),
+        trace: TraceContext::default(),
     };
     v1::Task {
         status: status(view.status).into(),
@@ -72,13 +72,14 @@ pub fn task(view: TaskView) -> v1::Task {
         backfill: view.backfill.map(backfill),
         traceparent: view.trace.parent().into(),
         tracestate: view.trace.state().into(),
-        ..defined(spec)
+        ..from_spec(spec)
     }
 }
 
 /// Converts a validated spec to a task that has every default filled in and no status.
-pub fn defined(spec: NewTask) -> v1::Task {
-    let NewTask { id, name, payload, priority, schedule, profile, recalled: _, trace: _ } = spec;
+pub fn from_spec(spec: NewTask) -> v1::Task {
+    let NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: _, trace: _ } =
+        spec;
     let Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions } = profile;
     let mut task = v1::Task {
         name: if name.is_empty() { id.clone().into() } else { name.into() },
@@ -102,9 +103,9 @@ pub fn defined(spec: NewTask) -> v1::Task {
         ..v1::Task::default()
     };
     if let Some(conditions) = conditions {
-        conditions::show(&conditions, &mut task);
+        conditions::fill_task(&conditions, &mut task);
     }
-    steps::show(&mut task);
+    steps::fill_task(&mut task);
     let recurrence = match schedule {
         Schedule::Now => return task,
         Schedule::At(at) => return v1::Task { at: Some(at.as_micros()), ..task },
@@ -115,13 +116,13 @@ pub fn defined(spec: NewTask) -> v1::Task {
     task.overlap = overlap(recurrence.overlap).into();
     let details = recurrence.details;
     match recurrence.rule {
-        Rule::Every { period_ms, start } => {
+        RecurrenceRule::Every { period_ms, start } => {
             task.every = Some(millis(period_ms));
             task.starts_at = micros(start);
             let from = if details.from_finish { EveryFrom::Finish } else { EveryFrom::Start };
             task.every_from = from.into();
         }
-        Rule::Cron { expr, zone, gap, fold } => {
+        RecurrenceRule::Cron { expr, zone, gap, fold } => {
             task.cron_expr = Some(expr.into());
             task.timezone = zone.into();
             task.dst_gap = dst_gap(gap).into();
@@ -165,7 +166,7 @@ pub fn run(task_id: &str, view: RunView) -> v1::Run {
         cause: cause(view.cause).into(),
         scheduled_for: view.scheduled_for.as_micros(),
         status: status(view.status).into(),
-        reason: shown(view.reason),
+        reason: display_text(view.reason),
         attempts: view.attempts.into(),
         retry_of: view.retry_of.map(|run| run.0),
         execution_id: view.token.map(|token| token.0),
@@ -176,7 +177,7 @@ pub fn run(task_id: &str, view: RunView) -> v1::Run {
 }
 
 pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
-    let untold = matches!(view.outcome, None | Some(AttemptOutcome::Lost));
+    let unreported = matches!(view.outcome, None | Some(AttemptOutcome::Lost));
     v1::Execution {
         id: view.token.0,
         task_id: task_id.to_owned(),
@@ -185,14 +186,14 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         worker_id: view.worker.into(),
         status: execution_status(view.outcome).into(),
         output: view.output,
-        error: shown(view.error),
+        error: display_text(view.error),
         exit_code: view.exit_code.filter(|code| *code >= 0),
         signal: view.exit_code.filter(|code| *code < 0).map(i32::saturating_abs),
         scheduled_for: view.scheduled_for.as_micros(),
         opened_at: view.opened_at.as_micros(),
         // The worker reports the start time with its result. Until then, or if the attempt was
         // lost, the time of its dispatch is close enough.
-        started_at: micros(view.started_at.or(untold.then_some(view.opened_at))),
+        started_at: micros(view.started_at.or(unreported.then_some(view.opened_at))),
         finished_at: micros(view.finished_at),
         ..v1::Execution::default()
     }
@@ -229,7 +230,7 @@ pub fn queue(view: QueueView) -> v1::Queue {
         name: view.name.into(),
         paused: view.paused.map(pause),
         ready: view.ready,
-        behind: view.behind,
+        behind: view.waiting_for_key,
         concurrency: view.concurrency,
         running: view.running,
         rate: view.rate.map(|rate| rate.to_string()),
@@ -239,7 +240,7 @@ pub fn queue(view: QueueView) -> v1::Queue {
 }
 
 pub fn cluster(view: ClusterView) -> v1::Cluster {
-    let (spare, trouble) = (view.spare(), view.trouble());
+    let (spare, trouble) = (view.fault_tolerance(), view.trouble());
     let superseded_by = view.paused.as_ref().and_then(|it| stored_text::superseded_by(&it.note));
     v1::Cluster {
         superseded_by: superseded_by.map(|id| format!("{:016x}", id.0)),
@@ -260,13 +261,13 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         }),
         history_lag: view.history_lag,
         paused: view.paused.map(pause),
-        limits: Some(bounds(view.outbox_bytes_max)),
+        limits: Some(cluster_limits(view.outbox_bytes_max)),
         nodes: view.nodes.into_iter().map(node).collect(),
         live_tasks: view.live_tasks,
         at: view.at.as_micros(),
         executions_opened: view.attempts_opened,
         executions_running: view.attempts_running,
-        unknown_calendars: view.unknown_calendars,
+        unknown_calendars: view.unknown_time_zones,
         level: view.level,
         history_age: millis(view.history_age_ms),
         history_trouble: view.history_trouble.into(),
@@ -286,14 +287,14 @@ fn node(view: NodeView) -> v1::Node {
         alive: view.alive,
         clock_offset_ms: view.clock_offset_ms,
         diverged: view.diverged,
-        level_from: view.levels.map(|levels| levels.from),
-        level_to: view.levels.map(|levels| levels.to),
+        level_from: view.levels.map(|levels| levels.min),
+        level_to: view.levels.map(|levels| levels.max),
         silent: view.silent_ms.map(millis),
     }
 }
 
 /// Returns the cluster's limits. Only the history backlog's limit is configurable.
-pub fn bounds(outbox_bytes_max: u64) -> v1::Limits {
+pub fn cluster_limits(outbox_bytes_max: u64) -> v1::Limits {
     v1::Limits {
         payload_bytes_max: limits::PAYLOAD_BYTES_MAX as u64,
         result_bytes_max: limits::RESULT_BYTES_MAX as u64,
@@ -321,15 +322,15 @@ fn backfill(view: BackfillView) -> v1::Backfill {
 }
 
 fn pause(view: PauseView) -> v1::Pause {
-    v1::Pause { since: view.since.as_micros(), note: shown(view.note) }
+    v1::Pause { since: view.since.as_micros(), note: display_text(view.note) }
 }
 
 /// Converts a stored error, reason or note to its display wording.
-fn shown(stored: Box<str>) -> String {
+fn display_text(stored: Box<str>) -> String {
     stored_text::display(&stored).into_owned()
 }
 
-pub fn wait_word(code: WaitCode) -> &'static str {
+pub fn wait_code_name(code: WaitCode) -> &'static str {
     dtask_proto::json::names::name::<v1::WaitCode>(wait_code(code).into()).unwrap_or_default()
 }
 
@@ -376,7 +377,7 @@ pub const fn status(status: TaskStatus) -> v1::TaskStatus {
 }
 
 /// Returns the name of a status in docs/reference/task.md.
-pub fn status_word(of: TaskStatus) -> &'static str {
+pub fn status_name(of: TaskStatus) -> &'static str {
     dtask_proto::json::names::name::<v1::TaskStatus>(status(of).into()).unwrap_or_default()
 }
 
@@ -403,12 +404,12 @@ const fn cause(cause: RunCause) -> v1::RunCause {
     }
 }
 
-const fn role(role: Role) -> v1::Role {
+const fn role(role: RaftRole) -> v1::Role {
     match role {
-        Role::Leader => v1::Role::Leader,
-        Role::Candidate => v1::Role::Candidate,
-        Role::Follower => v1::Role::Follower,
-        Role::Learner => v1::Role::Learner,
+        RaftRole::Leader => v1::Role::Leader,
+        RaftRole::Candidate => v1::Role::Candidate,
+        RaftRole::Follower => v1::Role::Follower,
+        RaftRole::Learner => v1::Role::Learner,
     }
 }
 

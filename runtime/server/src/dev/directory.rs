@@ -6,12 +6,12 @@ use std::path::Path;
 use crate::serve::config::ServeError;
 
 /// The marker file of a `dtask dev` directory. It records the number of nodes.
-const MARK: &str = "dev.json";
+const MARKER: &str = "dev.json";
 
 /// Creates the directory, or checks that the existing one has this number of nodes. Returns whether
 /// it is new.
 pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, ServeError> {
-    let mark = dir.join(MARK);
+    let mark = dir.join(MARKER);
     let known = mark.exists();
     if fresh && known {
         fs::remove_dir_all(dir).map_err(|error| cannot("remove", dir, &error))?;

@@ -3,9 +3,9 @@
 //! The nodes are the same as those of `dtask serve`. Each has its own thread, directory and ports,
 //! and they communicate over loopback gRPC.
 
+mod clock;
 mod directory;
 mod ports;
-mod skips;
 mod welcome;
 
 use std::io::Write as _;
@@ -20,10 +20,10 @@ use dtask_worker::{Handlers, WorkConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::serve::config::{HistoryChoice, Listen, ServeConfig, ServeError, connections};
+use crate::serve::config::{HistoryChoice, Listen, ServeConfig, ServeError, connection_limit};
+use crate::serve::manual_clock::ManualClock;
 use crate::serve::node;
-use crate::serve::node::Running;
-use crate::serve::skipping::Calendar;
+use crate::serve::node::RunningNode;
 
 /// The options of `dtask dev`.
 #[derive(Clone, Debug)]
@@ -84,27 +84,29 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
             "--clock requires a single node and a new directory; pass --fresh and omit --nodes";
         return Err(ServeError::Data(remedy.to_owned()));
     }
-    let (mut nodes, calendar) = start_nodes(&config)?;
+    let (mut nodes, clock) = start_nodes(&config)?;
     let servers: Vec<String> = nodes.iter().map(|node| node.grpc.to_string()).collect();
     let (stop, stopping) = watch::channel(false);
     let mut workers = start_workers(&config, &servers, &stopping);
-    say_where(&config, &nodes);
+    print_addresses(&config, &nodes);
     let ended = {
         let life = async {
-            match &calendar {
-                Some(calendar) => skips::obey(calendar).await,
-                None => match live(&config, &servers, new).await {},
+            match &clock {
+                Some(clock) => clock::run_commands(clock).await,
+                None => match welcome_and_wait(&config, &servers, new).await {},
             }
         };
         tokio::pin!(life, shutdown);
         tokio::select! {
             biased;
             () = &mut shutdown => None,
-            at = first_end(&mut nodes) => Some(at),
+            at = first_stopped(&mut nodes) => Some(at),
             () = &mut life => None,
         }
     };
-    say("\nStopping. Running attempts have 3 seconds to finish; press Ctrl-C again to exit now.");
+    print_line(
+        "\nStopping. Running attempts have 3 seconds to finish; press Ctrl-C again to exit now.",
+    );
     stop.send_replace(true);
     while workers.join_next().await.is_some() {}
     stop_nodes(nodes).await?;
@@ -115,17 +117,21 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
 }
 
 /// Runs the welcome task in a new directory, prints example commands, and never returns.
-async fn live(config: &DevConfig, servers: &[String], new: bool) -> std::convert::Infallible {
+async fn welcome_and_wait(
+    config: &DevConfig,
+    servers: &[String],
+    new: bool,
+) -> std::convert::Infallible {
     if new {
-        say(&welcome::greet(servers, config.workers > 0).await);
+        print_line(&welcome::run_welcome_task(servers, config.workers > 0).await);
     }
-    say(&commands(config, servers));
+    print_line(&commands(config, servers));
     std::future::pending().await
 }
 
-fn start_nodes(config: &DevConfig) -> Result<(Vec<Running>, Option<Calendar>), ServeError> {
+fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClock>), ServeError> {
     let handlers = config.workers as usize * SLOTS as usize * FILES_OF_HANDLER;
-    let connections_max = connections(config.nodes as usize, handlers)?;
+    let connections_max = connection_limit(config.nodes as usize, handlers)?;
     let grpc = ports::bind("--grpc", &config.grpc, config.nodes)?;
     let http = ports::bind("--http", &config.http, config.nodes)?;
     let mut peers = Vec::new();
@@ -133,11 +139,11 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<Running>, Option<Calendar>), S
         peers.push((NodeId(id), socket.local_addr()?.to_string()));
     }
     let sockets = grpc.into_iter().zip(http);
-    let mut calendar = None;
+    let mut clock = None;
     let mut start = |node| {
-        let Some(moment) = config.clock else { return node::start(node) };
-        let (running, moved) = node::start_skipping(node, moment)?;
-        calendar = Some(moved);
+        let Some(time) = config.clock else { return node::start(node) };
+        let (running, moved) = node::start_with_manual_clock(node, time)?;
+        clock = Some(moved);
         Ok(running)
     };
     let nodes = (1..).zip(sockets).map(|(id, (grpc, http))| {
@@ -155,13 +161,13 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<Running>, Option<Calendar>), S
             history: HistoryChoice::Sqlite(config.dir.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
             max_level: None,
-            proof: None,
+            credentials: None,
             own_certificate: None,
             insecure: config.insecure,
             snapshot_log_bytes_min: None,
         })
     });
-    Ok((nodes.collect::<Result<_, _>>()?, calendar))
+    Ok((nodes.collect::<Result<_, _>>()?, clock))
 }
 
 /// Starts the workers on the current runtime. Their handlers are child processes, so they need no
@@ -214,20 +220,20 @@ fn guarded_handlers(config: &DevConfig) -> std::io::Result<Handlers> {
         None => handlers,
     };
     if !config.allow_http.is_empty() {
-        let requests = dtask_worker::Requests::to(config.allow_http.clone());
+        let requests = dtask_worker::HttpSettings::allowing(config.allow_http.clone());
         handlers = handlers.http(requests).map_err(std::io::Error::other)?;
     }
     handlers.exec().map_err(std::io::Error::other)
 }
 
 /// Resolves with the index of the first node that stops.
-async fn first_end(nodes: &mut [Running]) -> usize {
+async fn first_stopped(nodes: &mut [RunningNode]) -> usize {
     let ends = nodes.iter_mut().map(|node| Box::pin(node.ended()));
     let ((), at, _) = futures_util::future::select_all(ends).await;
     at
 }
 
-async fn stop_nodes(nodes: Vec<Running>) -> Result<(), ServeError> {
+async fn stop_nodes(nodes: Vec<RunningNode>) -> Result<(), ServeError> {
     for node in &nodes {
         node.stop();
     }
@@ -239,31 +245,34 @@ async fn stop_nodes(nodes: Vec<Running>) -> Result<(), ServeError> {
 }
 
 /// Prints the addresses, starting with the web UI's.
-fn say_where(config: &DevConfig, nodes: &[Running]) {
+fn print_addresses(config: &DevConfig, nodes: &[RunningNode]) {
     let count =
         |number: u32, word: &str| format!("{number} {word}{}", if number == 1 { "" } else { "s" });
     if let Some(node) = nodes.first() {
-        say(&format!("Web UI: http://{}", node.http));
+        print_line(&format!("Web UI: http://{}", node.http));
     }
-    say(&format!(
+    print_line(&format!(
         "DTask is running {} and {}, with data in {}",
         count(config.nodes, "scheduler node"),
         count(config.workers, "worker"),
         config.dir.display()
     ));
     for node in nodes {
-        say(&format!("  node {}  HTTP http://{}  gRPC {}", node.id, node.http, node.grpc));
+        print_line(&format!("  node {}  HTTP http://{}  gRPC {}", node.id, node.http, node.grpc));
     }
-    for (word, wished, got) in [
+    for (word, requested, got) in [
         ("HTTP", &config.http, nodes.first().map(|node| node.http)),
         ("gRPC", &config.grpc, nodes.first().map(|node| node.grpc)),
     ] {
         let Some(got) = got.map(|address| address.to_string()) else { continue };
-        if wished.movable && wished.address != got {
-            say(&format!("  {} is in use, so {word} is listening on {got}", wished.address));
+        if requested.movable && requested.address != got {
+            print_line(&format!(
+                "  {} is in use, so {word} is listening on {got}",
+                requested.address
+            ));
         }
     }
-    say(&format!("  history  {}", config.dir.join("history.db").display()));
+    print_line(&format!("  history  {}", config.dir.join("history.db").display()));
 }
 
 /// Example commands that work as printed.
@@ -282,7 +291,7 @@ fn commands(config: &DevConfig, servers: &[String]) -> String {
 }
 
 /// Prints a line, and ignores a closed pipe.
-fn say(text: &str) {
+fn print_line(text: &str) {
     let mut out = std::io::stdout();
     let _reader_left = writeln!(out, "{text}").and_then(|()| out.flush());
 }

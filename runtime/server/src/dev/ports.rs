@@ -12,16 +12,18 @@ const TRIES: u16 = 100;
 /// Binds `count` ascending ports.
 pub(super) fn bind(
     option: &'static str,
-    wish: &DevAddress,
+    requested: &DevAddress,
     count: u32,
 ) -> Result<Vec<TcpListener>, ServeError> {
-    let mut address = first(option, &wish.address)?;
+    let mut address = first(option, &requested.address)?;
     let mut sockets = Vec::new();
     let mut tries = 0;
     while sockets.len() < count as usize {
         match TcpListener::bind(address) {
             Ok(socket) => sockets.push(socket),
-            Err(error) if wish.movable && error.kind() == ErrorKind::AddrInUse && tries < TRIES => {
+            Err(error)
+                if requested.movable && error.kind() == ErrorKind::AddrInUse && tries < TRIES =>
+            {
                 tries += 1;
             }
             Err(source) => {
@@ -51,11 +53,11 @@ mod tests {
     fn default_port_in_use_is_skipped_but_an_explicit_one_fails() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("it is bound").to_string();
-        let mut wish = DevAddress { address, movable: true };
-        let sockets = bind("--grpc", &wish, 1).expect("some port is free");
+        let mut requested = DevAddress { address, movable: true };
+        let sockets = bind("--grpc", &requested, 1).expect("some port is free");
         assert_ne!(sockets[0].local_addr().ok(), taken.local_addr().ok());
-        wish.movable = false;
-        let error = bind("--grpc", &wish, 1).expect_err("it is taken").to_string();
-        assert!(error.contains(&wish.address), "{error}");
+        requested.movable = false;
+        let error = bind("--grpc", &requested, 1).expect_err("it is taken").to_string();
+        assert!(error.contains(&requested.address), "{error}");
     }
 }

@@ -8,7 +8,7 @@ use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tonic::Status;
 
 /// Far longer than the first election and the first attempt take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay between retries while there is no leader.
 const RETRY: Duration = Duration::from_millis(20);
 const ID: &str = "welcome";
@@ -16,10 +16,10 @@ const PAYLOAD: &str = r#"{"argv":["sh","-c","echo Welcome to DTask: this ran on 
 
 /// Submits the welcome task through the first node, and returns a message with its output or its
 /// error. It waits for the result only if there are workers.
-pub(super) async fn greet(servers: &[String], runs: bool) -> String {
+pub(super) async fn run_welcome_task(servers: &[String], has_workers: bool) -> String {
     let Some(server) = servers.first() else { return String::new() };
     let began = Instant::now();
-    match tokio::time::timeout(PATIENCE, submit(server, runs)).await {
+    match tokio::time::timeout(TIMEOUT, submit(server, has_workers)).await {
         Ok(Ok(Some(output))) => {
             let millis = began.elapsed().as_millis();
             format!(
@@ -29,11 +29,11 @@ pub(super) async fn greet(servers: &[String], runs: bool) -> String {
         }
         Ok(Ok(None)) => "\nwelcome task: submitted and waiting for a worker".to_owned(),
         Ok(Err(status)) => format!("\nwelcome task: {}", status.message()),
-        Err(_) => format!("\nwelcome task: no result within {} s", PATIENCE.as_secs()),
+        Err(_) => format!("\nwelcome task: no result within {} s", TIMEOUT.as_secs()),
     }
 }
 
-async fn submit(server: &str, runs: bool) -> Result<Option<String>, Status> {
+async fn submit(server: &str, has_workers: bool) -> Result<Option<String>, Status> {
     let mut client = TaskServiceClient::new(ClientConfig::default().connect(server).await?);
     let task = v1::TaskSpec {
         id: ID.to_owned(),
@@ -50,10 +50,10 @@ async fn submit(server: &str, runs: bool) -> Result<Option<String>, Status> {
         })
         .await
     {
-        again(&status)?;
+        check_transient(&status)?;
         tokio::time::sleep(RETRY).await;
     }
-    if !runs {
+    if !has_workers {
         return Ok(None);
     }
     result(&mut client).await.map(Some)
@@ -73,7 +73,7 @@ async fn result(client: &mut TaskServiceClient<Channel>) -> Result<String, Statu
             }
             Ok(v1::WaitTaskResponse { .. }) => {}
             Err(status) => {
-                again(&status)?;
+                check_transient(&status)?;
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -88,7 +88,7 @@ async fn result(client: &mut TaskServiceClient<Channel>) -> Result<String, Statu
 }
 
 /// Fails unless the error is transient. A new cluster must first elect a leader.
-fn again(status: &Status) -> Result<(), Status> {
+fn check_transient(status: &Status) -> Result<(), Status> {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::Unknown => Ok(()),
         _ => Err(status.clone()),

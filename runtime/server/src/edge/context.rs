@@ -3,10 +3,10 @@
 
 use std::sync::{Arc, LazyLock};
 
-use dtask_core::pass::{Asker, Pass, Role};
+use dtask_core::grant::{Principal, Role, TokenGrant};
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::quota::Tab;
+use super::quota::ConnectionQuota;
 
 /// The gRPC metadata key that marks a request as forwarded by another node.
 pub const FORWARDED: &str = "dtask-forwarded";
@@ -15,8 +15,8 @@ pub(super) const CALLER_HEADER: &str = "dtask-caller";
 /// Stands for the cluster key in [`CALLER_HEADER`] and in logs.
 const KEY: &str = "key";
 
-static KEY_HOLDER: LazyLock<Arc<Asker>> =
-    LazyLock::new(|| Arc::new(Asker { name: Box::default(), hash: None }));
+static KEY_PRINCIPAL: LazyLock<Arc<Principal>> =
+    LazyLock::new(|| Arc::new(Principal { name: Box::default(), hash: None }));
 
 /// Everything that is known about a request apart from its message.
 ///
@@ -31,31 +31,31 @@ pub struct RequestContext {
     /// client can set this, and it grants nothing.
     pub(crate) forwarded: bool,
     /// The account that the request's memory is charged to. `None` if the caller has no quota.
-    pub(crate) quota: Option<Arc<Tab>>,
+    pub(crate) quota: Option<Arc<ConnectionQuota>>,
 }
 
 /// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// No credentials were checked: the cluster is unauthenticated, or the request is public.
-    Anybody,
+    Anonymous,
     /// A node or administrator that has the cluster key or a node certificate.
-    Key,
+    ClusterKey,
     /// A client with a valid access token.
-    Holder(Arc<Holder>),
+    Token(Arc<Holder>),
 }
 
 /// An access token's identity and permissions, as this node knows them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Holder {
-    pub(crate) asker: Arc<Asker>,
-    pub(crate) pass: Pass,
+    pub(crate) principal: Arc<Principal>,
+    pub(crate) grant: TokenGrant,
 }
 
 /// The credential that a request presents, before it is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shown {
-    Key,
+pub(super) enum Credential {
+    ClusterKey,
     /// The SHA-256 hash of an access token.
     Token([u8; 32]),
 }
@@ -69,23 +69,23 @@ impl RequestContext {
     /// The context of a request whose credentials are not checked. On a secured cluster it can read
     /// everything and write nothing.
     pub(crate) const fn anonymous() -> Self {
-        Self::new(Caller::Anybody)
+        Self::new(Caller::Anonymous)
     }
 
     /// The caller as the Raft log records it.
-    pub(crate) fn principal(&self) -> Option<Arc<Asker>> {
+    pub(crate) fn principal(&self) -> Option<Arc<Principal>> {
         match &self.caller {
-            Caller::Anybody => None,
-            Caller::Key => Some(KEY_HOLDER.clone()),
-            Caller::Holder(holder) => Some(holder.asker.clone()),
+            Caller::Anonymous => None,
+            Caller::ClusterKey => Some(KEY_PRINCIPAL.clone()),
+            Caller::Token(holder) => Some(holder.principal.clone()),
         }
     }
 
     /// The caller's access token, if it presented one.
     pub(crate) fn token(&self) -> Option<&Holder> {
         match &self.caller {
-            Caller::Holder(holder) => Some(holder),
-            Caller::Anybody | Caller::Key => None,
+            Caller::Token(holder) => Some(holder),
+            Caller::Anonymous | Caller::ClusterKey => None,
         }
     }
 
@@ -93,8 +93,8 @@ impl RequestContext {
     /// forwarded request that names no caller (P12.5).
     pub(crate) fn mark_forwarded(&self, metadata: &mut MetadataMap) {
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
-        if let Some(word) = self.caller.word().and_then(|word| word.parse().ok()) {
-            metadata.insert(CALLER_HEADER, word);
+        if let Some(value) = self.caller.header_value().and_then(|value| value.parse().ok()) {
+            metadata.insert(CALLER_HEADER, value);
         }
     }
 }
@@ -103,35 +103,35 @@ impl Caller {
     /// The name under which the caller appears in logs.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Self::Anybody => None,
-            Self::Key => Some(KEY),
-            Self::Holder(holder) => Some(&holder.asker.name),
+            Self::Anonymous => None,
+            Self::ClusterKey => Some(KEY),
+            Self::Token(holder) => Some(&holder.principal.name),
         }
     }
 
     /// Whether the caller can revoke access tokens.
-    pub(crate) fn administers(&self) -> bool {
-        *self == Self::Key || matches!(self, Self::Holder(it) if it.pass.role == Role::Admin)
+    pub(crate) fn is_admin(&self) -> bool {
+        *self == Self::ClusterKey || matches!(self, Self::Token(it) if it.grant.role == Role::Admin)
     }
 
     /// The value of [`CALLER_HEADER`] for this caller.
-    fn word(&self) -> Option<String> {
+    fn header_value(&self) -> Option<String> {
         match self {
-            Self::Anybody => None,
-            Self::Key => Some(KEY.to_owned()),
-            Self::Holder(holder) => holder.asker.hash.map(hex::encode),
+            Self::Anonymous => None,
+            Self::ClusterKey => Some(KEY.to_owned()),
+            Self::Token(holder) => holder.principal.hash.map(hex::encode),
         }
     }
 }
 
-impl Shown {
+impl Credential {
     /// Parses the value of [`CALLER_HEADER`].
-    pub(super) fn read(word: &str) -> Option<Self> {
-        if word == KEY {
-            return Some(Self::Key);
+    pub(super) fn parse(value: &str) -> Option<Self> {
+        if value == KEY {
+            return Some(Self::ClusterKey);
         }
         let mut hash = [0; 32];
-        hex::decode_to_slice(word, &mut hash).ok().map(|()| Self::Token(hash))
+        hex::decode_to_slice(value, &mut hash).ok().map(|()| Self::Token(hash))
     }
 }
 
@@ -141,10 +141,16 @@ mod tests {
 
     #[test]
     fn caller_header_round_trips() {
-        assert_eq!(Caller::Key.word().as_deref().and_then(Shown::read), Some(Shown::Key));
-        assert_eq!(Shown::read(&hex::encode([0xa7; 32])), Some(Shown::Token([0xa7; 32])));
-        for word in ["", "admin", &"g".repeat(64), &"é".repeat(32)] {
-            assert_eq!(Shown::read(word), None, "{word}");
+        assert_eq!(
+            Caller::ClusterKey.header_value().as_deref().and_then(Credential::parse),
+            Some(Credential::ClusterKey)
+        );
+        assert_eq!(
+            Credential::parse(&hex::encode([0xa7; 32])),
+            Some(Credential::Token([0xa7; 32]))
+        );
+        for value in ["", "admin", &"g".repeat(64), &"é".repeat(32)] {
+            assert_eq!(Credential::parse(value), None, "{value}");
         }
     }
 }

@@ -7,59 +7,59 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dtask_core::limits::{TOKEN_EVENTS_MAX, TOKEN_QUESTIONS_MAX};
+use dtask_core::limits::{TOKEN_EVENTS_MAX, TOKEN_QUERIES_MAX};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// Concurrent history queries of one token: half of a reader's database connections.
-const HISTORY_QUESTIONS_MAX: usize = 2;
+const HISTORY_QUERIES_MAX: usize = 2;
 
 /// The resources that one access token may use on this node, over all its connections.
 #[derive(Debug)]
-pub struct Share {
+pub struct TokenQuota {
     /// Bytes of requests that are being received or processed.
-    pub(crate) requests: AtomicUsize,
+    pub(crate) request_bytes: AtomicUsize,
     /// Permits for log and event streams.
     pub(crate) streams: Arc<Semaphore>,
     /// Permits for event streams, which are scarcer.
     pub(crate) events: Arc<Semaphore>,
-    questions: Arc<Semaphore>,
+    node_requests: Arc<Semaphore>,
     history: Semaphore,
-    paces: Semaphore,
+    pacing: Semaphore,
     held: AtomicUsize,
     held_max: usize,
     /// Notified when `held` exceeds `held_max`.
-    over: Arc<Notify>,
+    exceeded: Arc<Notify>,
 }
 
 /// The part of a token's memory that one connection holds.
 #[derive(Debug)]
-pub struct Tab {
-    pub(crate) share: Arc<Share>,
+pub struct ConnectionQuota {
+    pub(crate) token: Arc<TokenQuota>,
     held: AtomicUsize,
 }
 
 /// Bytes that count against a connection's quota until this value is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Weight {
-    tab: Option<Arc<Tab>>,
+pub(crate) struct MemoryCharge {
+    quota: Option<Arc<ConnectionQuota>>,
     bytes: usize,
 }
 
-impl Share {
-    pub(crate) fn new(held_max: usize, streams: usize, over: Arc<Notify>) -> Arc<Self> {
-        let [requests, held] = Default::default();
-        let [streams, events, questions] =
-            [streams, TOKEN_EVENTS_MAX, TOKEN_QUESTIONS_MAX].map(Semaphore::new).map(Arc::new);
+impl TokenQuota {
+    pub(crate) fn new(held_max: usize, streams: usize, exceeded: Arc<Notify>) -> Arc<Self> {
+        let [request_bytes, held] = Default::default();
+        let [streams, events, node_requests] =
+            [streams, TOKEN_EVENTS_MAX, TOKEN_QUERIES_MAX].map(Semaphore::new).map(Arc::new);
         Arc::new(Self {
-            requests,
+            request_bytes,
             streams,
             events,
-            questions,
-            history: Semaphore::new(HISTORY_QUESTIONS_MAX),
-            paces: Semaphore::new(TOKEN_QUESTIONS_MAX),
+            node_requests,
+            history: Semaphore::new(HISTORY_QUERIES_MAX),
+            pacing: Semaphore::new(TOKEN_QUERIES_MAX),
             held,
             held_max,
-            over,
+            exceeded,
         })
     }
 
@@ -80,26 +80,26 @@ impl Share {
     }
 
     /// Waits for one of the token's permits to have a request in the node's event loop.
-    pub(crate) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        self.questions.clone().acquire_owned().await.ok()
+    pub(crate) async fn request_permit(&self) -> Option<OwnedSemaphorePermit> {
+        self.node_requests.clone().acquire_owned().await.ok()
     }
 
     /// Waits for one of the token's permits to query the history database.
-    pub(crate) async fn turn_at_history(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn history_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.history.acquire().await.ok()
     }
 
     /// Lets only a few of the token's requests proceed at a time, and yields to other tasks,
     /// because the same thread sends Raft heartbeats. Expensive work takes more permits.
-    pub(crate) async fn pace(&self, turns: usize) {
-        let _turns = self.paces.acquire_many(turns.min(TOKEN_QUESTIONS_MAX) as u32).await;
+    pub(crate) async fn pace(&self, permits: usize) {
+        let _turns = self.pacing.acquire_many(permits.min(TOKEN_QUERIES_MAX) as u32).await;
         tokio::task::yield_now().await;
     }
 }
 
-impl Tab {
-    pub(crate) fn new(share: Arc<Share>) -> Arc<Self> {
-        Arc::new(Self { share, held: AtomicUsize::new(0) })
+impl ConnectionQuota {
+    pub(crate) fn new(token: Arc<TokenQuota>) -> Arc<Self> {
+        Arc::new(Self { token, held: AtomicUsize::new(0) })
     }
 
     pub(crate) fn held(&self) -> usize {
@@ -107,12 +107,12 @@ impl Tab {
     }
 }
 
-impl Weight {
+impl MemoryCharge {
     /// Charges `bytes`, or nothing if there is no quota.
-    pub(crate) fn on(tab: Option<&Arc<Tab>>, bytes: usize) -> Self {
-        let mut weight = Self { tab: tab.cloned(), bytes: 0 };
-        weight.at_least(bytes);
-        weight
+    pub(crate) fn new(quota: Option<&Arc<ConnectionQuota>>, bytes: usize) -> Self {
+        let mut charge = Self { quota: quota.cloned(), bytes: 0 };
+        charge.raise_to(bytes);
+        charge
     }
 
     pub(crate) const fn bytes(&self) -> usize {
@@ -120,21 +120,21 @@ impl Weight {
     }
 
     /// Raises the charge to `bytes` if it is lower.
-    pub(crate) fn at_least(&mut self, bytes: usize) {
-        let Some(tab) = self.tab.as_ref().filter(|_| bytes > self.bytes) else { return };
+    pub(crate) fn raise_to(&mut self, bytes: usize) {
+        let Some(quota) = self.quota.as_ref().filter(|_| bytes > self.bytes) else { return };
         let more = bytes - std::mem::replace(&mut self.bytes, bytes);
-        tab.held.fetch_add(more, Ordering::Relaxed);
-        if tab.share.held.fetch_add(more, Ordering::Relaxed) + more > tab.share.held_max {
-            tab.share.over.notify_one();
+        quota.held.fetch_add(more, Ordering::Relaxed);
+        if quota.token.held.fetch_add(more, Ordering::Relaxed) + more > quota.token.held_max {
+            quota.token.exceeded.notify_one();
         }
     }
 }
 
-impl Drop for Weight {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
-        if let Some(tab) = &self.tab {
-            tab.held.fetch_sub(self.bytes, Ordering::Relaxed);
-            tab.share.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(quota) = &self.quota {
+            quota.held.fetch_sub(self.bytes, Ordering::Relaxed);
+            quota.token.held.fetch_sub(self.bytes, Ordering::Relaxed);
         }
     }
 }

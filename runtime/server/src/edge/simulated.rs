@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::Rpc;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
@@ -59,7 +59,7 @@ pub(crate) async fn serve_grpc<F>(
     router.serve(socket).await
 }
 
-pub(crate) const fn grpc_context<T>(_: &tonic::Request<T>) -> Result<RequestContext, Fault> {
+pub(crate) const fn grpc_context<T>(_: &tonic::Request<T>) -> Result<RequestContext, ApiError> {
     Ok(RequestContext::anonymous())
 }
 
@@ -75,7 +75,7 @@ pub(crate) async fn admit_http(
     _route: Option<(Permission, Option<Rpc>)>,
     mut request: Request,
     next: Next,
-) -> Result<Response, Fault> {
+) -> Result<Response, ApiError> {
     request.extensions_mut().insert(RequestContext::anonymous());
     Ok(next.run(request).await)
 }

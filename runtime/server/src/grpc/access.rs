@@ -6,33 +6,33 @@ use dtask_proto::v1;
 use dtask_proto::v1::access_service_server::AccessService;
 use tonic::Request;
 
-use super::{Answer, answer, api, unary};
+use super::{GrpcResult, api, respond, unary};
 use crate::service::Service;
 
 #[derive(Clone)]
-pub struct AccessEdge(pub Arc<Service>);
+pub struct AccessGrpc(pub Arc<Service>);
 
 #[tonic::async_trait]
-impl AccessService for AccessEdge {
+impl AccessService for AccessGrpc {
     async fn create_token(
         &self,
         request: Request<v1::CreateTokenRequest>,
-    ) -> Answer<v1::CreateTokenResponse> {
+    ) -> GrpcResult<v1::CreateTokenResponse> {
         unary!(self.0, request, create_token)
     }
 
     async fn list_tokens(
         &self,
         request: Request<v1::ListTokensRequest>,
-    ) -> Answer<v1::ListTokensResponse> {
+    ) -> GrpcResult<v1::ListTokensResponse> {
         let api = api(&self.0, &request)?;
-        answer(&api, api.tokens().await)
+        respond(&api, api.tokens().await)
     }
 
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
-    ) -> Answer<v1::AccessToken> {
+    ) -> GrpcResult<v1::AccessToken> {
         unary!(self.0, request, revoke_token)
     }
 }

@@ -9,32 +9,32 @@ pub mod port;
 mod session;
 mod task;
 
-pub use access::AccessEdge;
-pub use cluster::{ClusterEdge, QueueEdge, WorkerAdminEdge};
-pub use overview::OverviewEdge;
-pub use peer::PeerEdge;
-pub use session::SessionEdge;
-pub use task::TaskEdge;
+pub use access::AccessGrpc;
+pub use cluster::{ClusterGrpc, QueueGrpc, WorkerAdminGrpc};
+pub use overview::OverviewGrpc;
+pub use peer::PeerGrpc;
+pub use session::WorkerGrpc;
+pub use task::TaskGrpc;
 
 use std::sync::Arc;
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use tonic::{Request, Response, Status};
 
 use crate::edge::context::FORWARDED;
 use crate::edge::listener;
 use crate::service::{Api, Service};
 
-type Answer<T> = Result<Response<T>, Status>;
+type GrpcResult<T> = Result<Response<T>, Status>;
 
 /// The API in the context that the edge has attached to `request`.
-fn api<T>(service: &Arc<Service>, request: &Request<T>) -> Result<Api, Fault> {
+fn api<T>(service: &Arc<Service>, request: &Request<T>) -> Result<Api, ApiError> {
     let mut context = listener::grpc_context(request)?;
     context.forwarded = request.metadata().get(FORWARDED).is_some_and(|mark| mark == "1");
     Ok(service.api(context))
 }
 
-fn answer<T: 'static>(api: &Api, result: Result<T, Fault>) -> Answer<T> {
+fn respond<T: 'static>(api: &Api, result: Result<T, ApiError>) -> GrpcResult<T> {
     Ok(Response::new(api.localize(result?)))
 }
 

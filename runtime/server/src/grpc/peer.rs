@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dtask_core::consensus::Body;
+use dtask_core::consensus::EnvelopeBody;
 use dtask_core::limits;
 use dtask_core::node::Input;
 use dtask_core::wire::peer;
@@ -18,47 +18,47 @@ use crate::host::inbox::NodeHandle;
 use crate::service::Service;
 
 #[derive(Clone)]
-pub struct PeerEdge {
+pub struct PeerGrpc {
     service: Arc<Service>,
     node: NodeHandle,
     /// One permit for each byte of snapshot data that may be waiting to be written to disk.
-    room: Arc<Semaphore>,
+    snapshot_budget: Arc<Semaphore>,
 }
 
 /// A snapshot piece that releases its permits when the last reference to its bytes is dropped,
 /// because they were written to disk or discarded.
-struct Held {
+struct BudgetedBytes {
     data: Bytes,
-    _room: OwnedSemaphorePermit,
+    _permits: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for BudgetedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
 #[tonic::async_trait]
-impl PeerService for PeerEdge {
+impl PeerService for PeerGrpc {
     async fn append_entries(
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,
     ) -> Result<Response<v1::PeerStreamEnd>, Status> {
-        self.listen(request).await
+        self.receive(request).await
     }
 
     async fn vote(
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,
     ) -> Result<Response<v1::PeerStreamEnd>, Status> {
-        self.listen(request).await
+        self.receive(request).await
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,
     ) -> Result<Response<v1::PeerStreamEnd>, Status> {
-        self.listen(request).await
+        self.receive(request).await
     }
 
     async fn join(
@@ -69,18 +69,22 @@ impl PeerService for PeerEdge {
     }
 }
 
-impl PeerEdge {
+impl PeerGrpc {
     pub fn new(service: Arc<Service>) -> Self {
         let node = service.node().clone();
-        Self { service, node, room: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)) }
+        Self {
+            service,
+            node,
+            snapshot_budget: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)),
+        }
     }
 
     /// Waits until enough earlier snapshot data has been written. This stalls the stream, so the
     /// sender reads its file no faster than this node writes.
-    async fn hold(&self, data: Bytes) -> Bytes {
+    async fn reserve(&self, data: Bytes) -> Bytes {
         let size = data.len().min(limits::SNAPSHOT_AHEAD_BYTES_MAX) as u32;
-        match self.room.clone().acquire_many_owned(size).await {
-            Ok(_room) => Bytes::from_owner(Held { data, _room }),
+        match self.snapshot_budget.clone().acquire_many_owned(size).await {
+            Ok(_permits) => Bytes::from_owner(BudgetedBytes { data, _permits }),
             // The semaphore is never closed.
             Err(_) => data,
         }
@@ -88,7 +92,7 @@ impl PeerEdge {
 
     /// Feeds a stream to the node. Backpressure comes from the inbox, and for snapshots from the
     /// disk.
-    async fn listen(
+    async fn receive(
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,
     ) -> Result<Response<v1::PeerStreamEnd>, Status> {
@@ -96,11 +100,11 @@ impl PeerEdge {
         while let Some(message) = envelopes.message().await? {
             let mut envelope = peer::decode_envelope(message)
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
-            if let Body::Snapshot(piece) = &mut envelope.body {
-                piece.data = self.hold(std::mem::take(&mut piece.data)).await;
+            if let EnvelopeBody::Snapshot(piece) = &mut envelope.body {
+                piece.data = self.reserve(std::mem::take(&mut piece.data)).await;
             }
-            let told = self.node.tell(Input::Peer(Box::new(envelope))).await;
-            told.map_err(|_| Status::unavailable("the node is shutting down"))?;
+            let sent = self.node.send(Input::Peer(Box::new(envelope))).await;
+            sent.map_err(|_| Status::unavailable("the node is shutting down"))?;
         }
         Ok(Response::new(v1::PeerStreamEnd {}))
     }
@@ -119,11 +123,11 @@ mod tests {
     fn snapshot_pieces_are_accepted_only_as_fast_as_they_are_released() {
         let (node, _inbox) = inbox();
         let service = Service::new(node, Arc::new(NodeStatus::new(NodeId(1))), None);
-        let edge = PeerEdge::new(Arc::new(service));
-        let piece = Bytes::from(vec![7; limits::SNAPSHOT_PIECE_BYTES]);
-        let hold = || edge.hold(piece.clone()).now_or_never();
+        let edge = PeerGrpc::new(Arc::new(service));
+        let piece = Bytes::from(vec![7; limits::SNAPSHOT_CHUNK_BYTES]);
+        let hold = || edge.reserve(piece.clone()).now_or_never();
         let mut held: Vec<Bytes> = std::iter::from_fn(hold).collect();
-        assert_eq!(held.len(), limits::SNAPSHOT_AHEAD_BYTES_MAX / limits::SNAPSHOT_PIECE_BYTES);
+        assert_eq!(held.len(), limits::SNAPSHOT_AHEAD_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES);
         // A slice of the last piece is still waiting to be written.
         let last = held.pop().map(|data| data.slice(1..));
         assert!(hold().is_none());

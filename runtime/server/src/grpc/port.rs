@@ -17,8 +17,8 @@ use futures_util::FutureExt as _;
 use tonic::transport::Server;
 
 use super::{
-    AccessEdge, ClusterEdge, OverviewEdge, PeerEdge, QueueEdge, SessionEdge, TaskEdge,
-    WorkerAdminEdge,
+    AccessGrpc, ClusterGrpc, OverviewGrpc, PeerGrpc, QueueGrpc, TaskGrpc, WorkerAdminGrpc,
+    WorkerGrpc,
 };
 use crate::edge::listener::{self, Socket};
 use crate::service::Service;
@@ -44,22 +44,22 @@ pub async fn serve(socket: Socket, service: Arc<Service>) {
     };
     let router = listener::grpc_router(server, http_address)
         .add_service(
-            TaskServiceServer::new(TaskEdge(service.clone()))
+            TaskServiceServer::new(TaskGrpc(service.clone()))
                 .max_decoding_message_size(max)
                 .max_encoding_message_size(max),
         )
-        .add_service(AccessServiceServer::new(AccessEdge(service.clone())))
-        .add_service(ClusterServiceServer::new(ClusterEdge(service.clone())))
-        .add_service(QueueServiceServer::new(QueueEdge(service.clone())))
-        .add_service(OverviewServiceServer::new(OverviewEdge(service.clone())))
-        .add_service(WorkerAdminServiceServer::new(WorkerAdminEdge(service.clone())))
+        .add_service(AccessServiceServer::new(AccessGrpc(service.clone())))
+        .add_service(ClusterServiceServer::new(ClusterGrpc(service.clone())))
+        .add_service(QueueServiceServer::new(QueueGrpc(service.clone())))
+        .add_service(OverviewServiceServer::new(OverviewGrpc(service.clone())))
+        .add_service(WorkerAdminServiceServer::new(WorkerAdminGrpc(service.clone())))
         .add_service(
-            WorkerServiceServer::new(SessionEdge(service.clone()))
+            WorkerServiceServer::new(WorkerGrpc(service.clone()))
                 .max_decoding_message_size(max)
                 .max_encoding_message_size(max),
         )
         .add_service(
-            PeerServiceServer::new(PeerEdge::new(service.clone()))
+            PeerServiceServer::new(PeerGrpc::new(service.clone()))
                 .max_decoding_message_size(max)
                 .max_encoding_message_size(max),
         );

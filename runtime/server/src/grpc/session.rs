@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
+use dtask_core::frame::{AttemptReport, Hello, LeaderFrame, WorkerFrame};
+use dtask_core::grant::TokenGrant;
 use dtask_core::id::SessionId;
 use dtask_core::namespace;
 use dtask_core::node::Input;
-use dtask_core::pass::Pass;
 use dtask_core::wire::worker as codec;
 use dtask_proto::v1;
 use dtask_proto::v1::worker_service_server::WorkerService;
@@ -22,9 +22,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::api;
 use crate::edge::context::RequestContext;
 use crate::edge::listener;
-use crate::edge::quota::Weight;
+use crate::edge::quota::MemoryCharge;
 use crate::host::inbox::NodeHandle;
-use crate::host::session::Hearing;
+use crate::host::session::FrameReceiver;
 use crate::service::Service;
 
 /// How long a new session may take to send its `Hello`.
@@ -32,14 +32,14 @@ const HELLO_MAX: Duration = Duration::from_secs(10);
 
 /// A frame takes one of its token's pacing permits for every this many items. Up to `ITEMS_FREE`
 /// items take none.
-const ITEMS_OF_TURN: usize = 512;
+const ITEMS_PER_PERMIT: usize = 512;
 const ITEMS_FREE: usize = 16;
 
 #[derive(Clone)]
-pub struct SessionEdge(pub Arc<Service>);
+pub struct WorkerGrpc(pub Arc<Service>);
 
 #[tonic::async_trait]
-impl WorkerService for SessionEdge {
+impl WorkerService for WorkerGrpc {
     type SessionStream = Pin<Box<dyn Stream<Item = Result<v1::LeaderToWorker, Status>> + Send>>;
 
     async fn session(
@@ -48,18 +48,18 @@ impl WorkerService for SessionEdge {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let stopping = |_| Status::unavailable("the node is shutting down");
         let api = api(&self.0, &request)?;
-        api.still_welcome()?;
+        api.recheck_token()?;
         let quota = api.context().quota.clone();
         let (session, frames) = api.node().open_session(quota).await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
         let (node, context) = (api.node().clone(), api.context().clone());
-        tokio::spawn(listen(node, session, request.into_inner(), context, refuse));
-        Ok(Response::new(Box::pin(Said { frames, refused: Some(refused) })))
+        tokio::spawn(receive(node, session, request.into_inner(), context, refuse));
+        Ok(Response::new(Box::pin(OutgoingFrames { frames, refused: Some(refused) })))
     }
 }
 
 /// Feeds a worker's frames to the node until the stream ends or breaks its rules.
-async fn listen(
+async fn receive(
     node: NodeHandle,
     session: SessionId,
     mut frames: Streaming<v1::WorkerToLeader>,
@@ -84,7 +84,7 @@ async fn listen(
             }
         };
         let mut frame = match codec::decode_worker_frame(message) {
-            Ok((named, frame)) if belongs(session, greeted, named, &frame) => frame,
+            Ok((named, frame)) if is_in_order(session, greeted, named, &frame) => frame,
             Ok((named, _)) => {
                 tracing::warn!(
                     session = session.0,
@@ -106,7 +106,7 @@ async fn listen(
         greeted = true;
         if let WorkerFrame::Hello(hello) = &mut frame
             && let Err(reason) =
-                place(hello, context.namespace.as_deref(), token.map(|it| &it.pass))
+                resolve_queues(hello, context.namespace.as_deref(), token.map(|it| &it.grant))
         {
             let _gone = refuse.send(LeaderFrame::Refused { reason: reason.into() });
             break;
@@ -115,24 +115,24 @@ async fn listen(
             // A worker chooses its own name, so log the token too, in case it was stolen.
             tracing::info!(
                 worker = &*hello.name,
-                token = &*token.asker.name,
+                token = &*token.principal.name,
                 "worker authenticated"
             );
         }
-        if let (Some(tab), items @ 1..) = (&context.quota, effort(&frame)) {
-            let _read = Weight::on(Some(tab), items * size_of::<Report>());
-            tab.share.pace(items.div_ceil(ITEMS_OF_TURN)).await;
+        if let (Some(quota), items @ 1..) = (&context.quota, frame_cost(&frame)) {
+            let _read = MemoryCharge::new(Some(quota), items * size_of::<AttemptReport>());
+            quota.token.pace(items.div_ceil(ITEMS_PER_PERMIT)).await;
         }
-        if node.tell(Input::Worker { session, frame }).await.is_err() {
+        if node.send(Input::Worker { session, frame }).await.is_err() {
             return;
         }
     }
     // The host then drops the session's sender, which ends the response stream.
-    let _stopping = node.tell(Input::WorkerGone { session }).await;
+    let _stopping = node.send(Input::WorkerDisconnected { session }).await;
 }
 
 /// The cost of processing a frame, in items. It is 0 for the small frames of a busy worker.
-fn effort(frame: &WorkerFrame) -> usize {
+fn frame_cost(frame: &WorkerFrame) -> usize {
     let many = |items: usize| if items > ITEMS_FREE { items } else { 0 };
     match frame {
         // These make the leader scan ready queues or leases.
@@ -148,7 +148,7 @@ fn effort(frame: &WorkerFrame) -> usize {
 
 /// The `Hello` must come first, once, and without a session id. Every later frame must name its
 /// session (P7.2).
-fn belongs(
+fn is_in_order(
     session: SessionId,
     greeted: bool,
     named: Option<SessionId>,
@@ -168,49 +168,53 @@ fn belongs(
 
 /// Qualifies a worker's queues with its namespace, and checks them against its access token. If
 /// neither lists a queue, the worker serves the whole namespace.
-fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(), String> {
+fn resolve_queues(
+    hello: &mut Hello,
+    home: Option<&str>,
+    grant: Option<&TokenGrant>,
+) -> Result<(), String> {
     if let Some(home) = home {
-        if hello.queues.is_empty() && pass.is_none_or(|pass| pass.queues.is_empty()) {
-            hello.queues.push(namespace::ALL.into());
+        if hello.queues.is_empty() && grant.is_none_or(|grant| grant.queues.is_empty()) {
+            hello.queues.push(namespace::WILDCARD.into());
         }
-        hello.queues.iter_mut().for_each(|queue| *queue = namespace::whole(home, queue).into());
+        hello.queues.iter_mut().for_each(|queue| *queue = namespace::qualify(home, queue).into());
     }
-    pass.map_or(Ok(()), |pass| confine(hello, pass))
+    grant.map_or(Ok(()), |grant| apply_scope(hello, grant))
 }
 
 /// Upholds P12.6: a worker serves only the types and queues that its access token allows. A worker
 /// that lists no queues gets the token's.
-fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
-    if let Some(kind) = hello.kinds.iter().find(|kind| !pass.starts(kind)) {
+fn apply_scope(hello: &mut Hello, grant: &TokenGrant) -> Result<(), String> {
+    if let Some(kind) = hello.kinds.iter().find(|kind| !grant.can_start(kind)) {
         return Err(format!(
             "the worker's access token does not allow task type {kind}; remove that handler, or \
              use a token that allows the type"
         ));
     }
-    if let Some(queue) = hello.queues.iter().find(|queue| !pass.covers_queue(queue)) {
+    if let Some(queue) = hello.queues.iter().find(|queue| !grant.covers_queue(queue)) {
         return Err(format!(
             "the worker's access token does not allow queue {queue}; remove that queue, or use a \
              token that allows it"
         ));
     }
     if hello.queues.is_empty() {
-        hello.queues.clone_from(&pass.queues);
+        hello.queues.clone_from(&grant.queues);
     }
     // Bind the instance id to the token, so that an id found in a backup cannot be used to
     // impersonate its worker.
-    let hash = listener::sha256(&format!("{:x?} {}", pass.hash, hello.instance.0));
+    let hash = listener::sha256(&format!("{:x?} {}", grant.hash, hello.instance.0));
     hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
     Ok(())
 }
 
 /// The stream of frames from the node to a worker.
-struct Said {
-    frames: Hearing,
+struct OutgoingFrames {
+    frames: FrameReceiver,
     /// Delivers a final `Refused` frame if the worker's `Hello` exceeds its token's scope.
     refused: Option<oneshot::Receiver<LeaderFrame>>,
 }
 
-impl Stream for Said {
+impl Stream for OutgoingFrames {
     type Item = Result<v1::LeaderToWorker, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -229,8 +233,8 @@ impl Stream for Said {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
+    use dtask_core::grant::Role;
     use dtask_core::id::InstanceId;
-    use dtask_core::pass::Role;
 
     use super::*;
 
@@ -240,34 +244,34 @@ mod tests {
 
     /// The `Hello` of a worker in namespace `shop` that lists `named`, with a token for `queues`.
     /// `None` if it is refused.
-    fn placed(named: &[&str], token: u8, queues: &[&str]) -> Option<Hello> {
-        let (kinds, made_at, until) = Default::default();
-        let pass = Pass {
+    fn resolved(named: &[&str], token: u8, queues: &[&str]) -> Option<Hello> {
+        let (kinds, created_at, expires_at) = Default::default();
+        let grant = TokenGrant {
             hash: [token; 32],
             role: Role::Worker,
             kinds,
             queues: words(queues),
-            inside: true,
-            made_at,
-            until,
+            namespaced: true,
+            created_at,
+            expires_at,
         };
         let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
         let (instance, queues) = (InstanceId(7), words(named));
         let mut hello =
             Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease };
-        place(&mut hello, Some("shop"), Some(&pass)).ok().map(|()| hello)
+        resolve_queues(&mut hello, Some("shop"), Some(&grant)).ok().map(|()| hello)
     }
 
     #[test]
     fn instance_id_is_bound_to_its_token() {
-        let instance = |token| placed(&[], token, &[]).expect("it may serve all").instance;
+        let instance = |token| resolved(&[], token, &[]).expect("it may serve all").instance;
         assert_eq!(instance(1), instance(1));
         assert_ne!(instance(1), instance(2));
     }
 
     #[test]
     fn worker_serves_only_its_namespace_and_its_tokens_queues() {
-        let served = |named: &[&str], own: &[&str]| placed(named, 1, own).map(|it| it.queues);
+        let served = |named: &[&str], own: &[&str]| resolved(named, 1, own).map(|it| it.queues);
         assert_eq!(served(&[], &[]), Some(words(&["shop/*"])));
         assert_eq!(served(&[], &["shop/mail"]), Some(words(&["shop/mail"])));
         assert_eq!(served(&["mail"], &["shop/*"]), Some(words(&["shop/mail"])));

@@ -6,13 +6,13 @@ use dtask_proto::v1;
 use prost::Message as _;
 
 use crate::convert::views;
-use crate::ports::Changes;
+use crate::ports::ChangeEvents;
 
 /// The number of changes whose events are kept: minutes on a busy cluster, or a few megabytes.
 pub(super) const KEPT: u64 = 100_000;
 
 /// The events of a batch, or `None` if it only rewrites rows and does not move the cursor.
-pub(super) fn of(batch: &HistoryBatch) -> Option<Changes> {
+pub(super) fn of(batch: &HistoryBatch) -> Option<ChangeEvents> {
     if batch.after >= batch.through {
         return None;
     }
@@ -20,7 +20,7 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<Changes> {
         Some(_) => v1::WatchEventsResponse { events: vec![missed(batch.through)] }.encode_to_vec(),
         None => events(batch),
     };
-    Some(Changes { first: batch.after + 1, last: batch.through, events: events.into() })
+    Some(ChangeEvents { first: batch.after + 1, last: batch.through, events: events.into() })
 }
 
 /// Encodes a batch's rows as events, ordered by change number. Concatenated protobuf messages
@@ -34,12 +34,12 @@ fn events(batch: &HistoryBatch) -> Vec<u8> {
     order.sort_unstable();
     let mut one = v1::WatchEventsResponse { events: vec![v1::Event::default()] };
     let mut all = Vec::new();
-    for (_, place) in order {
+    for (_, index) in order {
         let mut id = std::mem::take(&mut one.events[0].task_id);
         id.clear();
-        one.events[0] = match batch.tasks.get(place) {
-            Some(row) => of_task(row, id),
-            None => of_run(&batch.runs[place - batch.tasks.len()], id),
+        one.events[0] = match batch.tasks.get(index) {
+            Some(row) => task_event(row, id),
+            None => run_event(&batch.runs[index - batch.tasks.len()], id),
         };
         one.encode(&mut all).expect("a vector grows");
     }
@@ -51,10 +51,10 @@ fn missed(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }
 
-fn of_task(row: &TaskRow, room: String) -> v1::Event {
+fn task_event(row: &TaskRow, buffer: String) -> v1::Event {
     v1::Event {
         cursor: row.number,
-        task_id: room + &row.view.id,
+        task_id: buffer + &row.view.id,
         incarnation: row.view.serial,
         status: views::status(row.view.status).into(),
         at: Some(row.view.updated_at.as_micros()),
@@ -63,11 +63,11 @@ fn of_task(row: &TaskRow, room: String) -> v1::Event {
     }
 }
 
-fn of_run(row: &RunRow, room: String) -> v1::Event {
+fn run_event(row: &RunRow, buffer: String) -> v1::Event {
     let at = row.view.finished_at.or(row.view.started_at).unwrap_or(row.view.scheduled_for);
     v1::Event {
         cursor: row.number,
-        task_id: room + &row.task_id,
+        task_id: buffer + &row.task_id,
         incarnation: row.incarnation,
         run: Some(row.view.run.0),
         status: views::status(row.view.status).into(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::{Conditions, Event, Needs, OnFailure};
+use dtask_core::spec::{Conditions, NotifyEvent, OnFailure, WorkerRequirements};
 use serde::{Deserialize, Serialize};
 
 /// The stored names of [`OnFailure`], by discriminant. The default is omitted.
@@ -11,7 +11,7 @@ const RULES: [&str; 4] = ["", "run", "fail", "only"];
 /// [`Conditions`] as stored. Fields with default values are omitted.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub(super) struct Stored {
+pub(super) struct StoredConditions {
     #[serde(skip_serializing_if = "is_default")]
     queue_timeout: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
@@ -40,7 +40,7 @@ pub(super) struct Stored {
     no_default_notify: bool,
 }
 
-impl From<&Conditions> for Stored {
+impl From<&Conditions> for StoredConditions {
     fn from(it: &Conditions) -> Self {
         Self {
             queue_timeout: it.queue_timeout_ms,
@@ -70,23 +70,23 @@ impl From<&Conditions> for Stored {
     }
 }
 
-impl From<&Stored> for Conditions {
-    fn from(it: &Stored) -> Self {
+impl From<&StoredConditions> for Conditions {
+    fn from(it: &StoredConditions) -> Self {
         let rule = RULES.iter().position(|rule| **rule == *it.on_upstream_failure);
-        let url = |event: Event| Some((event, it.notify.get(event.name())?.clone()));
+        let url = |event: NotifyEvent| Some((event, it.notify.get(event.name())?.clone()));
         Self {
             queue_timeout_ms: it.queue_timeout,
             deadline_ms: it.deadline,
             at_most_once: it.at_most_once,
-            needs: Needs {
+            needs: WorkerRequirements {
                 require: it.require.clone(),
                 prefer: it.prefer.clone(),
-                more_slots: it.slots.unwrap_or(1).saturating_sub(1),
+                extra_slots: it.slots.unwrap_or(1).saturating_sub(1),
                 broadcast: it.broadcast,
             },
             after: it.after_task.clone(),
             on_failure: OnFailure::ALL[rule.unwrap_or(0)],
-            notify: Event::ALL.into_iter().filter_map(url).collect(),
+            notify: NotifyEvent::ALL.into_iter().filter_map(url).collect(),
             late_after_ms: it.late_after,
             retain_ms: it.retain,
             no_default_notify: it.no_default_notify,

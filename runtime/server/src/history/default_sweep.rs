@@ -5,11 +5,11 @@
 
 use dtask_core::time::Timestamp;
 
-use super::sweep::{SLICE, Swept, statements};
+use super::sweep::{SLICE, SweepBackend, statements};
 use super::writer::DefaultSweep;
 
 /// A connection that can page through task ids.
-pub(super) trait Paged: Swept {
+pub(super) trait PagedSweep: SweepBackend {
     /// The part of `tasks.id` before its first `~`: the task that created a step or notification.
     const CREATOR: &'static str;
 
@@ -21,7 +21,7 @@ pub(super) trait Paged: Swept {
 }
 
 /// Deletes expired rows of the next window of tasks. Returns whether the pass has more to do.
-pub(super) async fn slice<D: Paged>(
+pub(super) async fn slice<D: PagedSweep>(
     database: &mut D,
     now: Timestamp,
     pass: &mut DefaultSweep,
@@ -32,8 +32,8 @@ pub(super) async fn slice<D: Paged>(
         return Ok(false);
     };
     let retain_ms = i64::try_from(pass.retention.retain_ms).unwrap_or(i64::MAX);
-    let before = D::moment(now.plus_micros(retain_ms.saturating_mul(-1_000)));
-    let since = D::moment(pass.retention.since);
+    let before = D::time_literal(now.plus_micros(retain_ms.saturating_mul(-1_000)));
+    let since = D::time_literal(pass.retention.since);
     let (retain, creator) = (D::RETAIN, D::CREATOR);
     // A step has the `retain` that its workflow had then, so the workflow's current one counts too.
     let tasks = format!(

@@ -1,21 +1,23 @@
 //! Queries for rejected rows that no later row has replaced, as SQL that both databases understand.
 
-use super::sql::{Sql, Value, signed};
-use crate::ports::LossQuery;
+use super::sql::{Sql, SqlValue, signed};
+use crate::ports::RejectedQuery;
 
 /// Rows returned by one query, newest first. Equal to the largest page of a list.
 const LOSSES_MAX: usize = 1_000;
 
-pub(super) fn losses(query: &LossQuery) -> Sql {
+pub(super) fn losses(query: &RejectedQuery) -> Sql {
     let mut sql = Sql::new(
         "SELECT task_id, incarnation, run, execution_id, deleted FROM dtask_rejected r WHERE ",
     );
     match query {
-        LossQuery::Tasks => sql.push("table_name = 'tasks'"),
-        LossQuery::OfTask { id, run } => {
+        RejectedQuery::Tasks => sql.push("table_name = 'tasks'"),
+        RejectedQuery::OfTask { id, run } => {
             sql.push("task_id = ").text(id.clone());
             if let Some(run) = run {
-                sql.push(" AND (run IS NULL OR run = ").bind(Value::Number(run.0.into())).push(")");
+                sql.push(" AND (run IS NULL OR run = ")
+                    .bind(SqlValue::Number(run.0.into()))
+                    .push(")");
             }
             // Rows of an earlier task with this id are not read through the id.
             sql.push(
@@ -23,7 +25,7 @@ pub(super) fn losses(query: &LossQuery) -> Sql {
                  WHERE t.id = r.task_id AND t.incarnation > r.incarnation)",
             )
         }
-        LossQuery::Executions(tokens) => {
+        RejectedQuery::Executions(tokens) => {
             // NULL matches nothing, and keeps an empty list valid.
             sql.push("execution_id IN (NULL");
             for token in tokens {

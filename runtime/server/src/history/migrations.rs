@@ -9,7 +9,7 @@ use sqlx::SqlSafeStr as _;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 
 /// A file's name and text.
-type File = (&'static str, &'static str);
+type MigrationFile = (&'static str, &'static str);
 
 // `runtime/migrations` is a symbolic link, so that `cargo package` includes the files.
 macro_rules! files {
@@ -18,7 +18,7 @@ macro_rules! files {
     };
 }
 
-const POSTGRES_FILES: &[File] = files!("postgres":
+const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0001_history"
     "0002_retries_by_hand"
     "0003_times_of_runs"
@@ -34,7 +34,7 @@ const POSTGRES_FILES: &[File] = files!("postgres":
     "0013_minutes"
 );
 
-const SQLITE_FILES: &[File] = files!("sqlite":
+const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0001_history"
     "0002_gaps"
     "0003_queue_of_executions"
@@ -58,7 +58,7 @@ const SQLITE_FILES: &[File] = files!("sqlite":
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));
 pub static SQLITE: LazyLock<Migrator> = LazyLock::new(|| migrator(SQLITE_FILES));
 
-fn migrator(files: &'static [File]) -> Migrator {
+fn migrator(files: &'static [MigrationFile]) -> Migrator {
     let migrations = (1..).zip(files).map(|(version, (name, text))| {
         let words = name.split_once('_').map_or(*name, |(_, words)| words);
         let text = text.into_sql_str();

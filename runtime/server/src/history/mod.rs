@@ -15,7 +15,7 @@ mod conditions;
 #[cfg(not(madsim))]
 mod default_sweep;
 #[cfg(not(madsim))]
-mod hours;
+mod keywords;
 #[cfg(not(madsim))]
 mod losses;
 #[cfg(not(madsim))]
@@ -43,14 +43,14 @@ mod sql;
 #[cfg(not(madsim))]
 pub mod sqlite;
 #[cfg(not(madsim))]
+mod stats;
+#[cfg(not(madsim))]
 pub mod survivor;
 #[cfg(not(madsim))]
 mod sweep;
 #[cfg(not(madsim))]
 mod tables;
 pub mod thread;
-#[cfg(not(madsim))]
-mod words;
 pub mod writer;
 
 #[cfg(not(madsim))]
@@ -58,4 +58,4 @@ pub use postgres::{PostgresReader, PostgresUrl, PostgresWriter};
 #[cfg(not(madsim))]
 pub use sqlite::{SqliteReader, SqliteWriter};
 pub use thread::HistoryHandle;
-pub use writer::{Cursor, DefaultSweep, WriteError, Writer};
+pub use writer::{CursorPosition, DefaultSweep, HistoryWriter, WriteError};

@@ -6,32 +6,34 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::{About, Conditions, Day, Debounce, Details, Trace};
+use dtask_core::spec::{
+    Conditions, Debounce, ExcludedDate, ScheduleDetails, TaskMetadata, TraceContext,
+};
 use dtask_core::state::view::{PauseView, TaskView};
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::{Error, Result};
 
-use super::conditions::Stored;
-use super::spans::Words;
+use super::conditions::StoredConditions;
+use super::spans::FilterStrategy;
 use super::sql::Sql;
 
 /// The content of the column. Unknown fields from a newer release are ignored.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub(super) struct More {
+pub(super) struct MoreColumn {
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(super) key: Box<str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    debounce: Option<Meeting>,
+    debounce: Option<StoredDebounce>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tags: BTreeMap<Box<str>, Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<OfSchedule>,
+    schedule: Option<StoredSchedule>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    conditions: Option<Stored>,
+    conditions: Option<StoredConditions>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    paused: Option<Paused>,
+    paused: Option<StoredPause>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failing_since: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,7 +46,7 @@ pub(super) struct More {
 
 /// A task's pause, which a restore must not end (P14.4).
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
-struct Paused {
+struct StoredPause {
     since: i64,
     note: String,
 }
@@ -52,7 +54,7 @@ struct Paused {
 /// The debounce policy of a one-off task.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-struct Meeting {
+struct StoredDebounce {
     replaces: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     postpone_max: Option<u64>,
@@ -61,7 +63,7 @@ struct Meeting {
 /// A schedule's optional settings. Times are in microseconds and durations in milliseconds.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-struct OfSchedule {
+struct StoredSchedule {
     #[serde(skip_serializing_if = "Option::is_none")]
     starts_at: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,8 +80,8 @@ struct OfSchedule {
     from_finish: Option<bool>,
 }
 
-impl From<&Details> for OfSchedule {
-    fn from(details: &Details) -> Self {
+impl From<&ScheduleDetails> for StoredSchedule {
+    fn from(details: &ScheduleDetails) -> Self {
         Self {
             starts_at: details.starts_at.map(Timestamp::as_micros),
             ends_at: details.ends_at.map(Timestamp::as_micros),
@@ -92,18 +94,18 @@ impl From<&Details> for OfSchedule {
     }
 }
 
-impl More {
+impl MoreColumn {
     fn of(task: &TaskView) -> Self {
         Self {
             key: task.profile.key.clone(),
-            debounce: task.profile.debounce.map(|debounce| Meeting {
+            debounce: task.profile.debounce.map(|debounce| StoredDebounce {
                 replaces: debounce.overlap().replaces(),
                 postpone_max: debounce.postpone_max_ms(),
             }),
             tags: task.profile.about.tags.iter().cloned().collect(),
-            schedule: details(task).map(OfSchedule::from),
-            conditions: task.profile.conditions.as_deref().map(Stored::from),
-            paused: task.paused.as_ref().map(|pause| Paused {
+            schedule: details(task).map(StoredSchedule::from),
+            conditions: task.profile.conditions.as_deref().map(StoredConditions::from),
+            paused: task.paused.as_ref().map(|pause| StoredPause {
                 since: pause.since.as_micros(),
                 // PostgreSQL's JSON cannot hold NUL.
                 note: pause.note.replace('\0', "\u{fffd}"),
@@ -127,25 +129,26 @@ impl More {
         )
     }
 
-    pub(super) fn details(self) -> Result<Details> {
-        let Some(told) = self.schedule else { return Ok(Details::default()) };
+    pub(super) fn details(self) -> Result<ScheduleDetails> {
+        let Some(stored) = self.schedule else { return Ok(ScheduleDetails::default()) };
         let day = |date: &String| {
-            Day::parse("except", date).map_err(|error| Error::Decode(error.to_string().into()))
+            ExcludedDate::parse("except", date)
+                .map_err(|error| Error::Decode(error.to_string().into()))
         };
-        Ok(Details {
-            starts_at: told.starts_at.map(Timestamp::from_micros),
-            ends_at: told.ends_at.map(Timestamp::from_micros),
-            except: told.except.iter().map(day).collect::<Result<_>>()?,
-            max_runs: told.max_runs,
-            pause_after_failures: told.pause_after_failures,
-            jitter_ms: told.jitter.unwrap_or(0),
-            from_finish: told.from_finish.unwrap_or(false),
+        Ok(ScheduleDetails {
+            starts_at: stored.starts_at.map(Timestamp::from_micros),
+            ends_at: stored.ends_at.map(Timestamp::from_micros),
+            except: stored.except.iter().map(day).collect::<Result<_>>()?,
+            max_runs: stored.max_runs,
+            pause_after_failures: stored.pause_after_failures,
+            jitter_ms: stored.jitter.unwrap_or(0),
+            from_finish: stored.from_finish.unwrap_or(false),
         })
     }
 
     pub(super) fn debounce(&self) -> Option<Debounce> {
-        self.debounce.as_ref().map(|told| match told.replaces {
-            true => Debounce::BufferLatest { postpone_max_ms: told.postpone_max },
+        self.debounce.as_ref().map(|stored| match stored.replaces {
+            true => Debounce::BufferLatest { postpone_max_ms: stored.postpone_max },
             false => Debounce::BufferOne,
         })
     }
@@ -155,18 +158,21 @@ impl More {
     }
 
     /// The task's trace context. A damaged one is dropped, so that the task can still be read.
-    pub(super) fn trace(&self) -> Trace {
-        Trace::parse(&self.traceparent, &self.tracestate).unwrap_or_default()
+    pub(super) fn trace(&self) -> TraceContext {
+        TraceContext::parse(&self.traceparent, &self.tracestate).unwrap_or_default()
     }
 
     pub(super) fn paused(self) -> Option<PauseView> {
-        let Paused { since, note } = self.paused?;
+        let StoredPause { since, note } = self.paused?;
         Some(PauseView { since: Timestamp::from_micros(since), note: note.into() })
     }
 
     /// Combines the tags with the `owner` column.
-    pub(super) fn about(self, owner: Option<&str>) -> About {
-        About { owner: owner.unwrap_or_default().into(), tags: self.tags.into_iter().collect() }
+    pub(super) fn about(self, owner: Option<&str>) -> TaskMetadata {
+        TaskMetadata {
+            owner: owner.unwrap_or_default().into(),
+            tags: self.tags.into_iter().collect(),
+        }
     }
 }
 
@@ -185,9 +191,9 @@ pub(super) fn is_plain(task: &TaskView) -> bool {
         && details(task).is_none()
 }
 
-fn details(task: &TaskView) -> Option<&Details> {
+fn details(task: &TaskView) -> Option<&ScheduleDetails> {
     let details = &task.recurrence.as_ref()?.details;
-    (*details != Details::default()).then_some(details)
+    (*details != ScheduleDetails::default()).then_some(details)
 }
 
 /// The column's value for a task.
@@ -196,17 +202,21 @@ pub(super) fn write(task: &TaskView) -> Option<String> {
         return None;
     }
     // Serialization cannot fail, because all map keys are strings.
-    serde_json::to_string(&More::of(task)).ok()
+    serde_json::to_string(&MoreColumn::of(task)).ok()
 }
 
 /// Appends the condition that a task has a tag. PostgreSQL's index needs exactly this expression.
-pub(super) fn with_tag(sql: &mut Sql, words: Words, (name, value): &(Box<str>, Box<str>)) {
-    match words {
-        Words::InIndexes => {
+pub(super) fn with_tag(
+    sql: &mut Sql,
+    strategy: FilterStrategy,
+    (name, value): &(Box<str>, Box<str>),
+) {
+    match strategy {
+        FilterStrategy::Indexes => {
             sql.push("more IS NOT NULL AND more::jsonb -> 'tags' @> jsonb_build_object(");
             sql.text(name.clone()).push(", ").text(value.clone()).push(")");
         }
-        Words::InSpans => {
+        FilterStrategy::Spans => {
             sql.push("EXISTS (SELECT 1 FROM json_each(more, '$.tags') AS tag WHERE tag.key = ");
             sql.text(name.clone()).push(" AND tag.value = ").text(value.clone()).push(")");
         }

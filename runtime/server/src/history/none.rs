@@ -3,7 +3,7 @@
 use dtask_core::id::ClusterId;
 use dtask_core::state::outbox::HistoryBatch;
 
-use crate::ports::History;
+use crate::ports::HistorySink;
 
 /// A history that stores nothing. It reports epoch zero, so the leader evicts finished tasks by
 /// itself (P9.5).
@@ -20,16 +20,16 @@ impl NoHistory {
         Self { node }
     }
 
-    fn tell(&self, input: dtask_core::node::Input) {
+    fn send(&self, input: dtask_core::node::Input) {
         let node = self.node.clone();
         // The inbox may be full and the caller is the loop that empties it, so it must not wait.
-        tokio::spawn(async move { node.tell(input).await });
+        tokio::spawn(async move { node.send(input).await });
     }
 }
 
-impl History for NoHistory {
+impl HistorySink for NoHistory {
     fn open(&mut self, _: ClusterId) {
-        self.tell(dtask_core::node::Input::HistoryReady { epoch: Self::EPOCH, through: 0 });
+        self.send(dtask_core::node::Input::HistoryReady { epoch: Self::EPOCH, through: 0 });
     }
 
     /// The host has already recorded its metrics for the batch.

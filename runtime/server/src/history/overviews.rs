@@ -1,15 +1,15 @@
 //! The SQL of queries across all tasks, shared by both databases.
 
-use super::hours::{HOURS, MINUTES};
+use super::keywords::{STATUSES, word};
 use super::queries::{of_queue, union};
-use super::sql::{Sql, Value, signed};
+use super::sql::{Sql, SqlValue, signed};
+use super::stats::{HOURS, MINUTES};
 use super::tables::RUNS;
-use super::words::{STATUSES, word};
-use crate::ports::{ActQuery, BadRunQuery, HourQuery, Occasion};
+use crate::ports::{AuditQuery, BadRunQuery, RunPosition, StatsQuery};
 
 /// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
 /// repeats this exact text.
-const BADLY: &str = "status IN ('failed', 'cancelled', 'skipped')";
+const UNSUCCESSFUL: &str = "status IN ('failed', 'cancelled', 'skipped')";
 
 const LATEST: &str = "scheduled_for DESC, task_id DESC, incarnation DESC, run DESC";
 
@@ -35,42 +35,46 @@ pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
 /// A page of failed, cancelled or skipped runs, newest first.
 pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     union(LATEST, query.limit, &query.statuses, |sql, status| {
-        sql.push(format_args!("SELECT {} FROM runs WHERE {BADLY} AND status = ", RUNS.common()));
+        sql.push(format_args!(
+            "SELECT {} FROM runs WHERE {UNSUCCESSFUL} AND status = ",
+            RUNS.common()
+        ));
         sql.text(word(&STATUSES, status));
         if let Some(from) = query.from {
-            sql.push(" AND scheduled_for >= ").bind(Value::Time(from));
+            sql.push(" AND scheduled_for >= ").bind(SqlValue::Time(from));
         }
         if let Some(to) = query.to {
-            sql.push(" AND scheduled_for < ").bind(Value::Time(to));
+            sql.push(" AND scheduled_for < ").bind(SqlValue::Time(to));
         }
-        if let Some(Occasion { scheduled_for, task_id, incarnation, run }) = &query.after {
+        if let Some(RunPosition { scheduled_for, task_id, incarnation, run }) = &query.after {
             // The second comparison implies the first, which lets SQLite seek in the index.
-            sql.push(" AND scheduled_for <= ").bind(Value::Time(*scheduled_for));
+            sql.push(" AND scheduled_for <= ").bind(SqlValue::Time(*scheduled_for));
             sql.push(" AND (scheduled_for, task_id, incarnation, run) < (");
-            sql.bind(Value::Time(*scheduled_for)).push(", ").text(task_id.clone());
-            sql.push(", ").bind(Value::Number(signed(*incarnation)));
-            sql.push(", ").bind(Value::Number(run.0.into())).push(")");
+            sql.bind(SqlValue::Time(*scheduled_for)).push(", ").text(task_id.clone());
+            sql.push(", ").bind(SqlValue::Number(signed(*incarnation)));
+            sql.push(", ").bind(SqlValue::Number(run.0.into())).push(")");
         }
         sql.push(format_args!(" ORDER BY {LATEST}"));
     })
 }
 
 /// A page of the audit log, newest first.
-pub(super) fn acts(query: &ActQuery) -> Sql {
+pub(super) fn audit_page(query: &AuditQuery) -> Sql {
     let mut sql = Sql::new("SELECT at, change, actor, act, target, detail FROM dtask_audit");
-    sql.push(" WHERE at >= ").bind(Value::Time(query.from.unwrap_or_default()));
+    sql.push(" WHERE at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
     if let Some(to) = query.to {
-        sql.push(" AND at < ").bind(Value::Time(to));
+        sql.push(" AND at < ").bind(SqlValue::Time(to));
     }
-    for (column, word) in [("actor", &query.actor), ("target", &query.target), ("act", &query.act)]
+    for (column, value) in
+        [("actor", &query.actor), ("target", &query.target), ("act", &query.action)]
     {
-        if let Some(word) = word {
-            sql.push(format_args!(" AND {column} = ")).text(word.clone());
+        if let Some(value) = value {
+            sql.push(format_args!(" AND {column} = ")).text(value.clone());
         }
     }
     if let Some((at, change)) = query.after {
-        sql.push(" AND (at, change) < (").bind(Value::Time(at));
-        sql.push(", ").bind(Value::Number(signed(change))).push(")");
+        sql.push(" AND (at, change) < (").bind(SqlValue::Time(at));
+        sql.push(", ").bind(SqlValue::Number(signed(change))).push(")");
     }
     sql.push(format_args!(" ORDER BY at DESC, change DESC LIMIT {}", query.limit));
     sql
@@ -88,7 +92,7 @@ pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
 
 /// Statistics by hour or by minute. Sums are cast, since PostgreSQL's are wider than their columns.
 /// `is_migrated` says whether the database counts first attempts.
-pub(super) fn hours(query: &HourQuery, is_migrated: bool) -> Sql {
+pub(super) fn hours(query: &StatsQuery, is_migrated: bool) -> Sql {
     let mut by = String::from("at");
     for (column, _) in
         [("status", query.by_status), ("queue", query.by_queue)].iter().filter(|it| it.1)
@@ -106,7 +110,7 @@ pub(super) fn hours(query: &HourQuery, is_migrated: bool) -> Sql {
     }
     let table = if query.by_minute { MINUTES.name } else { HOURS.name };
     sql.push(format_args!(", max(run_max) AS run_max FROM {table} WHERE at >= "));
-    sql.bind(Value::Time(query.from)).push(" AND at < ").bind(Value::Time(query.to));
+    sql.bind(SqlValue::Time(query.from)).push(" AND at < ").bind(SqlValue::Time(query.to));
     if let Some(queue) = &query.queue {
         of_queue(&mut sql, queue);
     }

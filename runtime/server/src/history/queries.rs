@@ -10,13 +10,13 @@ use dtask_core::namespace;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
+use super::keywords::{OUTCOMES, STATUSES, word};
 use super::rejected::IS_REJECTED_ROW;
-use super::spans::{List, Spans, Words};
-use super::tables::{ATTEMPTS, RUNS, TASKS, Table};
-use super::words::{OUTCOMES, STATUSES, word};
+use super::spans::{FilterStrategy, SpanFilter, SpanIndex};
+use super::tables::{ATTEMPTS, RUNS, TASKS, TableSchema};
 use super::{more, spans};
-use crate::history::sql::{Sql, Value, signed};
-use crate::ports::{ExecutionQuery, Found, RunQuery, TaskQuery};
+use crate::history::sql::{Sql, SqlValue, signed};
+use crate::ports::{ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
 
 /// Reads the number of the last stored change.
 pub(super) const THROUGH: &str = "SELECT through FROM dtask_cursor WHERE one = 1";
@@ -27,10 +27,10 @@ pub(super) fn claim() -> Sql {
 }
 
 /// Returns a row if the table exists. A leader of an older release does not create the newest ones.
-pub(super) fn has_table(name: &'static str, words: Words) -> Sql {
-    Sql::new(match words {
-        Words::InIndexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
-        Words::InSpans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
+pub(super) fn has_table(name: &'static str, strategy: FilterStrategy) -> Sql {
+    Sql::new(match strategy {
+        FilterStrategy::Indexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
+        FilterStrategy::Spans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
     })
 }
 
@@ -43,7 +43,7 @@ pub(super) fn task(id: &str) -> Sql {
 
 /// Finds a gap after the row of [`task`]. Gaps for rejected rows do not count, because
 /// `dtask_rejected` says which task each of them affects.
-pub(super) fn gap_behind(id: &str, has_rejected: bool) -> Sql {
+pub(super) fn gap_after(id: &str, has_rejected: bool) -> Sql {
     let mut sql = Sql::new(
         "SELECT gaps.first FROM tasks JOIN dtask_gaps gaps ON gaps.last > tasks.change \
          WHERE NOT deleted AND id = ",
@@ -58,14 +58,14 @@ pub(super) fn gap_behind(id: &str, has_rejected: bool) -> Sql {
 
 pub(super) fn execution(token: Token) -> Sql {
     let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE id = "));
-    sql.bind(Value::Number(signed(token.0)));
+    sql.bind(SqlValue::Number(signed(token.0)));
     sql
 }
 
 /// The oldest transaction that has changes later than `after`.
 pub(super) fn changes(after: u64) -> Sql {
     let mut sql = Sql::new("SELECT first, last, events FROM dtask_changes WHERE last > ");
-    sql.bind(Value::Number(signed(after))).push(" ORDER BY last LIMIT 1");
+    sql.bind(SqlValue::Number(signed(after))).push(" ORDER BY last LIMIT 1");
     sql
 }
 
@@ -82,7 +82,7 @@ pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
     let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE "));
     of_task(&mut sql, task_id);
     if let Some(run) = run {
-        sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+        sql.push(" AND run = ").bind(SqlValue::Number(run.0.into()));
     }
     sql.push(" ORDER BY id DESC LIMIT 1");
     sql
@@ -91,24 +91,24 @@ pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
 /// The first execution from `token` on.
 pub(super) fn opened(token: Token) -> Sql {
     let mut sql = Sql::new("SELECT id, opened_at FROM execution_logs WHERE id >= ");
-    sql.bind(Value::Number(signed(token.0))).push(" ORDER BY id LIMIT 1");
+    sql.bind(SqlValue::Number(signed(token.0))).push(" ORDER BY id LIMIT 1");
     sql
 }
 
 pub(super) fn runs(query: RunQuery) -> Sql {
     let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", RUNS.common()));
     of_task(&mut sql, &query.task_id);
-    let (beyond, direction) = sense(query.newest_first);
+    let (beyond, direction) = keyset_order(query.newest_first);
     if let Some((incarnation, run)) = query.after {
         sql.push(format_args!(" AND (incarnation, run) {beyond} ("));
-        sql.bind(Value::Number(signed(incarnation)));
-        sql.push(", ").bind(Value::Number(run.0.into())).push(")");
+        sql.bind(SqlValue::Number(signed(incarnation)));
+        sql.push(", ").bind(SqlValue::Number(run.0.into())).push(")");
     }
     if let Some(from) = query.from {
-        sql.push(" AND scheduled_for >= ").bind(Value::Time(from));
+        sql.push(" AND scheduled_for >= ").bind(SqlValue::Time(from));
     }
     if let Some(to) = query.to {
-        sql.push(" AND scheduled_for < ").bind(Value::Time(to));
+        sql.push(" AND scheduled_for < ").bind(SqlValue::Time(to));
     }
     let order = format_args!(" ORDER BY incarnation {direction}, run {direction} LIMIT ");
     sql.push(order).push(query.limit);
@@ -120,39 +120,44 @@ pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber) -> Sql {
     let mut sql = Sql::new(format!(
         "SELECT {RUNS}, length(payload) AS payload_bytes FROM runs WHERE task_id = "
     ));
-    sql.bind(Value::Text(task_id.into()));
-    sql.push(" AND incarnation = ").bind(Value::Number(signed(incarnation)));
-    sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+    sql.bind(SqlValue::Text(task_id.into()));
+    sql.push(" AND incarnation = ").bind(SqlValue::Number(signed(incarnation)));
+    sql.push(" AND run = ").bind(SqlValue::Number(run.0.into()));
     sql
 }
 
 /// The keyset comparison operator and the sort direction.
-const fn sense(newest_first: bool) -> (&'static str, &'static str) {
+const fn keyset_order(newest_first: bool) -> (&'static str, &'static str) {
     if newest_first { ("<", "DESC") } else { (">", "ASC") }
 }
 
 /// A page of tasks whose id or name starts with `prefix`, sorted by the matching value.
-pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32, words: Words) -> Sql {
+pub(super) fn search_by_prefix(
+    prefix: &str,
+    after: Option<&SearchPosition>,
+    limit: u32,
+    strategy: FilterStrategy,
+) -> Sql {
     // The name index has this predicate. A task without a name is found by its id.
     let arms = [("id", ""), ("name", " AND name <> id")];
     union("found, created_at, id", limit, &arms, |sql, (word, named)| {
         sql.push(format_args!("SELECT {}, {word} AS found FROM tasks", TASKS.brief()));
         sql.push(format_args!(" WHERE NOT deleted{named} AND {word} >= ")).text(prefix);
-        match words {
+        match strategy {
             // PostgreSQL derives the end of the index range itself, in the database's encoding.
-            Words::InIndexes => {
+            FilterStrategy::Indexes => {
                 let escaped = prefix.replace('!', "!!").replace('%', "!%").replace('_', "!_");
                 sql.push(format_args!(" AND {word} LIKE ")).text(escaped + "%").push(" ESCAPE '!'")
             }
-            Words::InSpans => {
+            FilterStrategy::Spans => {
                 sql.push(format_args!(" AND {word} < ")).text(format!("{prefix}{}", char::MAX))
             }
         };
-        if let Some(Found { word: last, created_at, id }) = after {
+        if let Some(SearchPosition { text: last, created_at, id }) = after {
             // The second comparison implies the first, which lets SQLite seek in the index.
             sql.push(format_args!(" AND {word} >= ")).text(last.clone());
             sql.push(format_args!(" AND ({word}, created_at, id) > (")).text(last.clone());
-            sql.push(", ").bind(Value::Time(*created_at)).push(", ").text(id.clone()).push(")");
+            sql.push(", ").bind(SqlValue::Time(*created_at)).push(", ").text(id.clone()).push(")");
         }
         // Ids are unique, so they need no tie-breaker.
         let rest = if *word == "id" { "" } else { ", created_at, id" };
@@ -162,7 +167,7 @@ pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32, words: Word
 
 /// The two ways in which a task can match a name filter.
 #[derive(Clone, Copy)]
-enum Named {
+enum NameMatch {
     /// The task has its own name, which is in the name index.
     ByName,
     /// The task has no name, so its id serves as one.
@@ -170,18 +175,18 @@ enum Named {
 }
 
 /// A page of tasks, without their payloads.
-pub(super) fn task_page(query: &TaskQuery, words: Words) -> Sql {
+pub(super) fn task_page(query: &TaskQuery, strategy: FilterStrategy) -> Sql {
     let filter = &query.filter;
     let statuses: Vec<_> = filter.statuses.iter().map(|s| word(&STATUSES, s)).collect();
-    let names: &[Named] = match filter.name {
-        Some(_) => &[Named::ByName, Named::ById],
+    let names: &[NameMatch] = match filter.name {
+        Some(_) => &[NameMatch::ByName, NameMatch::ById],
         None => &[],
     };
     let arms: Vec<_> = one_or_each(&statuses)
         .flat_map(|status| one_or_each(names).map(move |name| (status, name)))
         .collect();
     union(&task_order(query), query.limit, &arms, |sql, (status, name)| {
-        tasks_of(sql, query, words, *status, *name);
+        tasks_of(sql, query, strategy, *status, *name);
     })
 }
 
@@ -189,9 +194,9 @@ pub(super) fn task_page(query: &TaskQuery, words: Words) -> Sql {
 fn tasks_of(
     sql: &mut Sql,
     query: &TaskQuery,
-    words: Words,
+    strategy: FilterStrategy,
     status: Option<&str>,
-    named: Option<Named>,
+    named: Option<NameMatch>,
 ) {
     let filter = &query.filter;
     // No task has more tags, and SQLite joins at most 64 tables.
@@ -202,9 +207,9 @@ fn tasks_of(
     ]);
     let owned = filter.owner.is_some() && tags.is_empty();
     let indexed = named.is_some() || owned || is_rare(status);
-    let rows = Rows::of("tasks", "created_at", words, indexed, lists);
+    let rows = AccessPath::of("tasks", "created_at", strategy, indexed, lists);
     let created_at = rows.column();
-    let (beyond, direction) = sense(query.newest_first);
+    let (beyond, direction) = keyset_order(query.newest_first);
     let after = query.after.as_ref().map(|(at, _)| *at);
     let (from, to) = if query.newest_first {
         (filter.created_after, earlier(filter.created_before, after))
@@ -227,24 +232,24 @@ fn tasks_of(
         sql.push(" AND owner = ").text(owner.clone());
     }
     for tag in &filter.tags {
-        more::with_tag(sql.push(" AND "), words, tag);
+        more::with_tag(sql.push(" AND "), strategy, tag);
     }
     if let (Some(name), Some(named)) = (&filter.name, named) {
         match named {
-            Named::ByName => sql.push(" AND name <> id AND name = ").text(name.clone()),
-            Named::ById => sql.push(" AND name = id AND id = ").text(name.clone()),
+            NameMatch::ByName => sql.push(" AND name <> id AND name = ").text(name.clone()),
+            NameMatch::ById => sql.push(" AND name = id AND id = ").text(name.clone()),
         };
     }
     if let Some(from) = filter.created_after {
-        sql.push(format_args!(" AND {created_at} >= ")).bind(Value::Time(from));
+        sql.push(format_args!(" AND {created_at} >= ")).bind(SqlValue::Time(from));
     }
     if let Some(to) = filter.created_before {
-        sql.push(format_args!(" AND {created_at} < ")).bind(Value::Time(to));
+        sql.push(format_args!(" AND {created_at} < ")).bind(SqlValue::Time(to));
     }
     if let Some((at, id)) = &query.after {
         // The second comparison implies the first, which lets SQLite seek in the index.
-        sql.push(format_args!(" AND {created_at} {beyond}= ")).bind(Value::Time(*at));
-        sql.push(format_args!(" AND ({created_at}, id) {beyond} (")).bind(Value::Time(*at));
+        sql.push(format_args!(" AND {created_at} {beyond}= ")).bind(SqlValue::Time(*at));
+        sql.push(format_args!(" AND ({created_at}, id) {beyond} (")).bind(SqlValue::Time(*at));
         sql.push(", ").text(id.clone()).push(")");
     }
     rows.order(sql, direction, &task_order(query));
@@ -252,13 +257,13 @@ fn tasks_of(
 
 /// Spans index single queues, but not namespace wildcards.
 fn is_one_queue(word: &&str) -> bool {
-    namespace::stem(word).is_none()
+    namespace::wildcard_prefix(word).is_none()
 }
 
 /// Filters by a queue or a namespace wildcard. Both databases compare queues bytewise, and `0` is
 /// the character after `/`.
 pub(super) fn of_queue(sql: &mut Sql, word: &str) {
-    match namespace::stem(word) {
+    match namespace::wildcard_prefix(word) {
         Some(stem) => {
             let end = format!("{}0", &stem[..stem.len() - 1]);
             sql.push(" AND queue >= ").text(stem).push(" AND queue < ").text(end)
@@ -268,7 +273,7 @@ pub(super) fn of_queue(sql: &mut Sql, word: &str) {
 }
 
 fn task_order(query: &TaskQuery) -> String {
-    let (_, direction) = sense(query.newest_first);
+    let (_, direction) = keyset_order(query.newest_first);
     format!("created_at {direction}, id {direction}")
 }
 
@@ -281,18 +286,18 @@ fn later(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> 
 }
 
 /// A page of executions, without their output.
-pub(super) fn execution_page(query: &ExecutionQuery, words: Words) -> Sql {
+pub(super) fn execution_page(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql {
     let outcomes: Vec<_> = query.outcomes.iter().map(|o| word(&OUTCOMES, o)).collect();
     let arms: Vec<_> = one_or_each(&outcomes).collect();
-    let (_, direction) = sense(query.newest_first);
+    let (_, direction) = keyset_order(query.newest_first);
     union(&format!("id {direction}"), query.limit, &arms, |sql, status| {
-        executions_of(sql, query, words, *status);
+        executions_of(sql, query, strategy, *status);
     })
 }
 
 /// The id of the last execution of a page. There is no row unless the page is full.
-pub(super) fn page_end(query: &ExecutionQuery, words: Words) -> Sql {
-    let mut sql = execution_page(query, words);
+pub(super) fn page_end(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql {
+    let mut sql = execution_page(query, strategy);
     let last = if query.newest_first { "min" } else { "max" };
     sql.text.insert_str(0, &format!("SELECT {last}(id) AS id FROM ("));
     sql.push(format_args!(") AS page HAVING count(*) = {}", query.limit));
@@ -300,18 +305,23 @@ pub(super) fn page_end(query: &ExecutionQuery, words: Words) -> Sql {
 }
 
 /// Appends one arm of an execution page.
-fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Option<&str>) {
+fn executions_of(
+    sql: &mut Sql,
+    query: &ExecutionQuery,
+    strategy: FilterStrategy,
+    status: Option<&str>,
+) {
     let (worker, queue) = (query.worker.as_deref(), query.queue.as_deref());
     let lists = [(spans::WORKERS, worker), (spans::EXECUTION_QUEUES, queue.filter(is_one_queue))];
     let indexed = query.task_id.is_some() || is_rare(status);
-    let rows = Rows::of("execution_logs", "id", words, indexed, lists);
+    let rows = AccessPath::of("execution_logs", "id", strategy, indexed, lists);
     let id = rows.column();
     let after = query.after.map_or(-1, |after| signed(after.0));
     let before = query.before.map(|before| signed(before.0));
     rows.select(sql, &ATTEMPTS, Some(after), before);
-    sql.push(format_args!(" AND {id} > ")).bind(Value::Number(after));
+    sql.push(format_args!(" AND {id} > ")).bind(SqlValue::Number(after));
     if let Some(before) = before {
-        sql.push(format_args!(" AND {id} < ")).bind(Value::Number(before));
+        sql.push(format_args!(" AND {id} < ")).bind(SqlValue::Number(before));
     }
     if let Some(task) = &query.task_id {
         sql.push(" AND ");
@@ -327,7 +337,7 @@ fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Op
         of_queue(sql, queue);
     }
     if let Some(run) = query.run {
-        sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+        sql.push(" AND run = ").bind(SqlValue::Number(run.0.into()));
     }
     if let Some(kind) = &query.kind {
         // A scalar subquery is one lookup for each row. PostgreSQL may answer a join or EXISTS by
@@ -335,37 +345,37 @@ fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Op
         sql.push(" AND (SELECT t.type FROM tasks t WHERE t.id = execution_logs.task_id");
         sql.push(" AND t.incarnation = execution_logs.incarnation) = ").text(kind.clone());
     }
-    let (_, direction) = sense(query.newest_first);
+    let (_, direction) = keyset_order(query.newest_first);
     rows.order(sql, direction, &format!("id {direction}"));
 }
 
 /// The access path of a page. PostgreSQL has an index for every filter. SQLite has none for values
 /// that most rows share, and uses spans for those unless another index is more selective.
-struct Rows<'q> {
+struct AccessPath<'q> {
     table: &'static str,
     /// The first column of the page's sort order.
     column: &'static str,
-    spans: Option<Spans<'q>>,
+    spans: Option<SpanFilter<'q>>,
 }
 
-impl<'q> Rows<'q> {
+impl<'q> AccessPath<'q> {
     fn of(
         table: &'static str,
         column: &'static str,
-        words: Words,
+        strategy: FilterStrategy,
         indexed: bool,
-        lists: impl IntoIterator<Item = (List, Option<&'q str>)>,
+        lists: impl IntoIterator<Item = (SpanIndex, Option<&'q str>)>,
     ) -> Self {
-        let spans = match words {
-            Words::InSpans if !indexed => Spans::of(lists),
-            Words::InSpans | Words::InIndexes => None,
+        let spans = match strategy {
+            FilterStrategy::Spans if !indexed => SpanFilter::of(lists),
+            FilterStrategy::Spans | FilterStrategy::Indexes => None,
         };
         Self { table, column, spans }
     }
 
     /// Appends the query up to its first condition. The bounds select only spans, so the caller
     /// must still compare each row with them.
-    fn select(&self, sql: &mut Sql, columns: &Table, from: Option<i64>, to: Option<i64>) {
+    fn select(&self, sql: &mut Sql, columns: &TableSchema, from: Option<i64>, to: Option<i64>) {
         sql.push(format_args!("SELECT {} FROM ", columns.brief()));
         match &self.spans {
             Some(spans) => spans.of_rows(sql, self.table, self.column, from, to),
@@ -406,8 +416,8 @@ fn is_rare(status: Option<&str>) -> bool {
 }
 
 /// Yields each value, or a single `None` if the filter is empty.
-fn one_or_each<T: Copy>(words: &[T]) -> impl Iterator<Item = Option<T>> {
-    words.is_empty().then_some(None).into_iter().chain(words.iter().copied().map(Some))
+fn one_or_each<T: Copy>(strategy: &[T]) -> impl Iterator<Item = Option<T>> {
+    strategy.is_empty().then_some(None).into_iter().chain(strategy.iter().copied().map(Some))
 }
 
 /// Merges sorted, disjoint arms, and selects the first `limit` rows.
@@ -415,11 +425,11 @@ pub(super) fn union<A>(
     order: &str,
     limit: u32,
     arms: &[A],
-    question: impl Fn(&mut Sql, &A),
+    build_arm: impl Fn(&mut Sql, &A),
 ) -> Sql {
     let mut sql = Sql::new("");
     let page = |sql: &mut Sql, arm: &A| {
-        question(sql, arm);
+        build_arm(sql, arm);
         sql.push(format_args!(" LIMIT {limit}"));
     };
     if let [arm] = arms {

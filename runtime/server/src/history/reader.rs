@@ -14,15 +14,16 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use super::hours::MINUTES;
 use super::rows::Columns;
-use super::spans::Words;
+use super::spans::FilterStrategy;
 use super::sql::Sql;
+use super::stats::MINUTES;
 use super::{claim, losses, overviews, queries, rows};
-use crate::edge::quota::Share;
+use crate::edge::quota::TokenQuota;
 use crate::ports::{
-    ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
-    HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, StoredTask, TaskLabel, TaskQuery,
+    AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
+    HistoryUnavailable, QueryFuture, RejectedQuery, RejectedRow, RunQuery, SearchPosition,
+    StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 
 /// The initial interval for polling the cursor.
@@ -32,28 +33,28 @@ const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 
 /// How long a query waits for its access token's quota. While the database is unavailable, each
 /// query holds it for seconds.
-const TURN_MAX: Duration = Duration::from_secs(3);
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The rows of one query.
-pub(super) type Table = Vec<Box<dyn Columns + Send>>;
+pub(super) type RowSet = Vec<Box<dyn Columns + Send>>;
 /// The result of one query.
-pub(super) type Answer = sqlx::Result<Table>;
+pub(super) type QueryResult = sqlx::Result<RowSet>;
 /// The rows of each of several queries.
-pub(super) type Tables = sqlx::Result<Vec<Table>>;
+pub(super) type QueryResults = sqlx::Result<Vec<RowSet>>;
 
 /// The database-specific part of a [`HistoryReader`].
-pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
+pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
     /// How the database finds the rows that match a filter.
-    const WORDS: Words;
+    const FILTER_STRATEGY: FilterStrategy;
 
-    fn ask(&self, question: Sql) -> impl Future<Output = Answer> + Send;
+    fn query(&self, statement: Sql) -> impl Future<Output = QueryResult> + Send;
 
     /// Runs queries one after the other.
-    fn ask_each(&self, queries: Vec<Sql>) -> impl Future<Output = Tables> + Send {
+    fn query_each(&self, queries: Vec<Sql>) -> impl Future<Output = QueryResults> + Send {
         async move {
             let mut tables = Vec::with_capacity(queries.len());
             for query in queries {
-                tables.push(self.ask(query).await?);
+                tables.push(self.query(query).await?);
             }
             Ok(tables)
         }
@@ -63,21 +64,21 @@ pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
     fn through(&self) -> impl Future<Output = sqlx::Result<i64>> + Send;
 
     /// Formats an error for users, without secrets.
-    fn say(&self, error: &sqlx::Error) -> String;
+    fn describe_error(&self, error: &sqlx::Error) -> String;
 }
 
 /// Runs and decodes the API's queries on one history database.
 #[derive(Debug)]
-pub struct Reader<S> {
+pub struct HistoryReader<S> {
     source: S,
-    shared: Arc<Shared>,
+    shared: Arc<ReaderShared>,
     /// The access token's quota that limits this reader's concurrent queries.
-    quota: Option<Arc<Share>>,
+    quota: Option<Arc<TokenQuota>>,
 }
 
 /// The part of a reader that its copies for access tokens share.
 #[derive(Debug)]
-struct Shared {
+struct ReaderShared {
     /// Owns the timers and connections, whichever runtime calls the reader. It is shut down in the
     /// background, because a runtime cannot be dropped inside another.
     runtime: Option<Runtime>,
@@ -87,7 +88,7 @@ struct Shared {
     has_minutes: AtomicBool,
 }
 
-impl<S: Source> Reader<S> {
+impl<S: ReadBackend> HistoryReader<S> {
     /// Creates a reader, calling `source` inside the reader's own runtime.
     pub(super) fn of(source: impl FnOnce() -> S) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -100,7 +101,7 @@ impl<S: Source> Reader<S> {
             source()
         };
         let (has_rejected, has_minutes) = Default::default();
-        let shared = Arc::new(Shared { runtime: Some(runtime), has_rejected, has_minutes });
+        let shared = Arc::new(ReaderShared { runtime: Some(runtime), has_rejected, has_minutes });
         Ok(Self { source, shared, quota: None })
     }
 
@@ -112,15 +113,22 @@ impl<S: Source> Reader<S> {
     }
 
     /// This is not generic, so that the database code is compiled once and not for each query.
-    fn ask(&self, queries: Vec<Sql>, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Tables) + Send>) {
+    fn spawn_queries(
+        &self,
+        queries: Vec<Sql>,
+        is_wanted: Weak<()>,
+        on_result: Box<dyn FnOnce(QueryResults) + Send>,
+    ) {
         let source = self.source.clone();
         let quota = self.quota.clone();
         self.on_own_threads(Box::pin(async move {
-            let turn = OptionFuture::from(quota.as_deref().map(Share::turn_at_history));
-            match tokio::time::timeout(TURN_MAX, turn).await {
-                Ok(_turn) if is_wanted.strong_count() > 0 => hear(source.ask_each(queries).await),
+            let turn = OptionFuture::from(quota.as_deref().map(TokenQuota::history_permit));
+            match tokio::time::timeout(QUOTA_WAIT_MAX, turn).await {
+                Ok(_turn) if is_wanted.strong_count() > 0 => {
+                    on_result(source.query_each(queries).await)
+                }
                 Ok(_) => {}
-                Err(_) => hear(Err(sqlx::Error::PoolTimedOut)),
+                Err(_) => on_result(Err(sqlx::Error::PoolTimedOut)),
             }
         }));
     }
@@ -128,10 +136,10 @@ impl<S: Source> Reader<S> {
     /// Runs a query and decodes all its rows.
     pub(super) fn all<T: Send + 'static>(
         &self,
-        question: Sql,
+        statement: Sql,
         decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
-    ) -> Rows<'static, Vec<T>> {
-        self.several(vec![question], move |tables| {
+    ) -> QueryFuture<'static, Vec<T>> {
+        self.several(vec![statement], move |tables| {
             tables.iter().flatten().map(|row| decode(&**row)).collect()
         })
     }
@@ -141,51 +149,58 @@ impl<S: Source> Reader<S> {
     fn several<T: Send + 'static>(
         &self,
         queries: Vec<Sql>,
-        decode: impl FnOnce(Vec<Table>) -> sqlx::Result<T> + Send + 'static,
-    ) -> Rows<'static, T> {
+        decode: impl FnOnce(Vec<RowSet>) -> sqlx::Result<T> + Send + 'static,
+    ) -> QueryFuture<'static, T> {
         let source = self.source.clone();
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let wanted = Arc::new(());
-        self.ask(
+        self.spawn_queries(
             queries,
             Arc::downgrade(&wanted),
-            Box::new(move |answer| {
-                let rows = answer.and_then(decode);
-                let _gone = tell.send(rows.map_err(|error| HistoryAway(source.say(&error))));
+            Box::new(move |result| {
+                let rows = result.and_then(decode);
+                let _gone = sender
+                    .send(rows.map_err(|error| HistoryUnavailable(source.describe_error(&error))));
             }),
         );
         Box::pin(async move {
             let _until_its_caller_leaves = wanted;
-            told.await.map_err(|_| HistoryAway("the history reader has stopped".into()))?
+            receiver
+                .await
+                .map_err(|_| HistoryUnavailable("the history reader has stopped".into()))?
         })
     }
 
     /// Whether a table exists, which `known` then remembers. A new table does not exist until a leader
     /// has migrated the database.
-    async fn has_table(&self, name: &'static str, known: &AtomicBool) -> Result<bool, HistoryAway> {
+    async fn has_table(
+        &self,
+        name: &'static str,
+        known: &AtomicBool,
+    ) -> Result<bool, HistoryUnavailable> {
         if !known.load(Ordering::Relaxed)
-            && self.first(queries::has_table(name, S::WORDS), |_| Ok(())).await?.is_some()
+            && self.first(queries::has_table(name, S::FILTER_STRATEGY), |_| Ok(())).await?.is_some()
         {
             known.store(true, Ordering::Relaxed);
         }
         Ok(known.load(Ordering::Relaxed))
     }
 
-    async fn has_rejected(&self) -> Result<bool, HistoryAway> {
+    async fn has_rejected(&self) -> Result<bool, HistoryUnavailable> {
         self.has_table("dtask_rejected", &self.shared.has_rejected).await
     }
 
     fn first<T: Send + 'static>(
         &self,
-        question: Sql,
+        statement: Sql,
         decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
-    ) -> Rows<'static, Option<T>> {
-        let all = self.all(question, decode);
+    ) -> QueryFuture<'static, Option<T>> {
+        let all = self.all(statement, decode);
         Box::pin(async move { Ok(all.await?.into_iter().next()) })
     }
 }
 
-impl Drop for Shared {
+impl Drop for ReaderShared {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -193,15 +208,15 @@ impl Drop for Shared {
     }
 }
 
-impl<S: Source> HistoryRead for Reader<S> {
-    fn with_quota(&self, quota: &Arc<Share>) -> Option<Arc<dyn HistoryRead>> {
+impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
+    fn with_quota(&self, quota: &Arc<TokenQuota>) -> Option<Arc<dyn HistoryRead>> {
         let (source, shared) = (self.source.clone(), self.shared.clone());
         Some(Arc::new(Self { source, shared, quota: Some(quota.clone()) }))
     }
 
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool> {
         let source = self.source.clone();
-        let (tell, covered) = oneshot::channel();
+        let (sender, covered) = oneshot::channel();
         self.on_own_threads(Box::pin(async move {
             let wait = tokio::time::timeout(within, async {
                 let mut pause = COVERS_POLL;
@@ -215,12 +230,12 @@ impl<S: Source> HistoryRead for Reader<S> {
                     pause = (pause + pause / 10).min(COVERS_POLL_MAX);
                 }
             });
-            let _gone = tell.send(wait.await.is_ok());
+            let _gone = sender.send(wait.await.is_ok());
         }));
         Box::pin(async move { covered.await.unwrap_or(false) })
     }
 
-    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>> {
+    fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
         let claim = |row: &dyn Columns| {
             let cluster = row.text("cluster_id")?.and_then(claim::read_cluster);
             Ok(cluster.zip(row.number("epoch")?.map(i64::unsigned_abs)))
@@ -229,26 +244,30 @@ impl<S: Source> HistoryRead for Reader<S> {
         Box::pin(async move { Ok(claim.await?.flatten()) })
     }
 
-    fn task<'a>(&'a self, id: &'a str) -> Rows<'a, Option<TaskView>> {
+    fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
         self.first(queries::task(id), rows::task)
     }
 
-    fn stored_task<'a>(&'a self, id: &'a str, with_execution: bool) -> Rows<'a, StoredTask> {
+    fn stored_task<'a>(
+        &'a self,
+        id: &'a str,
+        with_execution: bool,
+    ) -> QueryFuture<'a, HistoryTask> {
         Box::pin(async move {
             let with_losses = self.has_rejected().await?;
-            let of_task = LossQuery::OfTask { id: id.into(), run: None };
+            let of_task = RejectedQuery::OfTask { id: id.into(), run: None };
             let wanted = [
                 with_losses.then(|| losses::losses(&of_task)),
                 Some(queries::task(id)),
                 with_execution.then(|| queries::latest_execution(id, None)),
             ];
-            let decode = move |tables: Vec<Table>| -> sqlx::Result<StoredTask> {
+            let decode = move |tables: Vec<RowSet>| -> sqlx::Result<HistoryTask> {
                 let mut tables = tables.into_iter();
                 let mut next = || tables.next().unwrap_or_default();
-                let losses = if with_losses { next() } else { Table::new() };
+                let losses = if with_losses { next() } else { RowSet::new() };
                 let losses = losses.iter().map(|row| rows::loss(&**row));
-                Ok(StoredTask {
-                    losses: losses.collect::<sqlx::Result<_>>()?,
+                Ok(HistoryTask {
+                    rejected: losses.collect::<sqlx::Result<_>>()?,
                     task: next().first().map(|row| rows::task(&**row)).transpose()?,
                     execution: next().first().map(|row| rows::attempt(&**row)).transpose()?,
                 })
@@ -257,14 +276,14 @@ impl<S: Source> HistoryRead for Reader<S> {
         })
     }
 
-    fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool> {
+    fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool> {
         Box::pin(async move {
-            let gap = queries::gap_behind(id, self.has_rejected().await?);
+            let gap = queries::gap_after(id, self.has_rejected().await?);
             Ok(self.first(gap, |row| row.number("first")).await?.is_some())
         })
     }
 
-    fn losses(&self, query: LossQuery) -> Rows<'_, Vec<Loss>> {
+    fn rejected_rows(&self, query: RejectedQuery) -> QueryFuture<'_, Vec<RejectedRow>> {
         Box::pin(async move {
             if !self.has_rejected().await? {
                 return Ok(Vec::new());
@@ -273,20 +292,23 @@ impl<S: Source> HistoryRead for Reader<S> {
         })
     }
 
-    fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>> {
-        self.all(queries::task_page(&query, S::WORDS), rows::task_brief)
+    fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
+        self.all(queries::task_page(&query, S::FILTER_STRATEGY), rows::task_brief)
     }
 
-    fn found<'a>(
+    fn search<'a>(
         &'a self,
         prefix: &'a str,
-        after: Option<Found>,
+        after: Option<SearchPosition>,
         limit: u32,
-    ) -> Rows<'a, Vec<(Box<str>, TaskView)>> {
-        self.all(queries::found(prefix, after.as_ref(), limit, S::WORDS), rows::found)
+    ) -> QueryFuture<'a, Vec<(Box<str>, TaskView)>> {
+        self.all(
+            queries::search_by_prefix(prefix, after.as_ref(), limit, S::FILTER_STRATEGY),
+            rows::search_hit,
+        )
     }
 
-    fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>> {
+    fn runs(&self, query: RunQuery) -> QueryFuture<'_, Vec<RunRow>> {
         self.all(queries::runs(query), rows::run)
     }
 
@@ -295,51 +317,51 @@ impl<S: Source> HistoryRead for Reader<S> {
         task_id: &'a str,
         incarnation: u64,
         run: RunNumber,
-    ) -> Rows<'a, Option<RunRow>> {
+    ) -> QueryFuture<'a, Option<RunRow>> {
         self.first(queries::run(task_id, incarnation, run), rows::run_with_payload)
     }
 
-    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>> {
+    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>> {
         self.all(overviews::latest_runs(&task_ids, latest), rows::run)
     }
 
-    fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>> {
+    fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>> {
         self.all(overviews::bad_runs(&query), rows::run)
     }
 
-    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>> {
+    fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>> {
         if task_ids.is_empty() {
             return Box::pin(async { Ok(Vec::new()) });
         }
         self.all(overviews::labels(&task_ids), rows::label)
     }
 
-    fn acts(&self, query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
-        self.all(overviews::acts(&query), rows::acted)
+    fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
+        self.all(overviews::audit_page(&query), rows::audit_entry)
     }
 
-    fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>> {
+    fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>> {
         Box::pin(async move {
             let is_migrated = self.has_table(MINUTES.name, &self.shared.has_minutes).await?;
             if query.by_minute && !is_migrated {
                 let why =
                     "it has no statistics by minute until an upgraded node has been the leader";
-                return Err(HistoryAway(why.into()));
+                return Err(HistoryUnavailable(why.into()));
             }
             self.all(overviews::hours(&query, is_migrated), move |row| rows::hour(row, &query))
                 .await
         })
     }
 
-    fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>> {
-        self.all(queries::execution_page(&query, S::WORDS), rows::attempt_brief)
+    fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>> {
+        self.all(queries::execution_page(&query, S::FILTER_STRATEGY), rows::attempt_brief)
     }
 
-    fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
-        self.first(queries::page_end(&query, S::WORDS), rows::token)
+    fn page_end(&self, query: ExecutionQuery) -> QueryFuture<'_, Option<Token>> {
+        self.first(queries::page_end(&query, S::FILTER_STRATEGY), rows::token)
     }
 
-    fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>> {
+    fn opened(&self, from: Token) -> QueryFuture<'_, Option<(Token, Timestamp)>> {
         self.first(queries::opened(from), rows::opened)
     }
 
@@ -347,15 +369,15 @@ impl<S: Source> HistoryRead for Reader<S> {
         &'a self,
         task_id: &'a str,
         run: Option<RunNumber>,
-    ) -> Rows<'a, Option<AttemptRow>> {
+    ) -> QueryFuture<'a, Option<AttemptRow>> {
         self.first(queries::latest_execution(task_id, run), rows::attempt)
     }
 
-    fn execution(&self, token: Token) -> Rows<'_, Option<AttemptRow>> {
+    fn execution(&self, token: Token) -> QueryFuture<'_, Option<AttemptRow>> {
         self.first(queries::execution(token), rows::attempt)
     }
 
-    fn changes(&self, after: u64) -> Rows<'_, Option<Changes>> {
+    fn changes(&self, after: u64) -> QueryFuture<'_, Option<ChangeEvents>> {
         self.first(queries::changes(after), rows::changes)
     }
 }

@@ -10,8 +10,8 @@ use std::ops::Range;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 
-use super::sql::{Sql, Value, signed};
-use super::tables::{ACTS, ATTEMPTS, RUNS, TASKS};
+use super::sql::{Sql, SqlValue, signed};
+use super::tables::{ATTEMPTS, AUDIT, RUNS, TASKS};
 
 /// Rejected rows recorded by one statement. Keeps the parameters far below both databases' limits.
 const RECORDED_AT_ONCE: usize = 100;
@@ -29,7 +29,7 @@ pub(super) const IS_REJECTED_ROW: &str =
     "(first = last AND first IN (SELECT change FROM dtask_rejected))";
 
 /// An open transaction of the writer.
-pub(super) trait Transaction {
+pub(super) trait BisectTransaction {
     /// An error that is not caused by the data of a row.
     type Error;
 
@@ -42,7 +42,7 @@ pub(super) trait Transaction {
 
 /// A row that the database rejected.
 #[derive(Debug)]
-pub(super) struct Rejected {
+pub(super) struct RejectedRow {
     table: &'static str,
     change: u64,
     /// The task's id and incarnation. An audit row has none.
@@ -54,12 +54,13 @@ pub(super) struct Rejected {
 }
 
 /// Writes the rows of `batch` that the database accepts, and records and returns the others.
-pub(super) async fn store_accepted<T: Transaction>(
+pub(super) async fn store_accepted<T: BisectTransaction>(
     transaction: &mut T,
     batch: &HistoryBatch,
     now: Timestamp,
-) -> Result<Vec<Rejected>, T::Error> {
-    let count = batch.tasks.len() + batch.runs.len() + batch.attempts.len() + batch.acts.len();
+) -> Result<Vec<RejectedRow>, T::Error> {
+    let count =
+        batch.tasks.len() + batch.runs.len() + batch.attempts.len() + batch.audit_entries.len();
     let (mut pending, mut rejected) = (Vec::new(), Vec::new());
     pending.push(0..count);
     while let Some(range) = pending.pop() {
@@ -70,7 +71,7 @@ pub(super) async fn store_accepted<T: Transaction>(
             // The first half is popped first, so rows are written in the batch's order.
             pending.extend([middle..range.end, range.start..middle]);
         } else {
-            rejected.extend(Rejected::of(&part, &reason));
+            rejected.extend(RejectedRow::of(&part, &reason));
         }
     }
     for rows in rejected.chunks(RECORDED_AT_ONCE) {
@@ -84,7 +85,7 @@ pub(super) async fn store_accepted<T: Transaction>(
 }
 
 /// Logs rejected rows. Call it after their transaction has committed.
-pub(super) fn log(rejected: &[Rejected]) {
+pub(super) fn log(rejected: &[RejectedRow]) {
     for row in rejected.iter().take(LOGGED_MAX) {
         tracing::error!(
             table = row.table,
@@ -110,12 +111,12 @@ fn part_of(batch: &HistoryBatch, range: &Range<usize>) -> HistoryBatch {
         tasks: take(&batch.tasks, range, offset),
         runs: take(&batch.runs, range, offset),
         attempts: take(&batch.attempts, range, offset),
-        acts: take(&batch.acts, range, offset),
+        audit_entries: take(&batch.audit_entries, range, offset),
         ..*batch
     }
 }
 
-impl Rejected {
+impl RejectedRow {
     /// Describes the only row of `part`.
     fn of(part: &HistoryBatch, reason: &str) -> Option<Self> {
         // Printable ASCII can be stored in every encoding.
@@ -145,13 +146,13 @@ impl Rejected {
             let (run, execution) = (Some(attempt.run.0.into()), Some(attempt.view.token.0));
             return Some(Self { run, execution, ..row(ATTEMPTS.name, attempt.number, id) });
         }
-        part.acts.first().map(|act| row(ACTS.name, act.number, None))
+        part.audit_entries.first().map(|act| row(AUDIT.name, act.number, None))
     }
 }
 
 /// Deletes the earlier rejections of these task rows, and their gaps. A schedule's row changes with every
 /// run, so the table would otherwise grow without limit and crowd other tasks out of queries.
-fn delete_superseded(rows: &[Rejected]) -> Vec<Sql> {
+fn delete_superseded(rows: &[RejectedRow]) -> Vec<Sql> {
     let tasks = rows.iter().filter(|row| row.table == TASKS.name);
     let tasks = tasks.filter_map(|row| Some((row.task.as_ref()?, row.change)));
     let statements = tasks.flat_map(|((id, _), change)| {
@@ -167,7 +168,7 @@ fn delete_superseded(rows: &[Rejected]) -> Vec<Sql> {
     statements.collect()
 }
 
-fn insert_rejected(rows: &[Rejected], now: Timestamp) -> Sql {
+fn insert_rejected(rows: &[RejectedRow], now: Timestamp) -> Sql {
     let mut sql = Sql::new(
         "INSERT INTO dtask_rejected (change, table_name, task_id, incarnation, run, execution_id, \
          deleted, rejected_at, reason) VALUES ",
@@ -185,7 +186,7 @@ fn insert_rejected(rows: &[Rejected], now: Timestamp) -> Sql {
                 None => sql.push(", NULL"),
             };
         }
-        sql.push(format_args!(", {}, ", row.deleted)).bind(Value::Time(now));
+        sql.push(format_args!(", {}, ", row.deleted)).bind(SqlValue::Time(now));
         sql.push(", ").text(row.reason.as_str()).push(")");
     }
     // A row that is newer than its batch is sent again with a later batch.
@@ -193,7 +194,7 @@ fn insert_rejected(rows: &[Rejected], now: Timestamp) -> Sql {
     sql
 }
 
-fn insert_gaps(rows: &[Rejected]) -> Sql {
+fn insert_gaps(rows: &[RejectedRow]) -> Sql {
     let values = rows.iter().map(|row| {
         let [tasks, runs, executions] =
             [TASKS.name, RUNS.name, ATTEMPTS.name].map(|table| u8::from(table == row.table));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::state::Retention;
 use tokio::time::{Instant, timeout};
 
-use super::writer::{DefaultSweep, WriteError, Writer};
+use super::writer::{DefaultSweep, HistoryWriter, WriteError};
 use crate::host::inbox::NodeHandle;
 
 /// A pass reads every task, so only this many start in one retention period.
@@ -14,21 +14,21 @@ const PASSES_PER_PERIOD: u64 = 24;
 /// The longest time between the starts of two passes.
 const PASS_EVERY_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long history writes may wait for the node to return the settings.
-const ASK_MAX: Duration = Duration::from_secs(1);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Schedules the default retention's passes during one leadership.
 #[derive(Debug, Default)]
-pub(super) struct Passes {
+pub(super) struct RetentionPasses {
     /// The latest pass, and when it started.
     latest: Option<(DefaultSweep, Instant)>,
     is_running: bool,
 }
 
-impl Passes {
+impl RetentionPasses {
     /// Runs one slice if a pass is running or due. Returns whether another slice is due.
     pub(super) async fn step(
         &mut self,
-        writer: &mut impl Writer,
+        writer: &mut impl HistoryWriter,
         node: &NodeHandle,
     ) -> Result<bool, WriteError> {
         let Some(retention) = retention(node, true).await else { return Ok(false) };
@@ -55,7 +55,7 @@ impl Passes {
 
 /// The default retention, or `None` if there is none or the node cannot tell.
 async fn retention(node: &NodeHandle, stale: bool) -> Option<Retention> {
-    match timeout(ASK_MAX, node.ask(Request::Settings { stale })).await {
+    match timeout(SETTINGS_TIMEOUT, node.request(Request::Settings { stale })).await {
         Ok(Ok(Reply::Settings(row))) => row.retention(),
         _ => None,
     }

@@ -2,17 +2,19 @@
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::spec::draft::words;
-use dtask_core::spec::{Profile, Recurrence, Retry, Rule};
+use dtask_core::spec::draft::keywords;
+use dtask_core::spec::{Profile, Recurrence, RecurrenceRule, RetryPolicy};
 use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView, WaitView};
 use dtask_core::time::Timestamp;
 use sqlx::{Error, Result};
 
-use super::more::More;
-use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
-use crate::ports::{ActedRow, Changes, HourQuery, HourRow, Loss, Lost, TaskLabel};
+use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
+use super::more::MoreColumn;
+use crate::ports::{
+    AuditRow, ChangeEvents, RejectedRow, RowKind, StatsQuery, StatsRow, TaskSummary,
+};
 
 /// Typed access to a row's columns, which each database implements. Any column can be NULL here,
 /// and `required` rejects that.
@@ -32,7 +34,7 @@ pub(super) fn task(row: &dyn Columns) -> Result<TaskView> {
 
 /// A row of `tasks` without its payload.
 pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
-    let more = More::read(row.text("more")?)?;
+    let more = MoreColumn::read(row.text("more")?)?;
     Ok(TaskView {
         id: text(row, "id")?,
         serial: number(row, "incarnation")?,
@@ -143,13 +145,13 @@ pub(super) fn opened(row: &dyn Columns) -> Result<(Token, Timestamp)> {
 }
 
 /// A row of `dtask_changes`.
-pub(super) fn changes(row: &dyn Columns) -> Result<Changes> {
+pub(super) fn changes(row: &dyn Columns) -> Result<ChangeEvents> {
     let (first, last) = (number(row, "first")?, number(row, "last")?);
-    Ok(Changes { first, last, events: bytes(row, "events")? })
+    Ok(ChangeEvents { first, last, events: bytes(row, "events")? })
 }
 
 /// A row of `tasks` without its payload, and the id or name that matched a search.
-pub(super) fn found(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
+pub(super) fn search_hit(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
     Ok((text(row, "found")?, task_brief(row)?))
 }
 
@@ -159,8 +161,8 @@ pub(super) fn token(row: &dyn Columns) -> Result<Token> {
 }
 
 /// The label in a row of `tasks`.
-pub(super) fn label(row: &dyn Columns) -> Result<TaskLabel> {
-    Ok(TaskLabel {
+pub(super) fn label(row: &dyn Columns) -> Result<TaskSummary> {
+    Ok(TaskSummary {
         id: text(row, "id")?,
         incarnation: number(row, "incarnation")?,
         name: text(row, "name")?,
@@ -170,19 +172,23 @@ pub(super) fn label(row: &dyn Columns) -> Result<TaskLabel> {
 }
 
 /// A row of `dtask_rejected`.
-pub(super) fn loss(row: &dyn Columns) -> Result<Loss> {
+pub(super) fn loss(row: &dyn Columns) -> Result<RejectedRow> {
     let execution = row.number("execution_id")?.map(|id| Token(id.unsigned_abs()));
-    let lost = match (maybe_run(row, "run")?, execution) {
-        (Some(run), Some(token)) => Lost::Execution { run, token },
-        (Some(run), None) => Lost::Run(run),
-        (None, _) => Lost::Task { deleted: row.flag("deleted")? },
+    let kind = match (maybe_run(row, "run")?, execution) {
+        (Some(run), Some(token)) => RowKind::Execution { run, token },
+        (Some(run), None) => RowKind::Run(run),
+        (None, _) => RowKind::Task { deleted: row.flag("deleted")? },
     };
-    Ok(Loss { task_id: text(row, "task_id")?, incarnation: number(row, "incarnation")?, lost })
+    Ok(RejectedRow {
+        task_id: text(row, "task_id")?,
+        incarnation: number(row, "incarnation")?,
+        kind,
+    })
 }
 
 /// One bucket of statistics. The status and queue columns exist only if the query groups by them.
-pub(super) fn hour(row: &dyn Columns, query: &HourQuery) -> Result<HourRow> {
-    Ok(HourRow {
+pub(super) fn hour(row: &dyn Columns, query: &StatsQuery) -> Result<StatsRow> {
+    Ok(StatsRow {
         at: time(row, "at")?,
         status: query.by_status.then(|| text(row, "status")).transpose()?,
         queue: query.by_queue.then(|| text(row, "queue")).transpose()?,
@@ -197,17 +203,17 @@ pub(super) fn hour(row: &dyn Columns, query: &HourQuery) -> Result<HourRow> {
 
 fn profile(row: &dyn Columns) -> Result<Profile> {
     let no_retry_exit = text(row, "no_retry_exit")?;
-    let more = More::read(row.text("more")?)?;
+    let more = MoreColumn::read(row.text("more")?)?;
     Ok(Profile {
         kind: text(row, "type")?,
         queue: text(row, "queue")?,
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: number(row, "max_retries")?,
-            backoff: choice(row, "backoff", &words::BACKOFF)?,
+            backoff: choice(row, "backoff", &keywords::BACKOFF)?,
             backoff_base_ms: number(row, "backoff_base")?,
             backoff_max_ms: number(row, "backoff_max")?,
             no_retry_exit: serde_json::from_str(&no_retry_exit)
-                .map_err(|error| odd("no_retry_exit", &error.to_string()))?,
+                .map_err(|error| unrecognized("no_retry_exit", &error.to_string()))?,
         },
         run_timeout_ms: number(row, "timeout")?,
         key: more.key.clone(),
@@ -219,33 +225,34 @@ fn profile(row: &dyn Columns) -> Result<Profile> {
 
 fn recurrence(row: &dyn Columns) -> Result<Option<Recurrence>> {
     let rule = match (row.number("every")?, row.text("cron_expr")?) {
-        (Some(_), _) => {
-            Rule::Every { period_ms: number(row, "every")?, start: row.time("starts_at")? }
-        }
-        (None, Some(expr)) => Rule::Cron {
+        (Some(_), _) => RecurrenceRule::Every {
+            period_ms: number(row, "every")?,
+            start: row.time("starts_at")?,
+        },
+        (None, Some(expr)) => RecurrenceRule::Cron {
             expr: expr.into(),
             zone: text(row, "timezone")?,
-            gap: choice(row, "dst_gap", &words::DST_GAP)?,
-            fold: choice(row, "dst_fold", &words::DST_FOLD)?,
+            gap: choice(row, "dst_gap", &keywords::DST_GAP)?,
+            fold: choice(row, "dst_fold", &keywords::DST_FOLD)?,
         },
         (None, None) => return Ok(None),
     };
     Ok(Some(Recurrence {
         rule,
-        misfire: choice(row, "misfire", &words::MISFIRE)?,
+        misfire: choice(row, "misfire", &keywords::MISFIRE)?,
         catch_up_ms: number(row, "catch_up")?,
-        overlap: choice(row, "overlap", &words::OVERLAP)?,
-        details: More::read(row.text("more")?)?.details()?,
+        overlap: choice(row, "overlap", &keywords::OVERLAP)?,
+        details: MoreColumn::read(row.text("more")?)?.details()?,
     }))
 }
 
 /// A row of the audit log.
-pub(super) fn acted(row: &dyn Columns) -> Result<ActedRow> {
-    Ok(ActedRow {
+pub(super) fn audit_entry(row: &dyn Columns) -> Result<AuditRow> {
+    Ok(AuditRow {
         at: time(row, "at")?,
-        change: there(row.number("change")?, "change")?.unsigned_abs(),
+        change: required(row.number("change")?, "change")?.unsigned_abs(),
         actor: text(row, "actor")?,
-        act: text(row, "act")?,
+        action: text(row, "act")?,
         target: text(row, "target")?,
         detail: text(row, "detail")?,
     })
@@ -290,22 +297,22 @@ fn maybe_run(row: &dyn Columns, column: &str) -> Result<Option<RunNumber>> {
     }
 }
 
-fn there<T>(value: Option<T>, column: &str) -> Result<T> {
-    value.ok_or_else(|| odd(column, "NULL"))
+fn required<T>(value: Option<T>, column: &str) -> Result<T> {
+    value.ok_or_else(|| unrecognized(column, "NULL"))
 }
 
 /// Reads a required number, and checks that it fits `T`.
 fn number<T: TryFrom<i64>>(row: &dyn Columns, column: &str) -> Result<T> {
-    let number = there(row.number(column)?, column)?;
-    T::try_from(number).map_err(|_| odd(column, &number.to_string()))
+    let number = required(row.number(column)?, column)?;
+    T::try_from(number).map_err(|_| unrecognized(column, &number.to_string()))
 }
 
 fn text(row: &dyn Columns, column: &str) -> Result<Box<str>> {
-    there(row.text(column)?, column).map(Box::from)
+    required(row.text(column)?, column).map(Box::from)
 }
 
 fn time(row: &dyn Columns, column: &str) -> Result<Timestamp> {
-    there(row.time(column)?, column)
+    required(row.time(column)?, column)
 }
 
 fn bytes(row: &dyn Columns, column: &str) -> Result<Bytes> {
@@ -313,12 +320,12 @@ fn bytes(row: &dyn Columns, column: &str) -> Result<Bytes> {
 }
 
 fn choice<T: Copy>(row: &dyn Columns, column: &str, words: &[(&'static str, T)]) -> Result<T> {
-    let word = there(row.text(column)?, column)?;
-    value(words, word).ok_or_else(|| odd(column, word))
+    let word = required(row.text(column)?, column)?;
+    value(words, word).ok_or_else(|| unrecognized(column, word))
 }
 
 /// The error for a value that a newer release or an operator wrote.
-fn odd(column: &str, found: &str) -> Error {
+fn unrecognized(column: &str, found: &str) -> Error {
     Error::Decode(
         format!(
             "column {column} contains {found:?}, which this version of DTask does not recognize"

@@ -6,7 +6,7 @@ use dtask_core::time::Timestamp;
 
 /// A value that is bound to a statement.
 #[derive(Clone, Debug)]
-pub(super) enum Value {
+pub(super) enum SqlValue {
     Text(Box<str>),
     Number(i64),
     /// A timestamp, which each database encodes differently.
@@ -17,7 +17,7 @@ pub(super) enum Value {
 #[derive(Clone, Debug)]
 pub struct Sql {
     pub(super) text: String,
-    pub(super) values: Vec<Value>,
+    pub(super) values: Vec<SqlValue>,
 }
 
 impl Sql {
@@ -31,14 +31,14 @@ impl Sql {
         self
     }
 
-    pub(super) fn bind(&mut self, value: Value) -> &mut Self {
+    pub(super) fn bind(&mut self, value: SqlValue) -> &mut Self {
         self.values.push(value);
-        let place = self.values.len();
-        self.push(format_args!("${place}"))
+        let position = self.values.len();
+        self.push(format_args!("${position}"))
     }
 
     pub(super) fn text(&mut self, value: impl Into<Box<str>>) -> &mut Self {
-        self.bind(Value::Text(value.into()))
+        self.bind(SqlValue::Text(value.into()))
     }
 }
 

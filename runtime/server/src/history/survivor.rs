@@ -8,17 +8,17 @@ use std::time::Duration;
 use dtask_core::id::{ClusterId, RunNumber};
 use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
-use dtask_core::state::{self, Recall, State, Tail, Verb};
+use dtask_core::state::{self, AuditAction, Reconciler, State, UncommittedTail};
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
 use super::queries;
 use super::rows::{self, Columns};
-use super::sql::{Sql, Value, signed};
+use super::sql::{Sql, SqlValue, signed};
 use super::tables::{ATTEMPTS, RUNS, TASKS};
-use super::writer::{Cursor, Writer as _};
+use super::writer::{CursorPosition, HistoryWriter as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
-use crate::ports::{ActQuery, ActedRow, HistoryRead};
+use crate::ports::{AuditQuery, AuditRow, HistoryRead};
 
 /// Rows per query. Each can be a megabyte.
 const PAGE: usize = 256;
@@ -34,37 +34,37 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// A reader and a writer for the history database of a lost cluster.
 #[derive(Debug)]
-pub struct Survivor(Ends);
+pub struct SurvivingHistory(RestoreBackend);
 
 #[derive(Debug)]
-enum Ends {
+enum RestoreBackend {
     Sqlite(SqliteReader, Box<SqliteWriter>),
     Postgres(PostgresReader, Box<PostgresWriter>),
 }
 
 /// The cursor row as it was when the restore opened the database.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen {
+pub struct OpenedCursor {
     /// The cluster that owns the database.
     pub cluster: ClusterId,
-    cursor: Cursor,
+    cursor: CursorPosition,
 }
 
-impl Survivor {
+impl SurvivingHistory {
     pub fn sqlite(path: &Path) -> std::io::Result<Self> {
         let writer = Box::new(SqliteWriter::new(path.to_owned()));
-        Ok(Self(Ends::Sqlite(SqliteReader::new(path)?, writer)))
+        Ok(Self(RestoreBackend::Sqlite(SqliteReader::new(path)?, writer)))
     }
 
     pub fn postgres(url: &PostgresUrl) -> std::io::Result<Self> {
         let writer = Box::new(PostgresWriter::new(url.clone()));
-        Ok(Self(Ends::Postgres(PostgresReader::new(url.clone())?, writer)))
+        Ok(Self(RestoreBackend::Postgres(PostgresReader::new(url.clone())?, writer)))
     }
 
     /// Opens the database for a backup of `cluster` that recorded the database's `epoch`. The epoch
     /// survives restores, so a backup from before an earlier restore also matches. Fails if the
     /// database is empty or belongs to an unrelated cluster.
-    pub async fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<Seen> {
+    pub async fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<OpenedCursor> {
         let remedy = "pass the history database that the original cluster used, or restore with \
                       --history none";
         let claim = self.read().claim().await.map_err(|error| format!("{error}; {remedy}"))?;
@@ -78,61 +78,67 @@ impl Survivor {
             .into());
         }
         let cursor = match &mut self.0 {
-            Ends::Sqlite(_, writer) => writer.open(found).await?,
-            Ends::Postgres(_, writer) => writer.open(found).await?,
+            RestoreBackend::Sqlite(_, writer) => writer.open(found).await?,
+            RestoreBackend::Postgres(_, writer) => writer.open(found).await?,
         };
-        Ok(Seen { cluster: found, cursor })
+        Ok(OpenedCursor { cluster: found, cursor })
     }
 
     /// Reconciles a backup's state with all newer rows in the database.
-    pub async fn recall(&self, seen: Seen, state: State, now: Timestamp) -> Result<Recall> {
-        let (Cursor { epoch, through }, then) = (seen.cursor, state.at());
+    pub async fn reconcile(
+        &self,
+        seen: OpenedCursor,
+        state: State,
+        now: Timestamp,
+    ) -> Result<Reconciler> {
+        let (CursorPosition { epoch, through }, then) = (seen.cursor, state.at());
         let token = self.highest("id", "execution_logs").await?;
         let is_older = through < state.stored();
-        let mut recall = Recall::begin(state, state::Survivor { epoch, through, token }, now)?;
+        let mut recall =
+            Reconciler::begin(state, state::HistoryPosition { epoch, through, token }, now)?;
         if self.highest("last", "dtask_gaps").await? > recall.after() {
             let gap = "the history database has a gap after the backup (see table dtask_gaps): \
                        tasks that finished during the gap will run again, and access tokens \
                        revoked during it are valid again";
-            recall.doubt(gap.to_owned());
+            recall.warn(gap.to_owned());
         }
         if is_older {
-            let doubt = "the history database is older than the backup: tasks that finished after \
+            let warning = "the history database is older than the backup: tasks that finished after \
                          the backup will run again, and access tokens revoked after it are valid \
                          again";
-            recall.doubt(doubt.to_owned());
+            recall.warn(warning.to_owned());
         }
-        self.acts(&mut recall, then).await?;
-        let mut behind = Some(Box::default());
-        while let Some(id) = behind {
+        self.replay_audit(&mut recall, then).await?;
+        let mut cursor_id = Some(Box::default());
+        while let Some(id) = cursor_id {
             let tasks;
-            (tasks, behind) = self.tasks(&id, recall.after()).await?;
+            (tasks, cursor_id) = self.tasks(&id, recall.after()).await?;
             for row in tasks {
                 let (runs, attempts) = match recall.first_run(&row.view) {
-                    Some(first) => self.life(&row.view, first).await?,
+                    Some(first) => self.runs_and_attempts(&row.view, first).await?,
                     None => Default::default(),
                 };
-                recall.task(row, &runs, &attempts)?;
+                recall.add_task(row, &runs, &attempts)?;
             }
         }
         for id in recall.wanted() {
-            recall.look(&id, self.task(&id).await?.as_ref());
+            recall.add_lookup(&id, self.task(&id).await?.as_ref());
         }
         Ok(recall)
     }
 
     /// Whether the database shows that the cluster committed something other than this log tail.
-    pub async fn belies(&self, tail: &Tail, state: &State) -> Result<bool> {
+    pub async fn contradicts(&self, tail: &UncommittedTail, state: &State) -> Result<bool> {
         let acts =
-            self.last_acts(|act| tail.after().is_some_and(|after| act.change > after)).await?;
-        if acts.iter().any(|act| tail.is_belied_by_act(act.change, act.at)) {
+            self.recent_audit(|act| tail.after().is_some_and(|after| act.change > after)).await?;
+        if acts.iter().any(|act| tail.is_contradicted_by_audit(act.change, act.at)) {
             return Ok(true);
         }
-        let mut behind = Some(Box::default());
-        while let Some((id, after)) = behind.zip(tail.after()) {
+        let mut cursor_id = Some(Box::default());
+        while let Some((id, after)) = cursor_id.zip(tail.after()) {
             let tasks;
-            (tasks, behind) = self.tasks(&id, after).await?;
-            if tasks.iter().any(|row| tail.is_belied_by(row, state)) {
+            (tasks, cursor_id) = self.tasks(&id, after).await?;
+            if tasks.iter().any(|row| tail.is_contradicted_by(row, state)) {
                 return Ok(true);
             }
         }
@@ -141,7 +147,7 @@ impl Survivor {
 
     /// Reads a task, and adds the id of its latest execution, which its row lacks.
     async fn task(&self, id: &str) -> Result<Option<TaskView>> {
-        let mut task = self.ask(queries::task(id), rows::task).await?.pop();
+        let mut task = self.query(queries::task(id), rows::task).await?.pop();
         if let Some(run) = task.as_mut().and_then(|task| task.last_run.as_mut()) {
             let latest = self.read().latest_execution(id, Some(run.run)).await?;
             run.token = latest.map(|row| row.view.token);
@@ -152,17 +158,17 @@ impl Survivor {
     /// Transfers the database to the restored cluster. Fails if anything was written since it was
     /// opened. Each batch's compare-and-set includes its cluster id (P9.2), so this fences the old
     /// cluster.
-    pub async fn hand_over(&mut self, seen: Seen, heir: ClusterId) -> Result<()> {
-        let Cursor { epoch, through } = seen.cursor;
+    pub async fn transfer(&mut self, seen: OpenedCursor, successor: ClusterId) -> Result<()> {
+        let CursorPosition { epoch, through } = seen.cursor;
         let sql = format!(
             "UPDATE dtask_cursor SET cluster_id = '{}' \
              WHERE cluster_id = '{}' AND epoch = {epoch} AND through = {through}",
-            cluster_text(heir),
+            cluster_text(successor),
             cluster_text(seen.cluster),
         );
         let changed = match &self.0 {
-            Ends::Sqlite(_, writer) => writer.execute(&sql)?,
-            Ends::Postgres(_, writer) => writer.execute(sql).await?,
+            RestoreBackend::Sqlite(_, writer) => writer.execute(&sql)?,
+            RestoreBackend::Postgres(_, writer) => writer.execute(sql).await?,
         };
         if changed {
             Ok(())
@@ -176,9 +182,9 @@ impl Survivor {
     async fn tasks(&self, id: &str, after: u64) -> Result<(Vec<TaskRow>, Option<Box<str>>)> {
         let mut end = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id > ");
         end.text(id).push(format_args!(" ORDER BY id LIMIT 1 OFFSET {WINDOW}"));
-        let end = self.ask(end, rows::label).await?.pop().map(|label| label.id);
+        let end = self.query(end, rows::label).await?.pop().map(|label| label.id);
         let mut page = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE id > "));
-        page.text(id).push(" AND change > ").bind(Value::Number(signed(after)));
+        page.text(id).push(" AND change > ").bind(SqlValue::Number(signed(after)));
         if let Some(end) = &end {
             page.push(" AND id <= ").text(end.clone());
         }
@@ -187,13 +193,13 @@ impl Survivor {
             let number = row.number("change")?.unwrap_or_default().unsigned_abs();
             Ok(TaskRow { number, deleted: row.flag("deleted")?, view: rows::task(row)? })
         };
-        let tasks = self.ask(page, task).await?;
+        let tasks = self.query(page, task).await?;
         let next = tasks.get(PAGE - 1).map(|last| last.view.id.clone()).or(end);
         Ok((tasks, next))
     }
 
     /// A task's runs from `first` on, and the attempts of those that may be unfinished.
-    async fn life(
+    async fn runs_and_attempts(
         &self,
         task: &TaskView,
         first: RunNumber,
@@ -207,7 +213,7 @@ impl Survivor {
         let (mut runs, mut from) = (Vec::new(), Some(u64::from(first.0)));
         while let Some(run) = from {
             let rest = format!(" AND run >= {run} ORDER BY run LIMIT {WINDOW}");
-            let page = self.ask(own(&RUNS.common(), "runs", rest), rows::run).await?;
+            let page = self.query(own(&RUNS.common(), "runs", rest), rows::run).await?;
             from = page.get(WINDOW - 1).map(|last| u64::from(last.view.run.0) + 1);
             runs.extend(page);
         }
@@ -220,45 +226,48 @@ impl Survivor {
             // Read the newest first, because a schedule can have years of older attempts.
             let rest = format!(" AND run = {run} ORDER BY id DESC LIMIT {count}");
             let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
-            attempts.extend(self.ask(sql, rows::attempt_brief).await?);
+            attempts.extend(self.query(sql, rows::attempt_brief).await?);
         }
         Ok((runs, attempts))
     }
 
-    async fn acts(&self, recall: &mut Recall, since: Timestamp) -> Result<()> {
+    async fn replay_audit(&self, recall: &mut Reconciler, since: Timestamp) -> Result<()> {
         // A deposed leader's last entries can reuse these change numbers, and can be later in time.
         let after = recall.after();
-        let is_news = |act: &ActedRow| act.change > after || act.at > since;
-        let acts = self.last_acts(|act| is_news(act) || act.at + TAIL_MAX > since).await?;
-        let verb =
-            |act: &ActedRow| Verb::ALL.into_iter().find(|it| it.0 == &*act.act).map(|it| it.1);
-        let (news, old): (Vec<_>, Vec<_>) = acts.iter().partition(|act| is_news(act));
+        let is_new = |act: &AuditRow| act.change > after || act.at > since;
+        let acts = self.recent_audit(|act| is_new(act) || act.at + TAIL_MAX > since).await?;
+        let verb = |act: &AuditRow| {
+            AuditAction::ALL.into_iter().find(|it| it.0 == &*act.action).map(|it| it.1)
+        };
+        let (news, old): (Vec<_>, Vec<_>) = acts.iter().partition(|act| is_new(act));
         // Upholds S22: a log file does not show which of its entries were committed. Revoking a
         // token again is harmless, unless its name has been reused since.
         let mut named = BTreeSet::new();
         for act in old {
-            let verb = verb(act).filter(|it| matches!(it, Verb::CreateToken | Verb::RevokeToken));
-            if verb.is_some() && named.insert(&act.target) && verb == Some(Verb::RevokeToken) {
-                recall.act(Verb::RevokeToken, &act.target, &act.detail);
+            let verb = verb(act)
+                .filter(|it| matches!(it, AuditAction::CreateToken | AuditAction::RevokeToken));
+            if verb.is_some() && named.insert(&act.target) && verb == Some(AuditAction::RevokeToken)
+            {
+                recall.add_audit_entry(AuditAction::RevokeToken, &act.target, &act.detail);
             }
         }
         for act in news.into_iter().rev() {
             if let Some(verb) = verb(act) {
-                recall.act(verb, &act.target, &act.detail);
+                recall.add_audit_entry(verb, &act.target, &act.detail);
             }
         }
         Ok(())
     }
 
     /// Reads audit entries, newest first, for as long as `is_new` holds.
-    async fn last_acts(&self, is_news: impl Fn(&ActedRow) -> bool) -> Result<Vec<ActedRow>> {
-        let mut query = ActQuery { limit: WINDOW as u32, ..ActQuery::default() };
+    async fn recent_audit(&self, is_new: impl Fn(&AuditRow) -> bool) -> Result<Vec<AuditRow>> {
+        let mut query = AuditQuery { limit: WINDOW as u32, ..AuditQuery::default() };
         let mut acts = Vec::new();
         loop {
-            let page = self.read().acts(query.clone()).await?;
+            let page = self.read().audit(query.clone()).await?;
             query.after =
-                page.last().filter(|last| is_news(last)).map(|last| (last.at, last.change));
-            acts.extend(page.into_iter().filter(&is_news));
+                page.last().filter(|last| is_new(last)).map(|last| (last.at, last.change));
+            acts.extend(page.into_iter().filter(&is_new));
             if query.after.is_none() {
                 return Ok(acts);
             }
@@ -267,26 +276,26 @@ impl Survivor {
 
     async fn highest(&self, column: &str, table: &str) -> Result<u64> {
         let sql = Sql::new(format!("SELECT max({column}) AS highest FROM {table}"));
-        let highest = self.ask(sql, |row| row.number("highest")).await?.pop().flatten();
+        let highest = self.query(sql, |row| row.number("highest")).await?.pop().flatten();
         Ok(highest.map_or(0, i64::unsigned_abs))
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn query<T: Send + 'static>(
         &self,
-        question: Sql,
+        statement: Sql,
         decode: fn(&dyn Columns) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
         let rows = match &self.0 {
-            Ends::Sqlite(reader, _) => reader.all(question, decode),
-            Ends::Postgres(reader, _) => reader.all(question, decode),
+            RestoreBackend::Sqlite(reader, _) => reader.all(statement, decode),
+            RestoreBackend::Postgres(reader, _) => reader.all(statement, decode),
         };
         Ok(rows.await?)
     }
 
     fn read(&self) -> &dyn HistoryRead {
         match &self.0 {
-            Ends::Sqlite(reader, _) => reader,
-            Ends::Postgres(reader, _) => reader,
+            RestoreBackend::Sqlite(reader, _) => reader,
+            RestoreBackend::Postgres(reader, _) => reader,
         }
     }
 }

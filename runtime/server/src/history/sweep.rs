@@ -8,15 +8,15 @@ pub(super) const SLICE: i64 = 2_000;
 
 /// The minimum cost of a statement, in rows. Clients can create thousands of distinct `retain`
 /// values.
-const STATEMENT: i64 = 10;
+const STATEMENT_COST: i64 = 10;
 
 /// A database connection and the SQL dialect that a sweep needs.
-pub(super) trait Swept {
+pub(super) trait SweepBackend {
     /// The expression for a task's `retain`, exactly as in the index `tasks_to_forget`.
     const RETAIN: &'static str;
 
     /// Formats a timestamp as an SQL literal.
-    fn moment(at: Timestamp) -> String;
+    fn time_literal(at: Timestamp) -> String;
 
     /// Runs a query that returns a single number.
     async fn number(&mut self, sql: String) -> Result<Option<i64>, String>;
@@ -28,7 +28,7 @@ pub(super) trait Swept {
 /// Deletes one slice, and returns whether more may be due. `done` is the longest `retain` that this
 /// sweep has finished. A failed or cancelled slice resets it, so that one `retain` cannot block the
 /// shorter ones.
-pub(super) async fn slice<D: Swept>(
+pub(super) async fn slice<D: SweepBackend>(
     database: &mut D,
     now: Timestamp,
     done: &mut i64,
@@ -40,9 +40,9 @@ pub(super) async fn slice<D: Swept>(
     while let Some(span) =
         database.number(format!("SELECT min({retain}) {with} > {through}")).await?
     {
-        let before = D::moment(now.plus_micros(span.saturating_mul(-1_000)));
+        let before = D::time_literal(now.plus_micros(span.saturating_mul(-1_000)));
         for sql in statements(&format!("{with} = {span}"), &before, None) {
-            deleted += database.delete(sql).await?.max(STATEMENT);
+            deleted += database.delete(sql).await?.max(STATEMENT_COST);
             if deleted >= SLICE {
                 *done = through;
                 return Ok(true);
@@ -73,7 +73,7 @@ pub(super) fn statements(tasks: &str, before: &str, since: Option<&str>) -> [Str
         "(SELECT id, incarnation {tasks} AND finished_at < {before} \
          ORDER BY finished_at, id LIMIT {SLICE}) t"
     );
-    let living = format!(
+    let unfinished = format!(
         "(SELECT id, incarnation, runs_count {tasks} AND finished_at IS NULL AND runs_count > 1) t"
     );
     let executions = |from: String| {
@@ -102,12 +102,12 @@ pub(super) fn statements(tasks: &str, before: &str, since: Option<&str>) -> [Str
              AND finished_at < {before}{childless}"
         ),
         executions(format!(
-            "{living} {its_executions} AND e.finished_at < {before} AND e.run < t.runs_count \
+            "{unfinished} {its_executions} AND e.finished_at < {before} AND e.run < t.runs_count \
              AND e.id < coalesce((SELECT y.id FROM execution_logs y WHERE y.task_id = t.id \
              AND y.opened_at >= {before} ORDER BY y.id LIMIT 1), {last})"
         )),
         runs(format!(
-            "{living} {its_runs} AND r.finished_at < {before} \
+            "{unfinished} {its_runs} AND r.finished_at < {before} \
              AND r.run < coalesce((SELECT y.run FROM runs y WHERE y.task_id = t.id \
              AND y.incarnation = t.incarnation AND y.scheduled_for >= {before} ORDER BY y.run LIMIT 1), \
              t.runs_count)"

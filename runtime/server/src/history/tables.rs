@@ -3,37 +3,37 @@
 
 use std::fmt;
 
-use Kind::{Bytes, Flag, Number, Text, Time};
-use dtask_core::spec::draft::words;
-use dtask_core::spec::{Recurrence, Rule};
+use ColumnType::{Bytes, Flag, Number, Text, Time};
+use dtask_core::spec::draft::keywords;
+use dtask_core::spec::{Recurrence, RecurrenceRule};
 use dtask_core::state::OwnPayload;
-use dtask_core::state::outbox::{ActRow, AttemptRow, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 
+use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS, actor, word};
 use super::more;
 use super::sql::signed;
-use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, actor, word};
 
 /// The schema of a history table. `Display` writes its column list.
-pub(super) struct Table {
+pub(super) struct TableSchema {
     pub name: &'static str,
     pub key: &'static str,
     /// The columns, in the order in which rows bind them.
-    pub columns: &'static [Column],
+    pub columns: &'static [ColumnSchema],
     /// The condition under which an upsert replaces an existing row.
     pub newer: &'static str,
 }
 
-pub(super) struct Column {
+pub(super) struct ColumnSchema {
     pub name: &'static str,
-    pub kind: Kind,
+    pub kind: ColumnType,
     /// True if the column is NULL for a simple one-off task or a scheduled run.
     pub rare: bool,
 }
 
 /// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ColumnType {
     Text,
     Number,
     Flag,
@@ -42,15 +42,15 @@ pub(super) enum Kind {
     Time,
 }
 
-const fn column(name: &'static str, kind: Kind) -> Column {
-    Column { name, kind, rare: false }
+const fn column(name: &'static str, kind: ColumnType) -> ColumnSchema {
+    ColumnSchema { name, kind, rare: false }
 }
 
-const fn rare(name: &'static str, kind: Kind) -> Column {
-    Column { name, kind, rare: true }
+const fn rare(name: &'static str, kind: ColumnType) -> ColumnSchema {
+    ColumnSchema { name, kind, rare: true }
 }
 
-pub(super) static TASKS: Table = Table {
+pub(super) static TASKS: TableSchema = TableSchema {
     name: "tasks",
     key: "id",
     columns: &[
@@ -107,7 +107,7 @@ pub(super) static TASKS: Table = Table {
             OR excluded.incarnation = tasks.incarnation AND excluded.change >= tasks.change",
 };
 
-pub(super) static RUNS: Table = Table {
+pub(super) static RUNS: TableSchema = TableSchema {
     name: "runs",
     key: "task_id, incarnation, run",
     columns: &[
@@ -131,7 +131,7 @@ pub(super) static RUNS: Table = Table {
     newer: "excluded.change >= runs.change",
 };
 
-pub(super) static ATTEMPTS: Table = Table {
+pub(super) static ATTEMPTS: TableSchema = TableSchema {
     name: "execution_logs",
     key: "id",
     columns: &[
@@ -157,7 +157,7 @@ pub(super) static ATTEMPTS: Table = Table {
     newer: "excluded.change >= execution_logs.change",
 };
 
-pub(super) static ACTS: Table = Table {
+pub(super) static AUDIT: TableSchema = TableSchema {
     name: "dtask_audit",
     key: "at, change",
     columns: &[
@@ -172,9 +172,9 @@ pub(super) static ACTS: Table = Table {
     newer: "false",
 };
 
-impl Table {
+impl TableSchema {
     /// The comma-separated names of the `wanted` columns.
-    pub(super) fn names(&self, wanted: impl Fn(&Column) -> bool) -> String {
+    pub(super) fn names(&self, wanted: impl Fn(&ColumnSchema) -> bool) -> String {
         let names: Vec<_> = self.columns.iter().filter(|it| wanted(it)).map(|it| it.name).collect();
         names.join(", ")
     }
@@ -199,18 +199,18 @@ impl Table {
     }
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for TableSchema {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.names(|_| true))
     }
 }
 
 /// Binds a row's values to a statement, column by column.
-pub(super) trait Values<'r> {
+pub(super) trait BindRow<'r> {
     /// Binds a text that many rows may share.
     fn text(&mut self, value: &'r str) -> &mut Self;
     /// Binds a text that was built for this row.
-    fn made_text(&mut self, value: String) -> &mut Self;
+    fn owned_text(&mut self, value: String) -> &mut Self;
     fn signed(&mut self, value: i64) -> &mut Self;
     fn flag(&mut self, value: bool) -> &mut Self;
     fn bytes(&mut self, value: &'r [u8]) -> &mut Self;
@@ -218,7 +218,7 @@ pub(super) trait Values<'r> {
     fn nulls(&mut self, count: usize) -> &mut Self;
 
     /// Binds a borrowed text that differs in each row.
-    fn own_text(&mut self, value: &'r str) -> &mut Self {
+    fn unique_text(&mut self, value: &'r str) -> &mut Self {
         self.text(value)
     }
 
@@ -255,11 +255,11 @@ pub(super) fn is_plain(task: &TaskRow) -> bool {
 }
 
 /// Binds a row of [`TASKS`]. With `plain`, the rare columns are omitted.
-pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool) {
+pub(super) fn task<'r>(row: &mut impl BindRow<'r>, task: &'r TaskRow, plain: bool) {
     let view = &task.view;
     let profile = &view.profile;
-    row.own_text(&view.id).number(view.serial).number(task.number).flag(task.deleted);
-    row.own_text(&view.name).text(&profile.kind).text(&profile.queue);
+    row.unique_text(&view.id).number(view.serial).number(task.number).flag(task.deleted);
+    row.unique_text(&view.name).text(&profile.kind).text(&profile.queue);
     row.text(word(&STATUSES, &view.status)).number(view.priority).bytes(&view.payload);
     if !plain {
         row.maybe_time(view.at);
@@ -269,12 +269,12 @@ pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool
         };
     }
     let retry = &profile.retry;
-    row.number(retry.max_retries).text(word(&words::BACKOFF, &retry.backoff));
+    row.number(retry.max_retries).text(word(&keywords::BACKOFF, &retry.backoff));
     row.number(retry.backoff_base_ms).number(retry.backoff_max_ms);
     match retry.no_retry_exit.as_slice() {
         [] => row.text("[]"),
         // The debug format of a list of numbers is valid JSON.
-        codes => row.made_text(format!("{codes:?}")),
+        codes => row.owned_text(format!("{codes:?}")),
     };
     row.number(profile.run_timeout_ms);
     if !plain {
@@ -314,30 +314,30 @@ pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool
             owner => row.text(owner),
         };
         match more::write(view) {
-            Some(more) => row.made_text(more),
+            Some(more) => row.owned_text(more),
             None => row.nulls(1),
         };
     }
 }
 
 /// Binds the columns from `every` to `overlap`.
-fn schedule<'v, 'r, V: Values<'r>>(row: &'v mut V, recurrence: &'r Recurrence) -> &'v mut V {
+fn schedule<'v, 'r, V: BindRow<'r>>(row: &'v mut V, recurrence: &'r Recurrence) -> &'v mut V {
     match &recurrence.rule {
-        Rule::Every { period_ms, start } => {
+        RecurrenceRule::Every { period_ms, start } => {
             row.number(*period_ms).maybe_time(*start).nulls(4);
         }
-        Rule::Cron { expr, zone, gap, fold } => {
+        RecurrenceRule::Cron { expr, zone, gap, fold } => {
             row.nulls(2).text(expr).text(zone);
-            row.text(word(&words::DST_GAP, gap)).text(word(&words::DST_FOLD, fold));
+            row.text(word(&keywords::DST_GAP, gap)).text(word(&keywords::DST_FOLD, fold));
         }
     }
-    row.text(word(&words::MISFIRE, &recurrence.misfire))
+    row.text(word(&keywords::MISFIRE, &recurrence.misfire))
         .number(recurrence.catch_up_ms)
-        .text(word(&words::OVERLAP, &recurrence.overlap))
+        .text(word(&keywords::OVERLAP, &recurrence.overlap))
 }
 
 /// Binds a row of [`RUNS`].
-pub(super) fn run<'r>(row: &mut impl Values<'r>, run: &'r RunRow) {
+pub(super) fn run<'r>(row: &mut impl BindRow<'r>, run: &'r RunRow) {
     let view = &run.view;
     row.text(&run.task_id).number(run.incarnation).number(view.run.0).number(run.number);
     row.text(word(&CAUSES, &view.cause)).time(view.scheduled_for);
@@ -353,9 +353,9 @@ pub(super) fn run<'r>(row: &mut impl Values<'r>, run: &'r RunRow) {
 }
 
 /// Binds a row of [`ATTEMPTS`].
-pub(super) fn attempt<'r>(row: &mut impl Values<'r>, attempt: &'r AttemptRow) {
+pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {
     let view = &attempt.view;
-    row.number(view.token.0).number(attempt.number).own_text(&attempt.task_id);
+    row.number(view.token.0).number(attempt.number).unique_text(&attempt.task_id);
     row.number(attempt.incarnation).number(attempt.run.0).number(view.attempt);
     row.text(&attempt.queue).text(&view.worker);
     row.text(word(&OUTCOMES, &view.outcome)).flag(view.stop_requested);
@@ -366,7 +366,10 @@ pub(super) fn attempt<'r>(row: &mut impl Values<'r>, attempt: &'r AttemptRow) {
 }
 
 /// Binds a row of the audit log.
-pub(super) fn act<'r>(row: &mut impl Values<'r>, ActRow { number, act }: &'r ActRow) {
-    row.time(act.at).number(*number).text(actor(act)).text(act.verb.name());
-    row.text(&act.target).text(&act.detail);
+pub(super) fn audit_entry<'r>(
+    row: &mut impl BindRow<'r>,
+    AuditRow { number, entry }: &'r AuditRow,
+) {
+    row.time(entry.at).number(*number).text(actor(entry)).text(entry.action.name());
+    row.text(&entry.target).text(&entry.detail);
 }

@@ -13,14 +13,14 @@ use dtask_core::state::outbox::HistoryBatch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::retention::Passes;
-use super::writer::{Cursor, WriteError, Writer};
+use super::retention::RetentionPasses;
+use super::writer::{CursorPosition, HistoryWriter, WriteError};
 use crate::host::inbox::NodeHandle;
-use crate::ports::{History, Report};
+use crate::ports::{HistorySink, TroubleCallback};
 
 /// The capacity of the thread's queue. A node has one batch in flight and rarely opens or closes,
 /// so a full queue means that the thread is stuck. Further commands are dropped.
-const ORDERS_MAX: usize = 16;
+const COMMANDS_MAX: usize = 16;
 /// The initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 /// The thread's nice value. Under CPU contention it gets a tenth of a normal share, so it never
@@ -30,7 +30,7 @@ const NICE: i32 = 10;
 /// The maximum retry backoff.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How often an idle thread checks that the database is still available.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between retention sweeps. A leader with a wrong clock steps down before its first.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 /// The pause between two slices of a sweep while there is nothing to store.
@@ -41,7 +41,7 @@ const REPORT_REJECTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 const REJECTED: &str = "the history database rejected rows within the last 24 hours, and they are \
                         missing from history; the table dtask_rejected lists them with the reason";
 
-enum Order {
+enum HistoryCommand {
     Open(ClusterId),
     Store(Box<HistoryBatch>),
     Close,
@@ -49,8 +49,8 @@ enum Order {
 
 /// The node's handle to the history thread. Dropping it ends the thread after its current command.
 pub struct HistoryHandle {
-    orders: mpsc::Sender<Order>,
-    report: Arc<OnceLock<Report>>,
+    commands: mpsc::Sender<HistoryCommand>,
+    report: Arc<OnceLock<TroubleCallback>>,
 }
 
 impl std::fmt::Debug for HistoryHandle {
@@ -60,24 +60,24 @@ impl std::fmt::Debug for HistoryHandle {
 }
 
 impl HistoryHandle {
-    pub fn start<W: Writer>(writer: W, node: NodeHandle) -> std::io::Result<Self> {
-        let (orders, receiver) = mpsc::channel(ORDERS_MAX);
-        let report = Arc::<OnceLock<Report>>::default();
-        let tender = Tender {
+    pub fn start<W: HistoryWriter>(writer: W, node: NodeHandle) -> std::io::Result<Self> {
+        let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
+        let report = Arc::<OnceLock<TroubleCallback>>::default();
+        let thread = HistoryThread {
             writer,
             node,
             report: report.clone(),
-            orders: receiver,
+            commands: receiver,
             last_error: None,
             opened: None,
-            passes: Passes::default(),
+            passes: RetentionPasses::default(),
         };
-        spawn(tender.run())?;
-        Ok(Self { orders, report })
+        spawn(thread.run())?;
+        Ok(Self { commands, report })
     }
 
-    fn order(&self, order: Order) {
-        if self.orders.try_send(order).is_err() {
+    fn enqueue(&self, command: HistoryCommand) {
+        if self.commands.try_send(command).is_err() {
             // The node retries after a timeout. The queue fills only during a long schema
             // migration.
             tracing::warn!(
@@ -87,20 +87,20 @@ impl HistoryHandle {
     }
 }
 
-impl History for HistoryHandle {
+impl HistorySink for HistoryHandle {
     fn open(&mut self, cluster: ClusterId) {
-        self.order(Order::Open(cluster));
+        self.enqueue(HistoryCommand::Open(cluster));
     }
 
     fn store(&mut self, batch: Box<HistoryBatch>) {
-        self.order(Order::Store(batch));
+        self.enqueue(HistoryCommand::Store(batch));
     }
 
     fn close(&mut self) {
-        self.order(Order::Close);
+        self.enqueue(HistoryCommand::Close);
     }
 
-    fn report_to(&mut self, report: Report) {
+    fn report_to(&mut self, report: TroubleCallback) {
         self.report.get_or_init(|| report);
     }
 }
@@ -109,7 +109,7 @@ impl History for HistoryHandle {
 fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("history".into()).spawn(move || {
-        give_way();
+        lower_priority();
         runtime.block_on(work);
     })?;
     Ok(())
@@ -118,7 +118,7 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
 /// P9.5: history must not delay any run, so this thread yields under CPU contention. The outbox
 /// buffers its backlog, and refuses new tasks before it is full.
 #[cfg(not(madsim))]
-fn give_way() {
+fn lower_priority() {
     if let Err(error) = dtask_client::platform::set_thread_nice(NICE) {
         tracing::debug!(%error, "cannot lower the priority of the history thread");
     }
@@ -132,33 +132,33 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
 }
 
 /// The state of the history thread.
-struct Tender<W> {
+struct HistoryThread<W> {
     writer: W,
     node: NodeHandle,
-    report: Arc<OnceLock<Report>>,
-    orders: mpsc::Receiver<Order>,
+    report: Arc<OnceLock<TroubleCallback>>,
+    commands: mpsc::Receiver<HistoryCommand>,
     /// The latest error, which is not logged again on every retry.
     last_error: Option<String>,
     /// The epoch that was last logged as opened, so that reopening the same database logs nothing.
     opened: Option<u64>,
-    passes: Passes,
+    passes: RetentionPasses,
 }
 
-impl<W: Writer> Tender<W> {
+impl<W: HistoryWriter> HistoryThread<W> {
     async fn run(mut self) {
-        let mut next = self.orders.recv().await;
-        while let Some(order) = next {
-            next = match order {
-                Order::Open(cluster) => self.serve(cluster).await,
+        let mut next = self.commands.recv().await;
+        while let Some(command) = next {
+            next = match command {
+                HistoryCommand::Open(cluster) => self.serve(cluster).await,
                 // These belong to a leadership that has ended.
-                Order::Store(_) | Order::Close => self.orders.recv().await,
+                HistoryCommand::Store(_) | HistoryCommand::Close => self.commands.recv().await,
             };
         }
         self.writer.close().await;
     }
 
     /// Serves one leadership, and returns the command that ended it.
-    async fn serve(&mut self, cluster: ClusterId) -> Option<Order> {
+    async fn serve(&mut self, cluster: ClusterId) -> Option<HistoryCommand> {
         let mut pause = Duration::ZERO;
         loop {
             // Back off only after a failure to open or store, because batches are discarded during
@@ -166,22 +166,22 @@ impl<W: Writer> Tender<W> {
             // retrying, seen the first succeed, and queued its batch behind the second. Discarding
             // that batch would leave the node waiting forever.
             if !pause.is_zero()
-                && let Err(order) = self.pause(pause).await
+                && let Err(command) = self.pause(pause).await
             {
-                return order;
+                return command;
             }
             pause = (pause * 2).clamp(RETRY_FIRST, RETRY_MAX);
-            match self.writer.open(cluster).await.and_then(Cursor::checked) {
+            match self.writer.open(cluster).await.and_then(CursorPosition::checked) {
                 Ok(cursor) => {
                     if self.opened.replace(cursor.epoch) != Some(cursor.epoch) {
                         tracing::info!(cursor.epoch, cursor.through, "history database opened");
                     }
                     let ready =
                         Input::HistoryReady { epoch: cursor.epoch, through: cursor.through };
-                    self.tell(ready).await;
+                    self.send(ready).await;
                 }
                 Err(error) => {
-                    self.complain(&error).await;
+                    self.report_failure(&error).await;
                     continue;
                 }
             }
@@ -191,42 +191,42 @@ impl<W: Writer> Tender<W> {
                 if sweep_at <= Instant::now() && !self.sweep().await {
                     sweep_at = Instant::now() + SWEEP_EVERY;
                 }
-                let idle = if sweep_at <= Instant::now() { SLICE_PAUSE } else { LOOK_EVERY };
-                let order = tokio::select! {
+                let idle = if sweep_at <= Instant::now() { SLICE_PAUSE } else { PING_INTERVAL };
+                let command = tokio::select! {
                     biased;
-                    order = self.orders.recv() => order,
-                    () = tokio::time::sleep(idle) => match self.writer.look().await {
+                    command = self.commands.recv() => command,
+                    () = tokio::time::sleep(idle) => match self.writer.ping().await {
                         Ok(()) => continue,
                         Err(error) => {
-                            self.complain(&error).await;
+                            self.report_failure(&error).await;
                             break;
                         }
                     },
                 };
-                match order {
-                    Some(Order::Store(batch)) => match self.writer.store(&batch).await {
+                match command {
+                    Some(HistoryCommand::Store(batch)) => match self.writer.store(&batch).await {
                         Ok(through) => {
                             pause = Duration::ZERO;
                             self.last_error = None;
                             let epoch = batch.epoch;
-                            self.tell(Input::HistoryStored { epoch, through }).await;
+                            self.send(Input::HistoryStored { epoch, through }).await;
                         }
                         Err(error) => {
-                            self.complain(&error).await;
+                            self.report_failure(&error).await;
                             break;
                         }
                     },
-                    Some(Order::Close) => {
+                    Some(HistoryCommand::Close) => {
                         self.writer.close().await;
-                        return self.orders.recv().await;
+                        return self.commands.recv().await;
                     }
-                    other @ (Some(Order::Open(_)) | None) => return other,
+                    other @ (Some(HistoryCommand::Open(_)) | None) => return other,
                 }
             }
         }
     }
 
-    /// A trouble expires unless it is reported again, so this runs at least every [`LOOK_EVERY`].
+    /// A trouble expires unless it is reported again, so this runs at least every [`PING_INTERVAL`].
     fn report_rejected(&self) {
         if let (Some(report), Some(at)) = (self.report.get(), self.writer.rejected_at())
             && dtask_client::api::when::now().since(at) < REPORT_REJECTED_FOR
@@ -251,24 +251,24 @@ impl<W: Writer> Tender<W> {
     }
 
     /// Waits for the backoff. Any command other than a batch ends the wait and the leadership.
-    async fn pause(&mut self, pause: Duration) -> Result<(), Option<Order>> {
+    async fn pause(&mut self, pause: Duration) -> Result<(), Option<HistoryCommand>> {
         let wake = tokio::time::sleep(pause);
         tokio::pin!(wake);
         loop {
             tokio::select! {
                 biased;
                 () = &mut wake => return Ok(()),
-                order = self.orders.recv() => match order {
+                command = self.commands.recv() => match command {
                     // The node resends the batch after `HistoryReady`.
-                    Some(Order::Store(_)) => {}
-                    Some(Order::Close) => return Err(self.orders.recv().await),
-                    other @ (Some(Order::Open(_)) | None) => return Err(other),
+                    Some(HistoryCommand::Store(_)) => {}
+                    Some(HistoryCommand::Close) => return Err(self.commands.recv().await),
+                    other @ (Some(HistoryCommand::Open(_)) | None) => return Err(other),
                 },
             }
         }
     }
 
-    async fn complain(&mut self, error: &WriteError) {
+    async fn report_failure(&mut self, error: &WriteError) {
         let text = error.to_string();
         if self.last_error.as_ref() != Some(&text) {
             tracing::warn!(
@@ -278,15 +278,15 @@ impl<W: Writer> Tender<W> {
             self.last_error = Some(text.clone());
         }
         self.opened = None;
-        self.tell(Input::HistoryFailed { why: text.into() }).await;
+        self.send(Input::HistoryFailed { why: text.into() }).await;
         if let WriteError::ForeignCluster { found, epoch, .. } = *error {
-            self.tell(Input::HistoryForeign { owner: ClusterId(found), epoch }).await;
+            self.send(Input::HistoryForeign { owner: ClusterId(found), epoch }).await;
         }
     }
 
-    async fn tell(&mut self, input: Input) {
+    async fn send(&mut self, input: Input) {
         // If the node is gone, this thread ends when its handle is dropped.
-        let _ = self.node.tell(input).await;
+        let _ = self.node.send(input).await;
     }
 }
 
@@ -296,19 +296,19 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::host::inbox::{Arrival, Inbox, inbox};
+    use crate::host::inbox::{HostMessage, Inbox, inbox};
 
     const CLUSTER: ClusterId = ClusterId(7);
 
     /// A fake database that fails as scripted. After the script ends, every call succeeds.
     #[derive(Clone, Default)]
-    struct Scripted {
+    struct ScriptedWriter {
         failures: Arc<Mutex<VecDeque<bool>>>,
         opens: Arc<Mutex<Vec<ClusterId>>>,
         through: u64,
     }
 
-    impl Scripted {
+    impl ScriptedWriter {
         /// Each `true` makes one call fail.
         fn new(failures: &[bool]) -> Self {
             let failures = Arc::new(Mutex::new(failures.iter().copied().collect()));
@@ -318,17 +318,17 @@ mod tests {
         fn try_once(&self) -> Result<(), WriteError> {
             let mut failures = self.failures.lock().expect("no test panics with it");
             match failures.pop_front() {
-                Some(true) => Err(WriteError::Away("unplugged".into())),
+                Some(true) => Err(WriteError::Unavailable("unplugged".into())),
                 Some(false) | None => Ok(()),
             }
         }
     }
 
-    impl Writer for Scripted {
-        async fn open(&mut self, cluster: ClusterId) -> Result<Cursor, WriteError> {
+    impl HistoryWriter for ScriptedWriter {
+        async fn open(&mut self, cluster: ClusterId) -> Result<CursorPosition, WriteError> {
             self.opens.lock().expect("no test panics with it").push(cluster);
             self.try_once()?;
-            Ok(Cursor { epoch: 3, through: self.through })
+            Ok(CursorPosition { epoch: 3, through: self.through })
         }
 
         async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
@@ -340,7 +340,7 @@ mod tests {
         async fn close(&mut self) {}
     }
 
-    fn start(writer: Scripted) -> (HistoryHandle, Inbox) {
+    fn start(writer: ScriptedWriter) -> (HistoryHandle, Inbox) {
         let (node, inbox) = inbox();
         (HistoryHandle::start(writer, node).expect("a thread"), inbox)
     }
@@ -355,76 +355,76 @@ mod tests {
             tasks: Vec::new(),
             runs: Vec::new(),
             attempts: Vec::new(),
-            acts: Vec::new(),
+            audit_entries: Vec::new(),
         })
     }
 
-    fn answer(inbox: &mut Inbox) -> Input {
+    fn next_input(inbox: &mut Inbox) -> Input {
         match inbox.arrivals.blocking_recv().expect("the thread lives") {
-            Arrival::Input(input) => input,
+            HostMessage::Input(input) => input,
             other => panic!("{other:?} is no input"),
         }
     }
 
     #[test]
     fn failed_open_is_reported_and_retried() {
-        let (mut history, mut inbox) = start(Scripted::new(&[true, true, false]));
+        let (mut history, mut inbox) = start(ScriptedWriter::new(&[true, true, false]));
         history.open(CLUSTER);
-        assert!(matches!(answer(&mut inbox), Input::HistoryFailed { .. }));
-        assert!(matches!(answer(&mut inbox), Input::HistoryFailed { .. }));
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
+        assert!(matches!(next_input(&mut inbox), Input::HistoryFailed { .. }));
+        assert!(matches!(next_input(&mut inbox), Input::HistoryFailed { .. }));
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
         history.store(batch(0, 5));
-        assert_eq!(answer(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
     }
 
     #[test]
     fn failed_batch_is_reported_and_the_database_reopened() {
-        let (mut history, mut inbox) = start(Scripted::new(&[false, false, true]));
+        let (mut history, mut inbox) = start(ScriptedWriter::new(&[false, false, true]));
         history.open(CLUSTER);
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
         history.store(batch(0, 5));
-        assert_eq!(answer(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
         history.store(batch(5, 9));
-        assert!(matches!(answer(&mut inbox), Input::HistoryFailed { .. }));
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 5 });
+        assert!(matches!(next_input(&mut inbox), Input::HistoryFailed { .. }));
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 5 });
         history.store(batch(5, 9));
-        assert_eq!(answer(&mut inbox), Input::HistoryStored { epoch: 3, through: 9 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryStored { epoch: 3, through: 9 });
     }
 
     #[test]
     fn close_stops_retries_until_the_next_open() {
-        let writer = Scripted::new(&[true]);
+        let writer = ScriptedWriter::new(&[true]);
         let opens = writer.opens.clone();
         let (mut history, mut inbox) = start(writer);
         history.open(CLUSTER);
-        assert!(matches!(answer(&mut inbox), Input::HistoryFailed { .. }));
+        assert!(matches!(next_input(&mut inbox), Input::HistoryFailed { .. }));
         history.close();
         // A late batch from the ended leadership gets no reply.
         history.store(batch(0, 5));
         history.open(ClusterId(8));
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
         let opens = opens.lock().expect("no test panics with it").clone();
         assert_eq!(opens.last(), Some(&ClusterId(8)));
     }
 
     #[test]
     fn a_batch_behind_a_second_open_is_stored() {
-        let (mut history, mut inbox) = start(Scripted::new(&[]));
+        let (mut history, mut inbox) = start(ScriptedWriter::new(&[]));
         history.open(CLUSTER);
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
         // The node requested another open while the thread was retrying, then saw the first
         // succeed.
         history.open(CLUSTER);
         history.store(batch(0, 5));
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
-        assert_eq!(answer(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
     }
 
     #[test]
     fn the_thread_ends_with_its_handle() {
-        let (mut history, mut inbox) = start(Scripted::new(&[]));
+        let (mut history, mut inbox) = start(ScriptedWriter::new(&[]));
         history.open(CLUSTER);
-        assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
+        assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
         drop(history);
         assert!(inbox.arrivals.blocking_recv().is_none(), "the thread's way to the node is gone");
     }

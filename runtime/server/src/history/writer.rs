@@ -9,14 +9,14 @@ use dtask_core::time::Timestamp;
 
 /// The cursor row, which identifies the database and records its progress (P9.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cursor {
+pub struct CursorPosition {
     /// Drawn at random when the database was claimed.
     pub epoch: u64,
     /// The number of the last stored change.
     pub through: u64,
 }
 
-impl Cursor {
+impl CursorPosition {
     /// Validates the row. Anyone with write access can change it, and the leader puts it into the
     /// log.
     pub(super) fn checked(self) -> Result<Self, WriteError> {
@@ -24,7 +24,7 @@ impl Cursor {
             return Ok(self);
         }
         let epoch = self.epoch;
-        Err(WriteError::Away(format!(
+        Err(WriteError::Unavailable(format!(
             "table dtask_cursor contains the invalid epoch {epoch}, which DTask did not write; \
              repair that row"
         )))
@@ -59,19 +59,19 @@ pub enum WriteError {
         "the history database is at change {found}, but this node expected change {after}; another \
          leader wrote to it, or it was restored from an older backup"
     )]
-    Moved { found: u64, after: u64 },
+    CursorMoved { found: u64, after: u64 },
     /// The database is unreachable or refused a statement. The write is retried.
     #[error("cannot write to the history database: {0}")]
-    Away(String),
+    Unavailable(String),
 }
 
 /// The leader's write connection to a history database.
-pub trait Writer: Send + 'static {
+pub trait HistoryWriter: Send + 'static {
     /// Connects, migrates, and claims or checks the cursor row (P9.2).
     fn open(
         &mut self,
         cluster: ClusterId,
-    ) -> impl Future<Output = Result<Cursor, WriteError>> + Send;
+    ) -> impl Future<Output = Result<CursorPosition, WriteError>> + Send;
 
     /// Stores a batch and moves the cursor in one transaction. Returns the cursor, which is beyond
     /// the batch's `through` if an earlier try had succeeded. A row whose data the database rejects
@@ -85,7 +85,7 @@ pub trait Writer: Send + 'static {
 
     /// Checks that the database is still available. It is called every few seconds while idle, so
     /// that an outage is known before the next change. After an error, the writer must be reopened.
-    fn look(&mut self) -> impl Future<Output = Result<(), WriteError>> + Send {
+    fn ping(&mut self) -> impl Future<Output = Result<(), WriteError>> + Send {
         async { Ok(()) }
     }
 
@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn out_of_range_epoch_is_rejected() {
-        let is_believed = |epoch| Cursor { epoch, through: 0 }.checked().is_ok();
+        let is_accepted = |epoch| CursorPosition { epoch, through: 0 }.checked().is_ok();
         assert_eq!(
-            [0, 1, (1 << 53) - 1, i64::MAX as u64].map(is_believed),
+            [0, 1, (1 << 53) - 1, i64::MAX as u64].map(is_accepted),
             [false, true, true, false]
         );
     }

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::{PoisonError, RwLock};
 
-use dtask_core::ask::{Mutation, Rejection, Request};
+use dtask_core::api::{Mutation, Rejection, Request};
 
 /// Memory is freed when tasks finish, which takes longer than a commit.
 const RETRY_AFTER_MS: u64 = 1_000;

@@ -69,7 +69,7 @@ struct TaskLabel {
 
 /// The current values of the gauges, which are collected for each scrape.
 #[derive(Clone, Debug, Default)]
-pub struct Reading {
+pub struct GaugeValues {
     pub term: u64,
     pub is_leader: bool,
     pub applied_index: u64,
@@ -240,7 +240,7 @@ impl Metrics {
     }
 
     /// Counts the finished runs and attempts in a batch for the history database.
-    pub fn stored(&self, batch: &HistoryBatch) {
+    pub fn count_history_batch(&self, batch: &HistoryBatch) {
         let counted = self.counted.fetch_max(batch.through, Ordering::Relaxed);
         let scheduled: Vec<&RunRow> =
             batch.runs.iter().filter(|row| row.view.cause == RunCause::Schedule).collect();
@@ -271,7 +271,7 @@ impl Metrics {
     }
 
     /// Returns the body of `/metrics`.
-    pub fn render(&self, reading: Reading, format: Format) -> String {
+    pub fn render(&self, reading: GaugeValues, format: Format) -> String {
         // Hold the lock throughout, or a concurrent scrape could miss the series that are reset
         // here.
         let registry = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -348,14 +348,14 @@ mod tests {
         metrics.submitted(3);
         metrics.refused("NO_LEADER");
         metrics.synced(Duration::from_micros(300));
-        let reading = Reading {
+        let reading = GaugeValues {
             term: 7,
             is_leader: true,
             queues: vec![("mail".to_owned(), 12)],
             oldest: vec![("mail".to_owned(), 601)],
             waiting: [("no_free_slot", 12)].into(),
             successes: vec![("backup".to_owned(), 1_767_603_600)],
-            ..Reading::default()
+            ..GaugeValues::default()
         };
         let page = metrics.render(reading, Format::OpenMetrics);
         for line in [
@@ -380,7 +380,7 @@ mod tests {
     fn counters_with_fixed_labels_start_at_zero_in_both_formats() {
         let metrics = Metrics::new();
         let samples = |format| -> Vec<String> {
-            let page = metrics.render(Reading::default(), format);
+            let page = metrics.render(GaugeValues::default(), format);
             // The formats order buckets and spell their bounds differently.
             let is_compared = |line: &&str| !line.starts_with('#') && !line.contains("_bucket{");
             page.lines().filter(is_compared).map(str::to_owned).collect()

@@ -1,7 +1,8 @@
 //! The production host of a scheduler node: its event loop, the queues to and from clients, workers
 //! and peers, and its status and metrics.
 
-mod copies;
+mod backup;
+pub mod event_loop;
 pub mod inbox;
 pub mod memory;
 pub mod metrics;
@@ -9,4 +10,3 @@ pub mod peers;
 pub mod session;
 pub mod status;
 pub mod troubles;
-pub mod turns;

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use dtask_client::cause::cause;
 use dtask_client::net::{self, Activity, Channel};
-use dtask_core::ask::{ClusterView, Reply, Request};
-use dtask_core::consensus::{Body, Envelope, RaftMessage};
-use dtask_core::effect::Links;
+use dtask_core::api::{ClusterView, Reply, Request};
+use dtask_core::consensus::{Envelope, EnvelopeBody, RaftMessage};
+use dtask_core::effect::PeerAddresses;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::node::Input;
@@ -31,7 +31,7 @@ use futures_util::Stream;
 use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
-use self::backlog::Backlog;
+use self::backlog::LogStreamState;
 use self::snapshot::transfer;
 use super::inbox::NodeHandle;
 use super::status::NodeStatus;
@@ -47,23 +47,23 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 /// within one.
 const RETRY_LONGEST: Duration = Duration::from_millis(500);
 /// A stream that has lasted this long counts as healthy, and its earlier problems are cleared.
-const SETTLED: Duration = Duration::from_secs(1);
+const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 
 /// The outgoing streams to all other nodes.
 pub struct Peers {
-    links: BTreeMap<NodeId, Link>,
+    links: BTreeMap<NodeId, PeerLink>,
     node: NodeHandle,
     status: Arc<NodeStatus>,
     /// The header (group, cluster and sender) of the last envelope. Snapshot pieces reuse it.
-    stamp: Option<Envelope>,
+    header: Option<Envelope>,
 }
 
 /// The queues of the streams to one peer. Dropping it closes them.
-struct Link {
+struct PeerLink {
     addresses: Arc<Addresses>,
     append: mpsc::Sender<Envelope>,
     vote: mpsc::Sender<Envelope>,
-    backlog: Backlog,
+    backlog: LogStreamState,
 }
 
 /// The known addresses of a peer, most likely first. Connection attempts rotate through them.
@@ -88,20 +88,20 @@ impl Addresses {
     }
 
     /// Returns the address for the given connection attempt.
-    fn get(&self, turn: usize) -> Arc<str> {
+    fn get(&self, attempt: usize) -> Arc<str> {
         let list = self.list();
-        list.get(turn % list.len().max(1)).cloned().unwrap_or_default()
+        list.get(attempt % list.len().max(1)).cloned().unwrap_or_default()
     }
 }
 
 impl Peers {
     /// Starts without peers. The node lists them in `Effect::Links`.
     pub const fn new(node: NodeHandle, status: Arc<NodeStatus>) -> Self {
-        Self { links: BTreeMap::new(), node, status, stamp: None }
+        Self { links: BTreeMap::new(), node, status, header: None }
     }
 
     /// Opens streams to these peers and closes all others. Must be called inside the async runtime.
-    pub fn keep(&mut self, links: &Links) {
+    pub fn set_links(&mut self, links: &PeerAddresses) {
         self.links.retain(|id, _| links.contains_key(id));
         for (id, addresses) in links {
             let link = self.links.entry(*id);
@@ -116,26 +116,28 @@ impl Peers {
     /// Queues an envelope, and splits its Raft messages between the streams. It is dropped if the
     /// recipient is unknown or its queue is full.
     pub fn send(&mut self, mut envelope: Envelope) {
-        self.stamp = Some(envelope.clone_head());
+        self.header = Some(envelope.clone_head());
         let Some(link) = self.links.get_mut(&envelope.to) else { return };
-        if let Body::Raft(messages) = &mut envelope.body {
+        if let EnvelopeBody::Raft(messages) = &mut envelope.body {
             let mut votes: Vec<RaftMessage> = messages.extract_if(.., |m| is_vote(m)).collect();
             votes.extend(link.backlog.relieve(tokio::time::Instant::now(), messages));
             let vitals = envelope.vitals.take_if(|_| link.backlog.is_busy());
             if !votes.is_empty() || vitals.is_some() {
-                let body = Body::Raft(votes);
+                let body = EnvelopeBody::Raft(votes);
                 let head = envelope.clone_head();
                 drop(link.vote.try_send(Envelope { body, vitals, ..head }));
             }
         }
         let queue = match &envelope.body {
-            Body::Raft(messages) if messages.is_empty() && envelope.vitals.is_none() => return,
-            Body::Raft(_) | Body::Snapshot(_) => &link.append,
-            Body::Introduce { .. }
-            | Body::Founded { .. }
-            | Body::Reject { .. }
-            | Body::Farewell { .. }
-            | Body::Announce { .. } => &link.vote,
+            EnvelopeBody::Raft(messages) if messages.is_empty() && envelope.vitals.is_none() => {
+                return;
+            }
+            EnvelopeBody::Raft(_) | EnvelopeBody::Snapshot(_) => &link.append,
+            EnvelopeBody::Introduce { .. }
+            | EnvelopeBody::Founders { .. }
+            | EnvelopeBody::Reject { .. }
+            | EnvelopeBody::Removed { .. }
+            | EnvelopeBody::Announce { .. } => &link.vote,
         };
         if queue.try_send(envelope).is_err() {
             link.backlog.overflowed();
@@ -150,41 +152,41 @@ impl Peers {
         term: u64,
         file: Option<Box<dyn SnapshotRead>>,
     ) {
-        let parts = (self.links.get(&to), &self.stamp, file);
+        let parts = (self.links.get(&to), &self.header, file);
         let (Some(link), Some(stamp), Some(file)) = parts else {
             let node = self.node.clone();
             let input = Input::SnapshotSent { to, delivered: false };
-            tokio::spawn(async move { node.tell(input).await });
+            tokio::spawn(async move { node.send(input).await });
             return;
         };
         let head = Envelope { to, ..stamp.clone_head() };
         let (addresses, node) = (link.addresses.clone(), self.node.clone());
-        let client = self.status.door().client().clone();
+        let client = self.status.authenticator().client().clone();
         tokio::spawn(async move {
             let result = transfer(&client, &addresses, head, index, term, file).await;
             if let Err(error) = &result {
                 tracing::warn!(to = to.0, index, %error, "cannot send a snapshot to a peer");
             }
-            node.tell(Input::SnapshotSent { to, delivered: result.is_ok() }).await
+            node.send(Input::SnapshotSent { to, delivered: result.is_ok() }).await
         });
     }
 }
 
 /// Spawns the tasks that keep the streams to a peer connected.
-fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> Link {
+fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> PeerLink {
     let addresses = Arc::new(Addresses::default());
     let (append, append_queue) = mpsc::channel(APPEND_ENVELOPES_MAX);
     let (vote, vote_queue) = mpsc::channel(VOTE_ENVELOPES_MAX);
     let appending = Activity::default();
-    let backlog = Backlog::new(appending.clone());
+    let backlog = LogStreamState::new(appending.clone());
     let lanes =
         [(Lane::Append, append_queue, appending), (Lane::Vote, vote_queue, Activity::default())];
     for (lane, queue, activity) in lanes {
-        let queue = Outgoing(Arc::new(Mutex::new(queue)));
+        let queue = LaneStream(Arc::new(Mutex::new(queue)));
         let (node, status) = (node.clone(), status.clone());
         tokio::spawn(run_lane(lane, id, addresses.clone(), queue, activity, node, status));
     }
-    Link { addresses, append, vote, backlog }
+    PeerLink { addresses, append, vote, backlog }
 }
 
 /// Copies the header of an envelope without its body.
@@ -195,7 +197,7 @@ trait CloneHead {
 impl CloneHead for Envelope {
     fn clone_head(&self) -> Envelope {
         let (group, cluster, from, to) = (self.group, self.cluster, self.from, self.to);
-        Envelope { group, cluster, from, to, body: Body::Raft(Vec::new()), vitals: None }
+        Envelope { group, cluster, from, to, body: EnvelopeBody::Raft(Vec::new()), vitals: None }
     }
 }
 
@@ -210,7 +212,7 @@ async fn run_lane(
     lane: Lane,
     to: NodeId,
     addresses: Arc<Addresses>,
-    queue: Outgoing,
+    queue: LaneStream,
     activity: Activity,
     node: NodeHandle,
     status: Arc<NodeStatus>,
@@ -218,43 +220,48 @@ async fn run_lane(
     let mut wait = RETRY_FIRST;
     // Set when the loss of a healthy connection has been logged.
     let mut broken = false;
-    let mut turn = 0;
+    let mut attempt = 0;
     while !queue.is_closed() {
-        let address = addresses.get(turn);
+        let address = addresses.get(attempt);
         // The prefix of all trouble messages about this address.
-        let place = format!("node {to} at {address}: ");
+        let prefix = format!("node {to} at {address}: ");
         let began = tokio::time::Instant::now();
-        let result = match status.door().client().connect_with(&address, activity.clone()).await {
+        let result = match status
+            .authenticator()
+            .client()
+            .connect_with(&address, activity.clone())
+            .await
+        {
             Ok(channel) => {
                 if std::mem::take(&mut broken) {
                     tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");
                 }
-                let about = (&*status, &*place);
+                let about = (&*status, &*prefix);
                 tokio::select! {
                     biased;
-                    stranger = stranger(to, channel.clone(), &node, about) => Err(stranger),
+                    wrong_peer = detect_wrong_peer(to, channel.clone(), &node, about) => Err(wrong_peer),
                     ended = forward(lane, channel, queue.clone()) => ended,
                 }
             }
             Err(status) => Err(status),
         };
         let Err(error) = result else { continue };
-        turn += 1;
-        let error = match net::said(&error) {
+        attempt += 1;
+        let error = match net::status_text(&error) {
             "" => cause(&error),
-            said => said.to_owned(),
+            message => message.to_owned(),
         };
-        if !broken && began.elapsed() > SETTLED {
+        if !broken && began.elapsed() > HEALTHY_AFTER {
             broken = true;
             tracing::info!(peer = to.0, %address, ?lane, error, "lost connection to peer");
         }
         if lane == Lane::Vote {
-            status.troubles().meet(&format!("{place}{error}"));
+            status.troubles().report(&format!("{prefix}{error}"));
         }
         // The queued messages are stale. Raft sends new ones from its current state.
         queue.clear();
         activity.clear();
-        if lane == Lane::Append && node.tell(Input::PeerUnreachable { to }).await.is_err() {
+        if lane == Lane::Append && node.send(Input::PeerUnreachable { to }).await.is_err() {
             return;
         }
         if began.elapsed() > RETRY_LONGEST * 2 {
@@ -265,30 +272,30 @@ async fn run_lane(
     }
     // The peer was removed, so its troubles no longer apply.
     for address in addresses.list() {
-        status.troubles().heal(&format!("node {to} at {address}: "));
+        status.troubles().clear(&format!("node {to} at {address}: "));
     }
 }
 
 /// Resolves if the address belongs to another node than `to`. Each node silently drops messages
 /// that are not for it, so a wrong address or id would otherwise go unnoticed. Once the right node
 /// has been connected for a while, this clears the troubles that start with `prefix`.
-async fn stranger(
+async fn detect_wrong_peer(
     to: NodeId,
     channel: Channel,
     node: &NodeHandle,
-    (status, place): (&NodeStatus, &str),
+    (status, prefix): (&NodeStatus, &str),
 ) -> Status {
     let found = ClusterServiceClient::new(channel).get_cluster(v1::GetClusterRequest {}).await;
     let Ok(found) = found.map(Response::into_inner) else { return std::future::pending().await };
-    while let Ok(Reply::Cluster(own)) = node.ask(Request::Cluster).await {
-        if let Some(why) = why_stranger(to, &found, &own) {
+    while let Ok(Reply::Cluster(own)) = node.request(Request::Cluster).await {
+        if let Some(why) = wrong_peer_reason(to, &found, &own) {
             return Status::not_found(why);
         }
-        tokio::time::sleep(SETTLED).await;
-        match namesake(&found, &own) {
-            Some(why) => status.troubles().meet(&format!("{place}{why}")),
+        tokio::time::sleep(HEALTHY_AFTER).await;
+        match duplicate_id_reason(&found, &own) {
+            Some(why) => status.troubles().report(&format!("{prefix}{why}")),
             None => {
-                status.troubles().heal(place);
+                status.troubles().clear(prefix);
                 break;
             }
         }
@@ -297,12 +304,12 @@ async fn stranger(
 }
 
 /// Explains why the node that responded is not the peer `to`, or returns `None` if it is.
-fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<String> {
+fn wrong_peer_reason(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<String> {
     let who = NodeId(found.node_id);
     if who != to {
         // Two nodes with the same id may both connect, so do not say which of them is wrong.
         let is_gone = !found.nodes.is_empty() && found.nodes.iter().all(|node| node.id != to.0);
-        return Some(match home(who, own) {
+        return Some(match address_of(who, own) {
             _ if is_gone => {
                 format!("found node {who} instead, whose cluster has no node {to}")
             }
@@ -336,10 +343,10 @@ fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<St
 
 /// Explains that the peer's cluster has this node's id at another address, if so. The cluster sends
 /// its responses there, so this node never hears from it.
-fn namesake(found: &v1::Cluster, own: &ClusterView) -> Option<String> {
+fn duplicate_id_reason(found: &v1::Cluster, own: &ClusterView) -> Option<String> {
     let formed = !found.cluster_id.is_empty() && own.cluster.is_none();
     let there = found.nodes.iter().find(|node| formed && node.id == own.node.0)?;
-    let (there, here) = (&there.grpc, home(own.node, own));
+    let (there, here) = (&there.grpc, address_of(own.node, own));
     (!there.is_empty() && there != here).then(|| {
         let id = own.node;
         format!(
@@ -350,12 +357,12 @@ fn namesake(found: &v1::Cluster, own: &ClusterView) -> Option<String> {
 }
 
 /// Returns a node's address, or an empty string if it is unknown.
-fn home(id: NodeId, own: &ClusterView) -> &str {
+fn address_of(id: NodeId, own: &ClusterView) -> &str {
     own.nodes.iter().find(|node| node.id == id).map_or("", |node| &node.grpc)
 }
 
 /// Sends the queued messages until the stream fails or the link is dropped.
-async fn forward(lane: Lane, channel: Channel, queue: Outgoing) -> Result<(), Status> {
+async fn forward(lane: Lane, channel: Channel, queue: LaneStream) -> Result<(), Status> {
     let mut client = PeerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
@@ -368,9 +375,9 @@ async fn forward(lane: Lane, channel: Channel, queue: Outgoing) -> Result<(), St
 
 /// A lane's queue as a gRPC request stream. It outlives each connection.
 #[derive(Clone)]
-struct Outgoing(Arc<Mutex<mpsc::Receiver<Envelope>>>);
+struct LaneStream(Arc<Mutex<mpsc::Receiver<Envelope>>>);
 
-impl Outgoing {
+impl LaneStream {
     fn is_closed(&self) -> bool {
         let queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queue.is_closed() && queue.is_empty()
@@ -382,7 +389,7 @@ impl Outgoing {
     }
 }
 
-impl Stream for Outgoing {
+impl Stream for LaneStream {
     type Item = PeerEnvelope;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<PeerEnvelope>> {
@@ -411,16 +418,16 @@ mod tests {
     #[test]
     fn new_member_is_accepted_by_its_cluster_id() {
         let them = found(4, &[1, 4]);
-        assert_eq!(why_stranger(NodeId(4), &them, &own(5, Some(7))), None);
-        let why = why_stranger(NodeId(4), &them, &own(5, Some(8)));
+        assert_eq!(wrong_peer_reason(NodeId(4), &them, &own(5, Some(7))), None);
+        let why = wrong_peer_reason(NodeId(4), &them, &own(5, Some(8)));
         assert!(why.is_some_and(|why| why.contains("a node of cluster")));
-        let why = why_stranger(NodeId(4), &them, &own(5, None));
+        let why = wrong_peer_reason(NodeId(4), &them, &own(5, None));
         assert!(why.is_some_and(|why| why.contains("has the members 1, 4")));
     }
 
     #[test]
     fn other_node_at_the_address_is_reported() {
-        let why = why_stranger(NodeId(3), &found(4, &[1, 4]), &own(1, Some(7)));
+        let why = wrong_peer_reason(NodeId(3), &found(4, &[1, 4]), &own(1, Some(7)));
         assert_eq!(why.as_deref(), Some("found node 4 instead, whose cluster has no node 3"));
     }
 }

@@ -10,7 +10,7 @@ use dtask_core::frame::{Assignment, LeaderFrame};
 use dtask_core::id::Token;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
-use crate::edge::quota::{Tab, Weight};
+use crate::edge::quota::{ConnectionQuota, MemoryCharge};
 
 /// The queue's capacity. A worker that falls further behind loses its session. Each input of an
 /// event-loop iteration can produce 3 frames.
@@ -23,63 +23,63 @@ const LARGE_ATTEMPT_BYTES: usize = 4 << 10;
 /// How many large attempts a session remembers: a full HTTP/2 window of the smallest.
 const LARGE_ATTEMPTS_MAX: usize = 2_048;
 
-type Waiting = Receiver<(LeaderFrame, Weight)>;
+type Waiting = Receiver<(LeaderFrame, MemoryCharge)>;
 
 /// The event loop's end of the queue. Dropping it closes the session.
 #[derive(Debug)]
-pub struct Saying {
-    frames: Sender<(LeaderFrame, Weight)>,
-    hearing: Weak<Queue>,
+pub struct FrameSender {
+    frames: Sender<(LeaderFrame, MemoryCharge)>,
+    queue: Weak<FrameQueue>,
     /// The newest large attempts that were sent in this session.
     sent: Mutex<BTreeSet<Token>>,
-    tab: Option<Arc<Tab>>,
+    quota: Option<Arc<ConnectionQuota>>,
 }
 
 /// The end of the queue that the worker's gRPC stream reads.
 #[derive(Debug)]
-pub struct Hearing(Arc<Queue>);
+pub struct FrameReceiver(Arc<FrameQueue>);
 
 #[derive(Debug)]
-struct Queue {
+struct FrameQueue {
     waiting: Mutex<Waiting>,
     bytes: AtomicUsize,
 }
 
 /// Creates the queue. Queued bytes are charged to the connection's quota.
-pub(super) fn session(tab: Option<Arc<Tab>>) -> (Saying, Hearing) {
+pub(super) fn frame_channel(quota: Option<Arc<ConnectionQuota>>) -> (FrameSender, FrameReceiver) {
     let (frames, waiting) = mpsc::channel(FRAMES_MAX);
-    let queue = Arc::new(Queue { waiting: Mutex::new(waiting), bytes: AtomicUsize::new(0) });
+    let queue = Arc::new(FrameQueue { waiting: Mutex::new(waiting), bytes: AtomicUsize::new(0) });
     (
-        Saying { frames, hearing: Arc::downgrade(&queue), sent: Mutex::default(), tab },
-        Hearing(queue),
+        FrameSender { frames, queue: Arc::downgrade(&queue), sent: Mutex::default(), quota },
+        FrameReceiver(queue),
     )
 }
 
-impl Queue {
+impl FrameQueue {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Saying {
+impl FrameSender {
     /// Queues a frame. Returns false if the worker has disconnected or the queue is full.
-    pub(super) fn say(&self, mut frame: LeaderFrame) -> bool {
-        let Some(queue) = self.hearing.upgrade() else { return false };
+    pub(super) fn send(&self, mut frame: LeaderFrame) -> bool {
+        let Some(queue) = self.queue.upgrade() else { return false };
         if let LeaderFrame::Open(attempts) = &mut frame {
             attempts.retain(|attempt| !self.is_large_repeat(attempt));
             if attempts.is_empty() {
                 return true;
             }
         }
-        let bytes = frame.weight();
+        let bytes = frame.size_bytes();
         queue.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.frames.try_send((frame, Weight::on(self.tab.as_ref(), bytes))).is_ok()
+        self.frames.try_send((frame, MemoryCharge::new(self.quota.as_ref(), bytes))).is_ok()
     }
 
     /// The leader resends an attempt until a heartbeat lists it. On a slow link the first copy is
     /// then still in transit, and the worker would ignore the others (P7.5).
     fn is_large_repeat(&self, attempt: &Assignment) -> bool {
-        if attempt.weight() < LARGE_ATTEMPT_BYTES {
+        if attempt.size_bytes() < LARGE_ATTEMPT_BYTES {
             return false;
         }
         let mut sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,27 +92,27 @@ impl Saying {
 
     /// Whether the worker should get no further attempts for now.
     pub(super) fn is_behind(&self) -> bool {
-        let queue = self.hearing.upgrade();
+        let queue = self.queue.upgrade();
         queue.is_some_and(|queue| queue.bytes.load(Ordering::Relaxed) > WAITING_BYTES_MAX)
     }
 }
 
-impl Drop for Saying {
+impl Drop for FrameSender {
     /// Discards a large backlog. Otherwise each Hello on a new stream would leave a copy of all
     /// payloads on the old one. All frames go together, so that a worker never sees a gap.
     fn drop(&mut self) {
-        if let Some(queue) = self.hearing.upgrade().filter(|_| self.is_behind()) {
+        if let Some(queue) = self.queue.upgrade().filter(|_| self.is_behind()) {
             let mut waiting = queue.waiting();
             while waiting.try_recv().is_ok() {}
         }
     }
 }
 
-impl Hearing {
+impl FrameReceiver {
     /// Polls for the next frame. Returns `None` once the session has closed.
     pub fn poll_recv(&self, context: &mut Context<'_>) -> Poll<Option<LeaderFrame>> {
-        let taken = |(frame, _): (LeaderFrame, Weight)| {
-            self.0.bytes.fetch_sub(frame.weight(), Ordering::Relaxed);
+        let taken = |(frame, _): (LeaderFrame, MemoryCharge)| {
+            self.0.bytes.fetch_sub(frame.size_bytes(), Ordering::Relaxed);
             frame
         };
         self.0.waiting().poll_recv(context).map(|frame| frame.map(taken))
@@ -135,29 +135,29 @@ mod tests {
     #[tokio::test]
     async fn closed_session_delivers_a_small_backlog_and_drops_a_large_one() {
         for (bytes, kept) in [(WAITING_BYTES_MAX / 2, true), (WAITING_BYTES_MAX, false)] {
-            let (saying, hearing) = session(None);
+            let (sender, receiver) = frame_channel(None);
             let frames = [open(bytes), LeaderFrame::Dismiss];
-            assert!(frames.iter().all(|frame| saying.say(frame.clone())));
-            drop(saying);
+            assert!(frames.iter().all(|frame| sender.send(frame.clone())));
+            drop(sender);
             for frame in frames {
-                assert!(hearing.recv().await == kept.then_some(frame));
+                assert!(receiver.recv().await == kept.then_some(frame));
             }
         }
     }
 
     #[tokio::test]
     async fn large_attempt_is_sent_once_per_session() {
-        let (saying, hearing) = session(None);
+        let (sender, receiver) = frame_channel(None);
         let frames = [open(LARGE_ATTEMPT_BYTES), open(LARGE_ATTEMPT_BYTES), LeaderFrame::Dismiss];
-        assert!(frames.into_iter().all(|frame| saying.say(frame)));
-        assert!(hearing.recv().await == Some(open(LARGE_ATTEMPT_BYTES)));
-        assert!(hearing.recv().await == Some(LeaderFrame::Dismiss));
+        assert!(frames.into_iter().all(|frame| sender.send(frame)));
+        assert!(receiver.recv().await == Some(open(LARGE_ATTEMPT_BYTES)));
+        assert!(receiver.recv().await == Some(LeaderFrame::Dismiss));
     }
 
     #[tokio::test]
     async fn worker_is_behind_until_its_backlog_is_read() {
-        let (saying, hearing) = session(None);
-        assert!(saying.say(open(WAITING_BYTES_MAX)) && saying.is_behind());
-        assert!(hearing.recv().await.is_some() && !saying.is_behind());
+        let (sender, receiver) = frame_channel(None);
+        assert!(sender.send(open(WAITING_BYTES_MAX)) && sender.is_behind());
+        assert!(receiver.recv().await.is_some() && !sender.is_behind());
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use dtask_core::effect::{DIVERGED, Note};
+use dtask_core::effect::{DIVERGED, LogEvent};
 use dtask_core::id::NodeId;
 
 use super::metrics::Metrics;
@@ -15,36 +15,36 @@ use crate::edge::authn::Authenticator;
 #[derive(Debug)]
 pub struct NodeStatus {
     pub id: NodeId,
-    leads: AtomicBool,
+    is_leader: AtomicBool,
     leader: AtomicU64,
     term: AtomicU64,
     applied: AtomicU64,
     metrics: Metrics,
     troubles: Troubles,
-    door: Arc<Authenticator>,
+    authenticator: Arc<Authenticator>,
 }
 
 impl NodeStatus {
     /// Creates the status of a node without authentication.
     pub fn new(id: NodeId) -> Self {
-        Self::behind(Authenticator::unauthenticated(), id)
+        Self::with_authenticator(Authenticator::unauthenticated(), id)
     }
 
-    pub fn behind(door: Arc<Authenticator>, id: NodeId) -> Self {
+    pub fn with_authenticator(authenticator: Arc<Authenticator>, id: NodeId) -> Self {
         Self {
             id,
-            leads: AtomicBool::new(false),
+            is_leader: AtomicBool::new(false),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),
             applied: AtomicU64::new(0),
             metrics: Metrics::new(),
             troubles: Troubles::default(),
-            door,
+            authenticator,
         }
     }
 
-    pub fn leads(&self) -> bool {
-        self.leads.load(Ordering::Relaxed)
+    pub fn is_leader(&self) -> bool {
+        self.is_leader.load(Ordering::Relaxed)
     }
 
     /// The current leader, as far as this node knows.
@@ -59,8 +59,8 @@ impl NodeStatus {
         self.applied.load(Ordering::Relaxed)
     }
 
-    pub const fn door(&self) -> &Arc<Authenticator> {
-        &self.door
+    pub const fn authenticator(&self) -> &Arc<Authenticator> {
+        &self.authenticator
     }
 
     pub const fn metrics(&self) -> &Metrics {
@@ -73,31 +73,31 @@ impl NodeStatus {
     }
 
     /// Logs an event of the node, and updates the status and the metrics.
-    pub fn note(&self, note: &Note) {
+    pub fn record(&self, note: &LogEvent) {
         let node = self.id.0;
         match note {
-            Note::Leading { term } => {
-                self.leads.store(true, Ordering::Relaxed);
+            LogEvent::Leading { term } => {
+                self.is_leader.store(true, Ordering::Relaxed);
                 self.leader.store(node, Ordering::Relaxed);
                 self.term.store(*term, Ordering::Relaxed);
                 tracing::info!(node, term, "became leader");
             }
-            Note::Following { term, leader } => {
-                self.leads.store(false, Ordering::Relaxed);
+            LogEvent::Following { term, leader } => {
+                self.is_leader.store(false, Ordering::Relaxed);
                 self.leader.store(leader.map_or(0, |id| id.0), Ordering::Relaxed);
                 self.term.store(*term, Ordering::Relaxed);
                 tracing::info!(node, term, leader = leader.map(|id| id.0), "became follower");
             }
-            Note::Formed { cluster } => {
+            LogEvent::Formed { cluster } => {
                 tracing::info!(
                     node,
                     cluster = format_args!("{:016x}", cluster.0),
                     "cluster formed"
                 );
             }
-            Note::Applied { index } => self.applied.store(*index, Ordering::Relaxed),
-            Note::Attempts(samples) => self.metrics.sampled(samples),
-            Note::LeaseExpired { token, task, worker } => {
+            LogEvent::Applied { index } => self.applied.store(*index, Ordering::Relaxed),
+            LogEvent::Attempts(samples) => self.metrics.sampled(samples),
+            LogEvent::LeaseExpired { token, task, worker } => {
                 self.metrics.lease_expired();
                 let token = token.0;
                 tracing::warn!(
@@ -106,12 +106,12 @@ impl NodeStatus {
                      running and can reach the leader"
                 );
             }
-            Note::Failed { task, run, attempts, why, untold } => {
+            LogEvent::RunFailed { task, run, attempts, why, suppressed: untold } => {
                 let (run, untold) = (run.0, (*untold > 0).then_some(*untold));
                 let why = dtask_core::stored_text::display(why);
                 tracing::info!(node, %task, run, attempts, why = &*why, untold, "task failed");
             }
-            Note::Fenced { token } => {
+            LogEvent::Fenced { token } => {
                 self.metrics.fenced();
                 tracing::debug!(
                     node,
@@ -119,18 +119,20 @@ impl NodeStatus {
                     "rejected a result with a stale fencing token"
                 );
             }
-            Note::SnapshotTaken { index } => tracing::info!(node, index, "snapshot taken"),
-            Note::SnapshotInstalled { index } => tracing::info!(node, index, "snapshot installed"),
-            Note::Diverged { index } => {
+            LogEvent::SnapshotTaken { index } => tracing::info!(node, index, "snapshot taken"),
+            LogEvent::SnapshotInstalled { index } => {
+                tracing::info!(node, index, "snapshot installed")
+            }
+            LogEvent::Diverged { index } => {
                 self.metrics.violation();
                 tracing::error!(node, index, "{DIVERGED}");
             }
-            Note::HandsOn { to, why } => {
+            LogEvent::TransferringLeadership { to, why } => {
                 let why = why.reason();
                 tracing::warn!(node, to = to.0, why, "transferring leadership to another node");
             }
-            Note::HistoryRefused { text } => tracing::error!(node, "{text}"),
-            Note::Warning { text } => self.troubles.tell(text),
+            LogEvent::HistoryRefused { text } => tracing::error!(node, "{text}"),
+            LogEvent::Warning { text } => self.troubles.report_now(text),
         }
     }
 }

@@ -12,69 +12,72 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a problem must last before it is logged.
-const SAY_AFTER: Duration = Duration::from_secs(1);
-const SAY_EVERY: Duration = Duration::from_secs(600);
+const LOG_AFTER: Duration = Duration::from_secs(1);
+const LOG_EVERY: Duration = Duration::from_secs(600);
 /// A problem that is not reported for this long has ended. The slowest retries are less than 2
 /// seconds apart.
-const OVER_AFTER: Duration = Duration::from_secs(4);
+const EXPIRE_AFTER: Duration = Duration::from_secs(4);
 /// The most problems that are tracked, which allows several for each node of the largest cluster.
 const TROUBLES_MAX: usize = 64;
 
 /// The current problems of one node, by message.
 #[derive(Debug, Default)]
-pub struct Troubles(Mutex<BTreeMap<String, Trouble>>);
+pub struct Troubles(Mutex<BTreeMap<String, TroubleTimes>>);
 
 #[derive(Debug)]
-struct Trouble {
+struct TroubleTimes {
     since: Instant,
-    met: Instant,
-    said: Option<Instant>,
+    seen_at: Instant,
+    logged_at: Option<Instant>,
 }
 
 impl Troubles {
     /// Reports a problem. It is logged if it persists.
-    pub fn meet(&self, text: &str) {
-        if self.is_due(Instant::now(), text, SAY_AFTER) {
+    pub fn report(&self, text: &str) {
+        if self.is_due(Instant::now(), text, LOG_AFTER) {
             tracing::warn!("{text}");
         }
     }
 
     /// Reports a problem that may be detected only once, and logs it immediately.
-    pub fn tell(&self, text: &str) {
+    pub fn report_now(&self, text: &str) {
         if self.is_due(Instant::now(), text, Duration::ZERO) {
             tracing::warn!("{text}");
         }
     }
 
     /// Clears the problems whose messages start with `prefix`, without waiting for them to expire.
-    pub fn heal(&self, place: &str) {
-        self.lasting(Instant::now()).retain(|text, _| !text.starts_with(place));
+    pub fn clear(&self, prefix: &str) {
+        self.current(Instant::now()).retain(|text, _| !text.starts_with(prefix));
     }
 
     /// Returns the messages of the current problems.
     pub fn list(&self) -> Vec<String> {
-        self.lasting(Instant::now()).keys().cloned().collect()
+        self.current(Instant::now()).keys().cloned().collect()
     }
 
     /// Records a problem, and returns whether to log it now.
     fn is_due(&self, now: Instant, text: &str, after: Duration) -> bool {
-        let mut troubles = self.lasting(now);
+        let mut troubles = self.current(now);
         if troubles.len() >= TROUBLES_MAX && !troubles.contains_key(text) {
             return false;
         }
-        let trouble =
-            troubles.entry(text.to_owned()).or_insert(Trouble { since: now, met: now, said: None });
-        trouble.met = now;
-        let due = trouble.said.map_or(trouble.since + after, |said| said + SAY_EVERY);
+        let trouble = troubles.entry(text.to_owned()).or_insert(TroubleTimes {
+            since: now,
+            seen_at: now,
+            logged_at: None,
+        });
+        trouble.seen_at = now;
+        let due = trouble.logged_at.map_or(trouble.since + after, |logged| logged + LOG_EVERY);
         if due <= now {
-            trouble.said = Some(now);
+            trouble.logged_at = Some(now);
         }
         due <= now
     }
 
-    fn lasting(&self, now: Instant) -> MutexGuard<'_, BTreeMap<String, Trouble>> {
+    fn current(&self, now: Instant) -> MutexGuard<'_, BTreeMap<String, TroubleTimes>> {
         let mut troubles = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        troubles.retain(|_, trouble| trouble.met + OVER_AFTER > now);
+        troubles.retain(|_, trouble| trouble.seen_at + EXPIRE_AFTER > now);
         troubles
     }
 }
@@ -86,9 +89,9 @@ mod tests {
     #[test]
     fn trouble_expires_when_no_longer_reported() {
         let (troubles, begin) = (Troubles::default(), Instant::now());
-        let lasts = |seconds| !troubles.lasting(begin + Duration::from_secs(seconds)).is_empty();
-        troubles.is_due(begin, "x", SAY_AFTER);
-        troubles.is_due(begin + Duration::from_secs(3), "x", SAY_AFTER);
+        let lasts = |seconds| !troubles.current(begin + Duration::from_secs(seconds)).is_empty();
+        troubles.is_due(begin, "x", LOG_AFTER);
+        troubles.is_due(begin + Duration::from_secs(3), "x", LOG_AFTER);
         assert!(lasts(6));
         assert!(!lasts(8));
     }
@@ -96,9 +99,9 @@ mod tests {
     #[test]
     fn cleared_trouble_is_not_listed() {
         let troubles = Troubles::default();
-        troubles.meet("node 2 at a:1: connection refused");
-        troubles.meet("node 21 at b:1: connection refused");
-        troubles.heal("node 2 at a:1: ");
+        troubles.report("node 2 at a:1: connection refused");
+        troubles.report("node 21 at b:1: connection refused");
+        troubles.clear("node 2 at a:1: ");
         assert_eq!(troubles.list(), ["node 21 at b:1: connection refused"]);
     }
 
@@ -106,8 +109,8 @@ mod tests {
     fn trouble_is_logged_after_a_second_and_then_every_ten_minutes() {
         let (troubles, begin) = (Troubles::default(), Instant::now());
         let due =
-            |tick: &u64| troubles.is_due(begin + Duration::from_millis(500 * tick), "x", SAY_AFTER);
-        let said: Vec<u64> = (0..2_500).filter(due).collect();
-        assert_eq!(said, [2, 1_202, 2_402]);
+            |tick: &u64| troubles.is_due(begin + Duration::from_millis(500 * tick), "x", LOG_AFTER);
+        let logged: Vec<u64> = (0..2_500).filter(due).collect();
+        assert_eq!(logged, [2, 1_202, 2_402]);
     }
 }

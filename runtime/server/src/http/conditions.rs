@@ -2,7 +2,7 @@
 
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName};
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1;
 use tonic::Code;
 
@@ -10,12 +10,12 @@ use crate::service::Api;
 
 /// A task's `ETag`. An absent part matches any value, so the default is `*`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tag {
+pub(super) struct ETag {
     pub(super) incarnation: Option<u64>,
     pub(super) revision: Option<u32>,
 }
 
-impl Tag {
+impl ETag {
     /// A proxy that compresses a response marks its tag as weak, so `W/` is ignored.
     fn parse(text: &str) -> Option<Self> {
         if text == "*" {
@@ -36,12 +36,12 @@ impl Tag {
 }
 
 /// The tags in all headers with this name. Entries that are not task tags can never match.
-fn tags(headers: &HeaderMap, name: &HeaderName) -> Vec<Tag> {
+fn tags(headers: &HeaderMap, name: &HeaderName) -> Vec<ETag> {
     let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',')).filter_map(|entry| Tag::parse(entry.trim())).collect()
+    lines.flat_map(|line| line.split(',')).filter_map(|entry| ETag::parse(entry.trim())).collect()
 }
 
-async fn current(api: &Api, id: &str) -> Result<v1::Task, Fault> {
+async fn current(api: &Api, id: &str) -> Result<v1::Task, ApiError> {
     api.task(v1::GetTaskRequest { id: id.to_owned(), stale: false }).await
 }
 
@@ -50,14 +50,14 @@ async fn current(api: &Api, id: &str) -> Result<v1::Task, Fault> {
 ///
 /// # Errors
 /// The header contains no task tag, or the task cannot be read.
-pub(super) async fn if_match(api: &Api, id: &str, headers: &HeaderMap) -> Result<Tag, Fault> {
+pub(super) async fn if_match(api: &Api, id: &str, headers: &HeaderMap) -> Result<ETag, ApiError> {
     if !headers.contains_key(IF_MATCH) {
-        return Ok(Tag::default());
+        return Ok(ETag::default());
     }
     match tags(headers, &IF_MATCH)[..] {
         [] => {
             let hint = "send the ETag from the latest response for this task, such as \"17.3\"";
-            Err(Fault::invalid("If-Match", "not a valid task ETag", hint))
+            Err(ApiError::invalid("If-Match", "not a valid task ETag", hint))
         }
         [only] => Ok(only),
         ref several @ [first, ..] => {
@@ -72,7 +72,11 @@ pub(super) async fn if_match(api: &Api, id: &str, headers: &HeaderMap) -> Result
 ///
 /// # Errors
 /// The task matches, or it cannot be read.
-pub(super) async fn if_none_match(api: &Api, id: &str, headers: &HeaderMap) -> Result<(), Fault> {
+pub(super) async fn if_none_match(
+    api: &Api,
+    id: &str,
+    headers: &HeaderMap,
+) -> Result<(), ApiError> {
     let tags = tags(headers, &IF_NONE_MATCH);
     if tags.is_empty() {
         return Ok(());
@@ -85,7 +89,7 @@ pub(super) async fn if_none_match(api: &Api, id: &str, headers: &HeaderMap) -> R
         "task {id:?} exists and matches If-None-Match, so it was not changed; to create a task \
          only if it does not exist, use POST /v1/tasks"
     );
-    Err(Fault::new(Code::Aborted, Reason::RevisionMismatch, detail))
+    Err(ApiError::new(Code::Aborted, Reason::RevisionMismatch, detail))
 }
 
 #[cfg(test)]
@@ -98,8 +102,8 @@ mod tests {
         for line in [r#""17.3", W/"17.4",, "other""#, "5", "*"] {
             headers.append(IF_MATCH, line.parse().expect("a header"));
         }
-        let tag = |incarnation, revision| Tag { incarnation, revision: Some(revision) };
-        let expected = [tag(Some(17), 3), tag(Some(17), 4), tag(None, 5), Tag::default()];
+        let tag = |incarnation, revision| ETag { incarnation, revision: Some(revision) };
+        let expected = [tag(Some(17), 3), tag(Some(17), 4), tag(None, 5), ETag::default()];
         assert_eq!(tags(&headers, &IF_MATCH), expected);
     }
 }

@@ -7,15 +7,15 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_core::tail;
 use dtask_proto::v1;
 use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::Value;
 
 use super::input;
-use super::input::{Pairs, Path};
-use super::response::{Answer, answer};
+use super::input::{Path, QueryString};
+use super::response::{HttpResult, json_response};
 use super::tasks::run_number;
 use crate::service::{Api, LogReader};
 
@@ -23,52 +23,56 @@ use crate::service::{Api, LogReader};
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// A finished attempt's last chunk arrives within this time. Otherwise the attempt counts as
 /// running.
-const FIRST_WORD: Duration = Duration::from_millis(100);
+const FIRST_CHUNK_WAIT: Duration = Duration::from_millis(100);
 /// A client that accepts server-sent events gets its response after this time even if the attempt
 /// has printed nothing. A proxy would otherwise give up waiting for the headers.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-type Piece = Result<v1::LogChunk, Fault>;
+type ChunkResult = Result<v1::LogChunk, ApiError>;
 
-pub(super) async fn graph(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn graph(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::GetGraphRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&api, &api.graph(request).await?)
+    json_response(&api, &api.graph(request).await?)
 }
 
-pub(super) async fn runs(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn runs(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    answer(&api, &api.runs(request).await?)
+    json_response(&api, &api.runs(request).await?)
 }
 
-pub(super) async fn run(api: Api, Path((id, run)): Path<(String, String)>, pairs: Pairs) -> Answer {
+pub(super) async fn run(
+    api: Api,
+    Path((id, run)): Path<(String, String)>,
+    pairs: QueryString,
+) -> HttpResult {
     let number = run_number(&run)?;
     let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
     let run = api.run(&request.task_id, number, request.stale).await;
-    answer(&api, &run?)
+    json_response(&api, &run?)
 }
 
-pub(super) async fn of_task(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn of_task(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::ListExecutionsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    answer(&api, &api.executions(request).await?)
+    json_response(&api, &api.executions(request).await?)
 }
 
-pub(super) async fn list(api: Api, pairs: Pairs) -> Answer {
+pub(super) async fn list(api: Api, pairs: QueryString) -> HttpResult {
     let request: v1::ListExecutionsRequest = input::query(&pairs, &[])?;
-    answer(&api, &api.executions(request).await?)
+    json_response(&api, &api.executions(request).await?)
 }
 
-pub(super) async fn look(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn get(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let id = execution_id(&id)?;
     let request: v1::GetExecutionRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&api, &api.execution(request).await?)
+    json_response(&api, &api.execution(request).await?)
 }
 
 pub(super) async fn logs(
     api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
-    pairs: Pairs,
-) -> Answer {
+    pairs: QueryString,
+) -> HttpResult {
     let id = execution_id(&id)?;
     read_logs(api, &headers, &pairs, &[("execution_id", id.into())]).await
 }
@@ -77,14 +81,19 @@ pub(super) async fn task_logs(
     api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
-    pairs: Pairs,
-) -> Answer {
+    pairs: QueryString,
+) -> HttpResult {
     read_logs(api, &headers, &pairs, &[("task_id", id.into())]).await
 }
 
 /// Responds with plain text if the attempt has finished or `follow=false`, and with server-sent
 /// events while it runs. `Last-Event-ID` resumes at an offset.
-async fn read_logs(api: Api, headers: &HeaderMap, pairs: &Pairs, path: &[(&str, Value)]) -> Answer {
+async fn read_logs(
+    api: Api,
+    headers: &HeaderMap,
+    pairs: &QueryString,
+    path: &[(&str, Value)],
+) -> HttpResult {
     let mut path = path.to_vec();
     if !pairs.0.as_deref().unwrap_or("").contains("follow") {
         path.push(("follow", true.into()));
@@ -109,14 +118,14 @@ async fn read_logs(api: Api, headers: &HeaderMap, pairs: &Pairs, path: &[(&str, 
     let mut text = Vec::new();
     if reader.is_live() {
         // A finished attempt's whole log arrives in the first chunk.
-        let first = tokio::time::timeout(FIRST_WORD, reader.next()).await.ok().flatten();
+        let first = tokio::time::timeout(FIRST_CHUNK_WAIT, reader.next()).await.ok().flatten();
         match first {
-            Some(Ok(chunk)) if chunk.end => print(&mut text, &chunk),
+            Some(Ok(chunk)) if chunk.end => append(&mut text, &chunk),
             first => return Ok(event_stream(events(first, reader))),
         }
     }
     while let Some(chunk) = reader.next().await {
-        print(&mut text, &chunk?);
+        append(&mut text, &chunk?);
     }
     Ok(plain(text))
 }
@@ -132,12 +141,12 @@ fn event_stream(
     Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
 }
 
-fn error_event(fault: &Fault) -> Event {
+fn error_event(fault: &ApiError) -> Event {
     Event::default().event("error").json_data(&fault.0).unwrap_or_default()
 }
 
 /// Appends a chunk, after a notice if output is missing before it.
-fn print(text: &mut Vec<u8>, chunk: &v1::LogChunk) {
+fn append(text: &mut Vec<u8>, chunk: &v1::LogChunk) {
     if chunk.missing > 0 {
         text.extend_from_slice(tail::notice(chunk.missing).as_bytes());
     }
@@ -150,7 +159,7 @@ fn plain(text: Vec<u8>) -> Response {
 
 /// One event per chunk, whose id is the offset after it. The last event is `end` or `error`.
 fn events(
-    first: Option<Piece>,
+    first: Option<ChunkResult>,
     reader: LogReader,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
     stream::unfold((first, Some(reader)), |(first, reader)| async move {
@@ -172,6 +181,6 @@ fn events(
     })
 }
 
-fn execution_id(text: &str) -> Result<u64, Fault> {
-    text.parse().map_err(|_| Fault::not_found("execution", text))
+fn execution_id(text: &str) -> Result<u64, ApiError> {
+    text.parse().map_err(|_| ApiError::not_found("execution", text))
 }

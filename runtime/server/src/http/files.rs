@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::script;
+use super::bundle;
 
 pub(super) const INDEX: &str = "index.html";
 /// Every file that a browser can request.
@@ -25,21 +25,21 @@ const EAGER: &str = "//# allFunctionsCalledOnLoad";
 /// The content of a file in [`SERVED`]. Any other name gives `None`, which rules out path
 /// traversal.
 pub(super) fn served(name: &str) -> Option<String> {
-    let bare = |name| script::bare(&read(name));
+    let bare = |name| bundle::minify(&read(name));
     Some(match name {
         "first.js" => {
-            let (link, modules) = (bare("link.js"), joined(FIRST));
+            let (link, modules) = (bare("link.js"), bundle(FIRST));
             format!("{EAGER}\n'use strict';\n{link}{modules}need('app.js');\n")
         }
-        "rest.js" => joined(REST),
+        "rest.js" => bundle(REST),
         "app.css" => bare(name) + &bare("charts.css"),
         _ if SERVED.contains(&name) => read(name).into_owned(),
         _ => return None,
     })
 }
 
-fn joined(modules: &[&str]) -> String {
-    modules.iter().map(|name| script::module(name, &read(name))).collect()
+fn bundle(modules: &[&str]) -> String {
+    modules.iter().map(|name| bundle::module(name, &read(name))).collect()
 }
 
 #[cfg(debug_assertions)]

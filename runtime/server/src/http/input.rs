@@ -4,26 +4,26 @@ use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
-use dtask_client::api::{Fault, Reason, json};
+use dtask_client::api::{ApiError, Reason, json};
 use dtask_client::cause::cause;
 use dtask_core::spec;
 use futures_util::StreamExt as _;
 use serde::de::DeserializeOwned;
 use tonic::Code;
 
-pub use super::query::{Pairs, query};
+pub use super::query::{QueryString, query};
 use super::response::Problem;
 
 /// A route's size limit and error texts for its body.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted {
+pub(super) struct BodyRules {
     /// In bytes.
     pub(super) max: usize,
     /// The error reason for a larger body.
     pub(super) too_large: Reason,
     /// The hint for a client that sends a JSON array, which serde would otherwise read as
     /// positional fields.
-    pub(super) for_a_list: &'static str,
+    pub(super) array_hint: &'static str,
 }
 
 /// Reads a JSON body as a message. An empty body is the default message.
@@ -31,8 +31,11 @@ pub(super) struct Wanted {
 /// # Errors
 ///
 /// The body is too large, incomplete or invalid.
-pub(super) async fn message<T: DeserializeOwned>(body: Body, wanted: Wanted) -> Result<T, Fault> {
-    json::read(&text(body, wanted).await?)
+pub(super) async fn message<T: DeserializeOwned>(
+    body: Body,
+    rules: BodyRules,
+) -> Result<T, ApiError> {
+    json::read(&text(body, rules).await?)
 }
 
 /// Reads the bytes of a JSON body. An empty body becomes `{}`.
@@ -40,29 +43,29 @@ pub(super) async fn message<T: DeserializeOwned>(body: Body, wanted: Wanted) -> 
 /// # Errors
 ///
 /// The body is too large, incomplete or an array.
-pub(super) async fn text(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
-    let body = bytes(body, wanted).await?;
+pub(super) async fn text(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiError> {
+    let body = bytes(body, rules).await?;
     match body.trim_ascii_start().first() {
         None => Ok(b"{}".to_vec()),
-        Some(b'[') => Err(Fault::invalid(
+        Some(b'[') => Err(ApiError::invalid(
             "body",
             "expected a JSON object, but found an array",
-            wanted.for_a_list,
+            rules.array_hint,
         )),
         Some(_) => Ok(body),
     }
 }
 
-async fn bytes(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
+async fn bytes(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiError> {
     let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| {
             let detail = format!("cannot read the complete request body: {}", cause(&error));
-            Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail)
+            ApiError::new(Code::InvalidArgument, Reason::JsonInvalid, detail)
         })?;
-        if whole.len() + piece.len() > wanted.max {
-            let detail = format!("the request body exceeds the limit of {} bytes", wanted.max);
-            return Err(Fault::new(Code::InvalidArgument, wanted.too_large, detail));
+        if whole.len() + piece.len() > rules.max {
+            let detail = format!("the request body exceeds the limit of {} bytes", rules.max);
+            return Err(ApiError::new(Code::InvalidArgument, rules.too_large, detail));
         }
         whole.extend_from_slice(&piece);
     }
@@ -78,7 +81,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         match axum::extract::Path::from_request_parts(parts, state).await {
             Ok(axum::extract::Path(words)) => Ok(Self(words)),
-            Err(wrong) => Err(Problem(Fault::invalid("path", wrong.body_text(), ""))),
+            Err(wrong) => Err(Problem(ApiError::invalid("path", wrong.body_text(), ""))),
         }
     }
 }
@@ -88,43 +91,47 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
 /// # Errors
 ///
 /// The body has a different value for the field.
-pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<(), Fault> {
-    if said.is_empty() || *said == word {
-        *said = word;
+pub(super) fn set_from_path(
+    field: &str,
+    in_body: &mut String,
+    word: String,
+) -> Result<(), ApiError> {
+    if in_body.is_empty() || *in_body == word {
+        *in_body = word;
         return Ok(());
     }
-    let detail = format!("the URL path has {word:?}, but the body has {said:?}");
-    Err(Fault::invalid(field, detail, "omit this field from the body"))
+    let detail = format!("the URL path has {word:?}, but the body has {in_body:?}");
+    Err(ApiError::invalid(field, detail, "omit this field from the body"))
 }
 
 /// The idempotency headers of a write request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Sending {
+pub(super) struct IdempotencyHeaders {
     /// The request id derived from `Idempotency-Key`.
     pub(super) key: Option<String>,
     /// `Idempotency-Retry: true`: the request was sent before, and its outcome is unknown (P8.2).
     pub(super) retry: bool,
 }
 
-impl Sending {
+impl IdempotencyHeaders {
     /// `max` limits the length of the derived request id.
     ///
     /// # Errors
     ///
     /// The key is invalid, or `Idempotency-Retry` is neither `true` nor `false`.
-    pub(super) fn read(headers: &HeaderMap, max: usize) -> Result<Self, Fault> {
+    pub(super) fn read(headers: &HeaderMap, max: usize) -> Result<Self, ApiError> {
         let retry = match headers.get("idempotency-retry").map(HeaderValue::as_bytes) {
             None | Some(b"false") => false,
             Some(b"true") => true,
             Some(_) => {
-                return Err(Fault::invalid("Idempotency-Retry", "must be true or false", ""));
+                return Err(ApiError::invalid("Idempotency-Retry", "must be true or false", ""));
             }
         };
         Ok(Self { key: idempotency_id(headers, max)?, retry })
     }
 
     /// Overrides a message's `request_id` and `retry` with the headers that are present.
-    pub(super) fn mark(self, request_id: &mut String, retry: &mut bool) {
+    pub(super) fn apply(self, request_id: &mut String, retry: &mut bool) {
         if let Some(key) = self.key {
             *request_id = key;
         }
@@ -138,13 +145,13 @@ impl Sending {
 ///
 /// # Errors
 /// An empty key, or one of more than 1,024 bytes.
-pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>, Fault> {
+pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
     let unquoted = unquote(value.as_bytes());
     let key = unquoted.as_deref().unwrap_or(value.as_bytes());
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         let detail = format!("the key has {} bytes", key.len());
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "Idempotency-Key",
             detail,
             format!("use 1 to {KEY_BYTES_MAX} bytes"),
@@ -219,7 +226,7 @@ mod tests {
         assert_eq!(ids.len(), 6, "{ids:?}");
     }
 
-    fn id_of(key: &str, max: usize) -> Result<String, Fault> {
+    fn id_of(key: &str, max: usize) -> Result<String, ApiError> {
         let mut headers = HeaderMap::new();
         headers.insert("idempotency-key", key.parse().expect("a header"));
         idempotency_id(&headers, max).map(|id| id.expect("there is a key"))
@@ -259,7 +266,9 @@ mod tests {
     #[test]
     fn retry_header_must_be_true_or_false() {
         let mut headers = HeaderMap::new();
-        let marks = |headers: &HeaderMap| Sending::read(headers, 128).map(|sending| sending.retry);
+        let marks = |headers: &HeaderMap| {
+            IdempotencyHeaders::read(headers, 128).map(|sending| sending.retry)
+        };
         assert_eq!(marks(&headers), Ok(false));
         for (word, mark) in [("true", true), ("false", false)] {
             headers.insert("idempotency-retry", word.parse().expect("a header"));

@@ -3,6 +3,7 @@
 //!
 //! HTTP runs on its own thread, so that a long list or a slow client never delays a Raft heartbeat.
 
+mod bundle;
 mod cluster;
 mod conditions;
 mod events;
@@ -12,17 +13,16 @@ pub mod input;
 mod openapi;
 pub mod origin;
 mod overview;
-mod page;
 mod query;
 mod response;
 mod routes;
-mod script;
 mod settings;
 mod tasks;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 mod tokens;
 mod trace;
+mod web_ui;
 
 use std::sync::Arc;
 
@@ -30,32 +30,32 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 
-use self::origin::Names;
-use self::response::Answer;
+use self::origin::AllowedHosts;
+use self::response::HttpResult;
 use crate::edge::listener;
 use crate::service::Service;
 
 /// The router's shared state.
 #[derive(Clone)]
-pub struct Surface {
+pub struct HttpState {
     service: Arc<Service>,
-    names: Names,
+    names: AllowedHosts,
 }
 
 /// The router for the API and the web UI of a node that is reached under `names`.
-pub fn router(service: Arc<Service>, names: Names) -> Router {
-    let surface = Surface { service, names };
+pub fn router(service: Arc<Service>, names: AllowedHosts) -> Router {
+    let state = HttpState { service, names };
     let router = routes::router()
-        .merge(page::routes())
-        .fallback(response::no_such_path)
-        .method_not_allowed_fallback(response::no_such_method)
+        .merge(web_ui::routes())
+        .fallback(response::not_found)
+        .method_not_allowed_fallback(response::method_not_allowed)
         .layer(middleware::from_fn(admit))
-        .layer(middleware::from_fn_with_state(surface.clone(), origin::guard))
-        .layer(middleware::from_fn_with_state(surface.clone(), response::dress))
-        .with_state(surface);
+        .layer(middleware::from_fn_with_state(state.clone(), origin::guard))
+        .layer(middleware::from_fn_with_state(state.clone(), response::finish_response))
+        .with_state(state);
     listener::compress(router)
 }
 
-async fn admit(request: Request, next: Next) -> Answer {
-    Ok(listener::admit_http(routes::needs(&request), request, next).await?)
+async fn admit(request: Request, next: Next) -> HttpResult {
+    Ok(listener::admit_http(routes::required_permission(&request), request, next).await?)
 }

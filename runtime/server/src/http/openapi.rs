@@ -7,10 +7,10 @@ use std::sync::OnceLock;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use dtask_proto::schema::{Call, Schema};
+use dtask_proto::schema::{ApiSchema, RpcSchema};
 use serde_json::{Map, Value, json};
 
-use super::routes::{Asks, ROUTES, Route};
+use super::routes::{ParamSource, ROUTES, Route};
 
 /// Message fields that HTTP takes from `Idempotency-Key` and `Idempotency-Retry`.
 const IN_HEADERS: [&str; 2] = ["request_id", "retry"];
@@ -27,14 +27,14 @@ pub(super) async fn page() -> Response {
 }
 
 pub(super) fn document() -> Value {
-    let schema = Schema::of_clients();
+    let schema = ApiSchema::client_api();
     let mut paths: Map<String, Value> = Map::new();
     for route in ROUTES {
         let (method, path) = route.line.split_once(' ').unwrap_or_default();
         let methods = paths.entry(path).or_insert_with(|| json!({}));
         methods[method.to_ascii_lowercase()] = operation(&schema, route, path);
     }
-    let mut nouns = schema.nouns;
+    let mut nouns = schema.types;
     nouns.insert("Problem".to_owned(), problem());
     let mut components = headers::components();
     components["schemas"] = nouns.into();
@@ -53,8 +53,8 @@ pub(super) fn document() -> Value {
     })
 }
 
-fn operation(schema: &Schema, route: &Route, path: &str) -> Value {
-    let call = schema.calls.get(route.call);
+fn operation(schema: &ApiSchema, route: &Route, path: &str) -> Value {
+    let call = schema.rpcs.get(route.rpc);
     let in_path: Vec<&str> =
         path.split('/').filter_map(|word| word.strip_prefix('{')?.strip_suffix('}')).collect();
     let mut parameters: Vec<Value> = in_path
@@ -64,17 +64,17 @@ fn operation(schema: &Schema, route: &Route, path: &str) -> Value {
             json!({"name": name, "in": "path", "required": true, "schema": schema})
         })
         .collect();
-    if route.asks == Asks::Query {
-        parameters.extend(call.iter().flat_map(|call| in_query(schema, call, &in_path)));
+    if route.params == ParamSource::Query {
+        parameters.extend(call.iter().flat_map(|call| query_parameters(schema, call, &in_path)));
     }
     if route.line == "POST /v1/tasks/{id}/retry" {
-        let fields = call.iter().flat_map(|call| in_query(schema, call, &in_path));
+        let fields = call.iter().flat_map(|call| query_parameters(schema, call, &in_path));
         parameters.extend(fields.filter(|it| it["name"] == "run" || it["name"] == "all_steps"));
     }
-    let mut description = call.map(|call| call.says.clone()).unwrap_or_default();
+    let mut description = call.map(|call| call.description.clone()).unwrap_or_default();
     if let Some((selector, second)) = second_call(schema, route) {
-        description = format!("{description}\n\nWith `{selector}`: {}", second.says);
-        for parameter in in_query(schema, second, &in_path) {
+        description = format!("{description}\n\nWith `{selector}`: {}", second.description);
+        for parameter in query_parameters(schema, second, &in_path) {
             if !parameters.iter().any(|known| known["name"] == parameter["name"]) {
                 parameters.push(parameter);
             }
@@ -101,35 +101,35 @@ fn operation(schema: &Schema, route: &Route, path: &str) -> Value {
     if PUBLIC.contains(&route.line) {
         operation["security"] = json!([]);
     }
-    match (route.asks, call) {
-        (Asks::Task, _) => {
+    match (route.params, call) {
+        (ParamSource::Task, _) => {
             operation["requestBody"] =
-                json!({"required": true, "content": of_json(refers("TaskSpec"))});
+                json!({"required": true, "content": json_content(schema_ref("TaskSpec"))});
         }
-        (Asks::Body, Some(call)) => {
-            operation["requestBody"] = json!({"content": of_json(refers(&call.takes))});
+        (ParamSource::Body, Some(call)) => {
+            operation["requestBody"] = json!({"content": json_content(schema_ref(&call.request))});
         }
-        (Asks::Query, _) | (Asks::Body, None) => {}
+        (ParamSource::Query, _) | (ParamSource::Body, None) => {}
     }
     operation
 }
 
 /// The query parameter that selects a route's second call, and that call.
-fn second_call<'a>(schema: &'a Schema, route: &Route) -> Option<(&'static str, &'a Call)> {
+fn second_call<'a>(schema: &'a ApiSchema, route: &Route) -> Option<(&'static str, &'a RpcSchema)> {
     let (_, selector, name) = SECOND_CALLS.into_iter().find(|(line, ..)| *line == route.line)?;
-    Some((selector, schema.calls.get(name)?))
+    Some((selector, schema.rpcs.get(name)?))
 }
 
-fn request_headers(schema: &Schema, route: &Route) -> Vec<&'static str> {
+fn request_headers(schema: &ApiSchema, route: &Route) -> Vec<&'static str> {
     let mut names = vec!["X-Request-Id"];
-    if let Some(call) = schema.calls.get(route.call) {
+    if let Some(call) = schema.rpcs.get(route.rpc) {
         names.push("DTask-Namespace");
-        let request = schema.nouns.get(&call.takes);
+        let request = schema.types.get(&call.request);
         if request.is_some_and(|request| request["properties"]["request_id"].is_object()) {
             names.extend(["Idempotency-Key", "Idempotency-Retry"]);
         }
     }
-    names.extend::<&[&str]>(match route.call {
+    names.extend::<&[&str]>(match route.rpc {
         "UpdateTask" => &["If-Match", "If-None-Match"],
         "DeleteTask" => &["If-None-Match"],
         "StreamLogs" | "WatchEvents" => &["Last-Event-ID"],
@@ -138,12 +138,12 @@ fn request_headers(schema: &Schema, route: &Route) -> Vec<&'static str> {
     names
 }
 
-fn responses(schema: &Schema, route: &Route) -> Value {
+fn responses(schema: &ApiSchema, route: &Route) -> Value {
     let response = |description: &str, names: &[&str]| {
         let headers = headers::of_response(names);
         json!({"description": description, "headers": headers, "content": content(schema, route)})
     };
-    let mut responses = match (route.line, route.call) {
+    let mut responses = match (route.line, route.rpc) {
         (_, "SubmitTask") => json!({
             "200": response(
                 "The task had already been accepted, so no new task was created.",
@@ -164,41 +164,43 @@ fn responses(schema: &Schema, route: &Route) -> Value {
     responses["default"] = json!({
         "description": "The request failed. The body is an RFC 9457 problem document.",
         "headers": headers::of_response(&["Retry-After", "WWW-Authenticate"]),
-        "content": {"application/problem+json": {"schema": refers("Problem")}},
+        "content": {"application/problem+json": {"schema": schema_ref("Problem")}},
     });
     responses
 }
 
 /// The media types and schemas of a successful response.
-fn content(schema: &Schema, route: &Route) -> Value {
+fn content(schema: &ApiSchema, route: &Route) -> Value {
     let text = json!({"schema": {"type": "string"}});
-    match (route.line, route.call) {
+    match (route.line, route.rpc) {
         (_, "WatchEvents") => json!({"text/event-stream": text}),
         (_, "StreamLogs") => json!({"text/plain": text, "text/event-stream": text}),
         (_, "Backup") => {
             json!({"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}})
         }
         ("GET /metrics", _) => json!({"application/openmetrics-text": text, "text/plain": text}),
-        ("GET /openapi.json", _) => of_json(json!({"type": "object"})),
-        _ => match (schema.calls.get(route.call), route.answers, second_call(schema, route)) {
-            (_, Some(""), _) | (None, ..) => json!({"text/plain": text}),
-            (_, Some(noun), _) => of_json(refers(noun)),
-            (Some(call), None, None) => of_json(refers(&call.answers)),
-            (Some(call), None, Some((_, second))) => {
-                of_json(json!({"anyOf": [refers(&call.answers), refers(&second.answers)]}))
+        ("GET /openapi.json", _) => json_content(json!({"type": "object"})),
+        _ => {
+            match (schema.rpcs.get(route.rpc), route.response_schema, second_call(schema, route)) {
+                (_, Some(""), _) | (None, ..) => json!({"text/plain": text}),
+                (_, Some(noun), _) => json_content(schema_ref(noun)),
+                (Some(call), None, None) => json_content(schema_ref(&call.response)),
+                (Some(call), None, Some((_, second))) => json_content(
+                    json!({"anyOf": [schema_ref(&call.response), schema_ref(&second.response)]}),
+                ),
             }
-        },
+        }
     }
 }
 
 /// The query parameters for a request message: its fields, except those that come from the path or
 /// from headers. The path's `id` also stands for `task_id` and `execution_id`.
-fn in_query<'a>(
-    schema: &'a Schema,
-    call: &'a Call,
+fn query_parameters<'a>(
+    schema: &'a ApiSchema,
+    call: &'a RpcSchema,
     in_path: &'a [&str],
 ) -> impl Iterator<Item = Value> + 'a {
-    let fields = schema.nouns.get(&call.takes).and_then(|noun| noun["properties"].as_object());
+    let fields = schema.types.get(&call.request).and_then(|noun| noun["properties"].as_object());
     let named =
         |name: &str| in_path.contains(&name) || name.ends_with("_id") && !in_path.is_empty();
     fields.into_iter().flatten().filter(move |(name, _)| !named(name)).filter_map(
@@ -216,11 +218,11 @@ fn in_query<'a>(
     )
 }
 
-fn refers(noun: &str) -> Value {
+fn schema_ref(noun: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{noun}")})
 }
 
-fn of_json(schema: Value) -> Value {
+fn json_content(schema: Value) -> Value {
     json!({"application/json": {"schema": schema}})
 }
 
@@ -232,7 +234,7 @@ fn problem() -> Value {
         "properties": {
             "type": text(), "title": text(), "status": {"type": "integer"}, "detail": text(),
             "code": text(), "reason": text(), "request_id": text(),
-            "errors": {"type": "array", "items": refers("FieldError")},
+            "errors": {"type": "array", "items": schema_ref("FieldError")},
         },
     })
 }

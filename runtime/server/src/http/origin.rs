@@ -20,24 +20,24 @@ use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use tonic::Code;
 
-use super::Surface;
+use super::HttpState;
 use super::response::Problem;
 
 const LOCALHOST: &str = "localhost";
 /// Paths that monitors request under any host name, and that are of no use to an attacking page.
-const TELLS_OF_ITSELF: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+const MONITORING_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 /// How much of a client-supplied value an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// The host names under which clients may reach a node's HTTP port. `localhost` and IP addresses
 /// are always allowed, because an attacker cannot rebind them.
 #[derive(Clone, Debug, Default)]
-pub struct Names(Arc<[String]>);
+pub struct AllowedHosts(Arc<[String]>);
 
-impl Names {
+impl AllowedHosts {
     /// Takes host names or addresses, with or without a port.
     pub fn new<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
         Self(addresses.into_iter().map(|address| host_of(address).to_ascii_lowercase()).collect())
@@ -48,7 +48,7 @@ impl Names {
         self.0.iter().map(String::as_str)
     }
 
-    fn has(&self, authority: &str) -> bool {
+    fn allows(&self, authority: &str) -> bool {
         let host = host_of(authority);
         host.parse::<IpAddr>().is_ok()
             || host.eq_ignore_ascii_case(LOCALHOST)
@@ -58,7 +58,7 @@ impl Names {
 
 /// Middleware that refuses requests that a page of another site may have sent.
 pub(super) async fn guard(
-    State(surface): State<Surface>,
+    State(surface): State<HttpState>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -68,8 +68,8 @@ pub(super) async fn guard(
     }
 }
 
-fn check(names: &Names, request: &Request) -> Result<(), Fault> {
-    if TELLS_OF_ITSELF.contains(&request.uri().path()) {
+fn check(names: &AllowedHosts, request: &Request) -> Result<(), ApiError> {
+    if MONITORING_PATHS.contains(&request.uri().path()) {
         return Ok(());
     }
     let headers = request.headers();
@@ -77,7 +77,8 @@ fn check(names: &Names, request: &Request) -> Result<(), Fault> {
     let line = request.uri().authority().map(|authority| authority.as_str().as_bytes());
     let hosts: Vec<&[u8]> =
         line.into_iter().chain(headers.get_all(HOST).iter().map(HeaderValue::as_bytes)).collect();
-    if let Some(foreign) = hosts.iter().find(|host| !text(host).is_some_and(|host| names.has(host)))
+    if let Some(foreign) =
+        hosts.iter().find(|host| !text(host).is_some_and(|host| names.allows(host)))
     {
         return Err(foreign_host(&String::from_utf8_lossy(foreign)));
     }
@@ -85,12 +86,12 @@ fn check(names: &Names, request: &Request) -> Result<(), Fault> {
         return Ok(());
     }
     check_site(headers, &hosts)?;
-    if request.body().is_end_stream() || is_json(headers) { Ok(()) } else { Err(no_json(headers)) }
+    if request.body().is_end_stream() || is_json(headers) { Ok(()) } else { Err(not_json(headers)) }
 }
 
 /// Refuses a cross-site request. Browsers send `Sec-Fetch-Site` to `https` and `localhost`
 /// addresses. Otherwise `Origin` must match the request's host and port.
-fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
+fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), ApiError> {
     let foreign = match (headers.get("sec-fetch-site"), headers.get(ORIGIN)) {
         (Some(site), _) if site == "same-origin" || site == "none" => return Ok(()),
         (None, None) => return Ok(()),
@@ -105,7 +106,7 @@ fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
         (Some(_), Some(origin)) => origin,
         (Some(site), None) => site,
     };
-    let page = shown(&String::from_utf8_lossy(foreign.as_bytes()));
+    let page = truncated(&String::from_utf8_lossy(foreign.as_bytes()));
     Err(refusal(
         Code::PermissionDenied,
         Reason::CrossSite,
@@ -115,8 +116,8 @@ fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
     ))
 }
 
-fn foreign_host(host: &str) -> Fault {
-    let name = shown(host_of(host));
+fn foreign_host(host: &str) -> ApiError {
+    let name = truncated(host_of(host));
     refusal(
         Code::PermissionDenied,
         Reason::CrossSite,
@@ -132,10 +133,10 @@ fn is_json(headers: &HeaderMap) -> bool {
     essence.eq_ignore_ascii_case("application/json")
 }
 
-fn no_json(headers: &HeaderMap) -> Fault {
+fn not_json(headers: &HeaderMap) -> ApiError {
     let detail = match headers.get(CONTENT_TYPE) {
         Some(kind) => {
-            let kind = shown(&String::from_utf8_lossy(kind.as_bytes()));
+            let kind = truncated(&String::from_utf8_lossy(kind.as_bytes()));
             format!("the media type {kind} is not supported")
         }
         None => "the header is missing".to_owned(),
@@ -144,9 +145,9 @@ fn no_json(headers: &HeaderMap) -> Fault {
     refusal(Code::InvalidArgument, Reason::MediaTypeUnsupported, "Content-Type", detail, hint)
 }
 
-fn refusal(code: Code, reason: Reason, header: &str, detail: String, hint: &str) -> Fault {
-    let mut fault = Fault::new(code, reason, format!("{header}: {detail}; {hint}"));
-    fault.0.errors = Fault::invalid(header, detail, hint).0.errors;
+fn refusal(code: Code, reason: Reason, header: &str, detail: String, hint: &str) -> ApiError {
+    let mut fault = ApiError::new(code, reason, format!("{header}: {detail}; {hint}"));
+    fault.0.errors = ApiError::invalid(header, detail, hint).0.errors;
     fault
 }
 
@@ -168,7 +169,7 @@ fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }
 
-fn shown(word: &str) -> String {
+fn truncated(word: &str) -> String {
     word.chars().take(SHOWN_CHARS_MAX).collect()
 }
 
@@ -182,19 +183,19 @@ mod tests {
     const JSON: (&str, &str) = ("content-type", "application/json");
 
     #[track_caller]
-    fn asked(method: &str, headers: &[(&str, &str)]) -> Result<(), Fault> {
+    fn checked(method: &str, headers: &[(&str, &str)]) -> Result<(), ApiError> {
         let mut request = axum::http::Request::builder().method(method).uri("/v1/tasks");
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let body = if method == POST { Body::from("{}") } else { Body::empty() };
-        let names = Names::new(["Node1.example:7180", "10.0.0.1:7180", "[::1]:7180"]);
+        let names = AllowedHosts::new(["Node1.example:7180", "10.0.0.1:7180", "[::1]:7180"]);
         check(&names, &request.body(body).expect("it is well formed"))
     }
 
     #[track_caller]
     fn refused(method: &str, headers: &[(&str, &str)], reason: &str, status: u16, remedy: &str) {
-        let fault = asked(method, headers).expect_err("a page must not do this");
+        let fault = checked(method, headers).expect_err("a page must not do this");
         assert_eq!((&*fault.0.reason, fault.http_status()), (reason, status), "{fault:?}");
         assert!(fault.0.detail.contains(remedy), "{fault:?}");
         assert!(fault.0.errors[0].hint.contains(remedy), "{fault:?}");
@@ -211,10 +212,10 @@ mod tests {
             "node1.example:80",
             "node1.example.",
         ] {
-            assert_eq!(asked("GET", &[("host", host)]), Ok(()), "{host}");
+            assert_eq!(checked("GET", &[("host", host)]), Ok(()), "{host}");
         }
         // HTTP/1.0 clients need not send `Host`.
-        assert_eq!(asked("GET", &[]), Ok(()));
+        assert_eq!(checked("GET", &[]), Ok(()));
         for host in ["evil.example:7180", "localhost.evil.example", "", "127.0.0.1.evil.example"] {
             refused("GET", &[("host", host)], "CROSS_SITE", 403, "--http-name");
         }
@@ -225,7 +226,7 @@ mod tests {
     #[test]
     fn cross_site_writes_are_refused() {
         let host = ("host", "localhost:7180");
-        let passes = |more: &[(&str, &str)]| asked(POST, &[&[host, JSON], more].concat());
+        let passes = |more: &[(&str, &str)]| checked(POST, &[&[host, JSON], more].concat());
         assert_eq!(passes(&[]), Ok(()));
         assert_eq!(passes(&[("origin", "http://localhost:7180")]), Ok(()));
         // A reverse proxy may terminate TLS and rewrite the host.
@@ -243,14 +244,14 @@ mod tests {
             refused("DELETE", &headers, "CROSS_SITE", 403, "not a browser");
         }
         // Cross-site reads pass, so that links from other sites work.
-        assert_eq!(asked("GET", &[host, ("sec-fetch-site", "cross-site")]), Ok(()));
+        assert_eq!(checked("GET", &[host, ("sec-fetch-site", "cross-site")]), Ok(()));
     }
 
     #[test]
     fn body_must_be_declared_as_json() {
         let host = ("host", "localhost");
         for kind in ["application/json", "Application/JSON; charset=utf-8"] {
-            assert_eq!(asked(POST, &[host, ("content-type", kind)]), Ok(()), "{kind}");
+            assert_eq!(checked(POST, &[host, ("content-type", kind)]), Ok(()), "{kind}");
         }
         let forms =
             ["text/plain", "application/x-www-form-urlencoded", "text/plain;application/json"];
@@ -260,6 +261,6 @@ mod tests {
         }
         refused(POST, &[host], "MEDIA_TYPE_UNSUPPORTED", 415, "application/json");
         // A request without a body needs no content type.
-        assert_eq!(asked("DELETE", &[host]), Ok(()));
+        assert_eq!(checked("DELETE", &[host]), Ok(()));
     }
 }

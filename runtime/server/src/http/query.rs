@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use dtask_client::api::{Fault, json, when};
+use dtask_client::api::{ApiError, json, when};
 use dtask_proto::json::moment;
 use percent_encoding::percent_decode_str;
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
@@ -16,7 +16,7 @@ use serde_json::Value;
 const TAG: &str = "tag";
 
 /// A request's undecoded query string.
-pub type Pairs = axum::extract::RawQuery;
+pub type QueryString = axum::extract::RawQuery;
 
 /// Parses the query as a message, and adds the fields in `path`.
 ///
@@ -24,18 +24,24 @@ pub type Pairs = axum::extract::RawQuery;
 ///
 /// A parameter is unknown, in which case the closest known one is suggested, or has an invalid
 /// value.
-pub fn query<T: DeserializeOwned>(pairs: &Pairs, path: &[(&str, Value)]) -> Result<T, Fault> {
-    serde_path_to_error::deserialize(MapDeserializer::new(fields(pairs, path)?.into_iter()))
-        .map_err(wrong)
+pub fn query<T: DeserializeOwned>(
+    query_string: &QueryString,
+    path: &[(&str, Value)],
+) -> Result<T, ApiError> {
+    serde_path_to_error::deserialize(MapDeserializer::new(fields(query_string, path)?.into_iter()))
+        .map_err(invalid_parameter)
 }
 
-fn wrong(error: serde_path_to_error::Error<Error>) -> Fault {
-    json::wrong(&error.path().to_string(), &error.inner().to_string())
+fn invalid_parameter(error: serde_path_to_error::Error<Error>) -> ApiError {
+    json::field_error(&error.path().to_string(), &error.inner().to_string())
 }
 
-fn fields(pairs: &Pairs, path: &[(&str, Value)]) -> Result<Vec<(String, Words)>, Fault> {
+fn fields(
+    query_string: &QueryString,
+    path: &[(&str, Value)],
+) -> Result<Vec<(String, ParamValues)>, ApiError> {
     let mut fields: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (key, value) in parse(pairs.0.as_deref().unwrap_or(""))? {
+    for (key, value) in parse(query_string.0.as_deref().unwrap_or(""))? {
         if key == "consistency" {
             fields.insert("stale".to_owned(), vec![stale(&value)?.to_string()]);
         } else {
@@ -46,38 +52,38 @@ fn fields(pairs: &Pairs, path: &[(&str, Value)]) -> Result<Vec<(String, Words)>,
         let word = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         fields.insert((*key).to_owned(), vec![word]);
     }
-    let field = |(key, words): (String, _)| {
+    let field = |(key, values): (String, _)| {
         let is_split = key == TAG;
-        (key, Words { words, is_split })
+        (key, ParamValues { values, is_split })
     };
     Ok(fields.into_iter().map(field).collect())
 }
 
-fn stale(value: &str) -> Result<bool, Fault> {
+fn stale(value: &str) -> Result<bool, ApiError> {
     match value {
         "stale" => Ok(true),
         "linearizable" => Ok(false),
         other => {
             let detail = format!("unknown consistency level {other:?}");
-            Err(Fault::invalid("consistency", detail, "use `stale` or `linearizable`"))
+            Err(ApiError::invalid("consistency", detail, "use `stale` or `linearizable`"))
         }
     }
 }
 
 /// All values of one query parameter. For a field that is not a list, the last one counts.
-struct Words {
-    words: Vec<String>,
+struct ParamValues {
+    values: Vec<String>,
     /// Lists have been split already, so a comma is part of a value.
     is_split: bool,
 }
 
-impl Words {
+impl ParamValues {
     fn one(word: String) -> Self {
-        Self { words: vec![word], is_split: true }
+        Self { values: vec![word], is_split: true }
     }
 
     fn last(mut self) -> String {
-        self.words.pop().unwrap_or_default()
+        self.values.pop().unwrap_or_default()
     }
 
     fn number<N: FromStr>(self) -> Result<N, Error> {
@@ -88,7 +94,7 @@ impl Words {
     }
 }
 
-impl IntoDeserializer<'_, Error> for Words {
+impl IntoDeserializer<'_, Error> for ParamValues {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -96,7 +102,7 @@ impl IntoDeserializer<'_, Error> for Words {
     }
 }
 
-impl<'de> Deserializer<'de> for Words {
+impl<'de> Deserializer<'de> for ParamValues {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -126,7 +132,8 @@ impl<'de> Deserializer<'de> for Words {
 
     /// A list can be comma-separated, or given by repeating the parameter.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let words = self.words.iter().flat_map(|words| words.split(|c| c == ',' && !self.is_split));
+        let words =
+            self.values.iter().flat_map(|words| words.split(|c| c == ',' && !self.is_split));
         let words = words.filter(|word| !word.is_empty()).map(|word| Self::one(word.to_owned()));
         visitor.visit_seq(SeqDeserializer::new(words))
     }
@@ -140,7 +147,7 @@ impl<'de> Deserializer<'de> for Words {
         if name != moment::NAME {
             return visitor.visit_newtype_struct(self);
         }
-        let at = when::moment(name, &self.last(), when::now())
+        let at = when::parse_query_time(name, &self.last(), when::now())
             .map_err(|wrong| Error::custom(format!("{}; {}", wrong.detail, wrong.hint)))?;
         visitor.visit_newtype_struct(Self::one(at.to_string()))
     }
@@ -152,17 +159,18 @@ impl<'de> Deserializer<'de> for Words {
 }
 
 /// Splits `a=b&c=d` into percent-decoded pairs.
-fn parse(query: &str) -> Result<Vec<(String, String)>, Fault> {
-    let mut pairs = Vec::new();
+fn parse(query: &str) -> Result<Vec<(String, String)>, ApiError> {
+    let mut query_string = Vec::new();
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let wrong =
-            || Fault::invalid("query", format!("{part:?} is not correctly percent-encoded"), "");
+            || ApiError::invalid("query", format!("{part:?} is not correctly percent-encoded"), "");
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         let key = decode(key).ok_or_else(wrong)?;
         let values = if key == TAG { tags(value) } else { decode(value).map(|value| vec![value]) };
-        pairs.extend(values.ok_or_else(wrong)?.into_iter().map(|value| (key.clone(), value)));
+        query_string
+            .extend(values.ok_or_else(wrong)?.into_iter().map(|value| (key.clone(), value)));
     }
-    Ok(pairs)
+    Ok(query_string)
 }
 
 /// Decodes the tags of one parameter. Only a literal comma that is followed by another `NAME=VALUE`
@@ -192,7 +200,7 @@ mod tests {
 
     use super::*;
 
-    fn pairs(query: &str) -> Pairs {
+    fn pairs(query: &str) -> QueryString {
         axum::extract::RawQuery(Some(query.to_owned()))
     }
 

@@ -10,11 +10,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use dtask_client::api::{Fault, Reason, json};
+use dtask_client::api::{ApiError, Reason, json};
 use serde::Serialize;
 use tonic::Code;
 
-use super::Surface;
+use super::HttpState;
 use crate::edge::authn::unauthenticated;
 use crate::edge::context::RequestContext;
 use crate::service::{Api, fresh_id};
@@ -26,12 +26,12 @@ const STREAMED: [&str; 2] = ["text/event-stream", "application/octet-stream"];
 /// The values of `Content-Encoding` that mean compression.
 const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
 
-/// An error response. [`dress`] renders its body, because that needs the request id.
+/// An error response. [`finish_response`] renders its body, because that needs the request id.
 #[derive(Clone, Debug)]
-pub struct Problem(pub(super) Fault);
+pub struct Problem(pub(super) ApiError);
 
-impl From<Fault> for Problem {
-    fn from(fault: Fault) -> Self {
+impl From<ApiError> for Problem {
+    fn from(fault: ApiError) -> Self {
         Self(fault)
     }
 }
@@ -49,53 +49,53 @@ impl IntoResponse for Problem {
 
 /// Extracts the API in the context that the edge has attached to the request. Public routes have no
 /// context, so a handler that needs one fails there instead of running unrestricted.
-impl FromRequestParts<Surface> for Api {
+impl FromRequestParts<HttpState> for Api {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, surface: &Surface) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, surface: &HttpState) -> Result<Self, Problem> {
         let context = parts.extensions.remove::<RequestContext>().ok_or_else(unauthenticated)?;
         Ok(surface.service.api(context))
     }
 }
 
-pub(super) type Answer = Result<Response, Problem>;
+pub(super) type HttpResult = Result<Response, Problem>;
 
 /// A 200 response with `message` as JSON, with names local to the request's namespace.
-pub(super) fn answer(api: &Api, message: &(impl Serialize + Clone + 'static)) -> Answer {
-    answer_with(api, StatusCode::OK, message)
+pub(super) fn json_response(api: &Api, message: &(impl Serialize + Clone + 'static)) -> HttpResult {
+    json_response_with(api, StatusCode::OK, message)
 }
 
 /// Like [`answer`], with another status.
-pub(super) fn answer_with(
+pub(super) fn json_response_with(
     api: &Api,
     status: StatusCode,
     message: &(impl Serialize + Clone + 'static),
-) -> Answer {
-    let short = api.context().namespace.as_ref().map(|_| api.localize(message.clone()));
-    let body = serde_json::to_vec(short.as_ref().unwrap_or(message))
-        .map_err(|error| Fault::internal(format!("cannot serialize the response: {error}")))?;
+) -> HttpResult {
+    let local = api.context().namespace.as_ref().map(|_| api.localize(message.clone()));
+    let body = serde_json::to_vec(local.as_ref().unwrap_or(message))
+        .map_err(|error| ApiError::internal(format!("cannot serialize the response: {error}")))?;
     Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-pub(super) async fn no_such_path(uri: Uri) -> Problem {
+pub(super) async fn not_found(uri: Uri) -> Problem {
     let detail = format!("no route matches {}", uri.path());
-    Problem(Fault::new(Code::NotFound, Reason::NotFound, detail))
+    Problem(ApiError::new(Code::NotFound, Reason::NotFound, detail))
 }
 
-pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
+pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> Response {
     let detail = format!("{} does not support the {method} method", uri.path());
-    let problem = Problem(Fault::new(Code::Unimplemented, Reason::MethodNotAllowed, detail));
+    let problem = Problem(ApiError::new(Code::Unimplemented, Reason::MethodNotAllowed, detail));
     let mut response = problem.into_response();
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response
 }
 
 /// Refuses `If-Match` on methods that would ignore it, because the client relies on the condition.
-fn check_condition(request: &Request) -> Result<(), Fault> {
-    let heeded = [Method::GET, Method::HEAD, Method::PUT, Method::PATCH];
-    if request.headers().contains_key(IF_MATCH) && !heeded.contains(request.method()) {
+fn check_condition(request: &Request) -> Result<(), ApiError> {
+    let supported = [Method::GET, Method::HEAD, Method::PUT, Method::PATCH];
+    if request.headers().contains_key(IF_MATCH) && !supported.contains(request.method()) {
         let hint = "remove the header; the only writes that support it are PATCH and PUT";
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "If-Match",
             "this route does not support conditional requests",
             hint,
@@ -105,8 +105,8 @@ fn check_condition(request: &Request) -> Result<(), Fault> {
 }
 
 /// Middleware that adds the common headers to every response, and renders each [`Problem`].
-pub(super) async fn dress(
-    State(surface): State<Surface>,
+pub(super) async fn finish_response(
+    State(surface): State<HttpState>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -117,7 +117,7 @@ pub(super) async fn dress(
     {
         let at = surface.service.anonymous().other_port(|node| node.grpc).await;
         let detail = format!("this is the node's HTTP port; its gRPC address is {at}");
-        return Fault::new(Code::FailedPrecondition, Reason::WrongPort, detail)
+        return ApiError::new(Code::FailedPrecondition, Reason::WrongPort, detail)
             .into_status()
             .into_http();
     }
@@ -133,7 +133,7 @@ pub(super) async fn dress(
             let detail = format!(
                 "Content-Encoding: {name} is not supported in requests; send uncompressed JSON"
             );
-            fault = Fault::new(Code::InvalidArgument, Reason::MediaTypeUnsupported, detail);
+            fault = ApiError::new(Code::InvalidArgument, Reason::MediaTypeUnsupported, detail);
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
@@ -172,7 +172,7 @@ fn compression(headers: &HeaderMap) -> Option<&'static str> {
     })
 }
 
-fn render(response: &mut Response, fault: &Fault, request_id: &str) {
+fn render(response: &mut Response, fault: &ApiError, request_id: &str) {
     let mut problem = json::problem(fault, request_id);
     problem["status"] = response.status().as_u16().into();
     *response.body_mut() = problem.to_string().into();

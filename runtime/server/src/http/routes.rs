@@ -5,10 +5,10 @@ use axum::Router;
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
-use dtask_core::pass::Role;
+use dtask_core::grant::Role;
 use dtask_proto::Rpc;
 
-use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks, tokens};
+use super::{HttpState, cluster, events, executions, openapi, overview, settings, tasks, tokens};
 use crate::edge::authz::{self, Permission};
 
 /// One HTTP method on one path.
@@ -16,17 +16,17 @@ pub(super) struct Route {
     /// For example `GET /v1/tasks`.
     pub(super) line: &'static str,
     /// The name of the equivalent RPC, or empty if there is none.
-    pub(super) call: &'static str,
+    pub(super) rpc: &'static str,
     /// The response's schema name if it differs from the RPC's. Empty if the response is not JSON.
-    pub(super) answers: Option<&'static str>,
-    pub(super) asks: Asks,
+    pub(super) response_schema: Option<&'static str>,
+    pub(super) params: ParamSource,
     /// `None` if another route's handler serves it.
-    serve: Option<fn() -> MethodRouter<Surface>>,
+    handler: Option<fn() -> MethodRouter<HttpState>>,
 }
 
 /// Where a route takes its parameters from, apart from the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asks {
+pub(super) enum ParamSource {
     /// The query string, with the fields of the RPC's request message.
     Query,
     /// The body, which is the RPC's request message.
@@ -38,33 +38,33 @@ pub(super) enum Asks {
 impl Route {
     const fn new(
         line: &'static str,
-        call: &'static str,
-        serve: fn() -> MethodRouter<Surface>,
+        rpc: &'static str,
+        serve: fn() -> MethodRouter<HttpState>,
     ) -> Self {
-        Self { line, call, answers: None, asks: Asks::Query, serve: Some(serve) }
+        Self { line, rpc, response_schema: None, params: ParamSource::Query, handler: Some(serve) }
     }
 
     /// A bulk action, whose name takes the place of a task id. It shadows no task, because
     /// `/v1/tasks/{id}` has no POST.
-    const fn many(line: &'static str, call: &'static str) -> Self {
-        Self { line, call, answers: None, asks: Asks::Body, serve: None }
+    const fn many(line: &'static str, rpc: &'static str) -> Self {
+        Self { line, rpc, response_schema: None, params: ParamSource::Body, handler: None }
     }
 
     const fn body(self) -> Self {
-        Self { asks: Asks::Body, ..self }
+        Self { params: ParamSource::Body, ..self }
     }
 
     const fn task(self) -> Self {
-        Self { asks: Asks::Task, answers: Some("Task"), ..self }
+        Self { params: ParamSource::Task, response_schema: Some("Task"), ..self }
     }
 
-    const fn answers(self, noun: &'static str) -> Self {
-        Self { answers: Some(noun), ..self }
+    const fn response_schema(self, noun: &'static str) -> Self {
+        Self { response_schema: Some(noun), ..self }
     }
 }
 
 /// The permission that a request requires, and its equivalent RPC. `None` if the route is public.
-pub(super) fn needs(request: &Request) -> Option<(Permission, Option<Rpc>)> {
+pub(super) fn required_permission(request: &Request) -> Option<(Permission, Option<Rpc>)> {
     let (mut method, path) = (request.method(), request.uri().path());
     if method == Method::HEAD {
         method = &Method::GET;
@@ -75,18 +75,18 @@ pub(super) fn needs(request: &Request) -> Option<(Permission, Option<Rpc>)> {
     let [literal, matched] = [path, matched].map(|path| format!("{method} {path}"));
     let of = |line: &str| ROUTES.iter().find(|route| route.line == line);
     let route = of(&literal).or_else(|| of(&matched));
-    let call = route.and_then(|route| Rpc::named(route.call));
-    let needs = match &*matched {
+    let rpc = route.and_then(|route| Rpc::named(route.rpc));
+    let permission = match &*matched {
         // The web UI reads everything.
         "POST /v1/login" => Some(Permission::Unscoped(Role::Read)),
         "GET /metrics" => Some(Permission::Unscoped(Role::Metrics)),
         "POST /v1/logout" => None,
         // Upholds P12.7: an API path that is missing from the table, or is spelled unusually,
         // requires the admin role.
-        line if call.is_none() && line.contains(" /v1/") => Some(Permission::Unscoped(Role::Admin)),
-        _ => call.map(authz::needs),
+        line if rpc.is_none() && line.contains(" /v1/") => Some(Permission::Unscoped(Role::Admin)),
+        _ => rpc.map(authz::required_permission),
     };
-    Some((needs?, call))
+    Some((permission?, rpc))
 }
 
 pub(super) const ROUTES: &[Route] = &[
@@ -98,8 +98,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::many("POST /v1/tasks/delete", "ActOnTasks"),
     Route::many("POST /v1/tasks/pause", "ActOnTasks"),
     Route::many("POST /v1/tasks/resume", "ActOnTasks"),
-    Route::new("GET /v1/tasks/{id}", "GetTask", || get(tasks::look)),
-    Route::new("PATCH /v1/tasks/{id}", "UpdateTask", || patch(tasks::change)).task(),
+    Route::new("GET /v1/tasks/{id}", "GetTask", || get(tasks::get)),
+    Route::new("PATCH /v1/tasks/{id}", "UpdateTask", || patch(tasks::patch)).task(),
     Route::new("PUT /v1/tasks/{id}", "UpdateTask", || put(tasks::replace)).task(),
     Route::new("DELETE /v1/tasks/{id}", "DeleteTask", || delete(tasks::delete)),
     Route::new("GET /v1/tasks/{id}/status", "GetStatus", || get(tasks::status)),
@@ -112,22 +112,25 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /v1/tasks/{id}/wait", "WaitTask", || get(tasks::wait)),
     Route::new("GET /v1/tasks/{id}/graph", "GetGraph", || get(executions::graph)),
     Route::new("GET /v1/tasks/{id}/runs", "ListRuns", || get(executions::runs)),
-    Route::new("GET /v1/tasks/{id}/runs/{run}", "ListRuns", || get(executions::run)).answers("Run"),
+    Route::new("GET /v1/tasks/{id}/runs/{run}", "ListRuns", || get(executions::run))
+        .response_schema("Run"),
     Route::new("POST /v1/tasks/{id}/runs/{run}/cancel", "CancelTask", || post(tasks::cancel_run)),
     Route::new("POST /v1/tasks/{id}/runs/{run}/retry", "RetryTask", || post(tasks::retry_run))
         .body(),
     Route::new("GET /v1/tasks/{id}/executions", "ListExecutions", || get(executions::of_task)),
-    Route::new("GET /v1/tasks/{id}/logs", "StreamLogs", || get(executions::task_logs)).answers(""),
+    Route::new("GET /v1/tasks/{id}/logs", "StreamLogs", || get(executions::task_logs))
+        .response_schema(""),
     Route::new("GET /v1/executions", "ListExecutions", || get(executions::list)),
-    Route::new("GET /v1/executions/{id}", "GetExecution", || get(executions::look)),
-    Route::new("GET /v1/executions/{id}/logs", "StreamLogs", || get(executions::logs)).answers(""),
-    Route::new("GET /v1/events", "WatchEvents", || get(events::follow)).answers(""),
+    Route::new("GET /v1/executions/{id}", "GetExecution", || get(executions::get)),
+    Route::new("GET /v1/executions/{id}/logs", "StreamLogs", || get(executions::logs))
+        .response_schema(""),
+    Route::new("GET /v1/events", "WatchEvents", || get(events::watch)).response_schema(""),
     Route::new("GET /v1/troubles", "ListTroubles", || get(overview::troubles)),
     Route::new("GET /v1/fires", "ListFires", || get(overview::fires)),
     Route::new("GET /v1/cron", "ExplainCron", || get(overview::cron)),
     Route::new("GET /v1/runs", "ListBadRuns", || get(overview::runs)),
     Route::new("GET /v1/errors", "ListErrors", || get(overview::errors)),
-    Route::new("GET /v1/audit", "ListAudit", || get(overview::acts)),
+    Route::new("GET /v1/audit", "ListAudit", || get(overview::audit)),
     Route::new("GET /v1/stats", "GetStats", || get(overview::stats)),
     Route::new("GET /v1/queues", "ListQueues", || get(cluster::queues)),
     Route::new("POST /v1/queues/{name}/pause", "PauseQueue", || post(cluster::pause_queue)).body(),
@@ -145,7 +148,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /v1/cluster", "GetCluster", || get(cluster::cluster)),
     Route::new("POST /v1/cluster/pause", "PauseCluster", || post(cluster::pause)).body(),
     Route::new("POST /v1/cluster/resume", "ResumeCluster", || post(cluster::resume)).body(),
-    Route::new("GET /v1/cluster/backup", "Backup", || get(cluster::backup)).answers(""),
+    Route::new("GET /v1/cluster/backup", "Backup", || get(cluster::backup)).response_schema(""),
     Route::new("POST /v1/cluster/remove", "RemoveNode", || post(cluster::remove)).body(),
     Route::new("POST /v1/cluster/transfer", "TransferLeader", || post(cluster::transfer)).body(),
     Route::new("POST /v1/cluster/seats", "SetSeats", || post(cluster::seats)).body(),
@@ -158,11 +161,11 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 /// Builds the router from [`ROUTES`], plus the handler for bulk actions.
-pub(super) fn router() -> Router<Surface> {
-    let mut router = Router::new().route("/v1/tasks/{id}", post(tasks::many));
+pub(super) fn router() -> Router<HttpState> {
+    let mut router = Router::new().route("/v1/tasks/{id}", post(tasks::bulk));
     for route in ROUTES {
         let path = route.line.split(' ').next_back().unwrap_or_default();
-        if let Some(serve) = route.serve {
+        if let Some(serve) = route.handler {
             router = router.route(path, serve());
         }
     }

@@ -5,18 +5,18 @@ use dtask_client::api::json;
 use dtask_proto::v1;
 
 use super::input;
-use super::response::{Answer, answer};
-use super::tasks::ACT;
+use super::response::{HttpResult, json_response};
+use super::tasks::SMALL;
 use crate::service::Api;
 
-pub(super) async fn read(api: Api) -> Answer {
-    answer(&api, &api.settings().await?)
+pub(super) async fn read(api: Api) -> HttpResult {
+    json_response(&api, &api.settings().await?)
 }
 
 /// A field that is `null` returns to its default.
-pub(super) async fn update(api: Api, body: Body) -> Answer {
-    let body = input::text(body, ACT).await?;
-    let (mut request, nulls): (v1::UpdateSettingsRequest, _) = json::read_partly(&body)?;
+pub(super) async fn update(api: Api, body: Body) -> HttpResult {
+    let body = input::text(body, SMALL).await?;
+    let (mut request, nulls): (v1::UpdateSettingsRequest, _) = json::read_with_nulls(&body)?;
     request.reset.extend(nulls);
-    answer(&api, &api.update_settings(request).await?)
+    json_response(&api, &api.update_settings(request).await?)
 }

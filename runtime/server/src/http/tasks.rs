@@ -4,58 +4,59 @@ use axum::body::Body;
 use axum::http::header::{ALLOW, ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use dtask_client::api::{Fault, Reason, json};
+use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::limits;
 use dtask_proto::json::names;
 use dtask_proto::v1;
 use serde_json::Value;
 
-use super::input::{Pairs, Path, Sending, Wanted};
-use super::response::{Answer, answer, answer_with, no_such_method};
+use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString};
+use super::response::{HttpResult, json_response, json_response_with, method_not_allowed};
 use super::{conditions, input};
-use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX};
+use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_BULK_MAX};
 
 /// A body with one task. JSON escaping can make its payload up to 6 times larger.
-const TASK: Wanted = Wanted {
+const TASK: BodyRules = BodyRules {
     max: limits::MESSAGE_BYTES_MAX,
     too_large: Reason::PayloadTooLarge,
-    for_a_list: "this route accepts one task; to submit several, send {\"tasks\":[…]} to POST \
+    array_hint: "this route accepts one task; to submit several, send {\"tasks\":[…]} to POST \
                  /v1/tasks/batch",
 };
-const BATCH: Wanted = Wanted {
+const BATCH: BodyRules = BodyRules {
     max: limits::BATCH_BYTES_MAX,
     too_large: Reason::BatchTooLarge,
-    for_a_list: "send {\"tasks\":[…]}",
+    array_hint: "send {\"tasks\":[…]}",
 };
 /// The body of a bulk action.
-const MANY: Wanted = Wanted { for_a_list: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
+const BULK: BodyRules =
+    BodyRules { array_hint: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
 /// A body with a few short fields.
-pub(super) const ACT: Wanted = Wanted {
+pub(super) const SMALL: BodyRules = BodyRules {
     max: 64 << 10,
     too_large: Reason::PayloadTooLarge,
-    for_a_list: "send a JSON object or an empty body",
+    array_hint: "send a JSON object or an empty body",
 };
 
-pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> Answer {
+pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> HttpResult {
     let mut task = json::read_task(&input::text(body, TASK).await?)?;
     super::trace::inherit(&headers, std::slice::from_mut(&mut task));
     let mut request = v1::SubmitTaskRequest { task: Some(Box::new(task)), ..Default::default() };
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
 
     let accepted = api.submit_task(request).await?;
     let status = if accepted.created { StatusCode::CREATED } else { StatusCode::OK };
     let location = format!("/v1/tasks/{}", api.localize(accepted.clone()).id.replace('/', "%2F"));
-    let look = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
+    let read = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
     // The task has been accepted, so if it cannot be read now, respond with the fields that are
     // known.
-    let task = api.task(look).await.unwrap_or_else(|_| v1::Task {
+    let task = api.task(read).await.unwrap_or_else(|_| v1::Task {
         id: accepted.id,
         status: accepted.status,
         created_at: accepted.created_at,
         next_run_at: accepted.next_run_at,
         ..v1::Task::default()
     });
-    let mut response = answer_with(&api, status, &task)?;
+    let mut response = json_response_with(&api, status, &task)?;
     if let Ok(location) = HeaderValue::from_str(&location) {
         response.headers_mut().insert(LOCATION, location);
     }
@@ -64,7 +65,7 @@ pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> Answer {
 
 /// Serves batch submits and bulk actions, whose name takes the place of a task id. It shadows no
 /// task, because `/v1/tasks/{id}` has no other POST.
-pub(super) async fn many(
+pub(super) async fn bulk(
     api: Api,
     Path(word): Path<String>,
     method: Method,
@@ -75,19 +76,19 @@ pub(super) async fn many(
     match word.as_str() {
         "batch" => submit_batch(&api, &headers, body).await.into_response(),
         word => match names::number::<v1::Act>(word) {
-            Ok(act) => act_on_many(&api, act, &headers, body).await.into_response(),
+            Ok(act) => bulk_action(&api, act, &headers, body).await.into_response(),
             Err(_) => {
                 let allowed = [(ALLOW, "GET,HEAD,PATCH,PUT,DELETE")];
-                (allowed, no_such_method(method, uri).await).into_response()
+                (allowed, method_not_allowed(method, uri).await).into_response()
             }
         },
     }
 }
 
-async fn act_on_many(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Answer {
-    let mut request: v1::ActOnTasksRequest = input::message(body, MANY).await?;
+async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> HttpResult {
+    let mut request: v1::ActOnTasksRequest = input::message(body, BULK).await?;
     if request.act != 0 && request.act != act {
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "act",
             "does not match the action in the URL path",
             "omit this field",
@@ -95,27 +96,27 @@ async fn act_on_many(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> An
         .into());
     }
     request.act = act;
-    let sending = Sending::read(headers, REQUEST_ID_OF_MANY_MAX)?;
-    sending.mark(&mut request.request_id, &mut request.retry);
-    answer(api, &api.act_on_tasks(request).await?)
+    let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BULK_MAX)?;
+    idempotency.apply(&mut request.request_id, &mut request.retry);
+    json_response(api, &api.act_on_tasks(request).await?)
 }
 
-async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> Answer {
+async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult {
     let mut request: v1::SubmitTasksRequest = input::message(body, BATCH).await?;
     super::trace::inherit(headers, &mut request.tasks);
-    let sending = Sending::read(headers, REQUEST_ID_OF_BATCH_MAX)?;
-    sending.mark(&mut request.request_id, &mut request.retry);
-    answer(api, &api.submit_tasks(request).await?)
+    let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BATCH_MAX)?;
+    idempotency.apply(&mut request.request_id, &mut request.retry);
+    json_response(api, &api.submit_tasks(request).await?)
 }
 
-pub(super) async fn list(api: Api, pairs: Pairs) -> Answer {
+pub(super) async fn list(api: Api, pairs: QueryString) -> HttpResult {
     let request: v1::ListTasksRequest = input::query(&pairs, &[])?;
-    answer(&api, &api.tasks(request).await?)
+    json_response(&api, &api.tasks(request).await?)
 }
 
-pub(super) async fn look(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn get(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    tagged(&api, api.task(request).await)
+    with_etag(&api, api.task(request).await)
 }
 
 /// `PUT`: replaces the whole spec.
@@ -124,23 +125,23 @@ pub(super) async fn replace(
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
+) -> HttpResult {
     let task = json::read_task(&input::text(body, TASK).await?)?;
-    edit(&api, id, &headers, task, Edit::Whole).await
+    edit(&api, id, &headers, task, EditMode::Whole).await
 }
 
 /// `PATCH`: changes some fields of the spec.
-pub(super) async fn change(
+pub(super) async fn patch(
     api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
+) -> HttpResult {
     let (task, reset) = json::read_changes(&input::text(body, TASK).await?)?;
-    edit(&api, id, &headers, task, Edit::Fields { reset }).await
+    edit(&api, id, &headers, task, EditMode::Fields { reset }).await
 }
 
-enum Edit {
+enum EditMode {
     Whole,
     Fields { reset: Vec<String> },
 }
@@ -150,36 +151,36 @@ async fn edit(
     id: String,
     headers: &HeaderMap,
     mut task: v1::TaskSpec,
-    how: Edit,
-) -> Answer {
-    input::of_path("id", &mut task.id, id)?;
-    let conditions::Tag { incarnation, revision } =
+    how: EditMode,
+) -> HttpResult {
+    input::set_from_path("id", &mut task.id, id)?;
+    let conditions::ETag { incarnation, revision } =
         conditions::if_match(api, &task.id, headers).await?;
     conditions::if_none_match(api, &task.id, headers).await?;
     let (replace, reset) = match how {
-        Edit::Whole => (true, Vec::new()),
-        Edit::Fields { reset } => (false, reset),
+        EditMode::Whole => (true, Vec::new()),
+        EditMode::Fields { reset } => (false, reset),
     };
     let request = v1::UpdateTaskRequest { task: Some(task), reset, replace, revision, incarnation };
     let mut edited = api.update_task(request).await;
-    if let Err(Fault(error)) = &mut edited
+    if let Err(ApiError(error)) = &mut edited
         && error.reason == Reason::NotFound.word()
     {
         error.detail = format!("{}; to create a task, use POST /v1/tasks", error.detail);
     }
-    tagged(api, edited)
+    with_etag(api, edited)
 }
 
-pub(super) async fn pause(api: Api, Path(id): Path<String>, body: Body) -> Answer {
-    let mut request: v1::PauseTaskRequest = input::message(body, ACT).await?;
-    input::of_path("id", &mut request.id, id)?;
-    tagged(&api, api.pause_task(request).await)
+pub(super) async fn pause(api: Api, Path(id): Path<String>, body: Body) -> HttpResult {
+    let mut request: v1::PauseTaskRequest = input::message(body, SMALL).await?;
+    input::set_from_path("id", &mut request.id, id)?;
+    with_etag(&api, api.pause_task(request).await)
 }
 
-pub(super) async fn resume(api: Api, Path(id): Path<String>, body: Body) -> Answer {
-    let mut request: v1::ResumeTaskRequest = input::message(body, ACT).await?;
-    input::of_path("id", &mut request.id, id)?;
-    tagged(&api, api.resume_task(request).await)
+pub(super) async fn resume(api: Api, Path(id): Path<String>, body: Body) -> HttpResult {
+    let mut request: v1::ResumeTaskRequest = input::message(body, SMALL).await?;
+    input::set_from_path("id", &mut request.id, id)?;
+    with_etag(&api, api.resume_task(request).await)
 }
 
 pub(super) async fn backfill(
@@ -187,50 +188,50 @@ pub(super) async fn backfill(
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
-    let mut request: v1::BackfillTaskRequest = input::message(body, ACT).await?;
-    input::of_path("id", &mut request.id, id)?;
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&api, &api.backfill_task(request).await?)
+) -> HttpResult {
+    let mut request: v1::BackfillTaskRequest = input::message(body, SMALL).await?;
+    input::set_from_path("id", &mut request.id, id)?;
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
+    json_response(&api, &api.backfill_task(request).await?)
 }
 
 /// Responds with a task and its `ETag`, which consists of its incarnation and revision.
-fn tagged(api: &Api, task: Result<v1::Task, Fault>) -> Answer {
+fn with_etag(api: &Api, task: Result<v1::Task, ApiError>) -> HttpResult {
     let task = task?;
-    let mut response = answer(api, &task)?;
+    let mut response = json_response(api, &task)?;
     if let Ok(tag) = HeaderValue::from_str(&format!("\"{}.{}\"", task.incarnation, task.revision)) {
         response.headers_mut().insert(ETAG, tag);
     }
     Ok(response)
 }
 
-pub(super) async fn status(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn status(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&api, &api.task_status(request).await?)
+    json_response(&api, &api.task_status(request).await?)
 }
 
 pub(super) async fn delete(
     api: Api,
     Path(id): Path<String>,
-    pairs: Pairs,
+    pairs: QueryString,
     headers: HeaderMap,
-) -> Answer {
+) -> HttpResult {
     let request: v1::DeleteTaskRequest = input::query(&pairs, &[("id", id.into())])?;
     conditions::if_none_match(&api, &request.id, &headers).await?;
-    answer(&api, &api.delete_task(request).await?)
+    json_response(&api, &api.delete_task(request).await?)
 }
 
 pub(super) async fn cancel(
     api: Api,
     Path(id): Path<String>,
-    pairs: Pairs,
+    pairs: QueryString,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
-    nothing_but(body, &[]).await?;
+) -> HttpResult {
+    expect_only(body, &[]).await?;
     let mut request: v1::CancelTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&api, &api.cancel_task(request).await?)
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
+    json_response(&api, &api.cancel_task(request).await?)
 }
 
 pub(super) async fn cancel_run(
@@ -238,12 +239,12 @@ pub(super) async fn cancel_run(
     Path((id, run)): Path<(String, String)>,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
-    nothing_but(body, &[]).await?;
+) -> HttpResult {
+    expect_only(body, &[]).await?;
     let run = Some(run_number(&run)?);
     let mut request = v1::CancelTaskRequest { id, run, ..Default::default() };
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&api, &api.cancel_task(request).await?)
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
+    json_response(&api, &api.cancel_task(request).await?)
 }
 
 pub(super) async fn trigger(
@@ -251,27 +252,27 @@ pub(super) async fn trigger(
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
+) -> HttpResult {
     let mut request: v1::TriggerTaskRequest = input::message(body, TASK).await?;
-    input::of_path("id", &mut request.id, id)?;
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&api, &api.trigger_task(request).await?)
+    input::set_from_path("id", &mut request.id, id)?;
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
+    json_response(&api, &api.trigger_task(request).await?)
 }
 
 pub(super) async fn retry(
     api: Api,
     Path(id): Path<String>,
-    pairs: Pairs,
+    pairs: QueryString,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
-    let said: v1::RetryTaskRequest = input::query(&pairs, &[])?;
+) -> HttpResult {
+    let in_query: v1::RetryTaskRequest = input::query(&pairs, &[])?;
     let mut request: v1::RetryTaskRequest = input::message(body, TASK).await?;
-    input::of_path("id", &mut request.id, id)?;
-    request.run = request.run.or(said.run);
-    request.all_steps |= said.all_steps;
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&api, &api.retry_task(request).await?)
+    input::set_from_path("id", &mut request.id, id)?;
+    request.run = request.run.or(in_query.run);
+    request.all_steps |= in_query.all_steps;
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
+    json_response(&api, &api.retry_task(request).await?)
 }
 
 pub(super) async fn retry_run(
@@ -279,32 +280,34 @@ pub(super) async fn retry_run(
     Path((id, run)): Path<(String, String)>,
     headers: HeaderMap,
     body: Body,
-) -> Answer {
+) -> HttpResult {
     let mut request: v1::RetryTaskRequest = input::message(body, TASK).await?;
-    input::of_path("id", &mut request.id, id)?;
+    input::set_from_path("id", &mut request.id, id)?;
     request.run = Some(run_number(&run)?);
-    Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&api, &api.retry_task(request).await?)
+    IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
+    json_response(&api, &api.retry_task(request).await?)
 }
 
-pub(super) async fn wait(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
+pub(super) async fn wait(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::WaitTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&api, &api.wait_task(request).await?)
+    json_response(&api, &api.wait_task(request).await?)
 }
 
-pub(super) fn run_number(text: &str) -> Result<u32, Fault> {
-    text.parse().map_err(|_| Fault::not_found("run", text))
+pub(super) fn run_number(text: &str) -> Result<u32, ApiError> {
+    text.parse().map_err(|_| ApiError::not_found("run", text))
 }
 
 /// Checks that the body is empty, or an object with only `known` keys.
-async fn nothing_but(body: Body, known: &[&str]) -> Result<(), Fault> {
-    let value: Value = input::message(body, ACT).await?;
+async fn expect_only(body: Body, known: &[&str]) -> Result<(), ApiError> {
+    let value: Value = input::message(body, SMALL).await?;
     let unknown =
         value.as_object().and_then(|map| map.keys().find(|k| !known.contains(&k.as_str())));
     match unknown {
-        Some(key) => Err(Fault::invalid(key, "unknown field", "this route needs no request body")),
+        Some(key) => {
+            Err(ApiError::invalid(key, "unknown field", "this route needs no request body"))
+        }
         None if value.is_object() || value.is_null() => Ok(()),
-        None => Err(Fault::invalid(
+        None => Err(ApiError::invalid(
             "body",
             "expected a JSON object",
             "this route needs no request body",

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Request as HttpRequest;
-use dtask_core::ask::{Mutation, Rejection, Reply, Request};
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use futures_util::stream;
 use serde_json::Value;
 use tower::ServiceExt;
 
-use crate::host::inbox::{Answer, Arrival, Inbox, inbox};
+use crate::host::inbox::{HostMessage, Inbox, ReplySender, inbox};
 use crate::host::status::NodeStatus;
 use crate::service::Service;
 
@@ -23,9 +23,12 @@ async fn node(mut inbox: Inbox) {
         false => Rejection::Full { what: "enough".into(), retry_after_ms: 1 },
     };
     while let Some(arrival) = inbox.arrivals.recv().await {
-        let Arrival::Ask { request, answer: Answer::Once(answer), .. } = arrival else { continue };
+        let HostMessage::Request { request, reply_to: ReplySender::Once(answer), .. } = arrival
+        else {
+            continue;
+        };
         let reply = match request {
-            Request::Mutate(Mutation::Claim { .. }) => Reply::Claimed { before: false },
+            Request::Mutate(Mutation::Claim { .. }) => Reply::Claimed { repeated: false },
             Request::Submit(_) => Reply::Submitted(vec![Err(why(false))]),
             Request::Resubmit(_) => Reply::Submitted(vec![Err(why(true))]),
             Request::Mutate(Mutation::Cancel { retry, .. } | Mutation::Trigger { retry, .. }) => {
@@ -48,7 +51,7 @@ async fn post(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Va
         request = request.header(*name, *value);
     }
     let request = request.body(body.into()).expect("it is well formed");
-    let answer = super::router(Arc::new(service), super::origin::Names::default())
+    let answer = super::router(Arc::new(service), super::origin::AllowedHosts::default())
         .oneshot(request)
         .await
         .expect("it answers");
@@ -85,9 +88,9 @@ async fn every_idempotent_post_can_be_marked_as_a_retry() {
 async fn incomplete_or_oversized_body_gets_its_own_reason() {
     let broken = io::Error::from(io::ErrorKind::TimedOut);
     let half = Body::from_stream(stream::iter([Ok(r#"{"type":"noop""#), Err(broken)]));
-    let told = post("/v1/tasks", &[], half).await;
-    assert_eq!(told["reason"], "JSON_INVALID", "{told}");
-    assert!(told["detail"].as_str().is_some_and(|it| it.contains("timed out")), "{told}");
+    let problem = post("/v1/tasks", &[], half).await;
+    assert_eq!(problem["reason"], "JSON_INVALID", "{problem}");
+    assert!(problem["detail"].as_str().is_some_and(|it| it.contains("timed out")), "{problem}");
     let large = " ".repeat(limits::BATCH_BYTES_MAX + 1);
     assert_eq!(refused("/v1/tasks/batch", &[], large).await, "BATCH_TOO_LARGE");
     let large = " ".repeat(limits::MESSAGE_BYTES_MAX + 1);
@@ -99,10 +102,10 @@ async fn incomplete_or_oversized_body_gets_its_own_reason() {
 async fn array_body_gets_a_hint_about_the_batch_route() {
     for (path, hint) in [("/v1/tasks", "POST /v1/tasks/batch"), ("/v1/tasks/batch", r#"{"tasks":"#)]
     {
-        let told = post(path, &[], r#" ["a", "", "noop"]"#).await;
-        let wrong = &told["errors"][0];
-        assert_eq!(wrong["field"], "body", "{told}");
-        assert!(wrong["hint"].as_str().is_some_and(|it| it.contains(hint)), "{told}");
+        let problem = post(path, &[], r#" ["a", "", "noop"]"#).await;
+        let wrong = &problem["errors"][0];
+        assert_eq!(wrong["field"], "body", "{problem}");
+        assert!(wrong["hint"].as_str().is_some_and(|it| it.contains(hint)), "{problem}");
     }
 }
 
@@ -112,7 +115,7 @@ async fn every_documented_route_is_served() {
     let document = super::openapi::document();
     let (handle, _) = inbox();
     let service = Arc::new(Service::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None));
-    let router = super::router(service, super::origin::Names::default());
+    let router = super::router(service, super::origin::AllowedHosts::default());
     let mut seen = 0;
     for (path, methods) in document["paths"].as_object().expect("paths") {
         for method in methods.as_object().expect("methods").keys() {
@@ -140,10 +143,10 @@ async fn every_documented_route_is_served() {
 
 #[tokio::test]
 async fn invalid_utf8_in_a_path_gets_a_problem_response() {
-    let told = post("/v1/tasks/%ff/cancel", &[], "").await;
+    let problem = post("/v1/tasks/%ff/cancel", &[], "").await;
     assert_eq!(
-        (&told["reason"], &told["status"]),
+        (&problem["reason"], &problem["status"]),
         (&"FIELD_INVALID".into(), &400.into()),
-        "{told}"
+        "{problem}"
     );
 }

@@ -9,12 +9,12 @@ use std::path::Path;
 use crate::storage;
 use bytes::Bytes;
 use dtask_core::id::NodeId;
-use dtask_core::limits::SNAPSHOT_PIECE_BYTES;
-use dtask_core::log::{BackupError, BackupHead, Recovered};
-use dtask_core::member::Levels;
+use dtask_core::limits::SNAPSHOT_CHUNK_BYTES;
+use dtask_core::log::{BackupError, BackupHeader, Recovered};
+use dtask_core::member::FeatureLevels;
 pub use dtask_core::node::Backup;
-use dtask_core::state::snapshot::Loader;
-use dtask_core::state::{State, Tail};
+use dtask_core::state::snapshot::SnapshotLoader;
+use dtask_core::state::{State, UncommittedTail};
 
 /// Reads a backup file and verifies all of it.
 ///
@@ -23,28 +23,28 @@ use dtask_core::state::{State, Tail};
 /// A message that says why the file is unusable.
 pub fn read(path: &Path) -> Result<Backup, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let spoilt = |error: &dyn std::fmt::Display| {
+    let corrupt = |error: &dyn std::fmt::Display| {
         format!("{}: this backup is unusable ({error}); use another backup", path.display())
     };
     let mut file = BufReader::new(fs::File::open(path).map_err(|error| wrong(&error))?);
     let mut begin = Vec::new();
-    let most = BackupHead::BYTES_MAX as u64;
+    let most = BackupHeader::BYTES_MAX as u64;
     file.by_ref().take(most).read_to_end(&mut begin).map_err(|error| wrong(&error))?;
-    let (head, from) = BackupHead::decode(&begin).map_err(|error| wrong(&error))?;
-    let mut loader = Loader::new();
-    loader.push(&begin[from..]).map_err(|error| spoilt(&error))?;
+    let (head, from) = BackupHeader::decode(&begin).map_err(|error| wrong(&error))?;
+    let mut loader = SnapshotLoader::new();
+    loader.push(&begin[from..]).map_err(|error| corrupt(&error))?;
     loop {
-        let mut piece = Vec::with_capacity(SNAPSHOT_PIECE_BYTES);
-        let read = file.by_ref().take(SNAPSHOT_PIECE_BYTES as u64).read_to_end(&mut piece);
+        let mut piece = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
+        let read = file.by_ref().take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut piece);
         if read.map_err(|error| wrong(&error))? == 0 {
             break;
         }
-        loader.push(&piece).map_err(|error| spoilt(&error))?;
+        loader.push(&piece).map_err(|error| corrupt(&error))?;
     }
-    let state = loader.finish().map_err(|error| spoilt(&error))?;
-    state.audit().map_err(|error| spoilt(&error))?;
+    let state = loader.finish().map_err(|error| corrupt(&error))?;
+    state.check_consistency().map_err(|error| corrupt(&error))?;
     if state.applied_index() != head.meta.index {
-        return Err(spoilt(&"its header does not match its contents"));
+        return Err(corrupt(&"its header does not match its contents"));
     }
     Ok(Backup { head, state })
 }
@@ -55,34 +55,34 @@ pub fn read(path: &Path) -> Result<Backup, String> {
 /// # Errors
 ///
 /// The directory cannot be read, or the file cannot be written.
-pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> {
-    let (found, mut backup) = agreed(data)?;
-    let tail = backup.take_tail(&found)?;
+pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, UncommittedTail), String> {
+    let (found, mut backup) = read_committed(data)?;
+    let tail = backup.apply_tail(&found)?;
     if backup.head.meta.index == 0 || backup.head.meta.term == 0 {
         return Err(format!(
             "{}: the Raft log has no committed entries to back up",
             data.display()
         ));
     }
-    let mut growing = Growing::new(file)?;
-    growing.push(&backup.head.encode())?;
-    walk(&mut backup.state).try_for_each(|piece| growing.push(&piece))?;
-    Ok((found.node, growing.finish()?, tail))
+    let mut writer = BackupWriter::new(file)?;
+    writer.push(&backup.head.encode())?;
+    snapshot_pieces(&mut backup.state).try_for_each(|piece| writer.push(&piece))?;
+    Ok((found.node, writer.finish()?, tail))
 }
 
 /// Reads a data directory, and rebuilds the state up to the node's commit index.
-pub(super) fn agreed(data: &Path) -> Result<(Recovered, Backup), String> {
-    let found = storage::look(data).map_err(|error| error.to_string())?;
+pub(super) fn read_committed(data: &Path) -> Result<(Recovered, Backup), String> {
+    let found = storage::read_offline(data).map_err(|error| error.to_string())?;
     let mut found = found.ok_or_else(|| {
         format!("{} is not the data directory of a cluster member", data.display())
     })?;
-    let backup = Backup::agreed(&found, Levels::OWN, &State::new)?;
+    let backup = Backup::from_committed(&found, FeatureLevels::SUPPORTED, &State::new)?;
     found.snapshot.clear();
     Ok((found, backup))
 }
 
 /// Encodes a snapshot of `state` in pieces.
-pub(super) fn walk(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
+pub(super) fn snapshot_pieces(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
     state.begin_snapshot();
     let mut done = false;
     std::iter::from_fn(move || {
@@ -90,7 +90,7 @@ pub(super) fn walk(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
             return None;
         }
         let step =
-            state.step_snapshot(SNAPSHOT_PIECE_BYTES).expect("nothing else changes this state");
+            state.step_snapshot(SNAPSHOT_CHUNK_BYTES).expect("nothing else changes this state");
         done = step.done;
         Some(step.data)
     })
@@ -99,57 +99,58 @@ pub(super) fn walk(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
 /// Writes a backup to a temporary file, and renames it when it is complete. An earlier backup at
 /// that path stays intact until then.
 #[derive(Debug)]
-pub struct Growing {
+pub struct BackupWriter {
     file: fs::File,
     temp: std::path::PathBuf,
-    place: std::path::PathBuf,
+    path: std::path::PathBuf,
     /// The temporary file has been renamed.
-    placed: bool,
+    renamed: bool,
 }
 
-impl Growing {
+impl BackupWriter {
     /// # Errors
     ///
     /// `place` is unsafe to overwrite, or another backup is being written to it.
-    pub fn new(place: &Path) -> Result<Self, String> {
+    pub fn new(path: &Path) -> Result<Self, String> {
         // For a symbolic link, replace its target and keep the link. Another user's link could
         // point anywhere.
         let own = [0, rustix::process::geteuid().as_raw()];
         // So could the user's own link in a directory where another user can swap it after this
         // check.
-        let folder = place.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+        let folder = path.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
         let is_safe = |folder: fs::Metadata| {
             own.contains(&folder.uid())
                 && (folder.mode() & 0o022 == 0 || folder.mode() & 0o1000 != 0)
         };
-        let place = match fs::symlink_metadata(place).ok().filter(fs::Metadata::is_symlink) {
-            None => place.to_owned(),
+        let path = match fs::symlink_metadata(path).ok().filter(fs::Metadata::is_symlink) {
+            None => path.to_owned(),
             Some(link) if own.contains(&link.uid()) && fs::metadata(folder).is_ok_and(is_safe) => {
-                fs::canonicalize(place).unwrap_or_else(|_| place.to_owned())
+                fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
             }
             Some(_) => {
                 let whose = "a symbolic link that another user owns or could change";
                 return Err(format!(
                     "{} is {whose}; give the path of a regular file",
-                    place.display()
+                    path.display()
                 ));
             }
         };
-        let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", place.display());
-        if fs::metadata(&place).is_ok_and(|there| !there.is_file()) || place.as_os_str() == "-" {
+        let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+        if fs::metadata(&path).is_ok_and(|there| !there.is_file()) || path.as_os_str() == "-" {
             return Err(wrong(
                 &"not a regular file; give the path of a new file or of an earlier backup",
             ));
         }
         let mut begins = [0; 8];
-        let read = fs::File::open(&place).and_then(|mut there| there.read_exact(&mut begins));
-        let is_short = fs::metadata(&place).is_ok_and(|there| (1..8).contains(&there.len()));
-        if is_short || read.is_ok() && BackupHead::decode(&begins) == Err(BackupError::NotOne) {
+        let read = fs::File::open(&path).and_then(|mut there| there.read_exact(&mut begins));
+        let is_short = fs::metadata(&path).is_ok_and(|there| (1..8).contains(&there.len()));
+        if is_short || read.is_ok() && BackupHeader::decode(&begins) == Err(BackupError::NotABackup)
+        {
             return Err(wrong(
                 &"the file exists and is not a backup, so it was not overwritten; use another path",
             ));
         }
-        let mut temp = place.as_os_str().to_owned();
+        let mut temp = path.as_os_str().to_owned();
         temp.push(".part");
         let temp = std::path::PathBuf::from(temp);
         loop {
@@ -164,7 +165,7 @@ impl Growing {
             // Another backup may have replaced the temporary file since it was opened.
             if is_at(&file, &temp) {
                 if !was_there {
-                    return Ok(Self { file, temp, place, placed: false });
+                    return Ok(Self { file, temp, path, renamed: false });
                 }
                 // The file was left by a killed backup, or planted by a user who wants to read this
                 // one.
@@ -177,7 +178,7 @@ impl Growing {
     ///
     /// The write failed.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), String> {
-        self.file.write_all(piece).map_err(|error| format!("{}: {error}", self.place.display()))
+        self.file.write_all(piece).map_err(|error| format!("{}: {error}", self.path.display()))
     }
 
     /// Verifies the file by reading it back, and renames it.
@@ -186,21 +187,21 @@ impl Growing {
     ///
     /// The backup is invalid or the disk failed. An earlier file at the path is then unchanged.
     pub fn finish(mut self) -> Result<Backup, String> {
-        let wrong = |error: std::io::Error| format!("{}: {error}", self.place.display());
+        let wrong = |error: std::io::Error| format!("{}: {error}", self.path.display());
         self.file.sync_all().map_err(wrong)?;
         let backup = read(&self.temp)?;
-        fs::rename(&self.temp, &self.place).map_err(wrong)?;
-        self.placed = true;
-        let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty());
+        fs::rename(&self.temp, &self.path).map_err(wrong)?;
+        self.renamed = true;
+        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
         let folder = fs::File::open(folder.unwrap_or(Path::new(".")));
         folder.and_then(|folder| folder.sync_all()).map_err(wrong)?;
         Ok(backup)
     }
 }
 
-impl Drop for Growing {
+impl Drop for BackupWriter {
     fn drop(&mut self) {
-        if !self.placed {
+        if !self.renamed {
             // A leftover temporary file is harmless.
             let _gone = fs::remove_file(&self.temp);
         }

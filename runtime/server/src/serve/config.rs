@@ -4,27 +4,27 @@ use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use dtask_client::credentials::proof::Proof;
-use dtask_client::{address, files};
+use dtask_client::credentials::node::CredentialSource;
+use dtask_client::{address, open_files};
 use dtask_core::id::NodeId;
 
 use crate::edge::connections;
-use crate::storage::{self, Options};
+use crate::storage::{self, LogOptions};
 
 pub use super::listen::Listen;
-use crate::http::origin::Names;
+use crate::http::origin::AllowedHosts;
 
 /// The default gRPC port.
-pub const GRPC: u16 = 7100;
+pub const DEFAULT_GRPC_PORT: u16 = 7100;
 /// The default HTTP port.
-pub const HTTP: u16 = 7180;
+pub const DEFAULT_HTTP_PORT: u16 = 7180;
 
 /// The value of `--history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryChoice {
     /// The option was not given. This acts like `None`, but is reported as a trouble if the cluster
     /// has a database.
-    Unsaid,
+    Unspecified,
     Sqlite(PathBuf),
     #[cfg(not(madsim))]
     Postgres(crate::history::PostgresUrl),
@@ -63,7 +63,7 @@ pub struct ServeConfig {
     /// The feature level at which this node holds the cluster; `None` lets the level rise.
     pub max_level: Option<u32>,
     /// The cluster key or node certificate. `None` disables TLS and authentication.
-    pub proof: Option<Proof>,
+    pub credentials: Option<CredentialSource>,
     /// The operator's own certificate and key files, for browsers and other third-party clients.
     pub own_certificate: Option<(PathBuf, PathBuf)>,
     /// Allows listening on other addresses than loopback without authentication.
@@ -113,7 +113,7 @@ pub enum ServeError {
         "node {0} stopped because of an internal error (see the panic message above); restart it \
          to resume from its Raft log"
     )]
-    Broken(NodeId),
+    Panicked(NodeId),
     /// The open file limit is too low.
     #[error(
         "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
@@ -138,7 +138,7 @@ impl ServeError {
             | Self::Unresolved { .. }
             | Self::Disk { .. }
             | Self::DiskAtStart(_)
-            | Self::Broken(_)
+            | Self::Panicked(_)
             | Self::Start(_) => 1,
         }
     }
@@ -150,9 +150,9 @@ impl ServeError {
 /// # Errors
 ///
 /// The open file limit is too low.
-pub fn connections(nodes: usize, others: usize) -> Result<usize, ServeError> {
-    let files = files::raise();
-    connections::connections(files.saturating_sub(others), nodes)
+pub fn connection_limit(nodes: usize, others: usize) -> Result<usize, ServeError> {
+    let files = open_files::raise();
+    connections::connection_limit(files.saturating_sub(others), nodes)
         .ok_or_else(|| ServeError::Files { files, needed: connections::files_min(nodes) + others })
 }
 
@@ -171,17 +171,17 @@ impl ServeConfig {
     /// Validates the options, without changing anything on disk.
     pub(super) fn check(&self) -> Result<(), ServeError> {
         let joins = !self.join.is_empty();
-        if !joins && !storage::is_taken(&self.data) {
+        if !joins && !storage::has_log(&self.data) {
             self.check_founder()?;
         }
-        if let Some(wrong) = self.join.iter().find(|it| !address::is_one(it)) {
-            let meant = address::meant_by(wrong, GRPC);
+        if let Some(wrong) = self.join.iter().find(|it| !address::is_valid(it)) {
+            let meant = address::suggest(wrong, DEFAULT_GRPC_PORT);
             return Err(option(
                 "--join",
                 format!("invalid address {wrong}; use HOST:PORT, such as {meant}"),
             ));
         }
-        if joins && !is_somewhere(&self.reached_at()) {
+        if joins && !is_specific_host(&self.grpc_address()) {
             let detail = "required with --join here; pass the HOST:PORT at which other nodes can \
                           reach this node";
             return Err(option("--advertise-grpc", detail));
@@ -194,18 +194,18 @@ impl ServeConfig {
         if ids.first() == Some(&NodeId(0)) {
             return Err(option("--peer", "0 is not a valid node id; ids start at 1"));
         }
-        if let Some((id, wrong)) = self.peers.iter().find(|(_, a)| !address::is_one(a)) {
-            let meant = address::meant_by(wrong, GRPC);
+        if let Some((id, wrong)) = self.peers.iter().find(|(_, a)| !address::is_valid(a)) {
+            let meant = address::suggest(wrong, DEFAULT_GRPC_PORT);
             let detail =
                 format!("invalid peer {id}={wrong}; use ID=HOST:PORT, such as {id}={meant}");
             return Err(option("--peer", detail));
         }
         for (name, given, port) in [
-            ("--advertise-grpc", &self.advertise_grpc, GRPC),
-            ("--advertise-http", &self.advertise_http, HTTP),
+            ("--advertise-grpc", &self.advertise_grpc, DEFAULT_GRPC_PORT),
+            ("--advertise-http", &self.advertise_http, DEFAULT_HTTP_PORT),
         ] {
-            if let Some(wrong) = given.as_ref().filter(|given| !address::is_one(given)) {
-                let meant = address::meant_by(wrong, port);
+            if let Some(wrong) = given.as_ref().filter(|given| !address::is_valid(given)) {
+                let meant = address::suggest(wrong, port);
                 return Err(option(
                     name,
                     format!("invalid address {wrong}; use HOST:PORT, such as {meant}"),
@@ -216,15 +216,15 @@ impl ServeConfig {
             let detail = format!("`{name}` is not a host name; omit the scheme and the port");
             return Err(option("--http-name", detail));
         }
-        if self.own_certificate.is_some() && self.proof.is_none() {
+        if self.own_certificate.is_some() && self.credentials.is_none() {
             return Err(option(
                 "--tls-cert",
                 "requires a secured cluster; also pass --cluster-key FILE or --node-cert FILE",
             ));
         }
-        let far = self.insecure || self.proof.is_some();
-        self.grpc.check("--grpc", far)?;
-        self.http.check("--http", far)?;
+        let allow_remote = self.insecure || self.credentials.is_some();
+        self.grpc.check("--grpc", allow_remote)?;
+        self.http.check("--http", allow_remote)?;
         self.check_history()
     }
 
@@ -260,13 +260,13 @@ impl ServeConfig {
     }
 
     /// The options for opening the Raft log.
-    pub(super) fn log(&self) -> Options {
+    pub(super) fn log_options(&self) -> LogOptions {
         let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
-        Options::new(self.id, others.collect())
+        LogOptions::new(self.id, others.collect())
     }
 
     /// The gRPC address that others should use, as far as it is known before the port is bound.
-    pub(super) fn reached_at(&self) -> String {
+    pub(super) fn grpc_address(&self) -> String {
         let named =
             self.peers.iter().find(|(peer, _)| *peer == self.id).map(|(_, address)| address);
         // Port 0 is not a real address.
@@ -275,13 +275,13 @@ impl ServeConfig {
     }
 
     /// The HTTP address that others should use.
-    pub(super) fn http_at(&self) -> String {
+    pub(super) fn http_address(&self) -> String {
         self.advertise_http.clone().unwrap_or_else(|| self.http.address())
     }
 
     /// The allowed HTTP host names: the configured ones, and the hosts in this node's own
     /// addresses.
-    pub(super) fn names(&self) -> Names {
+    pub(super) fn names(&self) -> AllowedHosts {
         let own = self.peers.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address);
         let listens = match &self.http {
             Listen::Address(address) => Some(address),
@@ -289,7 +289,7 @@ impl ServeConfig {
         };
         let advertised = self.advertise_http.iter().chain(&self.advertise_grpc);
         let all = self.http_names.iter().chain(advertised).chain(own).chain(listens);
-        Names::new(all.map(String::as_str))
+        AllowedHosts::new(all.map(String::as_str))
     }
 }
 
@@ -298,7 +298,7 @@ pub(super) fn option(option: &'static str, detail: impl Into<String>) -> ServeEr
 }
 
 /// Whether an address names a specific host, unlike `0.0.0.0`.
-fn is_somewhere(address: &str) -> bool {
+fn is_specific_host(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
     !host.is_empty() && ip.map_or(true, |ip| !ip.is_unspecified())
@@ -341,7 +341,7 @@ mod tests {
             history: HistoryChoice::None,
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
             max_level: None,
-            proof: None,
+            credentials: None,
             own_certificate: None,
             insecure: false,
             snapshot_log_bytes_min: None,
@@ -350,9 +350,9 @@ mod tests {
 
     #[track_caller]
     fn refused(config: &ServeConfig, words: &[&str]) {
-        let said = config.check().expect_err("it is wrong").to_string();
+        let message = config.check().expect_err("it is wrong").to_string();
         for word in words {
-            assert!(said.contains(word), "{said:?} does not say {word:?}");
+            assert!(message.contains(word), "{message:?} does not say {word:?}");
         }
     }
 

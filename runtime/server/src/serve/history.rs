@@ -6,27 +6,27 @@ use super::config::HistoryChoice;
 use crate::history::none::NoHistory;
 use crate::history::{HistoryHandle, PostgresReader, PostgresWriter, SqliteReader, SqliteWriter};
 use crate::host::inbox::NodeHandle;
-use crate::ports::{History, HistoryRead};
+use crate::ports::{HistoryRead, HistorySink};
 
 /// The writer and reader of one history database.
-pub(super) struct Ports {
+pub(super) struct HistoryPorts {
     /// Used only while the node is the leader.
-    pub(super) write: Box<dyn History>,
+    pub(super) write: Box<dyn HistorySink>,
     /// `None` if there is no database.
     pub(super) read: Option<Arc<dyn HistoryRead>>,
 }
 
 /// Does not connect yet. The leader opens the database (P9.2).
-pub(super) fn choose(choice: &HistoryChoice, node: NodeHandle) -> std::io::Result<Ports> {
+pub(super) fn choose(choice: &HistoryChoice, node: NodeHandle) -> std::io::Result<HistoryPorts> {
     match choice {
-        HistoryChoice::None | HistoryChoice::Unsaid => {
-            Ok(Ports { write: Box::new(NoHistory::new(node)), read: None })
+        HistoryChoice::None | HistoryChoice::Unspecified => {
+            Ok(HistoryPorts { write: Box::new(NoHistory::new(node)), read: None })
         }
-        HistoryChoice::Sqlite(path) => Ok(Ports {
+        HistoryChoice::Sqlite(path) => Ok(HistoryPorts {
             write: Box::new(HistoryHandle::start(SqliteWriter::new(path.clone()), node)?),
             read: Some(Arc::new(SqliteReader::new(path)?)),
         }),
-        HistoryChoice::Postgres(url) => Ok(Ports {
+        HistoryChoice::Postgres(url) => Ok(HistoryPorts {
             write: Box::new(HistoryHandle::start(PostgresWriter::new(url.clone()), node)?),
             read: Some(Arc::new(PostgresReader::new(url.clone())?)),
         }),

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_client::cause::cause;
 use dtask_client::{ClientConfig, net};
 use dtask_core::id::{ClusterId, Incarnation, NodeId};
-use dtask_core::member::Levels;
+use dtask_core::member::FeatureLevels;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::peer_service_client::PeerServiceClient;
@@ -24,17 +24,17 @@ use crate::storage;
 
 /// The timeout for asking a node about its cluster. A node that is down refuses the connection at
 /// once.
-pub(super) const LOOK_MAX: Duration = Duration::from_secs(1);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a join request.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a founding node checks whether the cluster has formed without it.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay between rounds of join requests.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The role in which a node starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entered {
+pub(super) enum StartRole {
     /// It already belongs to a cluster.
     Member,
     /// It will found a cluster with its peers.
@@ -55,8 +55,8 @@ impl LostDirectory {
     ///
     /// # Errors
     /// The directory was created for a node with another `--id`.
-    pub(super) fn log(self, config: &ServeConfig) -> Result<storage::Options, ServeError> {
-        let mut options = config.log();
+    pub(super) fn log(self, config: &ServeConfig) -> Result<storage::LogOptions, ServeError> {
+        let mut options = config.log_options();
         if self == Self::Replace && replace::is_own_directory(&config.data, config.id)? {
             // A replacement's id may be one that `--peer` later gives to an added node.
             options.others.clear();
@@ -74,39 +74,39 @@ impl LostDirectory {
 pub(super) async fn enter(
     config: &mut ServeConfig,
     lost: LostDirectory,
-) -> Result<(Entered, ClientConfig), ServeError> {
+) -> Result<(StartRole, ClientConfig), ServeError> {
     let options = lost.log(config)?;
-    let begun = opened(storage::begin(&config.data, &options))?;
+    let begun = opened(storage::prepare_join(&config.data, &options))?;
     let mut client = ClientConfig::default();
-    if let Some(proof) = &config.proof {
+    if let Some(proof) = &config.credentials {
         let wrong = |detail| ServeError::Option { option: proof.option(), detail };
         client = client.with_credentials_from(proof).map_err(wrong)?;
     }
     let Some(incarnation) = begun else {
         // The node may have stopped before it learned the other members' addresses.
         if config.peers.iter().all(|(peer, _)| *peer == config.id) {
-            let met = look(&client, &config.join).await.into_iter();
+            let met = probe(&client, &config.join).await.into_iter();
             let met = met.map(|(address, found)| (NodeId(found.node_id), address));
             config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
         }
-        return Ok((Entered::Member, client));
+        return Ok((StartRole::Member, client));
     };
     if config.join.is_empty() {
         config.join = formed(&client, &others(config)).await;
     }
     if config.join.is_empty() {
         // The directory has no id yet, so the options must provide one.
-        return config.check_founder().map(|()| (Entered::Founder, client));
+        return config.check_founder().map(|()| (StartRole::Founder, client));
     }
     // Check the ports first, so that the cluster does not gain a member that cannot start.
-    config.grpc.is_free("--grpc")?;
-    config.http.is_free("--http")?;
+    config.grpc.check_free("--grpc")?;
+    config.http.check_free("--http")?;
     let request = v1::JoinRequest {
         incarnation: incarnation.0,
-        grpc: config.reached_at(),
-        http: config.http_at(),
-        level_from: Levels::OWN.from,
-        level_to: Levels::OWN.to,
+        grpc: config.grpc_address(),
+        http: config.http_address(),
+        level_from: FeatureLevels::SUPPORTED.min,
+        level_to: FeatureLevels::SUPPORTED.max,
         was: match lost {
             LostDirectory::Refuse => config.id.0,
             LostDirectory::Replace => 0,
@@ -116,21 +116,21 @@ pub(super) async fn enter(
         replace::claim_directory(&config.data, config.id)?;
     }
     let options = lost.log(config)?;
-    let joined = ask(&client, &config.join, &request).await?;
+    let joined = request_join(&client, &config.join, &request).await?;
     let founder = |it: v1::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
     let founders = joined.founders.into_iter().map(founder).collect();
     let (id, cluster) = (NodeId(joined.id), ClusterId(joined.cluster_id));
-    opened(storage::join(&config.data, &options, id, (cluster, founders)))?;
+    opened(storage::record_join(&config.data, &options, id, (cluster, founders)))?;
     tracing::info!(node = id.0, "joined the cluster");
     let met = joined.nodes.into_iter().map(|node| (NodeId(node.id), node.grpc));
     config.peers.retain(|(peer, _)| *peer == config.id);
     config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
-    Ok((Entered::Member, client))
+    Ok((StartRole::Member, client))
 }
 
 /// The addresses among `others` at which a cluster has already formed.
 pub(super) async fn formed(client: &ClientConfig, others: &[String]) -> Vec<String> {
-    let found = look(client, others).await.into_iter();
+    let found = probe(client, others).await.into_iter();
     found.filter(|(_, it)| !it.cluster_id.is_empty()).map(|(address, _)| address).collect()
 }
 
@@ -141,7 +141,7 @@ pub(super) fn others(config: &ServeConfig) -> Vec<String> {
 }
 
 /// The cluster status of each node that responds in time.
-pub(super) async fn look(
+pub(super) async fn probe(
     client: &ClientConfig,
     addresses: &[String],
 ) -> Vec<(String, v1::Cluster)> {
@@ -151,13 +151,13 @@ pub(super) async fn look(
         let cluster = node.get_cluster(v1::GetClusterRequest {}).await.ok()?.into_inner();
         Some((address.clone(), cluster))
     });
-    let found = future::join_all(looks.map(|look| timeout(LOOK_MAX, look))).await;
+    let found = future::join_all(looks.map(|look| timeout(PROBE_TIMEOUT, look))).await;
     found.into_iter().filter_map(|answer| answer.ok().flatten()).collect()
 }
 
 /// Resolves if the cluster turns out to have formed without this founding node, whose peers were
 /// unreachable when it started. Never resolves once the node is a member.
-pub(super) async fn left_out(
+pub(super) async fn wait_until_left_out(
     client: &ClientConfig,
     id: NodeId,
     own: String,
@@ -166,17 +166,17 @@ pub(super) async fn left_out(
 ) {
     let own = [own];
     loop {
-        sleep(LOOK_AGAIN).await;
+        sleep(PROBE_INTERVAL).await;
         let lacks_it = |(_, found): &(String, v1::Cluster)| {
             // Peers that were replaced themselves ignore this node's introduction, so a node that
             // is to replace a listed member cannot wait for their rejection.
             let is_listed = found.nodes.iter().any(|node| node.id == id.0);
             !found.cluster_id.is_empty() && (!is_listed || lost == LostDirectory::Replace)
         };
-        let is_left_out = look(client, others).await.iter().any(lacks_it);
+        let is_left_out = probe(client, others).await.iter().any(lacks_it);
         // Checked last, because this node may have formed the cluster with the others meanwhile.
         let is_formed = |(_, found): &(String, v1::Cluster)| !found.cluster_id.is_empty();
-        if look(client, &own).await.iter().any(is_formed) {
+        if probe(client, &own).await.iter().any(is_formed) {
             return future::pending().await;
         }
         if is_left_out {
@@ -186,7 +186,7 @@ pub(super) async fn left_out(
 }
 
 /// Sends the join request to each address in turn until one accepts it.
-async fn ask(
+async fn request_join(
     client: &ClientConfig,
     addresses: &[String],
     request: &v1::JoinRequest,
@@ -198,14 +198,14 @@ async fn ask(
                 let channel = client.connect(address).await?;
                 PeerServiceClient::new(channel).join(request.clone()).await
             };
-            let why = match timeout(ANSWER_MAX, asked).await {
+            let why = match timeout(JOIN_TIMEOUT, asked).await {
                 Ok(Ok(joined)) => return Ok(joined.into_inner()),
-                Ok(Err(status)) => match Fault::from_status(&status) {
+                Ok(Err(status)) => match ApiError::from_status(&status) {
                     Some(fault) if fault.code() == tonic::Code::InvalidArgument => {
                         return Err(ServeError::Halted(fault.0.detail));
                     }
                     Some(fault) => fault.0.detail,
-                    None => match net::said(&status) {
+                    None => match net::status_text(&status) {
                         "" => cause(&status),
                         said => said.to_owned(),
                     },
@@ -218,6 +218,6 @@ async fn ask(
                 said = line;
             }
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }

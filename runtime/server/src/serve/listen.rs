@@ -17,13 +17,17 @@ pub enum Listen {
 
 impl Listen {
     /// Refuses an address other than loopback, unless `allow_remote` is set.
-    pub(super) fn check(&self, option_name: &'static str, far: bool) -> Result<(), ServeError> {
+    pub(super) fn check(
+        &self,
+        option_name: &'static str,
+        allow_remote: bool,
+    ) -> Result<(), ServeError> {
         let addresses: Vec<SocketAddr> = match self {
             Self::Bound(listener) => listener.local_addr().into_iter().collect(),
             Self::Address(address) => resolve(option_name, address)?,
         };
         match addresses.iter().find(|address| !address.ip().is_loopback()) {
-            Some(address) if !far => Err(option(
+            Some(address) if !allow_remote => Err(option(
                 option_name,
                 format!(
                     "{address} is reachable from other machines, but authentication is not \
@@ -45,7 +49,7 @@ impl Listen {
     }
 
     /// Fails if the port is in use.
-    pub(super) fn is_free(&self, option: &'static str) -> Result<(), ServeError> {
+    pub(super) fn check_free(&self, option: &'static str) -> Result<(), ServeError> {
         match self {
             Self::Address(address) => Self::Address(address.clone()).bind(option).map(drop),
             Self::Bound(_) => Ok(()),
@@ -73,7 +77,7 @@ impl Listen {
 /// A malformed address is a usage error. A name that does not resolve may resolve later, for example
 /// once the machine's network is up.
 fn resolve(name: &'static str, address: &str) -> Result<Vec<SocketAddr>, ServeError> {
-    if !address::is_one(address) {
+    if !address::is_valid(address) {
         return Err(option(name, format!("invalid address {address}; use HOST:PORT")));
     }
     let unresolved =

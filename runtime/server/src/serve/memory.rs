@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::limits;
 
 use super::cgroup::{self, Cgroup};
@@ -73,7 +73,7 @@ pub(super) async fn watch(node: NodeHandle) -> Infallible {
 
 /// Counts the tasks that can be expected to finish, which excludes schedules.
 async fn tasks_in_memory(node: &NodeHandle) -> u64 {
-    match node.ask(Request::Cluster).await {
+    match node.request(Request::Cluster).await {
         Ok(Reply::Cluster(cluster)) => cluster.live_tasks.saturating_sub(cluster.active_schedules),
         // The node is stopping.
         _ => 0,

@@ -4,39 +4,39 @@
 //! This module only does I/O. Decisions about tasks are made in `dtask_core`.
 
 #[cfg(not(madsim))]
+mod auth;
+#[cfg(not(madsim))]
 pub mod backup;
 #[cfg(not(madsim))]
 mod cgroup;
 #[cfg(not(madsim))]
 pub mod config;
 #[cfg(not(madsim))]
-mod door;
-#[cfg(not(madsim))]
 mod history;
 #[cfg(not(madsim))]
 mod join;
-pub mod life;
+pub mod lifecycle;
 #[cfg(not(madsim))]
 mod listen;
 #[cfg(not(madsim))]
+pub mod manual_clock;
+#[cfg(not(madsim))]
 mod memory;
+#[cfg(not(madsim))]
+mod monitor;
 #[cfg(not(madsim))]
 pub mod node;
 #[cfg(not(madsim))]
 mod replace;
 #[cfg(not(madsim))]
 pub mod restore;
-#[cfg(not(madsim))]
-pub mod skipping;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]
 mod upgrade;
-#[cfg(not(madsim))]
-mod watch;
 
 #[cfg(not(madsim))]
-pub use crate::storage::is_taken as is_known;
+pub use crate::storage::has_log as is_known;
 #[cfg(not(madsim))]
 pub use config::{HistoryChoice, Listen, ServeConfig, ServeError};
 #[cfg(not(madsim))]

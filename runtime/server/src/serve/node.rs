@@ -13,21 +13,21 @@ use dtask_core::time::Timestamp;
 use tokio::sync::watch;
 
 use super::config::{HistoryChoice, ServeConfig, ServeError};
-use super::join::{Entered, LostDirectory};
-use super::life::{LAST_WORDS, Life};
-use super::skipping::{Calendar, Hands, Skipping};
-use super::{history, join, life, memory, replace, upgrade};
-use crate::edge::connections::Room;
+use super::join::{LostDirectory, StartRole};
+use super::lifecycle::{FLUSH_DELAY, NodeParts};
+use super::manual_clock::{ClockControl, ManualClock, ManualClockNode};
+use super::{history, join, lifecycle, memory, replace, upgrade};
+use crate::edge::connections::ConnectionLimiter;
 use crate::edge::listener::Socket;
+use crate::host::event_loop::StopReason;
 use crate::host::inbox::{Inbox, NodeHandle, inbox};
-use crate::host::turns::Ended;
-use crate::http::origin::Names;
+use crate::http::origin::AllowedHosts;
 use crate::storage;
-use crate::storage::{OpenError, OpenedLog, Options};
+use crate::storage::{LogOptions, OpenError, OpenedLog};
 
 /// A handle to a running node.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningNode {
     pub id: NodeId,
     /// The bound gRPC address.
     pub grpc: SocketAddr,
@@ -35,7 +35,7 @@ pub struct Running {
     pub http: SocketAddr,
     stop: watch::Sender<bool>,
     /// Closes when the node's thread ends.
-    life: watch::Receiver<()>,
+    alive: watch::Receiver<()>,
     thread: JoinHandle<Result<(), ServeError>>,
 }
 
@@ -66,8 +66,8 @@ pub async fn run(
     let (id, own) = (node.id, node.grpc.to_string());
     let left_out = async {
         match entered {
-            Entered::Founder => join::left_out(&client, id, own, &others, lost).await,
-            Entered::Member => std::future::pending().await,
+            StartRole::Founder => join::wait_until_left_out(&client, id, own, &others, lost).await,
+            StartRole::Member => std::future::pending().await,
         }
     };
     let replace = async {
@@ -90,8 +90,8 @@ pub async fn run(
     node.stop();
     node.ended().await;
     let may_replace = || {
-        (entered, lost) == (Entered::Founder, LostDirectory::Replace)
-            && matches!(crate::storage::begin(&data, &log), Ok(Some(_)))
+        (entered, lost) == (StartRole::Founder, LostDirectory::Replace)
+            && matches!(crate::storage::prepare_join(&data, &log), Ok(Some(_)))
     };
     let is_signalled = matches!(stopped, Some(Ok(())));
     let ended = match node.join() {
@@ -117,8 +117,8 @@ pub async fn run(
 /// # Errors
 ///
 /// An option is invalid, or the directory or a port is unusable.
-pub fn start(config: ServeConfig) -> Result<Running, ServeError> {
-    let log = config.log();
+pub fn start(config: ServeConfig) -> Result<RunningNode, ServeError> {
+    let log = config.log_options();
     start_with(config, &log, inbox(), None)
 }
 
@@ -127,27 +127,27 @@ pub fn start(config: ServeConfig) -> Result<Running, ServeError> {
 /// # Errors
 ///
 /// As for [`start`].
-pub fn start_skipping(
+pub fn start_with_manual_clock(
     config: ServeConfig,
-    moment: Timestamp,
-) -> Result<(Running, Calendar), ServeError> {
+    time: Timestamp,
+) -> Result<(RunningNode, ManualClock), ServeError> {
     let (handle, inbox) = inbox();
-    let (calendar, hands) = Calendar::new(moment, handle.clone());
-    let log = config.log();
-    Ok((start_with(config, &log, (handle, inbox), Some(hands))?, calendar))
+    let (calendar, clock_control) = ManualClock::new(time, handle.clone());
+    let log = config.log_options();
+    Ok((start_with(config, &log, (handle, inbox), Some(clock_control))?, calendar))
 }
 
 fn start_with(
     config: ServeConfig,
-    log: &Options,
+    log: &LogOptions,
     (handle, inbox): (NodeHandle, Inbox),
-    hands: Option<Hands>,
-) -> Result<Running, ServeError> {
+    clock_control: Option<ClockControl>,
+) -> Result<RunningNode, ServeError> {
     config.check()?;
     let opened = open(&config, log, handle.clone())?;
     let id = opened.recovered.node;
-    let door = super::door::of(&config)?;
-    let (names, reached_at) = (config.names(), config.reached_at());
+    let authenticator = super::auth::authenticator(&config)?;
+    let (names, reached_at) = (config.names(), config.grpc_address());
     let ServeConfig { grpc, http, .. } = config;
     let (grpc_socket, grpc) = grpc.bind("--grpc")?;
     let (http_socket, http) = http.bind("--http")?;
@@ -157,9 +157,9 @@ fn start_with(
     let own_grpc = Some(reached_at).filter(|address| !address.ends_with(":0"));
     let own_grpc = own_grpc.unwrap_or_else(|| grpc.to_string());
     let own_http = config.advertise_http.unwrap_or_else(|| http.to_string());
-    let admin = door.locks().and_then(|_| super::door::admin_socket(&config.data));
-    let room = Room::new(config.connections_max, door);
-    let parts = Parts {
+    let admin = authenticator.tls().and_then(|_| super::auth::admin_socket(&config.data));
+    let limiter = ConnectionLimiter::new(config.connections_max, authenticator);
+    let parts = ThreadParts {
         id,
         data: config.data,
         addresses: Addresses { grpc: own_grpc.into(), http: own_http.into() },
@@ -171,19 +171,19 @@ fn start_with(
         handle,
         inbox,
         history,
-        history_unsaid: matches!(config.history, HistoryChoice::Unsaid),
-        grpc: Socket { listener: grpc_socket, admin, room: room.clone() },
-        http: Socket { listener: http_socket, admin: None, room },
+        history_unsaid: matches!(config.history, HistoryChoice::Unspecified),
+        grpc: Socket { listener: grpc_socket, admin, limiter: limiter.clone() },
+        http: Socket { listener: http_socket, admin: None, limiter },
         names,
     };
     let thread = std::thread::Builder::new().name(format!("node-{id}")).spawn(move || {
         let _alive = alive;
-        live(parts, hands, stopping)
+        run_thread(parts, clock_control, stopping)
     })?;
-    Ok(Running { id, grpc, http, stop, life, thread })
+    Ok(RunningNode { id, grpc, http, stop, alive: life, thread })
 }
 
-impl Running {
+impl RunningNode {
     /// Asks the node to transfer leadership, finish its requests and stop.
     pub fn stop(&self) {
         self.stop.send_replace(true);
@@ -191,7 +191,7 @@ impl Running {
 
     /// Resolves when the node's thread has ended.
     pub async fn ended(&mut self) {
-        let _sender_dropped = self.life.changed().await;
+        let _sender_dropped = self.alive.changed().await;
     }
 
     /// Blocks until the node's thread has ended.
@@ -202,14 +202,14 @@ impl Running {
     pub fn join(self) -> Result<(), ServeError> {
         match self.thread.join() {
             Ok(result) => result,
-            Err(_) => Err(ServeError::Broken(self.id)),
+            Err(_) => Err(ServeError::Panicked(self.id)),
         }
     }
 }
 
-fn open(config: &ServeConfig, log: &Options, node: NodeHandle) -> Result<OpenedLog, ServeError> {
+fn open(config: &ServeConfig, log: &LogOptions, node: NodeHandle) -> Result<OpenedLog, ServeError> {
     let tell = move |input| {
-        let _stopping = node.tell_blocking(input);
+        let _stopping = node.send_blocking(input);
     };
     opened(storage::open(&config.data, log, tell))
 }
@@ -219,7 +219,7 @@ pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
     result.map_err(|error| match error {
         OpenError::Disk(said) => ServeError::DiskAtStart(said),
         OpenError::InUse(_)
-        | OpenError::Taken(_)
+        | OpenError::NotEmpty(_)
         | OpenError::HalfRestored(_)
         | OpenError::Denied(_)
         | OpenError::LegacySnapshot { .. }
@@ -228,7 +228,7 @@ pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
 }
 
 /// The values that move into a node's thread.
-struct Parts {
+struct ThreadParts {
     id: NodeId,
     data: std::path::PathBuf,
     addresses: Addresses,
@@ -239,42 +239,46 @@ struct Parts {
     opened: OpenedLog,
     handle: NodeHandle,
     inbox: Inbox,
-    history: history::Ports,
+    history: history::HistoryPorts,
     history_unsaid: bool,
     grpc: Socket,
     http: Socket,
-    names: Names,
+    names: AllowedHosts,
 }
 
 /// The body of a node's thread.
-fn live(
-    parts: Parts,
-    hands: Option<Hands>,
+fn run_thread(
+    parts: ThreadParts,
+    clock_control: Option<ClockControl>,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), ServeError> {
     let data = parts.data.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let ended = match hands {
+    let ended = match clock_control {
         None => runtime.block_on(drive(parts, |node| node, stopping)),
-        Some(hands) => runtime.block_on(drive(parts, |node| Skipping::new(node, hands), stopping)),
+        Some(clock_control) => runtime.block_on(drive(
+            parts,
+            |node| ManualClockNode::new(node, clock_control),
+            stopping,
+        )),
     };
-    runtime.shutdown_timeout(LAST_WORDS);
+    runtime.shutdown_timeout(FLUSH_DELAY);
     match ended? {
-        Ended::ShutDown => Ok(()),
-        Ended::Halted(reason) => Err(ServeError::Halted(reason)),
-        Ended::DiskFailed => Err(ServeError::Disk { data }),
+        StopReason::ShutDown => Ok(()),
+        StopReason::Halted(reason) => Err(ServeError::Halted(reason)),
+        StopReason::DiskFailed => Err(ServeError::Disk { data }),
     }
 }
 
 async fn drive<M: Machine<Input = Input, Effect = Effect>>(
-    parts: Parts,
+    parts: ThreadParts,
     machine: impl FnOnce(Node) -> M,
     shutdown: watch::Receiver<bool>,
-) -> Result<Ended, ServeError> {
+) -> Result<StopReason, ServeError> {
     let node = node_config(&parts, parts.opened.incarnation);
-    let Parts { id, opened, handle, inbox, history, names, .. } = parts;
-    let ended = life::live(
-        Life {
+    let ThreadParts { id, opened, handle, inbox, history, names, .. } = parts;
+    let ended = lifecycle::run_node(
+        NodeParts {
             id,
             machine: machine(Node::new(node, opened.recovered)),
             clock: SystemClock,
@@ -282,7 +286,7 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
             durable: opened.durable,
             history: history.write,
             read: history.read,
-            history_unsaid: parts.history_unsaid,
+            history_unspecified: parts.history_unsaid,
             handle,
             inbox,
             grpc: parts.grpc,
@@ -294,7 +298,7 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
     Ok(ended.await?)
 }
 
-fn node_config(parts: &Parts, incarnation: Incarnation) -> NodeConfig {
+fn node_config(parts: &ThreadParts, incarnation: Incarnation) -> NodeConfig {
     let mut voters: Vec<NodeId> = parts.peers.iter().map(|(id, _)| *id).collect();
     voters.sort_unstable();
     // The seed determines election timeouts, so it must differ between nodes and between restarts.
@@ -323,7 +327,8 @@ mod tests {
             panic!("two open attempts for one run");
         });
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let node = Running { id: NodeId(7), grpc: address, http: address, stop, life, thread };
+        let node =
+            RunningNode { id: NodeId(7), grpc: address, http: address, stop, alive: life, thread };
         let error = node.join().expect_err("it has panicked");
         assert!(error.to_string().contains("node 7"), "{error}");
         assert_eq!(error.exit_code(), 1);

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dtask_client::{ClientConfig, net};
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::id::NodeId;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
@@ -65,7 +65,7 @@ pub(super) fn is_own_directory(data: &Path, configured: NodeId) -> Result<bool, 
 
 /// What to do next, according to the leader's view of the cluster.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum ReplaceStep {
     Done,
     /// The leader does not know this node's address yet, or still hears from the predecessor.
     Wait,
@@ -84,9 +84,9 @@ pub(super) async fn remove_predecessors(
         sleep(INTERVAL).await;
         let Some((own, leader, cluster)) = ask_leader(client, &node).await else { continue };
         let id = match next_step(&cluster, own, configured) {
-            Step::Done => return std::future::pending().await,
-            Step::Wait => continue,
-            Step::Remove(id) => id,
+            ReplaceStep::Done => return std::future::pending().await,
+            ReplaceStep::Wait => continue,
+            ReplaceStep::Remove(id) => id,
         };
         match remove(client, &leader, id).await {
             Ok(()) => tracing::warn!(
@@ -108,26 +108,26 @@ async fn ask_leader(
     client: &ClientConfig,
     node: &NodeHandle,
 ) -> Option<(NodeId, String, v1::Cluster)> {
-    let Ok(Reply::Cluster(own)) = node.ask(Request::Cluster).await else { return None };
+    let Ok(Reply::Cluster(own)) = node.request(Request::Cluster).await else { return None };
     let leader = own.nodes.iter().find(|member| Some(member.id) == own.leader)?;
-    let (address, found) = join::look(client, &[leader.grpc.to_string()]).await.pop()?;
+    let (address, found) = join::probe(client, &[leader.grpc.to_string()]).await.pop()?;
     let is_same_cluster = found.cluster_id == format!("{:016x}", own.cluster?.0);
     (is_same_cluster && found.leader == Some(found.node_id)).then_some((own.node, address, found))
 }
 
 /// A predecessor is an older member with this node's address. A founding member that was lost before
 /// it announced an address is recognized by the configured id.
-fn next_step(cluster: &v1::Cluster, own: NodeId, configured: NodeId) -> Step {
+fn next_step(cluster: &v1::Cluster, own: NodeId, configured: NodeId) -> ReplaceStep {
     let this = cluster.nodes.iter().find(|member| member.id == own.0 && !member.grpc.is_empty());
-    let Some(this) = this else { return Step::Wait };
+    let Some(this) = this else { return ReplaceStep::Wait };
     let predecessor = cluster.nodes.iter().find(|member| {
         let unannounced = member.grpc.is_empty() && member.id == configured.0;
         member.id < own.0 && (member.grpc == this.grpc || unannounced)
     });
     match predecessor {
-        None => Step::Done,
-        Some(member) if member.alive == Some(false) => Step::Remove(member.id),
-        Some(_) => Step::Wait,
+        None => ReplaceStep::Done,
+        Some(member) if member.alive == Some(false) => ReplaceStep::Remove(member.id),
+        Some(_) => ReplaceStep::Wait,
     }
 }
 
@@ -137,7 +137,7 @@ async fn remove(client: &ClientConfig, leader: &str, id: u64) -> Result<(), Stri
         ClusterServiceClient::new(channel).remove_node(v1::RemoveNodeRequest { id }).await
     };
     match timeout(REMOVAL_MAX, call).await {
-        Ok(result) => result.map(drop).map_err(|status| net::said(&status).to_owned()),
+        Ok(result) => result.map(drop).map_err(|status| net::status_text(&status).to_owned()),
         Err(_) => Err("the request timed out".to_owned()),
     }
 }
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     /// The step of node 5, which is configured as node 2, among members `(id, address, alive)`.
-    fn step(members: &[(u64, &str, bool)]) -> Step {
+    fn step(members: &[(u64, &str, bool)]) -> ReplaceStep {
         let member = |&(id, grpc, alive): &(u64, &str, bool)| v1::Node {
             id,
             grpc: grpc.to_owned(),
@@ -162,19 +162,25 @@ mod tests {
     fn silent_older_member_with_the_same_address_is_removed() {
         assert_eq!(
             step(&[(1, "a:1", false), (4, "b:1", false), (5, "b:1", true)]),
-            Step::Remove(4)
+            ReplaceStep::Remove(4)
         );
-        assert_eq!(step(&[(1, "", false), (2, "", false), (5, "b:1", true)]), Step::Remove(2));
+        assert_eq!(
+            step(&[(1, "", false), (2, "", false), (5, "b:1", true)]),
+            ReplaceStep::Remove(2)
+        );
     }
 
     #[test]
     fn member_that_responds_is_not_removed() {
-        assert_eq!(step(&[(4, "b:1", true), (5, "b:1", true)]), Step::Wait);
+        assert_eq!(step(&[(4, "b:1", true), (5, "b:1", true)]), ReplaceStep::Wait);
     }
 
     #[test]
     fn members_at_other_addresses_and_newer_members_are_not_removed() {
-        assert_eq!(step(&[(2, "a:1", false), (5, "b:1", true), (6, "b:1", false)]), Step::Done);
-        assert_eq!(step(&[(1, "", false), (5, "", true)]), Step::Wait);
+        assert_eq!(
+            step(&[(2, "a:1", false), (5, "b:1", true), (6, "b:1", false)]),
+            ReplaceStep::Done
+        );
+        assert_eq!(step(&[(1, "", false), (5, "", true)]), ReplaceStep::Wait);
     }
 }

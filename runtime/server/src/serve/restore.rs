@@ -8,21 +8,21 @@ use std::time::Duration;
 use dtask_client::ClientConfig;
 use dtask_core::consensus::SnapshotMeta;
 use dtask_core::id::{ClusterId, NodeId};
-use dtask_core::state::{Recalled, State, Tail};
+use dtask_core::state::{ReconcileReport, State, UncommittedTail};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::backup::{self, Backup};
-use super::{HistoryChoice, door, join};
-use crate::history::survivor::Survivor;
+use super::{HistoryChoice, auth, join};
+use crate::history::survivor::SurvivingHistory;
 use crate::storage;
 
 /// The backup of a data directory's previous contents that a recovery leaves in it.
-const BEFORE: &str = "before-recovery.dtask";
+const RECOVERY_BACKUP: &str = "before-recovery.dtask";
 /// How long a history database must see no writes before it is taken over.
-const WATCH: Duration = Duration::from_secs(3);
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 /// The result of a restore or recovery.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct Restored {
     /// The id of the new cluster's only node.
     pub node: NodeId,
     /// The changes that were taken from history, if a database was given.
-    pub recalled: Option<Recalled>,
+    pub recalled: Option<ReconcileReport>,
 }
 
 /// Turns the empty directory `data` into the only node of a new cluster with a backup's state.
@@ -47,13 +47,13 @@ pub async fn restore(
 ) -> Result<Restored, String> {
     if !storage::is_empty(data) {
         return Err(format!(
-            "--data: {} is not empty; use an empty directory. If it contains {BEFORE}, move that \
+            "--data: {} is not empty; use an empty directory. If it contains {RECOVERY_BACKUP}, move that \
              backup elsewhere before you empty it",
             data.display()
         ));
     }
     check_owner(data)?;
-    begin(client, backup, data, history, now, None).await
+    create_cluster(client, backup, data, history, now, None).await
 }
 
 /// Refuses another user's directory. Root would create files there that the node cannot open, and
@@ -83,15 +83,16 @@ pub async fn recover(
     now: Timestamp,
 ) -> Result<Restored, String> {
     check_owner(data)?;
-    let file = data.join(BEFORE);
+    let file = data.join(RECOVERY_BACKUP);
     if let Ok(earlier) = backup::read(&file)
-        && earlier.head.cluster != backup::agreed(data)?.1.head.cluster
+        && earlier.head.cluster != backup::read_committed(data)?.1.head.cluster
     {
         let remedy = "restore that backup to repeat the earlier recovery, or move it elsewhere";
         return Err(format!("{} was left by an earlier recovery; {remedy}", file.display()));
     }
     let (own, backup, tail) = backup::take(data, &file)?;
-    if let Some((address, found)) = living(client, &backup.state, backup.head.cluster).await?.pop()
+    if let Some((address, found)) =
+        running_members(client, &backup.state, backup.head.cluster).await?.pop()
     {
         let remedy = match found.leader {
             Some(_) => "it has a leader, so no recovery is needed. Restart this node instead",
@@ -117,7 +118,7 @@ pub async fn recover(
             others.join(",")
         ));
     }
-    let begun = begin(client, backup, data, history, now, Some(tail)).await;
+    let begun = create_cluster(client, backup, data, history, now, Some(tail)).await;
     begun
         .map_err(|why| format!("{why} (the node's data is saved in the backup {})", file.display()))
 }
@@ -125,19 +126,19 @@ pub async fn recover(
 /// Writes the new cluster's data directory. The database is taken over last, and no node can start
 /// before that, so a failure leaves the database unchanged. If there is a `tail`, the backup was
 /// taken from `data` itself.
-async fn begin(
+async fn create_cluster(
     client: &ClientConfig,
     Backup { head, mut state }: Backup,
     data: &Path,
     history: &HistoryChoice,
     now: Timestamp,
-    tail: Option<Tail>,
+    tail: Option<UncommittedTail>,
 ) -> Result<Restored, String> {
     let wrong = |error: Box<dyn std::error::Error>| format!("--history: {error}");
-    let was_closed = !state.passes().is_empty();
+    let was_secured = !state.grants().is_empty();
     let note = format!("restored from a backup of {}", state.at());
     let survivor = match history {
-        HistoryChoice::Unsaid if state.history_epoch() != 0 => {
+        HistoryChoice::Unspecified if state.history_epoch() != 0 => {
             return Err(
                 "--history: pass the old cluster's history database to recover changes made after \
                  the backup, or pass --history none if the database is lost or this is a test \
@@ -145,42 +146,43 @@ async fn begin(
                     .to_owned(),
             );
         }
-        HistoryChoice::None | HistoryChoice::Unsaid => None,
-        HistoryChoice::Sqlite(path) => Some(Survivor::sqlite(path)),
-        HistoryChoice::Postgres(url) => Some(Survivor::postgres(url)),
+        HistoryChoice::None | HistoryChoice::Unspecified => None,
+        HistoryChoice::Sqlite(path) => Some(SurvivingHistory::sqlite(path)),
+        HistoryChoice::Postgres(url) => Some(SurvivingHistory::postgres(url)),
     };
     let (mut recalled, mut read) = (None, None);
     match survivor.transpose().map_err(|error| wrong(error.into()))? {
         Some(mut survivor) => {
             let seen = survivor.open(head.cluster, state.history_epoch()).await.map_err(wrong)?;
-            if let Some((address, _)) = living(client, &state, seen.cluster).await?.pop() {
+            if let Some((address, _)) = running_members(client, &state, seen.cluster).await?.pop() {
                 return Err(format!(
                     "--history: the cluster that uses this database is still running at {address}; \
                      stop it, or pass --history none for a test restore"
                 ));
             }
             if let Some(tail) = &tail
-                && survivor.belies(tail, &state).await.map_err(wrong)?
+                && survivor.contradicts(tail, &state).await.map_err(wrong)?
             {
-                state = backup::agreed(data)?.1.state;
+                state = backup::read_committed(data)?.1.state;
             }
-            let recall = survivor.recall(seen, state, now).await.map_err(wrong)?;
+            let recall = survivor.reconcile(seen, state, now).await.map_err(wrong)?;
             let (whole, told) = recall.finish(&note).map_err(|error| wrong(error.into()))?;
             (state, recalled, read) = (whole, Some(told), Some((survivor, seen)));
         }
-        None => state.begin_again(now, &note).map_err(|error| error.to_string())?,
+        None => state.restore(now, &note).map_err(|error| error.to_string())?,
     }
-    let node = head.meta.heir();
+    let node = head.meta.next_node_id();
     let before = SnapshotMeta { index: state.applied_index(), ..head.meta };
-    let half = storage::restore(data, tail.is_some(), node, &before, backup::walk(&mut state));
+    let half =
+        storage::restore(data, tail.is_some(), node, &before, backup::snapshot_pieces(&mut state));
     let half = half.map_err(|error| error.to_string())?;
-    if was_closed {
-        let mark = data.join(door::MARK);
+    if was_secured {
+        let mark = data.join(auth::SECURED_MARKER);
         std::fs::write(&mark, "").map_err(|error| format!("{}: {error}", mark.display()))?;
     }
     if let Some((mut survivor, seen)) = read {
-        tokio::time::sleep(WATCH).await;
-        survivor.hand_over(seen, half.cluster).await.map_err(wrong)?;
+        tokio::time::sleep(QUIET_PERIOD).await;
+        survivor.transfer(seen, half.cluster).await.map_err(wrong)?;
     }
     half.finish().map_err(|error| error.to_string())?;
     Ok(Restored { node, recalled })
@@ -188,16 +190,16 @@ async fn begin(
 
 /// The nodes of `cluster` that still respond at the members' addresses. Fails if a process listens
 /// there without identifying itself, because it may be a frozen or secured node.
-async fn living(
+async fn running_members(
     client: &ClientConfig,
     state: &State,
     cluster: ClusterId,
 ) -> Result<Vec<(String, v1::Cluster)>, String> {
     let addresses = state.members().filter_map(|node| Some(state.addresses(node)?.0.to_owned()));
     let addresses: Vec<String> = addresses.collect();
-    let mut found = join::look(client, &addresses).await;
+    let mut found = join::probe(client, &addresses).await;
     for address in addresses.iter().filter(|it| found.iter().all(|(told, _)| told != *it)) {
-        if let Ok(Ok(_)) = timeout(join::LOOK_MAX, TcpStream::connect(address)).await {
+        if let Ok(Ok(_)) = timeout(join::PROBE_TIMEOUT, TcpStream::connect(address)).await {
             return Err(format!(
                 "cannot identify the process listening at {address}, the address of a member of \
                  the old cluster; stop that process, or pass --cluster-key FILE if the cluster is \

@@ -15,7 +15,7 @@ pub(super) async fn check_peers(config: &ServeConfig) -> Result<(), ServeError> 
         return Ok(());
     }
     // That release has no TLS.
-    let answers = join::look(&dtask_client::ClientConfig::default(), &join::others(config)).await;
+    let answers = join::probe(&dtask_client::ClientConfig::default(), &join::others(config)).await;
     // Only a33e213 reports a cluster without a feature level.
     let old = answers.iter().filter(|(_, it)| !it.cluster_id.is_empty() && it.level == 0);
     let old: Vec<&str> = old.map(|(address, _)| address.as_str()).collect();

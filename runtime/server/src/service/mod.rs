@@ -6,46 +6,46 @@
 
 mod cluster;
 mod forward;
-mod key;
+mod idempotency;
 mod names;
 mod overview;
 mod page;
-mod reach;
 mod reads;
+mod scope;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
-mod whose;
+mod history_check;
 mod writes;
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_client::net::Channel;
-use dtask_core::ask::{Mutation, Rejection, Reply, Request};
-use dtask_core::pass::Asker;
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::grant::Principal;
 use tokio::sync::Semaphore;
 use tonic::{Response, Status};
 
-use forward::{Kind, Leaders, Tasks, tasks};
+use forward::{ForwardKind, LeaderPool, TaskClient, task_client};
 
 use crate::convert::rejected;
 use crate::edge::context::RequestContext;
-use crate::edge::pacing::Turns;
-use crate::edge::quota::Share;
-use crate::host::inbox::{Gone, NodeHandle};
+use crate::edge::pacing::Pacer;
+use crate::edge::quota::TokenQuota;
+use crate::host::inbox::{NodeHandle, NodeStopped};
 use crate::host::memory;
 use crate::host::status::NodeStatus;
 use crate::ports::HistoryRead;
 
 pub use cluster::backup::BackupReader;
-pub use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};
+pub use idempotency::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
-pub use writes::many::REQUEST_ID_OF_MANY_MAX;
+pub use writes::bulk::REQUEST_ID_OF_BULK_MAX;
 pub(crate) use writes::order::BatchOrder;
-pub(crate) use writes::submit::{batch_bytes, share_is_spent};
+pub(crate) use writes::submit::{batch_bytes, quota_exhausted};
 
 /// The state that API requests to one node share. Connections to the leader belong to the tokio
 /// runtime that opened them, so each runtime has its own `Service`.
@@ -53,11 +53,11 @@ pub struct Service {
     node: NodeHandle,
     status: Arc<NodeStatus>,
     history: Option<Arc<dyn HistoryRead>>,
-    whose: whose::Whose,
-    counts: overview::counts::Kept,
-    successes: overview::reading::Successes,
-    leaders: Leaders,
-    turns: Turns,
+    history_identity: history_check::HistoryIdentity,
+    counts: overview::counts::CountsCache,
+    successes: overview::gauges::SuccessCache,
+    leaders: LeaderPool,
+    pacer: Pacer,
     /// Permits for event streams.
     event_readers: Arc<Semaphore>,
 }
@@ -81,22 +81,22 @@ impl Deref for Api {
 }
 
 /// Why this node did not serve a request.
-enum No {
-    Refused(Fault),
+enum NotServed {
+    Refused(ApiError),
     /// The request should be forwarded to the leader at this address.
-    AskLeader(Box<str>),
+    Forward(Box<str>),
 }
 
-impl From<Fault> for No {
-    fn from(fault: Fault) -> Self {
+impl From<ApiError> for NotServed {
+    fn from(fault: ApiError) -> Self {
         Self::Refused(fault)
     }
 }
 
-impl No {
+impl NotServed {
     /// Appends `remedy` to the error message if the request was refused for `reason`.
-    fn with(mut self, reason: Reason, remedy: &str) -> Self {
-        if let Self::Refused(Fault(error)) = &mut self
+    fn with_remedy(mut self, reason: Reason, remedy: &str) -> Self {
+        if let Self::Refused(ApiError(error)) = &mut self
             && error.reason == reason.word()
         {
             error.detail = format!("{}; {remedy}", error.detail);
@@ -112,20 +112,31 @@ impl Service {
         status: Arc<NodeStatus>,
         history: Option<Arc<dyn HistoryRead>>,
     ) -> Self {
-        let client = status.door().client().clone();
+        let client = status.authenticator().client().clone();
         let leaders =
-            Leaders::new(node.clone(), client, Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
+            LeaderPool::new(node.clone(), client, Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
         let event_readers = Arc::new(Semaphore::new(reads::events::READERS_MAX));
-        let (whose, counts) = (whose::Whose::default(), overview::counts::Kept::default());
-        let (successes, turns) = (overview::reading::Successes::default(), Turns::default());
-        Self { node, status, history, whose, counts, successes, leaders, turns, event_readers }
+        let (history_identity, counts) =
+            (history_check::HistoryIdentity::default(), overview::counts::CountsCache::default());
+        let (successes, pacer) = (overview::gauges::SuccessCache::default(), Pacer::default());
+        Self {
+            node,
+            status,
+            history,
+            history_identity,
+            counts,
+            successes,
+            leaders,
+            pacer,
+            event_readers,
+        }
     }
 
     /// Limits the connections that are opened to proxy streams from the leader.
     #[must_use]
-    pub fn with_streams(self, places: Arc<Semaphore>) -> Self {
-        let client = self.status.door().client().clone();
-        Self { leaders: Leaders::new(self.node.clone(), client, places), ..self }
+    pub fn with_streams(self, permits: Arc<Semaphore>) -> Self {
+        let client = self.status.authenticator().client().clone();
+        Self { leaders: LeaderPool::new(self.node.clone(), client, permits), ..self }
     }
 
     pub fn status(&self) -> &NodeStatus {
@@ -154,12 +165,12 @@ impl Api {
 
     /// Fails if the caller's access token has been revoked or has expired. Call it after a read:
     /// the node may have applied the revocation together with the data.
-    pub(crate) fn still_welcome(&self) -> Result<(), Fault> {
-        self.status.door().look_again(&self.context.caller)
+    pub(crate) fn recheck_token(&self) -> Result<(), ApiError> {
+        self.status.authenticator().recheck(&self.context.caller)
     }
 
     /// Wraps a message for forwarding to the leader on the caller's behalf.
-    fn signed<T>(&self, message: T) -> tonic::Request<T> {
+    fn forwarded_request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         self.context.mark_forwarded(request.metadata_mut());
         request
@@ -167,41 +178,41 @@ impl Api {
 
     /// Returns this node's result for a write to a task, or forwards the write to the leader with
     /// `forward`.
-    async fn or_leader<T, F>(
+    async fn or_forward<T, F>(
         &self,
-        here: Result<T, No>,
-        forward: impl FnOnce(Tasks) -> F,
-    ) -> Result<T, Fault>
+        here: Result<T, NotServed>,
+        forward: impl FnOnce(TaskClient) -> F,
+    ) -> Result<T, ApiError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.or_leader_over(here, |channel| forward(tasks(channel))).await
+        self.or_forward_over(here, |channel| forward(task_client(channel))).await
     }
 
-    /// Like [`Self::or_leader`], for gRPC services other than `TaskService`.
-    async fn or_leader_over<T, F>(
+    /// Like [`Self::or_forward`], for gRPC services other than `TaskService`.
+    async fn or_forward_over<T, F>(
         &self,
-        here: Result<T, No>,
+        here: Result<T, NotServed>,
         forward: impl FnOnce(Channel) -> F,
-    ) -> Result<T, Fault>
+    ) -> Result<T, ApiError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         match here {
             Ok(answer) => Ok(answer),
-            Err(No::Refused(fault)) => Err(self.refused(fault)),
-            Err(No::AskLeader(leader)) => {
-                self.leaders.call_over(&leader, Kind::Write, forward).await
+            Err(NotServed::Refused(fault)) => Err(self.count_refusal(fault)),
+            Err(NotServed::Forward(leader)) => {
+                self.leaders.call_over(&leader, ForwardKind::Write, forward).await
             }
         }
     }
 
     /// The caller as the Raft log records it. A write can be anonymous only on an unauthenticated
     /// cluster.
-    fn who(&self, request: &Request) -> Result<Option<Arc<Asker>>, Fault> {
+    fn checked_principal(&self, request: &Request) -> Result<Option<Arc<Principal>>, ApiError> {
         let by = self.context.principal();
-        if by.is_none() && request.is_change() && self.status.door().locks().is_some() {
-            return Err(Fault::internal(
+        if by.is_none() && request.is_write() && self.status.authenticator().tls().is_some() {
+            return Err(ApiError::internal(
                 "internal error: a write request on a secured cluster has no authenticated \
                  identity",
             ));
@@ -211,63 +222,63 @@ impl Api {
 
     /// Sends a request under one of the token's permits, because a request of 100 bytes can make
     /// the event loop build a reply of 1 MB.
-    async fn ask_in_turn(
+    async fn ask_with_permit(
         &self,
-        share: &Share,
-        by: Option<Arc<Asker>>,
+        quota: &TokenQuota,
+        by: Option<Arc<Principal>>,
         request: Request,
-    ) -> Result<Reply, Gone> {
-        let turn = share.turn().await;
+    ) -> Result<Reply, NodeStopped> {
+        let turn = quota.request_permit().await;
         if !matches!(request, Request::Wait { .. }) {
-            return self.node.ask_for(by, request).await;
+            return self.node.request_as(by, request).await;
         }
         // A wait gives its permit back as soon as the node has registered it.
-        let looked = async {
-            let _or_nobody_leads = self.node.ask(Request::Barrier).await;
+        let registered = async {
+            let _or_nobody_leads = self.node.request(Request::Barrier).await;
             drop(turn);
         };
-        futures_util::future::join(self.node.ask_for(by, request), looked).await.0
+        futures_util::future::join(self.node.request_as(by, request), registered).await.0
     }
 
     /// Sends a request that any node can serve to this node.
-    async fn ask_here(&self, request: Request) -> Result<Reply, Fault> {
-        self.put(request).await.map_err(|no| match no {
-            No::Refused(fault) => fault,
-            No::AskLeader(_) => Fault::no_leader(),
+    async fn ask_local(&self, request: Request) -> Result<Reply, ApiError> {
+        self.ask(request).await.map_err(|not_served| match not_served {
+            NotServed::Refused(fault) => fault,
+            NotServed::Forward(_) => ApiError::no_leader(),
         })
     }
 
     /// The leader's address, if another node leads.
     async fn leader_address(&self) -> Option<Box<str>> {
         // Only the leader serves this request, so a follower replies with the leader's address.
-        match self.put_as(false, Request::Workers).await {
-            Err(No::AskLeader(address)) => Some(address),
-            Ok(_) | Err(No::Refused(_)) => None,
+        match self.ask_as(false, Request::Workers).await {
+            Err(NotServed::Forward(address)) => Some(address),
+            Ok(_) | Err(NotServed::Refused(_)) => None,
         }
     }
 
     /// Sends a request to this node on the caller's behalf, and checks that the caller may see the
     /// reply.
-    fn put(&self, request: Request) -> impl Future<Output = Result<Reply, No>> {
-        self.put_as(self.context.forwarded, request)
+    fn ask(&self, request: Request) -> impl Future<Output = Result<Reply, NotServed>> {
+        self.ask_as(self.context.forwarded, request)
     }
 
-    /// Like [`Self::put`]. If `forwarded`, the result is never a redirect to the leader.
-    async fn put_as(&self, forwarded: bool, request: Request) -> Result<Reply, No> {
+    /// Like [`Self::ask`]. If `forwarded`, the result is never a redirect to the leader.
+    async fn ask_as(&self, forwarded: bool, request: Request) -> Result<Reply, NotServed> {
         has_memory_for(&request)?;
-        let (by, reads) = (self.who(&request)?, !request.is_change());
+        let (by, reads) = (self.checked_principal(&request)?, !request.is_write());
         // The replies to these are small.
         let is_light =
             matches!(request, Request::Mutate(Mutation::Claim { .. }) | Request::Cluster);
         let reply = match self.context.quota.as_ref().filter(|_| !is_light) {
-            Some(tab) => Box::pin(self.ask_in_turn(&tab.share, by, request)).await,
-            None => self.node.ask_for(by, request).await,
+            Some(quota) => Box::pin(self.ask_with_permit(&quota.token, by, request)).await,
+            None => self.node.request_as(by, request).await,
         };
         if reads {
-            self.still_welcome()?;
+            self.recheck_token()?;
         }
-        match reply.map_err(|gone| No::Refused(gone.into()))? {
-            Reply::Rejected(rejection) => Err(refusal(forwarded, rejection)),
+        match reply.map_err(|gone| NotServed::Refused(gone.into()))? {
+            Reply::Rejected(rejection) => Err(not_served(forwarded, rejection)),
             reply => {
                 if let Reply::Task(task) | Reply::Attempts { task, .. } = &reply {
                     self.context.check_visible(task)?;
@@ -279,25 +290,25 @@ impl Api {
 }
 
 /// Refuses a request that adds work while the process is short of memory.
-fn has_memory_for(request: &Request) -> Result<(), Fault> {
+fn has_memory_for(request: &Request) -> Result<(), ApiError> {
     memory::refusal(request).map_or(Ok(()), |full| Err(rejected(full)))
 }
 
 /// Turns a rejection into a redirect to the leader, or into an error. A request that was already
 /// forwarded is never redirected, so its sender retries.
-fn refusal(forwarded: bool, rejection: Rejection) -> No {
+fn not_served(forwarded: bool, rejection: Rejection) -> NotServed {
     match rejection {
         Rejection::NotLeader { leader: Some((_, address)) }
             if !forwarded && !address.is_empty() =>
         {
-            No::AskLeader(address)
+            NotServed::Forward(address)
         }
-        rejection => No::Refused(rejected(rejection)),
+        rejection => NotServed::Refused(rejected(rejection)),
     }
 }
 
 /// The error for a reply whose type does not fit the request.
-fn odd(reply: &Reply) -> Fault {
+fn unexpected_reply(reply: &Reply) -> ApiError {
     tracing::error!(?reply, "internal error: unexpected type of reply to a request");
-    Fault::internal("internal error: the node returned an unexpected type of reply")
+    ApiError::internal("internal error: the node returned an unexpected type of reply")
 }

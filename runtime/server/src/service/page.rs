@@ -1,14 +1,14 @@
 //! Pagination: page sizes, and page tokens that record where a list stopped and which filters it
 //! had.
 
-use dtask_client::api::Fault;
-use dtask_core::ask::Moment;
+use dtask_client::api::ApiError;
+use dtask_core::api::DuePosition;
 use dtask_core::id::{RunNumber, Serial, Token};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use prost::Message;
 
-use crate::ports::{Found, Occasion};
+use crate::ports::{RunPosition, SearchPosition};
 
 const PAGE_DEFAULT: u32 = 50;
 const PAGE_MAX: u32 = 1_000;
@@ -19,13 +19,13 @@ const PAGE_BYTES: usize = 2 << 20;
 
 /// Payloads or outputs of a page that are looked up concurrently: one for each connection to the
 /// history database.
-pub(super) const LOOKUPS_AT_ONCE: usize = 4;
+pub(super) const CONCURRENT_LOOKUPS: usize = 4;
 
 /// The encoded size of a page so far.
 #[derive(Debug, Default)]
-pub(super) struct Weight(usize);
+pub(super) struct PageSize(usize);
 
-impl Weight {
+impl PageSize {
     /// Adds a row, and returns whether the page is now full.
     pub(super) fn add(&mut self, row: &impl Message) -> bool {
         self.0 += row.encoded_len();
@@ -35,58 +35,58 @@ impl Weight {
 
 /// The position that a page token encodes. The next page starts after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum PagePosition {
     /// A row of `tasks`, by creation time and id.
     Task(Timestamp, Box<str>),
     /// A task in a prefix search.
-    Found(Found),
+    Prefix(SearchPosition),
     /// A row of `runs`, by incarnation and run number.
     Run(u64, RunNumber),
     /// A run in the list of all tasks' runs.
-    Occasion(Occasion),
+    AnyRun(RunPosition),
     /// A row of `execution_logs`.
     Execution(Token),
     /// An audit entry, by time and change number.
-    Act(Timestamp, u64),
+    Audit(Timestamp, u64),
     /// The cursor of a scan over live tasks.
-    Walk(u64),
+    Scan(u64),
     /// A task's position in the order of next run times.
-    Moment(Moment),
+    NextRun(DuePosition),
 }
 
 /// Validates the requested page size, and applies the default.
-pub(super) fn size(asked: Option<u32>) -> Result<u32, Fault> {
-    match asked {
+pub(super) fn size(requested: Option<u32>) -> Result<u32, ApiError> {
+    match requested {
         None | Some(0) => Ok(PAGE_DEFAULT),
         Some(size) if size <= PAGE_MAX => Ok(size),
         Some(size) => {
             let detail = format!("too many rows per page ({size})");
-            Err(Fault::invalid("page_size", detail, format!("use at most {PAGE_MAX}")))
+            Err(ApiError::invalid("page_size", detail, format!("use at most {PAGE_MAX}")))
         }
     }
 }
 
 /// Parses `order_by` for a list that is sorted by `column`. `default` applies if it is empty.
-pub(super) fn newest_first(order: &str, column: &str, usual: bool) -> Result<bool, Fault> {
+pub(super) fn newest_first(order: &str, column: &str, default: bool) -> Result<bool, ApiError> {
     match order.strip_prefix(column) {
-        None if order.is_empty() => Ok(usual),
+        None if order.is_empty() => Ok(default),
         Some("" | " asc") => Ok(false),
         Some(" desc") => Ok(true),
         None | Some(_) => {
             let hint = format!("use `{column}` or `{column} desc`");
-            Err(Fault::invalid("order_by", format!("unsupported sort order {order:?}"), hint))
+            Err(ApiError::invalid("order_by", format!("unsupported sort order {order:?}"), hint))
         }
     }
 }
 
 /// Whether a list shows payloads and outputs. It does unless the client asks for the brief view.
-pub(super) fn is_full(view: i32) -> Result<bool, Fault> {
+pub(super) fn is_full(view: i32) -> Result<bool, ApiError> {
     match v1::View::try_from(view) {
         Ok(v1::View::Brief) => Ok(false),
         Ok(v1::View::Unspecified | v1::View::Full) => Ok(true),
         Err(_) => {
             let detail = format!("this node does not recognize view {view}");
-            Err(Fault::invalid("view", detail, "upgrade the node, or omit the view"))
+            Err(ApiError::invalid("view", detail, "upgrade the node, or omit the view"))
         }
     }
 }
@@ -95,41 +95,41 @@ pub(super) fn is_full(view: i32) -> Result<bool, Fault> {
 pub(super) fn cut<T>(
     mut rows: Vec<T>,
     limit: u32,
-    place: impl Fn(&T) -> Place,
-) -> (Vec<T>, Option<Place>) {
+    position: impl Fn(&T) -> PagePosition,
+) -> (Vec<T>, Option<PagePosition>) {
     let limit = limit as usize;
     if rows.len() <= limit {
         return (rows, None);
     }
     rows.truncate(limit);
-    let next = rows.last().map(place);
+    let next = rows.last().map(position);
     (rows, next)
 }
 
 /// A checksum of a request's filters. Clear its page token and page size first.
-pub(super) fn fingerprint(question: &impl Message) -> u32 {
-    crc32c::crc32c(&question.encode_to_vec())
+pub(super) fn fingerprint(request: &impl Message) -> u32 {
+    crc32c::crc32c(&request.encode_to_vec())
 }
 
-impl Place {
+impl PagePosition {
     /// Encodes the position as a page token.
     pub(super) fn token(&self, fingerprint: u32) -> String {
         match self {
             Self::Task(at, id) => format!("{fingerprint:08x}.t.{}.{id}", at.as_micros()),
-            Self::Found(Found { word, created_at, id }) => {
+            Self::Prefix(SearchPosition { text, created_at, id }) => {
                 // A name can contain any character, and page tokens appear in URLs.
-                let word = hex::encode(&**word);
-                format!("{fingerprint:08x}.f.{word}.{}.{id}", created_at.as_micros())
+                let text = hex::encode(&**text);
+                format!("{fingerprint:08x}.f.{text}.{}.{id}", created_at.as_micros())
             }
             Self::Run(incarnation, run) => format!("{fingerprint:08x}.r.{incarnation}.{run}"),
-            Self::Occasion(Occasion { scheduled_for, task_id, incarnation, run }) => {
+            Self::AnyRun(RunPosition { scheduled_for, task_id, incarnation, run }) => {
                 let at = scheduled_for.as_micros();
                 format!("{fingerprint:08x}.o.{at}.{incarnation}.{run}.{task_id}")
             }
             Self::Execution(token) => format!("{fingerprint:08x}.e.{token}"),
-            Self::Act(at, change) => format!("{fingerprint:08x}.a.{}.{change}", at.as_micros()),
-            Self::Walk(cursor) => format!("{fingerprint:08x}.w.{cursor}"),
-            Self::Moment((at, serial)) => {
+            Self::Audit(at, change) => format!("{fingerprint:08x}.a.{}.{change}", at.as_micros()),
+            Self::Scan(cursor) => format!("{fingerprint:08x}.w.{cursor}"),
+            Self::NextRun((at, serial)) => {
                 format!("{fingerprint:08x}.m.{}.{serial}", at.as_micros())
             }
         }
@@ -140,12 +140,12 @@ impl Place {
     /// # Errors
     ///
     /// The token is malformed, or belongs to a request with other filters.
-    pub(super) fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, Fault> {
+    pub(super) fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, ApiError> {
         if token.is_empty() {
             return Ok(None);
         }
         let foreign = || {
-            Fault::invalid(
+            ApiError::invalid(
                 "page_token",
                 "does not match this list and its filters",
                 "omit the page token to start from the first page",
@@ -160,7 +160,7 @@ impl Place {
     pub(super) fn read_in_any_view(
         token: &str,
         fingerprint: impl Fn(i32) -> u32,
-    ) -> Result<Option<Self>, Fault> {
+    ) -> Result<Option<Self>, ApiError> {
         let read = |view: v1::View| Self::read(token, fingerprint(view.into()));
         read(v1::View::Brief)
             .or_else(|_| read(v1::View::Full))
@@ -177,8 +177,8 @@ impl Place {
             "f" => {
                 let mut words = rest.splitn(3, '.');
                 let word = hex::decode(words.next()?).ok()?;
-                Some(Self::Found(Found {
-                    word: String::from_utf8(word).ok()?.into(),
+                Some(Self::Prefix(SearchPosition {
+                    text: String::from_utf8(word).ok()?.into(),
                     created_at: Timestamp::from_micros(words.next()?.parse().ok()?),
                     id: words.next()?.into(),
                 }))
@@ -189,7 +189,7 @@ impl Place {
             }
             "o" => {
                 let mut words = rest.splitn(4, '.');
-                Some(Self::Occasion(Occasion {
+                Some(Self::AnyRun(RunPosition {
                     scheduled_for: Timestamp::from_micros(words.next()?.parse().ok()?),
                     incarnation: words.next()?.parse().ok()?,
                     run: RunNumber(words.next()?.parse().ok()?),
@@ -199,13 +199,13 @@ impl Place {
             "e" => Some(Self::Execution(Token(rest.parse().ok()?))),
             "a" => {
                 let (at, change) = rest.split_once('.')?;
-                Some(Self::Act(Timestamp::from_micros(at.parse().ok()?), change.parse().ok()?))
+                Some(Self::Audit(Timestamp::from_micros(at.parse().ok()?), change.parse().ok()?))
             }
-            "w" => Some(Self::Walk(rest.parse().ok()?)),
+            "w" => Some(Self::Scan(rest.parse().ok()?)),
             "m" => {
                 let (at, serial) = rest.split_once('.')?;
                 let at = Timestamp::from_micros(at.parse().ok()?);
-                Some(Self::Moment((at, Serial(serial.parse().ok()?))))
+                Some(Self::NextRun((at, Serial(serial.parse().ok()?))))
             }
             _ => None,
         }
@@ -218,34 +218,34 @@ mod tests {
 
     #[test]
     fn page_token_round_trips() {
-        for place in [
-            Place::Task(Timestamp::from_micros(-5), "a.b".into()),
-            Place::Run(7, RunNumber(2)),
-            Place::Found(Found {
-                word: "Über uns. Alle".into(),
+        for position in [
+            PagePosition::Task(Timestamp::from_micros(-5), "a.b".into()),
+            PagePosition::Run(7, RunNumber(2)),
+            PagePosition::Prefix(SearchPosition {
+                text: "Über uns. Alle".into(),
                 created_at: Timestamp::from_micros(-5),
                 id: "a.b".into(),
             }),
-            Place::Occasion(Occasion {
+            PagePosition::AnyRun(RunPosition {
                 scheduled_for: Timestamp::from_micros(-5),
                 task_id: "a.b".into(),
                 incarnation: 7,
                 run: RunNumber(2),
             }),
-            Place::Execution(Token(9)),
-            Place::Act(Timestamp::from_micros(-5), 7),
-            Place::Walk(1 << 40),
-            Place::Moment((Timestamp::from_micros(7), Serial(3))),
+            PagePosition::Execution(Token(9)),
+            PagePosition::Audit(Timestamp::from_micros(-5), 7),
+            PagePosition::Scan(1 << 40),
+            PagePosition::NextRun((Timestamp::from_micros(7), Serial(3))),
         ] {
-            assert_eq!(Place::read(&place.token(17), 17), Ok(Some(place)));
+            assert_eq!(PagePosition::read(&position.token(17), 17), Ok(Some(position)));
         }
     }
 
     #[test]
     fn page_token_for_other_filters_is_refused() {
-        let token = Place::Walk(3).token(17);
+        let token = PagePosition::Scan(3).token(17);
         for (token, fingerprint) in [(token.as_str(), 18), ("nonsense", 17), ("00000011.x.1", 17)] {
-            let fault = Place::read(token, fingerprint).expect_err(token);
+            let fault = PagePosition::read(token, fingerprint).expect_err(token);
             assert_eq!(fault.0.errors[0].field, "page_token");
         }
     }

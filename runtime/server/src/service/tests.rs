@@ -1,15 +1,15 @@
 //! Tests of reads that race with a task leaving memory: its stored row is still unfinished when it
 //! is read, and the task is gone when memory is asked.
 
-mod many;
+mod bulk;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtask_core::ask::ClusterView;
+use dtask_core::api::ClusterView;
 use dtask_core::id;
 use dtask_core::id::{ClusterId, NodeId};
-use dtask_core::spec::{About, AttemptOutcome, Profile};
+use dtask_core::spec::{AttemptOutcome, Profile, TaskMetadata};
 use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
@@ -18,9 +18,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 use super::*;
-use crate::host::inbox::{Answer, Arrival, Inbox, inbox};
+use crate::host::inbox::{HostMessage, Inbox, ReplySender, inbox};
 use crate::ports::{
-    BadRunQuery, ExecutionQuery, Found, HistoryAway, HourQuery, HourRow, Rows, RunQuery, TaskQuery,
+    BadRunQuery, ExecutionQuery, HistoryUnavailable, QueryFuture, RunQuery, SearchPosition,
+    StatsQuery, StatsRow, TaskQuery,
 };
 
 pub(super) fn task(status: TaskStatus) -> TaskView {
@@ -32,7 +33,7 @@ pub(super) fn task(status: TaskStatus) -> TaskView {
         profile: Profile {
             kind: "mail".into(),
             queue: "default".into(),
-            retry: dtask_core::spec::Retry {
+            retry: dtask_core::spec::RetryPolicy {
                 max_retries: 0,
                 backoff: dtask_core::spec::Backoff::Fixed,
                 backoff_base_ms: 1,
@@ -42,7 +43,7 @@ pub(super) fn task(status: TaskStatus) -> TaskView {
             run_timeout_ms: 1_000,
             key: "".into(),
             debounce: None,
-            about: About::default(),
+            about: TaskMetadata::default(),
             conditions: None,
         }
         .into(),
@@ -66,7 +67,7 @@ pub(super) fn task(status: TaskStatus) -> TaskView {
         finished_at: None,
         paused: None,
         backfill: None,
-        trace: dtask_core::spec::Trace::default(),
+        trace: dtask_core::spec::TraceContext::default(),
     }
 }
 
@@ -100,9 +101,9 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
 
 /// A fake history database that stores the task's final state right after the first read.
 #[derive(Default)]
-struct Moving {
+struct RacingHistory {
     read: AtomicBool,
-    away: bool,
+    fails_later: bool,
     /// The cluster that owns it, if not [`OURS`].
     other: Option<ClusterId>,
     /// It has the epoch before the current one.
@@ -116,51 +117,51 @@ struct Moving {
 const OURS: ClusterId = ClusterId(9);
 const EPOCH: u64 = 7;
 
-impl Moving {
-    fn now<T: Send + 'static>(&self, before: T, after: T) -> Rows<'_, T> {
+impl RacingHistory {
+    fn read_once<T: Send + 'static>(&self, before: T, after: T) -> QueryFuture<'_, T> {
         let read = self.read.swap(true, Ordering::Relaxed);
-        let answer = match (read, self.away) {
+        let answer = match (read, self.fails_later) {
             (false, _) => Ok(before),
             (true, false) => Ok(after),
-            (true, true) => Err(HistoryAway("unplugged".into())),
+            (true, true) => Err(HistoryUnavailable("unplugged".into())),
         };
         Box::pin(async { answer })
     }
 }
 
-impl HistoryRead for Moving {
+impl HistoryRead for RacingHistory {
     fn covers(&self, _: u64, _: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async { true })
     }
 
-    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>> {
+    fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
         Box::pin(async { Ok(Some((self.other.unwrap_or(OURS), EPOCH - u64::from(self.earlier)))) })
     }
 
-    fn task<'a>(&'a self, _: &'a str) -> Rows<'a, Option<TaskView>> {
+    fn task<'a>(&'a self, _: &'a str) -> QueryFuture<'a, Option<TaskView>> {
         let end = self.end.unwrap_or(TaskStatus::Succeeded);
-        self.now(Some(task(TaskStatus::Running)), Some(task(end)))
+        self.read_once(Some(task(TaskStatus::Running)), Some(task(end)))
     }
 
-    fn is_before_gap<'a>(&'a self, _: &'a str) -> Rows<'a, bool> {
-        self.now(self.gap, self.gap)
+    fn is_before_gap<'a>(&'a self, _: &'a str) -> QueryFuture<'a, bool> {
+        self.read_once(self.gap, self.gap)
     }
 
-    fn tasks(&self, _: TaskQuery) -> Rows<'_, Vec<TaskView>> {
-        self.now(vec![task(TaskStatus::Running)], vec![task(TaskStatus::Succeeded)])
+    fn tasks(&self, _: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
+        self.read_once(vec![task(TaskStatus::Running)], vec![task(TaskStatus::Succeeded)])
     }
 
-    fn found<'a>(
+    fn search<'a>(
         &'a self,
         _: &'a str,
-        _: Option<Found>,
+        _: Option<SearchPosition>,
         _: u32,
-    ) -> Rows<'a, Vec<(Box<str>, TaskView)>> {
-        self.now(Vec::new(), Vec::new())
+    ) -> QueryFuture<'a, Vec<(Box<str>, TaskView)>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
-    fn runs(&self, _: RunQuery) -> Rows<'_, Vec<RunRow>> {
-        self.now(Vec::new(), Vec::new())
+    fn runs(&self, _: RunQuery) -> QueryFuture<'_, Vec<RunRow>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
     fn run<'a>(
@@ -168,44 +169,44 @@ impl HistoryRead for Moving {
         _: &'a str,
         _: u64,
         _: dtask_core::id::RunNumber,
-    ) -> Rows<'a, Option<RunRow>> {
-        self.now(None, None)
+    ) -> QueryFuture<'a, Option<RunRow>> {
+        self.read_once(None, None)
     }
 
-    fn latest_runs(&self, _: Vec<Box<str>>, _: u32) -> Rows<'_, Vec<RunRow>> {
-        self.now(Vec::new(), Vec::new())
+    fn latest_runs(&self, _: Vec<Box<str>>, _: u32) -> QueryFuture<'_, Vec<RunRow>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
-    fn bad_runs(&self, _: BadRunQuery) -> Rows<'_, Vec<RunRow>> {
-        self.now(Vec::new(), Vec::new())
+    fn bad_runs(&self, _: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
-    fn labels(&self, _: Vec<Box<str>>) -> Rows<'_, Vec<crate::ports::TaskLabel>> {
-        self.now(Vec::new(), Vec::new())
+    fn labels(&self, _: Vec<Box<str>>) -> QueryFuture<'_, Vec<crate::ports::TaskSummary>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
-    fn hours(&self, _: HourQuery) -> Rows<'_, Vec<HourRow>> {
-        self.now(Vec::new(), Vec::new())
+    fn stats(&self, _: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
-    fn executions(&self, _: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>> {
-        self.now(Vec::new(), Vec::new())
+    fn executions(&self, _: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>> {
+        self.read_once(Vec::new(), Vec::new())
     }
 
     fn latest_execution<'a>(
         &'a self,
         _: &'a str,
         _: Option<id::RunNumber>,
-    ) -> Rows<'a, Option<AttemptRow>> {
-        self.now(None, None)
+    ) -> QueryFuture<'a, Option<AttemptRow>> {
+        self.read_once(None, None)
     }
 
-    fn opened(&self, _: id::Token) -> Rows<'_, Option<(id::Token, Timestamp)>> {
-        self.now(None, None)
+    fn opened(&self, _: id::Token) -> QueryFuture<'_, Option<(id::Token, Timestamp)>> {
+        self.read_once(None, None)
     }
 
-    fn execution(&self, _: id::Token) -> Rows<'_, Option<AttemptRow>> {
-        self.now(Some(attempt(None)), Some(attempt(Some(AttemptOutcome::Succeeded))))
+    fn execution(&self, _: id::Token) -> QueryFuture<'_, Option<AttemptRow>> {
+        self.read_once(Some(attempt(None)), Some(attempt(Some(AttemptOutcome::Succeeded))))
     }
 }
 
@@ -213,7 +214,7 @@ fn cluster_view() -> ClusterView {
     ClusterView {
         level: 1,
         paused: None,
-        unknown_calendars: 0,
+        unknown_time_zones: 0,
         slow_sync_ms: None,
         cluster: Some(OURS),
         node: NodeId(1),
@@ -243,7 +244,10 @@ fn cluster_view() -> ClusterView {
 /// A fake node that has no tasks in memory, and remembers the `deleted` ids.
 async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
     while let Some(arrival) = inbox.arrivals.recv().await {
-        let Arrival::Ask { request, answer: Answer::Once(answer), .. } = arrival else { continue };
+        let HostMessage::Request { request, reply_to: ReplySender::Once(answer), .. } = arrival
+        else {
+            continue;
+        };
         let reply = match request {
             Request::Barrier => Reply::Applied { index: 9, changes: 9 },
             Request::Cluster => Reply::Cluster(Box::new(cluster_view())),
@@ -258,11 +262,11 @@ async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
     }
 }
 
-fn calls(history: Moving) -> Api {
-    calls_after(history, &[])
+fn api(history: RacingHistory) -> Api {
+    api_with_deleted(history, &[])
 }
 
-fn calls_after(history: Moving, deleted: &'static [&'static str]) -> Api {
+fn api_with_deleted(history: RacingHistory, deleted: &'static [&'static str]) -> Api {
     let (node, inbox) = inbox();
     tokio::spawn(empty_node(inbox, deleted));
     let status = Arc::new(NodeStatus::new(NodeId(1)));
@@ -271,7 +275,7 @@ fn calls_after(history: Moving, deleted: &'static [&'static str]) -> Api {
 
 #[tokio::test]
 async fn list_shows_the_final_status_of_a_task_that_left_memory() {
-    let page = calls(Moving::default()).tasks(v1::ListTasksRequest::default()).await;
+    let page = api(RacingHistory::default()).tasks(v1::ListTasksRequest::default()).await;
     let page = page.expect("a page");
     let shown: Vec<_> = page.tasks.iter().map(v1::Task::status).collect();
     assert_eq!((shown, page.partial), (vec![v1::TaskStatus::Succeeded], false));
@@ -279,10 +283,10 @@ async fn list_shows_the_final_status_of_a_task_that_left_memory() {
 
 #[tokio::test]
 async fn list_omits_a_deleted_task_that_history_still_has() {
-    let ended = || Moving { read: true.into(), ..Moving::default() };
-    let page = calls(ended()).tasks(v1::ListTasksRequest::default()).await.expect("a page");
+    let ended = || RacingHistory { read: true.into(), ..RacingHistory::default() };
+    let page = api(ended()).tasks(v1::ListTasksRequest::default()).await.expect("a page");
     assert_eq!(page.tasks.len(), 1);
-    let calls = calls_after(ended(), &["a"]);
+    let calls = api_with_deleted(ended(), &["a"]);
     let page = calls.tasks(v1::ListTasksRequest::default()).await.expect("a page");
     assert_eq!(page.tasks, []);
 }
@@ -291,27 +295,27 @@ async fn list_omits_a_deleted_task_that_history_still_has() {
 async fn list_of_running_tasks_omits_one_that_just_finished() {
     let request =
         v1::ListTasksRequest { status: vec![v1::TaskStatus::Running.into()], ..Default::default() };
-    let page = calls(Moving::default()).tasks(request).await.expect("a page");
+    let page = api(RacingHistory::default()).tasks(request).await.expect("a page");
     assert_eq!(page.tasks, []);
 }
 
 #[tokio::test]
 async fn list_is_partial_if_the_database_fails_midway() {
-    let history = Moving { away: true, ..Moving::default() };
-    let page = calls(history).tasks(v1::ListTasksRequest::default()).await.expect("what is live");
+    let history = RacingHistory { fails_later: true, ..RacingHistory::default() };
+    let page = api(history).tasks(v1::ListTasksRequest::default()).await.expect("what is live");
     assert_eq!((page.tasks, page.partial), (vec![], true));
 }
 
 #[tokio::test]
 async fn execution_that_left_memory_shows_its_outcome() {
     let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
-    let shown = calls(Moving::default()).execution(request).await.expect("it is known");
+    let shown = api(RacingHistory::default()).execution(request).await.expect("it is known");
     assert_eq!(shown.status(), v1::ExecutionStatus::Succeeded);
 }
 
 #[tokio::test]
 async fn rows_of_another_cluster_are_not_shown_as_ours() {
-    let calls = calls(Moving { other: Some(ClusterId(0xbeef)), ..Moving::default() });
+    let calls = api(RacingHistory { other: Some(ClusterId(0xbeef)), ..RacingHistory::default() });
     let request = || v1::GetTaskRequest { id: "a".into(), ..Default::default() };
     let fault = calls.task(request()).await.expect_err("it is not our task");
     assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
@@ -325,7 +329,7 @@ async fn rows_of_another_cluster_are_not_shown_as_ours() {
 
 #[tokio::test]
 async fn database_of_an_earlier_epoch_does_not_report_not_found() {
-    let calls = calls(Moving { earlier: true, ..Moving::default() });
+    let calls = api(RacingHistory { earlier: true, ..RacingHistory::default() });
     let request = v1::GetTaskRequest { id: "a".into(), ..Default::default() };
     let fault = calls.task(request).await.expect_err("nobody knows");
     assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
@@ -342,23 +346,23 @@ fn attempt_without_a_start_report_shows_its_open_time() {
 /// The task's final change was dropped during a history outage, so its row stays `running`.
 #[tokio::test]
 async fn wait_fails_if_the_outcome_is_lost_in_a_history_gap() {
-    let lost = || Moving {
+    let lost = || RacingHistory {
         read: true.into(),
         end: Some(TaskStatus::Running),
         gap: true,
-        ..Moving::default()
+        ..RacingHistory::default()
     };
     let wait = v1::WaitTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = calls(lost()).wait_task(wait).await.expect_err("nobody knows");
+    let fault = api(lost()).wait_task(wait).await.expect_err("nobody knows");
     assert_eq!(fault.0.reason, "HISTORY_GAP");
-    let (row, before_gap) = calls(lost()).ended_row("a", 9).await.expect("the leader judges it");
+    let (row, before_gap) = api(lost()).finished_row("a", 9).await.expect("the leader judges it");
     assert_eq!((row.status, before_gap), (TaskStatus::Running, true));
 }
 
-async fn cancel(end: TaskStatus) -> Result<v1::Task, Fault> {
-    let history = Moving { read: true.into(), end: Some(end), ..Moving::default() };
+async fn cancel(end: TaskStatus) -> Result<v1::Task, ApiError> {
+    let history = RacingHistory { read: true.into(), end: Some(end), ..RacingHistory::default() };
     let request = v1::CancelTaskRequest { id: "a".to_owned(), ..Default::default() };
-    calls(history).cancel_task(request).await
+    api(history).cancel_task(request).await
 }
 
 #[tokio::test]
@@ -377,7 +381,7 @@ async fn cancel_of_a_finished_task_reports_its_status() {
 /// This happens if the cluster was restored or recreated since the reader's last event.
 #[tokio::test]
 async fn event_cursor_from_the_future_gets_a_missed_event() {
-    let calls = calls(Moving::default());
+    let calls = api(RacingHistory::default());
     for (seen, told) in [(9, None), (10, Some((9, true)))] {
         let request = v1::WatchEventsRequest { after: Some(seen) };
         let mut reader = calls.watch_events(request).await.expect("there is a place");

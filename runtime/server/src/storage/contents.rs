@@ -5,17 +5,19 @@ use std::fs;
 use std::io::Read as _;
 use std::path::Path;
 
-use dtask_core::log::{File, Found, LegacyLog, Owner, RecoverError, conversion, recover};
+use dtask_core::log::{
+    DataFile, ExpectedOwner, LegacyLog, RecoverError, RecoveredLog, conversion, recover,
+};
 use dtask_core::state::State;
 use dtask_core::state::snapshot::legacy;
 
 use super::directory::{Directory, DiskError};
-use super::open::{OpenError, Options};
+use super::open::{LogOptions, OpenError};
 
 /// The log of a data directory. `recovered.snapshot` is empty unless the snapshot file is still
 /// that of a33e213, in which case it holds the converted snapshot.
 pub(super) enum Contents {
-    Current(Found),
+    Current(RecoveredLog),
     Legacy(LegacyLog),
 }
 
@@ -24,28 +26,31 @@ impl Contents {
     pub(super) fn read(
         directory: &Directory,
         path: &Path,
-        options: &Options,
+        options: &LogOptions,
     ) -> Result<Option<Self>, OpenError> {
         let (segments, others) = directory.read()?;
-        let owner =
-            Owner { group: options.group, node: options.node, others: options.others.clone() };
+        let owner = ExpectedOwner {
+            group: options.group,
+            node: options.node,
+            others: options.others.clone(),
+        };
         let contents = match recover(&owner, &segments, &others) {
             Err(RecoverError::Version { version: LegacyLog::VERSION, .. }) => {
                 LegacyLog::recover(&owner, &segments, &others, State::convert_legacy_entry)
                     .map(|log| log.map(Self::Legacy))
             }
-            found => found.map(|found| found.map(Self::Current)),
+            recovery => recovery.map(|recovery| recovery.map(Self::Current)),
         };
         drop(segments);
         let mut contents =
             contents.map_err(|reason| OpenError::Log { path: path.to_owned(), reason })?;
-        if let Some(Self::Current(found) | Self::Legacy(LegacyLog { found })) = &mut contents
-            && let Some(meta) = &found.recovered.meta
+        if let Some(Self::Current(recovery) | Self::Legacy(LegacyLog { recovery })) = &mut contents
+            && let Some(meta) = &recovery.recovered.meta
         {
-            let file = directory.path_of(File::Snapshot(meta.index));
+            let file = directory.path_of(DataFile::Snapshot(meta.index));
             let old = read_if_legacy(&file).map_err(|e| DiskError::new("cannot read", &file, e))?;
             if let Some(old) = old {
-                found.recovered.snapshot = legacy::convert(&old)
+                recovery.recovered.snapshot = legacy::convert(&old)
                     .map_err(|reason| OpenError::LegacySnapshot { path: file, reason })?;
             }
         }
@@ -53,9 +58,9 @@ impl Contents {
     }
 
     /// Returns the contents for reading only.
-    pub(super) fn into_found(self) -> Found {
-        let (Self::Current(found) | Self::Legacy(LegacyLog { found })) = self;
-        found
+    pub(super) fn into_found(self) -> RecoveredLog {
+        let (Self::Current(recovery) | Self::Legacy(LegacyLog { recovery })) = self;
+        recovery
     }
 
     /// Replaces the files that still have the old format, and returns a log that can be continued.
@@ -63,14 +68,14 @@ impl Contents {
         self,
         directory: &mut Directory,
         path: &Path,
-        options: &Options,
-    ) -> Result<Found, OpenError> {
+        options: &LogOptions,
+    ) -> Result<RecoveredLog, OpenError> {
         let (log, recovered) = match &self {
             Self::Current(found) if found.recovered.snapshot.is_empty() => {
                 return Ok(self.into_found());
             }
             Self::Current(found) => (None, &found.recovered),
-            Self::Legacy(log) => (Some(log), &log.found.recovered),
+            Self::Legacy(log) => (Some(log), &log.recovery.recovered),
         };
         let snapshot = recovered.meta.as_ref().filter(|_| !recovered.snapshot.is_empty());
         let snapshot = snapshot.map(|meta| (meta.index, &*recovered.snapshot));
@@ -97,10 +102,10 @@ impl Contents {
 /// the newest segment. A directory that cannot be read counts as current: opening it reports why.
 pub fn is_legacy(path: &Path) -> bool {
     let files = fs::read_dir(path).into_iter().flatten().flatten();
-    let files = files.filter_map(|file| File::parse(file.file_name().to_str()?));
-    let newest = files.filter(|file| matches!(file, File::Segment(_))).max();
+    let files = files.filter_map(|file| DataFile::parse(file.file_name().to_str()?));
+    let newest = files.filter(|file| matches!(file, DataFile::Segment(_))).max();
     let mut start = [0; LegacyLog::SIGNATURE.len()];
-    let read = |file: File| fs::File::open(path.join(file.name()))?.read_exact(&mut start);
+    let read = |file: DataFile| fs::File::open(path.join(file.name()))?.read_exact(&mut start);
     newest.map(read).is_some_and(|read| read.is_ok()) && start == LegacyLog::SIGNATURE
 }
 

@@ -7,14 +7,14 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, Open
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use dtask_core::log::{DiskOp, File};
+use dtask_core::log::{DataFile, DiskOp};
 use rustix::fs::OFlags;
 
 /// The block of zeros that preallocation writes.
 static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
 
 /// The bytes of each segment by number, and the log's other files in ascending order.
-type Content = (BTreeMap<u64, Vec<u8>>, Vec<File>);
+type LogFiles = (BTreeMap<u64, Vec<u8>>, Vec<DataFile>);
 
 /// An open data directory. It holds the directory's lock until it is dropped.
 #[derive(Debug)]
@@ -22,16 +22,16 @@ pub(super) struct Directory {
     path: PathBuf,
     handle: fs::File,
     _lock: fs::File,
-    open: BTreeMap<File, fs::File>,
+    open: BTreeMap<DataFile, fs::File>,
     /// Files that are being preallocated in the background.
-    prepared: BTreeMap<File, JoinHandle<io::Result<fs::File>>>,
+    prepared: BTreeMap<DataFile, JoinHandle<io::Result<fs::File>>>,
 }
 
 /// A failed file operation, with the path that it affected.
 #[derive(Debug, thiserror::Error)]
 #[error("{doing} {}: {source}", path.display())]
 pub(super) struct DiskError {
-    doing: &'static str,
+    action: &'static str,
     path: PathBuf,
     source: io::Error,
 }
@@ -40,7 +40,7 @@ impl Directory {
     /// Creates the directory if needed and locks it. Returns `None` if another process has the
     /// lock.
     pub(super) fn lock(path: &Path) -> Result<Option<Self>, DiskError> {
-        let failed = |doing| move |source| DiskError { doing, path: path.to_owned(), source };
+        let failed = |action| move |source| DiskError { action, path: path.to_owned(), source };
         // Only the owner may read the directory, because it contains payloads.
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(failed("cannot create"))?;
@@ -73,20 +73,20 @@ impl Directory {
         }))
     }
 
-    pub(super) fn read(&self) -> Result<Content, DiskError> {
+    pub(super) fn read(&self) -> Result<LogFiles, DiskError> {
         let mut segments = BTreeMap::new();
         let mut others = Vec::new();
         let entries = fs::read_dir(&self.path).map_err(|e| self.error("cannot list", None, e))?;
         for entry in entries {
             let entry = entry.map_err(|e| self.error("cannot list", None, e))?;
-            let Some(file) = entry.file_name().to_str().and_then(File::parse) else { continue };
+            let Some(file) = entry.file_name().to_str().and_then(DataFile::parse) else { continue };
             match file {
-                File::Segment(number) => {
+                DataFile::Segment(number) => {
                     let bytes = fs::read(entry.path())
                         .map_err(|e| self.error("cannot read", Some(file), e))?;
                     segments.insert(number, bytes);
                 }
-                File::SegmentTemp(_) | File::Snapshot(_) | File::SnapshotTemp(_) => {
+                DataFile::SegmentTemp(_) | DataFile::Snapshot(_) | DataFile::SnapshotTemp(_) => {
                     others.push(file);
                 }
             }
@@ -95,7 +95,7 @@ impl Directory {
         Ok((segments, others))
     }
 
-    pub(super) fn path_of(&self, file: File) -> PathBuf {
+    pub(super) fn path_of(&self, file: DataFile) -> PathBuf {
         self.path.join(file.name())
     }
 
@@ -126,7 +126,7 @@ impl Directory {
 
     /// Preallocates a file on another thread, because that takes tens of milliseconds. The first
     /// operation that needs the file waits for it.
-    fn prepare(&mut self, file: File, len: u64) {
+    fn prepare(&mut self, file: DataFile, len: u64) {
         self.open.remove(&file);
         self.prepared.remove(&file).map(JoinHandle::join);
         let path = self.path_of(file);
@@ -138,7 +138,7 @@ impl Directory {
         }
     }
 
-    fn file(&mut self, file: File) -> io::Result<&fs::File> {
+    fn file(&mut self, file: DataFile) -> io::Result<&fs::File> {
         if let Some(work) = self.prepared.remove(&file) {
             let made = work.join().map_err(|_| io::Error::other("preallocation panicked"))??;
             self.open.insert(file, made);
@@ -146,13 +146,13 @@ impl Directory {
         let path = self.path_of(file);
         match self.open.entry(file) {
             std::collections::btree_map::Entry::Occupied(open) => Ok(open.into_mut()),
-            std::collections::btree_map::Entry::Vacant(place) => {
-                Ok(place.insert(fs::OpenOptions::new().write(true).open(path)?))
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                Ok(entry.insert(fs::OpenOptions::new().write(true).open(path)?))
             }
         }
     }
 
-    fn rename(&mut self, from: File, to: File) -> Result<(), DiskError> {
+    fn rename(&mut self, from: DataFile, to: DataFile) -> Result<(), DiskError> {
         let open = self.file(from).map(|_| ());
         open.and_then(|()| fs::rename(self.path_of(from), self.path_of(to)))
             .map_err(|e| self.error("cannot rename", Some(from), e))?;
@@ -163,7 +163,7 @@ impl Directory {
         Ok(())
     }
 
-    fn remove(&mut self, file: File) -> Result<(), DiskError> {
+    fn remove(&mut self, file: DataFile) -> Result<(), DiskError> {
         self.open.remove(&file);
         self.prepared.remove(&file).map(JoinHandle::join);
         match fs::remove_file(self.path_of(file)) {
@@ -173,15 +173,15 @@ impl Directory {
         }
     }
 
-    fn error(&self, doing: &'static str, file: Option<File>, source: io::Error) -> DiskError {
+    fn error(&self, action: &'static str, file: Option<DataFile>, source: io::Error) -> DiskError {
         let path = file.map_or_else(|| self.path.clone(), |file| self.path_of(file));
-        DiskError { doing, path, source }
+        DiskError { action, path, source }
     }
 }
 
 impl DiskError {
-    pub(super) fn new(doing: &'static str, path: &Path, source: io::Error) -> Self {
-        Self { doing, path: path.to_owned(), source }
+    pub(super) fn new(action: &'static str, path: &Path, source: io::Error) -> Self {
+        Self { action, path: path.to_owned(), source }
     }
 
     /// Whether the error is permanent until an operator changes permissions or the path.

@@ -25,6 +25,6 @@ mod tests;
 #[cfg(not(madsim))]
 pub use contents::is_legacy;
 #[cfg(not(madsim))]
-pub use open::{LogStore, OpenError, OpenedLog, Options, begin, join, open};
+pub use open::{LogOptions, LogStore, OpenError, OpenedLog, open, prepare_join, record_join};
 #[cfg(not(madsim))]
-pub use restore::{Half, is_empty, is_taken, look, restore};
+pub use restore::{PendingRestore, has_log, is_empty, read_offline, restore};

@@ -8,15 +8,17 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use dtask_core::id::{ClusterId, GroupId, Incarnation, NodeId};
 use dtask_core::limits;
-use dtask_core::log::{File, Found, Identity, Persist, RecoverError, Recovered, Writer};
+use dtask_core::log::{
+    DataFile, LogIdentity, LogWriter, Persist, RecoverError, Recovered, RecoveredLog,
+};
 use dtask_core::node::Input;
 use dtask_core::state::snapshot::SnapshotError;
 use tokio::sync::watch;
 
 use super::contents::Contents;
 use super::directory::{Directory, DiskError};
-use super::snapshots::{Reading, SnapshotJob};
-use super::thread::Durable;
+use super::snapshots::{SnapshotJob, SnapshotReader};
+use super::thread::DurableSender;
 use super::{restore, snapshots, thread};
 use crate::ports::{Disk, SnapshotRead};
 
@@ -26,7 +28,7 @@ pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 
 /// The expected owner of a data directory, and its segment size.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct LogOptions {
     pub group: GroupId,
     /// The node's id, or 0 to accept the id that the directory has.
     pub node: NodeId,
@@ -35,7 +37,7 @@ pub struct Options {
     pub segment_bytes: u64,
 }
 
-impl Options {
+impl LogOptions {
     /// Uses the only Raft group and the default segment size.
     pub const fn new(node: NodeId, others: Vec<NodeId>) -> Self {
         Self { group: GroupId(1), node, others, segment_bytes: limits::SEGMENT_BYTES }
@@ -61,7 +63,7 @@ pub enum OpenError {
              another directory to --data", .0.display())]
     InUse(PathBuf),
     #[error("{} already contains a node's data; use an empty directory", .0.display())]
-    Taken(PathBuf),
+    NotEmpty(PathBuf),
     #[error("a restore into {} was interrupted; run `dtask cluster restore` again. If `dtask \
              cluster recover` was interrupted, restore the backup before-recovery.dtask that it \
              left in that directory", .0.display())]
@@ -99,58 +101,61 @@ impl From<DiskError> for OpenError {
 /// synced. The snapshot thread calls `notify` to report its progress.
 pub fn open(
     path: &Path,
-    options: &Options,
-    tell: impl Fn(Input) + Send + 'static,
+    options: &LogOptions,
+    notify: impl Fn(Input) + Send + 'static,
 ) -> Result<OpenedLog, OpenError> {
-    let (mut directory, found) = find_or_make(path, options)?;
-    let (mut writer, ops) = Writer::open(&found, options.segment_bytes);
+    let (mut directory, found) = read_or_create(path, options)?;
+    let (mut writer, ops) = LogWriter::open(&found, options.segment_bytes);
     directory.perform(ops)?;
     writer.synced();
     let mut recovered = found.recovered;
     if let Some(meta) = &recovered.meta {
-        recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_PIECE_BYTES)?;
+        recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_CHUNK_BYTES)?;
     }
     let (sender, durable) = watch::channel(0);
-    let store = LogStore::spawn(path, directory, writer, Durable::new(sender), tell)
+    let store = LogStore::spawn(path, directory, writer, DurableSender::new(sender), notify)
         .map_err(|error| OpenError::Disk(format!("cannot start the log thread: {error}")))?;
     Ok(OpenedLog { store, durable, incarnation: recovered.incarnation, recovered })
 }
 
 /// Prepares a directory for joining a cluster, and creates it if needed. Returns its incarnation,
 /// or `None` if it already belongs to a cluster.
-pub fn begin(path: &Path, options: &Options) -> Result<Option<Incarnation>, OpenError> {
+pub fn prepare_join(path: &Path, options: &LogOptions) -> Result<Option<Incarnation>, OpenError> {
     // A log with a snapshot or a second segment belongs to a cluster, and may take long to read.
     let files = std::fs::read_dir(path).into_iter().flatten().flatten();
-    let mut files = files.filter_map(|file| File::parse(file.file_name().to_str()?));
-    if files.any(|file| matches!(file, File::Snapshot(_) | File::Segment(2..))) {
+    let mut files = files.filter_map(|file| DataFile::parse(file.file_name().to_str()?));
+    if files.any(|file| matches!(file, DataFile::Snapshot(_) | DataFile::Segment(2..))) {
         return Ok(None);
     }
-    let (_, found) = find_or_make(path, options)?;
+    let (_, found) = read_or_create(path, options)?;
     let Recovered { formed, incarnation, .. } = found.recovered;
     Ok(formed.is_none().then_some(incarnation))
 }
 
 /// Records that the node has joined a cluster: its id, the cluster's id and the founding members.
-pub fn join(
+pub fn record_join(
     path: &Path,
-    options: &Options,
+    options: &LogOptions,
     node: NodeId,
     formed: (ClusterId, Vec<(NodeId, Incarnation)>),
 ) -> Result<(), OpenError> {
-    let (mut directory, found) = find_or_make(path, options)?;
+    let (mut directory, found) = read_or_create(path, options)?;
     let bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
-    Ok(directory.perform(Writer::join(&found, node, formed, bytes))?)
+    Ok(directory.perform(LogWriter::join(&found, node, formed, bytes))?)
 }
 
-fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), OpenError> {
+fn read_or_create(
+    path: &Path,
+    options: &LogOptions,
+) -> Result<(Directory, RecoveredLog), OpenError> {
     let mut directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
-    if restore::is_half(path) {
+    if restore::is_restore_unfinished(path) {
         return Err(OpenError::HalfRestored(path.to_owned()));
     }
     let (group, node) = (options.group, options.node);
     let incarnation = match find(&mut directory, path, options)? {
         // The node asked to join a cluster and was never admitted. It is now founding one.
-        Some(Found {
+        Some(RecoveredLog {
             recovered: Recovered { node: NodeId(0), formed: None, incarnation, .. },
             ..
         }) if node != NodeId(0) => incarnation,
@@ -158,7 +163,7 @@ fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), Op
         None => fresh_incarnation(),
     };
     let bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
-    directory.perform(Writer::create(Identity { group, node, incarnation }, bytes))?;
+    directory.perform(LogWriter::create(LogIdentity { group, node, incarnation }, bytes))?;
     match find(&mut directory, path, options)? {
         Some(found) => Ok((directory, found)),
         None => Err(OpenError::Disk(
@@ -171,8 +176,8 @@ fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), Op
 fn find(
     directory: &mut Directory,
     path: &Path,
-    options: &Options,
-) -> Result<Option<Found>, OpenError> {
+    options: &LogOptions,
+) -> Result<Option<RecoveredLog>, OpenError> {
     let contents = Contents::read(directory, path, options)?;
     contents.map(|contents| contents.convert(directory, path, options)).transpose()
 }
@@ -195,9 +200,9 @@ impl LogStore {
     fn spawn(
         path: &Path,
         directory: Directory,
-        writer: Writer,
-        durable: Durable,
-        tell: impl Fn(Input) + Send + 'static,
+        writer: LogWriter,
+        durable: DurableSender,
+        notify: impl Fn(Input) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (log, records) = channel();
         let (snapshots, jobs) = channel();
@@ -207,7 +212,7 @@ impl LogStore {
             .spawn(move || thread::run(directory, writer, &records, &durable))?;
         let snapshot_thread = std::thread::Builder::new()
             .name("snapshots".to_owned())
-            .spawn(move || snapshots::run(&place, &jobs, &tell, &own))?;
+            .spawn(move || snapshots::run(&place, &jobs, &notify, &own))?;
         Ok(Self {
             path: path.to_owned(),
             log: Some(log),
@@ -247,7 +252,7 @@ impl Disk for LogStore {
     }
 
     fn snapshot_read(&self, index: u64) -> Option<Box<dyn SnapshotRead>> {
-        let reading = Reading::open(&self.path, index)?;
+        let reading = SnapshotReader::open(&self.path, index)?;
         Some(Box::new(reading))
     }
 }

@@ -8,31 +8,31 @@ use bytes::Bytes;
 use dtask_core::consensus::{SnapshotMeta, cluster_id};
 use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::limits;
-use dtask_core::log::{File, Identity, Recovered, Writer};
+use dtask_core::log::{DataFile, LogIdentity, LogWriter, Recovered};
 
 use super::contents::Contents;
 use super::directory::Directory;
-use super::open::{FIRST_SEGMENT_BYTES, OpenError, Options, fresh_incarnation};
+use super::open::{FIRST_SEGMENT_BYTES, LogOptions, OpenError, fresh_incarnation};
 use super::snapshots;
 
 /// A marker file that exists during a restore, so that no node starts from a partial one.
 const RESTORING: &str = "restoring";
 
 /// Whether the directory contains an unfinished restore.
-pub(super) fn is_half(path: &Path) -> bool {
+pub(super) fn is_restore_unfinished(path: &Path) -> bool {
     path.join(RESTORING).exists()
 }
 
 /// A restored directory that is still locked and marked. No node can start from it until
 /// [`Self::finish`] is called.
-pub struct Half {
+pub struct PendingRestore {
     /// The id of the new cluster.
     pub cluster: ClusterId,
     path: PathBuf,
     _locked: Directory,
 }
 
-impl Half {
+impl PendingRestore {
     /// Removes the marker, so that a node can start from the directory.
     pub fn finish(self) -> Result<(), OpenError> {
         let done = fs::remove_file(self.path.join(RESTORING)).and_then(|()| sync(&self.path));
@@ -53,31 +53,34 @@ pub fn restore(
     node: NodeId,
     before: &SnapshotMeta,
     pieces: impl Iterator<Item = Bytes>,
-) -> Result<Half, OpenError> {
+) -> Result<PendingRestore, OpenError> {
     let mut directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
-    let options = Options::new(node, Vec::new());
+    let options = LogOptions::new(node, Vec::new());
     let failed = |error: std::io::Error| OpenError::Disk(format!("{}: {error}", path.display()));
-    if !in_place && !is_half(path) && Contents::read(&directory, path, &options)?.is_some() {
-        return Err(OpenError::Taken(path.to_owned()));
+    if !in_place
+        && !is_restore_unfinished(path)
+        && Contents::read(&directory, path, &options)?.is_some()
+    {
+        return Err(OpenError::NotEmpty(path.to_owned()));
     }
     fs::File::create(path.join(RESTORING)).and_then(|_| sync(path)).map_err(failed)?;
     clear(path).map_err(failed)?;
-    snapshots::put(path, before.index, pieces)?;
+    snapshots::write_all(path, before.index, pieces)?;
     let incarnation = fresh_incarnation();
     let founders = vec![(node, incarnation)];
-    let meta = before.founded_anew(&founders);
-    let identity = Identity { group: options.group, node, incarnation };
+    let meta = before.with_founders(&founders);
+    let identity = LogIdentity { group: options.group, node, incarnation };
     let cluster = cluster_id(&founders);
     let formed = (cluster, founders);
-    directory.perform(Writer::restore(identity, formed, meta, FIRST_SEGMENT_BYTES))?;
-    Ok(Half { cluster, path: path.to_owned(), _locked: directory })
+    directory.perform(LogWriter::restore(identity, formed, meta, FIRST_SEGMENT_BYTES))?;
+    Ok(PendingRestore { cluster, path: path.to_owned(), _locked: directory })
 }
 
 /// Removes the log and the snapshots.
 fn clear(path: &Path) -> std::io::Result<()> {
     for file in fs::read_dir(path)? {
         let file = file?;
-        if file.file_name().to_str().is_some_and(|name| File::parse(name).is_some()) {
+        if file.file_name().to_str().is_some_and(|name| DataFile::parse(name).is_some()) {
             fs::remove_file(file.path())?;
         }
     }
@@ -86,30 +89,30 @@ fn clear(path: &Path) -> std::io::Result<()> {
 
 /// Reads the snapshot and all log entries of a stopped node. Returns `None` if the directory has no
 /// data of a cluster.
-pub fn look(path: &Path) -> Result<Option<Recovered>, OpenError> {
+pub fn read_offline(path: &Path) -> Result<Option<Recovered>, OpenError> {
     if !path.is_dir() {
         return Ok(None);
     }
     let directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
-    if is_half(path) {
+    if is_restore_unfinished(path) {
         return Err(OpenError::HalfRestored(path.to_owned()));
     }
-    let found = Contents::read(&directory, path, &Options::new(NodeId(0), Vec::new()))?;
+    let found = Contents::read(&directory, path, &LogOptions::new(NodeId(0), Vec::new()))?;
     let Some(mut recovered) = found.map(|found| found.into_found().recovered) else {
         return Ok(None);
     };
     if let Some(meta) = &recovered.meta
         && recovered.snapshot.is_empty()
     {
-        recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_PIECE_BYTES)?;
+        recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_CHUNK_BYTES)?;
     }
     Ok(Some(recovered).filter(|it| it.formed.is_some()))
 }
 
-pub fn is_taken(path: &Path) -> bool {
+pub fn has_log(path: &Path) -> bool {
     let files = fs::read_dir(path).into_iter().flatten().flatten();
-    let mut files = files.filter_map(|file| File::parse(file.file_name().to_str()?));
-    files.any(|file| matches!(file, File::Segment(_) | File::Snapshot(_)))
+    let mut files = files.filter_map(|file| DataFile::parse(file.file_name().to_str()?));
+    files.any(|file| matches!(file, DataFile::Segment(_) | DataFile::Snapshot(_)))
 }
 
 /// Whether a directory contains only the remains of an interrupted restore or of a node that never
@@ -118,5 +121,5 @@ pub fn is_empty(path: &Path) -> bool {
     let own = ["lock", "closed", "admin.sock", "lost+found", RESTORING];
     let files = fs::read_dir(path).into_iter().flatten().flatten();
     let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
-    is_half(path) || names.all(|name| own.contains(&&*name))
+    is_restore_unfinished(path) || names.all(|name| own.contains(&&*name))
 }

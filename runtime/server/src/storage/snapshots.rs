@@ -9,11 +9,11 @@ use std::sync::mpsc::Receiver;
 use std::{fs, io};
 
 use bytes::Bytes;
-use dtask_core::log::File;
+use dtask_core::log::DataFile;
 use dtask_core::node::Input;
 
 use super::directory::DiskError;
-use super::thread::Durable;
+use super::thread::DurableSender;
 use crate::ports::SnapshotRead;
 
 /// Bytes written between syncs. This keeps the final fsync short, which can delay an fsync of the
@@ -29,7 +29,7 @@ pub(super) enum SnapshotJob {
 }
 
 /// A snapshot file that is still being written.
-struct Growing {
+struct PartialFile {
     file: fs::File,
     unsynced: u64,
 }
@@ -38,28 +38,28 @@ struct Growing {
 pub(super) fn run(
     path: &Path,
     jobs: &Receiver<SnapshotJob>,
-    tell: &dyn Fn(Input),
-    durable: &Durable,
+    notify: &dyn Fn(Input),
+    durable: &DurableSender,
 ) {
-    let mut growing: BTreeMap<u64, Growing> = BTreeMap::new();
+    let mut partial: BTreeMap<u64, PartialFile> = BTreeMap::new();
     let mut bytes = 0;
     while let Ok(job) = jobs.recv() {
         let result = match job {
             SnapshotJob::Write { index, data } => {
-                write(path, &mut growing, index, &data).map(|()| {
+                write(path, &mut partial, index, &data).map(|()| {
                     bytes += data.len() as u64;
-                    tell(Input::SnapshotWritten { bytes });
+                    notify(Input::SnapshotWritten { bytes });
                 })
             }
             SnapshotJob::Finish { index } => {
-                finish(path, growing.remove(&index), index).map(|in_place| {
+                finish(path, partial.remove(&index), index).map(|in_place| {
                     if in_place {
-                        tell(Input::SnapshotSaved { index });
+                        notify(Input::SnapshotSaved { index });
                     }
                 })
             }
             SnapshotJob::Abort { index } => {
-                growing.remove(&index);
+                partial.remove(&index);
                 abort(path, index)
             }
         };
@@ -72,17 +72,17 @@ pub(super) fn run(
 
 fn write(
     path: &Path,
-    growing: &mut BTreeMap<u64, Growing>,
+    partial: &mut BTreeMap<u64, PartialFile>,
     index: u64,
     data: &[u8],
 ) -> Result<(), DiskError> {
-    let temp = path.join(File::SnapshotTemp(index).name());
+    let temp = path.join(DataFile::SnapshotTemp(index).name());
     let failed = |error| DiskError::new("cannot write", &temp, error);
-    let file = match growing.entry(index) {
+    let file = match partial.entry(index) {
         std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
         std::collections::btree_map::Entry::Vacant(entry) => {
             let file = fs::File::create(&temp).map_err(failed)?;
-            entry.insert(Growing { file, unsynced: 0 })
+            entry.insert(PartialFile { file, unsynced: 0 })
         }
     };
     file.file.write_all(data).map_err(failed)?;
@@ -95,31 +95,31 @@ fn write(
 }
 
 /// Writes a complete snapshot file on the calling thread.
-pub(super) fn put(
+pub(super) fn write_all(
     path: &Path,
     index: u64,
     pieces: impl Iterator<Item = Bytes>,
 ) -> Result<(), DiskError> {
-    let mut growing = BTreeMap::new();
+    let mut partial = BTreeMap::new();
     for piece in pieces {
-        write(path, &mut growing, index, &piece)?;
+        write(path, &mut partial, index, &piece)?;
     }
-    finish(path, growing.remove(&index), index).map(drop)
+    finish(path, partial.remove(&index), index).map(drop)
 }
 
-fn finish(path: &Path, growing: Option<Growing>, index: u64) -> Result<bool, DiskError> {
-    let temp = path.join(File::SnapshotTemp(index).name());
-    let place = path.join(File::Snapshot(index).name());
-    let failed = |error| DiskError::new("cannot finish writing", &place, error);
-    let Some(growing) = growing else { return Ok(false) };
-    growing.file.sync_all().map_err(failed)?;
-    fs::rename(&temp, &place).map_err(failed)?;
+fn finish(path: &Path, partial: Option<PartialFile>, index: u64) -> Result<bool, DiskError> {
+    let temp = path.join(DataFile::SnapshotTemp(index).name());
+    let target = path.join(DataFile::Snapshot(index).name());
+    let failed = |error| DiskError::new("cannot finish writing", &target, error);
+    let Some(partial) = partial else { return Ok(false) };
+    partial.file.sync_all().map_err(failed)?;
+    fs::rename(&temp, &target).map_err(failed)?;
     fs::File::open(path).and_then(|directory| directory.sync_all()).map_err(failed)?;
     Ok(true)
 }
 
 fn abort(path: &Path, index: u64) -> Result<(), DiskError> {
-    let temp = path.join(File::SnapshotTemp(index).name());
+    let temp = path.join(DataFile::SnapshotTemp(index).name());
     match fs::remove_file(&temp) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -129,15 +129,15 @@ fn abort(path: &Path, index: u64) -> Result<(), DiskError> {
 
 /// An open snapshot file. It remains readable if a newer snapshot replaces it.
 #[derive(Debug)]
-pub(super) struct Reading(fs::File);
+pub(super) struct SnapshotReader(fs::File);
 
-impl Reading {
+impl SnapshotReader {
     pub(super) fn open(path: &Path, index: u64) -> Option<Self> {
-        fs::File::open(path.join(File::Snapshot(index).name())).ok().map(Self)
+        fs::File::open(path.join(DataFile::Snapshot(index).name())).ok().map(Self)
     }
 }
 
-impl SnapshotRead for Reading {
+impl SnapshotRead for SnapshotReader {
     fn next(&mut self, max: usize) -> io::Result<Bytes> {
         let mut piece = Vec::with_capacity(max);
         (&mut self.0).take(max as u64).read_to_end(&mut piece)?;
@@ -147,9 +147,9 @@ impl SnapshotRead for Reading {
 
 /// Reads a snapshot file in pieces of `piece` bytes.
 pub(super) fn read_all(path: &Path, index: u64, piece: usize) -> Result<Vec<Bytes>, DiskError> {
-    let name: PathBuf = path.join(File::Snapshot(index).name());
+    let name: PathBuf = path.join(DataFile::Snapshot(index).name());
     let failed = |error| DiskError::new("cannot read", &name, error);
-    let mut reading = Reading(fs::File::open(&name).map_err(failed)?);
+    let mut reading = SnapshotReader(fs::File::open(&name).map_err(failed)?);
     let mut pieces = Vec::new();
     loop {
         let next = reading.next(piece).map_err(failed)?;

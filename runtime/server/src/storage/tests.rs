@@ -6,22 +6,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::consensus::{HardState, LogEntry, Membership, SnapshotMeta};
 use dtask_core::id::{ClusterId, Incarnation, NodeId};
-use dtask_core::log::{LogFact, Persist};
+use dtask_core::log::{LogMetadata, Persist};
 use dtask_core::node::Input;
 
-use super::{OpenError, OpenedLog, Options, open};
+use super::{LogOptions, OpenError, OpenedLog, open};
 use crate::ports::Disk as _;
 
-fn options() -> Options {
-    Options { segment_bytes: 64 << 10, ..Options::new(NodeId(1), Vec::new()) }
+fn options() -> LogOptions {
+    LogOptions { segment_bytes: 64 << 10, ..LogOptions::new(NodeId(1), Vec::new()) }
 }
 
 fn opened(path: &std::path::Path) -> (OpenedLog, Receiver<Input>) {
-    let (answers, told) = channel();
+    let (answers, inputs) = channel();
     let opened = open(path, &options(), move |input| {
         let _ = answers.send(input);
     });
-    (opened.expect("the directory opens"), told)
+    (opened.expect("the directory opens"), inputs)
 }
 
 fn persist(n: u64, index: u64, size: usize) -> Persist {
@@ -30,7 +30,7 @@ fn persist(n: u64, index: u64, size: usize) -> Persist {
         n,
         hard_state: HardState { term: 1, vote: 1, commit: index - 1 },
         entries: vec![LogEntry { index, term: 1, conf_change: false, data }],
-        fact: None,
+        metadata: None,
     }
 }
 
@@ -47,10 +47,11 @@ fn durable_entries_survive_reopening() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, _) = opened(dir.path());
     let incarnation = log.incarnation;
-    assert_eq!((log.recovered.life, log.recovered.entries.len()), (1, 0));
-    let formed = LogFact::Formed { cluster: ClusterId(5), voters: vec![(NodeId(1), incarnation)] };
+    assert_eq!((log.recovered.boot_count, log.recovered.entries.len()), (1, 0));
+    let formed =
+        LogMetadata::Formed { cluster: ClusterId(5), voters: vec![(NodeId(1), incarnation)] };
     let fact =
-        Persist { n: 1, hard_state: HardState::default(), entries: vec![], fact: Some(formed) };
+        Persist { n: 1, hard_state: HardState::default(), entries: vec![], metadata: Some(formed) };
     log.store.persist(fact);
     for index in 1..=500 {
         log.store.persist(persist(index + 1, index, 700));
@@ -59,7 +60,7 @@ fn durable_entries_survive_reopening() {
     drop(log);
     let (log, _) = opened(dir.path());
     assert_eq!(log.incarnation, incarnation);
-    assert_eq!(log.recovered.life, 2);
+    assert_eq!(log.recovered.boot_count, 2);
     assert_eq!(log.recovered.entries.len(), 500);
     assert_eq!(log.recovered.hard_state.commit, 499);
     assert_eq!(log.recovered.formed, Some((ClusterId(5), vec![(NodeId(1), incarnation)])));
@@ -69,7 +70,7 @@ fn durable_entries_survive_reopening() {
 #[test]
 fn snapshot_is_readable_and_frees_old_segments() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut log, told) = opened(dir.path());
+    let (mut log, inputs) = opened(dir.path());
     for index in 1..=500 {
         log.store.persist(persist(index, index, 700));
     }
@@ -88,15 +89,15 @@ fn snapshot_is_readable_and_frees_old_segments() {
         Input::SnapshotSaved { index: 490 },
     ];
     for answer in answers {
-        assert_eq!(told.recv_timeout(Duration::from_secs(20)), Ok(answer));
+        assert_eq!(inputs.recv_timeout(Duration::from_secs(20)), Ok(answer));
     }
-    let members = Membership::founded(&[(NodeId(1), Incarnation(1))]);
+    let members = Membership::from_founders(&[(NodeId(1), Incarnation(1))]);
     let meta = SnapshotMeta { index: 490, term: 1, members };
     log.store.persist(Persist {
         n: 501,
         hard_state: HardState { term: 1, vote: 1, commit: 499 },
         entries: vec![],
-        fact: Some(LogFact::Compacted(meta.clone())),
+        metadata: Some(LogMetadata::Compacted(meta.clone())),
     });
     wait(&mut log, 501);
     let mut reading = log.store.snapshot_read(490).expect("in place");
@@ -192,7 +193,7 @@ fn directory_cannot_be_opened_twice() {
 fn another_nodes_directory_is_refused_in_one_line() {
     let dir = tempfile::tempdir().expect("a directory");
     opened(dir.path());
-    let other = Options { node: NodeId(2), others: vec![NodeId(1)], ..options() };
+    let other = LogOptions { node: NodeId(2), others: vec![NodeId(1)], ..options() };
     let error = open(dir.path(), &other, |_| ()).expect_err("foreign").to_string();
     assert!(error.contains("belongs to node 1, not to node 2"), "{error}");
     assert!(!error.contains('\n'));
@@ -202,13 +203,13 @@ fn another_nodes_directory_is_refused_in_one_line() {
 #[test]
 fn a_directory_that_joins_keeps_its_incarnation_and_is_given_an_id() {
     let dir = tempfile::tempdir().expect("a directory");
-    let options = Options::new(NodeId(0), Vec::new());
-    let begin = || super::begin(dir.path(), &options).expect("the directory opens");
+    let options = LogOptions::new(NodeId(0), Vec::new());
+    let begin = || super::prepare_join(dir.path(), &options).expect("the directory opens");
     let incarnation = begin().expect("it belongs to no cluster");
     assert_eq!(begin(), Some(incarnation));
     let founders = vec![(NodeId(1), Incarnation(11))];
     let formed = (ClusterId(7), founders);
-    super::join(dir.path(), &options, NodeId(4), formed.clone()).expect("it joins");
+    super::record_join(dir.path(), &options, NodeId(4), formed.clone()).expect("it joins");
     assert_eq!(begin(), None);
     // The stored node id wins over the one in the options.
     let (log, _) = opened(dir.path());

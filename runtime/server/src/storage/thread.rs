@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use dtask_core::log::{Persist, Writer};
+use dtask_core::log::{LogWriter, Persist};
 use tokio::sync::watch;
 
 use super::directory::{Directory, DiskError};
@@ -19,9 +19,9 @@ const IDLE: Duration = Duration::from_millis(20);
 /// Publishes the number of the newest durable `Persist`. Either disk thread can close the channel
 /// to report a failure.
 #[derive(Clone, Debug)]
-pub(super) struct Durable(Arc<Mutex<Option<watch::Sender<u64>>>>);
+pub(super) struct DurableSender(Arc<Mutex<Option<watch::Sender<u64>>>>);
 
-impl Durable {
+impl DurableSender {
     pub(super) fn new(sender: watch::Sender<u64>) -> Self {
         Self(Arc::new(Mutex::new(Some(sender))))
     }
@@ -44,9 +44,9 @@ impl Durable {
 /// Runs until all senders are dropped or the disk fails.
 pub(super) fn run(
     mut directory: Directory,
-    mut writer: Writer,
+    mut writer: LogWriter,
     jobs: &Receiver<Persist>,
-    durable: &Durable,
+    durable: &DurableSender,
 ) {
     let mut ops = Vec::new();
     let mut group = Vec::new();
@@ -57,7 +57,7 @@ pub(super) fn run(
             jobs.recv_timeout(IDLE)
         };
         group.clear();
-        let over = matches!(job, Err(RecvTimeoutError::Disconnected));
+        let closing = matches!(job, Err(RecvTimeoutError::Disconnected));
         match job {
             Ok(first) => {
                 collect(first, jobs, &mut group);
@@ -74,7 +74,7 @@ pub(super) fn run(
         if let Some(last) = group.last() {
             durable.raise(last.n);
         }
-        if over {
+        if closing {
             return;
         }
     }

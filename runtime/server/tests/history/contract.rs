@@ -2,9 +2,9 @@
 //! epoch advance the cursor, and reads run concurrently with writes. Every case runs on every
 //! backend.
 
-mod beside;
 mod changes;
 mod claims;
+mod concurrency;
 mod overviews;
 mod pages;
 mod rejected;
@@ -12,24 +12,24 @@ mod sweeps;
 
 use std::time::Duration;
 
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::spec::{AttemptOutcome, Rule};
-use dtask_core::state::Dropped;
+use dtask_core::spec::{AttemptOutcome, RecurrenceRule};
+use dtask_core::state::DroppedRows;
 use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
-use dtask_server::history::{Cursor, WriteError, Writer};
+use dtask_server::history::{CursorPosition, HistoryWriter, WriteError};
 use dtask_server::ports::{ExecutionQuery, HistoryRead, RunQuery, TaskQuery};
 
 use crate::rows::{at, attempt, one_shot, recurring};
 
-pub(crate) use crate::lives::reused_id_does_not_inherit_history;
+pub(crate) use crate::id_reuse::reused_id_does_not_inherit_history;
 
-pub(crate) use beside::*;
 pub(crate) use changes::*;
 pub(crate) use claims::*;
+pub(crate) use concurrency::*;
 pub(crate) use overviews::*;
 pub(crate) use pages::*;
 pub(crate) use rejected::*;
@@ -39,7 +39,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);
 
 /// A database of one backend, private to one test.
 pub(crate) trait Backend: Sized + Send + 'static {
-    type Writer: Writer;
+    type Writer: HistoryWriter;
     type Reader: HistoryRead;
 
     /// Statements that make it reject tasks named `bad` and executions whose error is `bad`.
@@ -61,7 +61,7 @@ pub(crate) trait Backend: Sized + Send + 'static {
 pub(crate) struct Database<B: Backend> {
     pub(crate) backend: B,
     pub(crate) writer: B::Writer,
-    pub(crate) cursor: Cursor,
+    pub(crate) cursor: CursorPosition,
 }
 
 impl<B: Backend> Database<B> {
@@ -86,12 +86,12 @@ impl<B: Backend> Database<B> {
             tasks: Vec::new(),
             runs: Vec::new(),
             attempts: Vec::new(),
-            acts: Vec::new(),
+            audit_entries: Vec::new(),
         }
     }
 
     /// A batch of the tasks numbered `first..=last`, each with one attempt.
-    pub(crate) fn lives(&self, first: u64, last: u64) -> HistoryBatch {
+    pub(crate) fn task_batch(&self, first: u64, last: u64) -> HistoryBatch {
         HistoryBatch {
             tasks: (first..=last).map(one_shot).collect(),
             attempts: (first..=last).map(attempt).collect(),
@@ -110,7 +110,7 @@ pub(crate) async fn stored_rows_round_trip<B: Backend>() {
     let every = {
         let mut row = recurring(2);
         let recurrence = row.view.recurrence.as_mut().expect("it recurs");
-        recurrence.rule = Rule::Every { period_ms: 60_000, start: Some(at(7)) };
+        recurrence.rule = RecurrenceRule::Every { period_ms: 60_000, start: Some(at(7)) };
         row
     };
     let run = RunRow {
@@ -167,12 +167,15 @@ pub(crate) async fn stored_rows_round_trip<B: Backend>() {
 
 pub(crate) async fn retried_batch_stores_each_row_once<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let batch = db.lives(1, 1_234);
+    let batch = db.task_batch(1, 1_234);
     assert_eq!(db.writer.store(&batch).await.expect("stored"), 1_234);
     // Retry as if the reply had been lost, on the same connection and on a new one.
     assert_eq!(db.writer.store(&batch).await.expect("known"), 1_234);
     let mut again = db.backend.writer();
-    assert_eq!(again.open(CLUSTER).await.expect("opens"), Cursor { through: 1_234, ..db.cursor });
+    assert_eq!(
+        again.open(CLUSTER).await.expect("opens"),
+        CursorPosition { through: 1_234, ..db.cursor }
+    );
     assert_eq!(again.store(&batch).await.expect("known"), 1_234);
     let reader = db.reader();
     assert_eq!(count(&reader).await, 1_234);
@@ -182,17 +185,17 @@ pub(crate) async fn retried_batch_stores_each_row_once<B: Backend>() {
 
 pub(crate) async fn rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    db.writer.store(&db.lives(1, 2)).await.expect("stored");
+    db.writer.store(&db.task_batch(1, 2)).await.expect("stored");
     let again = HistoryBatch { tasks: vec![one_shot(1), one_shot(7)], ..db.batch(2, 2) };
     assert_eq!(db.writer.store(&again).await.expect("stored"), 2);
-    let dropped = Dropped { tasks: 3, runs: 0, attempts: 5 };
+    let dropped = DroppedRows { tasks: 3, runs: 0, attempts: 5 };
     let gap = Some(HistoryGap { from: 3, to: 9, dropped });
     let last = HistoryBatch { gap, tasks: vec![one_shot(8)], ..db.batch(2, 9) };
     assert_eq!(db.writer.store(&last).await.expect("stored"), 9);
     assert_eq!(count(&db.reader()).await, 4);
     let row = db.backend.numbers("SELECT first, last, tasks, runs, executions FROM dtask_gaps");
     assert_eq!(row.await, [3, 9, 3, 0, 5]);
-    db.writer.store(&db.lives(10, 10)).await.expect("stored");
+    db.writer.store(&db.task_batch(10, 10)).await.expect("stored");
     for (id, before_gap) in [("task-000002", true), ("task-000010", false), ("nobody", false)] {
         assert_eq!(db.reader().is_before_gap(id).await, Ok(before_gap), "{id}");
     }
@@ -200,7 +203,7 @@ pub(crate) async fn rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded<B:
     let gap = gap.map(|gap| HistoryGap {
         from: 11,
         to: 12,
-        dropped: Dropped { tasks: 7, ..gap.dropped },
+        dropped: DroppedRows { tasks: 7, ..gap.dropped },
     });
     db.writer.store(&HistoryBatch { gap, ..db.batch(10, 12) }).await.expect("stored");
     let row = "SELECT first, last, tasks, runs, executions FROM dtask_gaps ORDER BY first DESC";
@@ -209,8 +212,8 @@ pub(crate) async fn rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded<B:
 
 pub(crate) async fn batch_ahead_of_the_cursor_is_refused<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let error = db.writer.store(&db.lives(3, 4)).await.expect_err("a gap");
-    assert!(matches!(error, WriteError::Moved { found: 0, after: 2 }), "{error}");
+    let error = db.writer.store(&db.task_batch(3, 4)).await.expect_err("a gap");
+    assert!(matches!(error, WriteError::CursorMoved { found: 0, after: 2 }), "{error}");
     assert_eq!(count(&db.reader()).await, 0);
 }
 
@@ -220,25 +223,25 @@ pub(crate) async fn competing_leader_learns_the_cursor_position<B: Backend>() {
     newer.open(CLUSTER).await.expect("opens");
     // The new leader stores the same changes in different batches, before the old leader's batch
     // arrives.
-    newer.store(&db.lives(1, 5)).await.expect("stored");
-    newer.store(&db.lives(6, 9)).await.expect("stored");
-    assert_eq!(db.writer.store(&db.lives(1, 7)).await.expect("all of it is there"), 9);
-    let error = newer.store(&db.lives(8, 12)).await.expect_err("it follows change 7");
-    assert!(matches!(error, WriteError::Moved { found: 9, after: 7 }), "{error}");
+    newer.store(&db.task_batch(1, 5)).await.expect("stored");
+    newer.store(&db.task_batch(6, 9)).await.expect("stored");
+    assert_eq!(db.writer.store(&db.task_batch(1, 7)).await.expect("all of it is there"), 9);
+    let error = newer.store(&db.task_batch(8, 12)).await.expect_err("it follows change 7");
+    assert!(matches!(error, WriteError::CursorMoved { found: 9, after: 7 }), "{error}");
     assert_eq!(count(&db.reader()).await, 9);
 }
 
 pub(crate) async fn failed_statement_rolls_back_its_batch<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    db.writer.store(&db.lives(1, 3)).await.expect("stored");
+    db.writer.store(&db.task_batch(1, 3)).await.expect("stored");
     // Make the batch fail after its tasks were written.
     db.backend.execute("ALTER TABLE execution_logs RENAME TO elsewhere").await;
-    let error = db.writer.store(&db.lives(4, 6)).await.expect_err("no such table");
-    assert!(matches!(error, WriteError::Away(_)), "{error}");
+    let error = db.writer.store(&db.task_batch(4, 6)).await.expect_err("no such table");
+    assert!(matches!(error, WriteError::Unavailable(_)), "{error}");
     assert_eq!(count(&db.reader()).await, 3);
     db.backend.execute("ALTER TABLE elsewhere RENAME TO execution_logs").await;
     assert_eq!(db.writer.open(CLUSTER).await.expect("opens").through, 3);
-    assert_eq!(db.writer.store(&db.lives(4, 6)).await.expect("stored"), 6);
+    assert_eq!(db.writer.store(&db.task_batch(4, 6)).await.expect("stored"), 6);
     assert_eq!(count(&db.reader()).await, 6);
 }
 

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
-use dtask_server::history::{PostgresReader, PostgresUrl, PostgresWriter, Writer as _, migrations};
+use dtask_server::history::{
+    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, migrations,
+};
 use dtask_server::ports::HistoryRead as _;
-use dtask_tests::postgres::{PgBouncer, Postgres, Stop};
+use dtask_tests::postgres::{PgBouncer, Postgres, ShutdownMode};
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::{Connection as _, PgConnection, Row as _, SqlSafeStr as _};
 
@@ -35,7 +37,7 @@ async fn store_next(writer: &mut PostgresWriter) -> u64 {
         tasks: vec![one_shot(through)],
         runs: Vec::new(),
         attempts: vec![attempt(through)],
-        acts: Vec::new(),
+        audit_entries: Vec::new(),
     };
     writer.store(&batch).await.expect("stored")
 }
@@ -69,7 +71,7 @@ async fn writer_and_reader_follow_a_failover() {
     assert_eq!(store_next(&mut writer).await, 1);
     assert_eq!(count(&reader).await, 1);
     // A clean shutdown waits until the standby has received everything.
-    primary.stop(Stop::Fast).expect("it stops");
+    primary.stop(ShutdownMode::Fast).expect("it stops");
     let error = writer.open(CLUSTER).await.expect_err("there is no primary").to_string();
     assert!(error.contains("standby") && error.contains("refused"), "{error}");
     reader.task("x").await.expect_err("read-write excludes the standby");

@@ -1,9 +1,11 @@
 //! PostgreSQL databases whose encoding is not UTF8.
 
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_server::history::{PostgresReader, PostgresUrl, PostgresWriter, Writer as _, migrations};
-use dtask_server::ports::{HistoryRead as _, LossQuery, TaskQuery};
+use dtask_server::history::{
+    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, migrations,
+};
+use dtask_server::ports::{HistoryRead as _, RejectedQuery, TaskQuery};
 use dtask_tests::postgres::Postgres;
 use sqlx::migrate::Migrator;
 use sqlx::{Connection as _, PgConnection};
@@ -55,17 +57,26 @@ async fn latin1_database_of_an_earlier_release_is_migrated_written_and_searched(
     for (row, name) in tasks.iter_mut().zip(["Zürich", "Łódź", "Zÿ", "5%_!", "5xx!"]) {
         row.view.name = name.into();
     }
-    let (runs, attempts, acts) = (Vec::new(), Vec::new(), Vec::new());
+    let (runs, attempts, audit_entries) = (Vec::new(), Vec::new(), Vec::new());
     let (cluster, gap) = (CLUSTER, None);
-    let batch =
-        HistoryBatch { cluster, epoch: 7, after: 0, through: 5, gap, tasks, runs, attempts, acts };
+    let batch = HistoryBatch {
+        cluster,
+        epoch: 7,
+        after: 0,
+        through: 5,
+        gap,
+        tasks,
+        runs,
+        attempts,
+        audit_entries,
+    };
     assert_eq!(writer.store(&batch).await.expect("stored"), 5);
 
     let reader = PostgresReader::new(url).expect("a thread");
-    let losses = reader.losses(LossQuery::Tasks).await.expect("readable");
+    let losses = reader.rejected_rows(RejectedQuery::Tasks).await.expect("readable");
     assert_eq!(losses.iter().map(|loss| &*loss.task_id).collect::<Vec<_>>(), ["task-000002"]);
     for (prefix, names) in [("Z", &["Zürich", "Zÿ"][..]), ("5%_!", &["5%_!"]), ("Ł", &[])] {
-        let found = reader.found(prefix, None, 10).await.expect("readable");
+        let found = reader.search(prefix, None, 10).await.expect("readable");
         assert_eq!(found.iter().map(|(word, _)| &**word).collect::<Vec<_>>(), names);
     }
     let filter = TaskFilter { name: Some("Łódź".into()), ..TaskFilter::default() };

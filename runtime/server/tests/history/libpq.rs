@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use dtask_server::history::{PostgresUrl, PostgresWriter, Writer as _};
+use dtask_server::history::{HistoryWriter as _, PostgresUrl, PostgresWriter};
 use dtask_tests::postgres::Postgres;
 
 use crate::contract::CLUSTER;
@@ -19,22 +19,22 @@ enum Outcome {
     /// Neither client connects. DTask's error contains the text.
     Refused(&'static str),
     /// psql is not asked, because the difference is intended or depends on its version.
-    Own(&'static Self),
+    DtaskOnly(&'static Self),
 }
 
-use Outcome::{Own, Plain, Refused, Tls};
+use Outcome::{DtaskOnly, Plain, Refused, Tls};
 
 const UNTRUSTED: Outcome = Refused("not signed by");
 const WRONG_NAME: Outcome = Refused("not for");
 
-struct Lab {
+struct Fixture {
     server: Postgres,
     folder: tempfile::TempDir,
     /// `HOME`, relative to the folder.
     home: &'static str,
 }
 
-impl Lab {
+impl Fixture {
     fn start() -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let mut script = Command::new("sh");
@@ -70,8 +70,8 @@ impl Lab {
                 .replace("PORT", &self.server.port().to_string())
                 .replace('~', &folder);
             let mut results = vec![("DTask", self.dtask(&url, &home).await)];
-            results.extend((!matches!(outcome, Own(_))).then(|| ("psql", psql(&url, &home))));
-            let outcome = if let Own(outcome) = outcome { *outcome } else { outcome };
+            results.extend((!matches!(outcome, DtaskOnly(_))).then(|| ("psql", psql(&url, &home))));
+            let outcome = if let DtaskOnly(outcome) = outcome { *outcome } else { outcome };
             for (client, result) in results {
                 let agrees = match (outcome, &result) {
                     (Tls, Ok(true)) | (Plain, Ok(false)) => true,
@@ -112,7 +112,7 @@ fn psql(url: &str, home: &str) -> Result<bool, String> {
 async fn server_certificates_are_verified_as_by_psql() {
     const FULL: &str = "?sslmode=verify-full&sslrootcert=~/ca.crt";
     let at = |host: &str| format!("{FULL}&host={host}&hostaddr=127.0.0.1");
-    let mut lab = Lab::start();
+    let mut lab = Fixture::start();
     lab.check(&[
         (FULL, Tls),
         (&at("a.db.test"), Tls),
@@ -127,9 +127,9 @@ async fn server_certificates_are_verified_as_by_psql() {
         ("?sslmode=verify-ca&sslrootcert=~/missing.crt", Refused("missing.crt")),
         ("?sslmode=require&sslrootcert=~/passwords", Refused("not valid PEM")),
         ("?sslmode=verify-full", Refused("Mozilla")),
-        ("?sslrootcert=system", Own(&Refused("system"))),
+        ("?sslrootcert=system", DtaskOnly(&Refused("system"))),
         // psql would continue without TLS.
-        ("?sslrootcert=~/other.crt", Own(&Tls)),
+        ("?sslrootcert=~/other.crt", DtaskOnly(&Tls)),
     ])
     .await;
     lab.home = "home";
@@ -174,7 +174,7 @@ async fn hosts_and_logins_work_as_with_psql() {
                          hostnossl all unencrypted all trust\n\
                          host all a+b all md5\n\
                          host all spaced all password\n";
-    let mut lab = Lab::start();
+    let mut lab = Fixture::start();
     let roles = "SET password_encryption = md5; CREATE USER \"a+b\" SUPERUSER PASSWORD 'ab+cd'; \
                  CREATE USER spaced SUPERUSER PASSWORD 'ab cd'; \
                  CREATE USER certified SUPERUSER; CREATE USER unencrypted SUPERUSER";
@@ -196,15 +196,15 @@ async fn hosts_and_logins_work_as_with_psql() {
         ("?channel_binding=require&host=~", Refused("needs TLS")),
         ("?channel_binding=require&user=unencrypted", Refused("channel_binding")),
         ("?channel_binding=require&user=spaced&password=ab%20cd", Refused("channel_binding")),
-        ("?require_auth=scram-sha-256", Own(&Tls)),
-        ("?require_auth=!password&user=spaced", Own(&Refused("require_auth"))),
+        ("?require_auth=scram-sha-256", DtaskOnly(&Tls)),
+        ("?require_auth=!password&user=spaced", DtaskOnly(&Refused("require_auth"))),
         (&certified("client.key"), Tls),
         (&certified("encrypted.key&sslpassword=key-phrase"), Tls),
         (&certified("encrypted.key&sslpassword=wrong"), Refused("sslpassword is wrong")),
         ("LOGIN@/dtask?host=~&port=PORT", Plain),
         ("?user=a+b&password=ab+cd", Tls),
         // Earlier releases read the `+` as a space.
-        ("?user=spaced&password=ab+cd", Own(&Tls)),
+        ("?user=spaced&password=ab+cd", DtaskOnly(&Tls)),
         ("?password=wrong", Refused("password authentication failed")),
         ("dtask@localhost:PORT", Refused("asks for a password")),
         ("dtask@localhost:PORT?passfile=~/passwords", Tls),

@@ -6,9 +6,9 @@ mod contract;
 mod deployments;
 #[cfg(feature = "real")]
 mod encodings;
+mod id_reuse;
 #[cfg(feature = "real")]
 mod libpq;
-mod lives;
 #[cfg(feature = "real")]
 mod postgres;
 mod rows;

@@ -5,42 +5,44 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::id::{ClusterId, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
-use dtask_server::history::postgres::Page;
-use dtask_server::history::{PostgresReader, PostgresUrl, PostgresWriter, WriteError, Writer as _};
+use dtask_server::history::postgres::ExplainQuery;
+use dtask_server::history::{
+    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, WriteError,
+};
 use dtask_server::ports::{BadRunQuery, ExecutionQuery, HistoryRead as _, RunQuery, TaskQuery};
-use dtask_tests::cut::{Cut, Cutter};
-use dtask_tests::postgres::{PASSWORD, Postgres, Stop};
+use dtask_tests::commit_proxy::{CommitProxy, CutPoint};
+use dtask_tests::postgres::{PASSWORD, Postgres, ShutdownMode};
 use sqlx::postgres::PgConnection;
 use sqlx::{Connection as _, Row as _};
 
-use crate::contract::{Backend, CLUSTER, Database, count, inserts, sums_of_earlier_rows};
+use crate::contract::{Backend, CLUSTER, Database, check_stats_backfill, count, inserts};
 use crate::rows::{attempt, one_shot};
 
-crate::contract_tests!(Schema);
+crate::contract_tests!(PostgresDatabase);
 
 /// A database on the server that all tests of this process share.
-struct Schema {
+struct PostgresDatabase {
     name: String,
 }
 
-impl Schema {
+impl PostgresDatabase {
     fn url(&self, port: u16) -> PostgresUrl {
         server().url_of(&self.name, port).parse().expect("a URL")
     }
 
-    async fn stranger(&self) -> PgConnection {
+    async fn connect(&self) -> PgConnection {
         let url = server().url_of(&self.name, server().port());
         PgConnection::connect(&url).await.expect("connects")
     }
 
     /// A writer whose connections go through a proxy.
-    fn writer_through(&self, cutter: &Cutter) -> PostgresWriter {
+    fn writer_through(&self, cutter: &CommitProxy) -> PostgresWriter {
         PostgresWriter::new(self.url(cutter.port()))
     }
 }
@@ -49,7 +51,7 @@ fn server() -> &'static Postgres {
     Postgres::shared().expect("PostgreSQL starts")
 }
 
-impl Backend for Schema {
+impl Backend for PostgresDatabase {
     type Writer = PostgresWriter;
     type Reader = PostgresReader;
 
@@ -77,17 +79,17 @@ impl Backend for Schema {
     }
 
     async fn execute(&self, sql: &'static str) {
-        sqlx::query(sql).execute(&mut self.stranger().await).await.expect("executed");
+        sqlx::query(sql).execute(&mut self.connect().await).await.expect("executed");
     }
 
     async fn numbers(&self, sql: &'static str) -> Vec<i64> {
-        let row = sqlx::query(sql).fetch_one(&mut self.stranger().await).await.expect("a row");
+        let row = sqlx::query(sql).fetch_one(&mut self.connect().await).await.expect("a row");
         (0..row.len()).map(|column| row.get(column)).collect()
     }
 }
 
 /// Starts a dedicated server. Returns it with its URL, an open writer and an unstored first batch.
-async fn own_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBatch) {
+async fn dedicated_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBatch) {
     let server = Postgres::start().expect("PostgreSQL starts");
     let url: PostgresUrl = server.url().parse().expect("a URL");
     let mut writer = PostgresWriter::new(url.clone());
@@ -101,44 +103,44 @@ async fn own_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBatch) {
         tasks: (1..=3).map(one_shot).collect(),
         runs: Vec::new(),
         attempts: (1..=3).map(attempt).collect(),
-        acts: Vec::new(),
+        audit_entries: Vec::new(),
     };
     (server, url, writer, batch)
 }
 
 #[tokio::test]
 async fn commit_with_lost_reply_counts_as_stored() {
-    let mut db = Database::<Schema>::fresh().await;
-    let cutter = Cutter::before(server().port()).expect("a proxy");
+    let mut db = Database::<PostgresDatabase>::fresh().await;
+    let cutter = CommitProxy::start(server().port()).expect("a proxy");
     let mut writer = db.backend.writer_through(&cutter);
     writer.open(CLUSTER).await.expect("opens");
-    cutter.next(Cut::BeforeAnswer);
-    assert_eq!(writer.store(&db.lives(1, 3)).await.expect("resolved"), 3);
+    cutter.cut_next(CutPoint::BeforeResponse);
+    assert_eq!(writer.store(&db.task_batch(1, 3)).await.expect("resolved"), 3);
     assert_eq!(cutter.cuts(), 1, "the answer was lost");
     // The next batch reuses the connection that read the cursor.
-    assert_eq!(writer.store(&db.lives(4, 5)).await.expect("stored"), 5);
+    assert_eq!(writer.store(&db.task_batch(4, 5)).await.expect("stored"), 5);
     assert_eq!(count(&db.reader()).await, 5);
     assert_eq!(db.writer.open(CLUSTER).await.expect("opens").through, 5);
 }
 
 #[tokio::test]
 async fn lost_commit_reports_unavailable_and_retry_succeeds() {
-    let db = Database::<Schema>::fresh().await;
-    let cutter = Cutter::before(server().port()).expect("a proxy");
+    let db = Database::<PostgresDatabase>::fresh().await;
+    let cutter = CommitProxy::start(server().port()).expect("a proxy");
     let mut writer = db.backend.writer_through(&cutter);
     writer.open(CLUSTER).await.expect("opens");
-    cutter.next(Cut::BeforeCommit);
-    let error = writer.store(&db.lives(1, 3)).await.expect_err("not committed");
-    assert!(matches!(error, WriteError::Away(_)), "{error}");
+    cutter.cut_next(CutPoint::BeforeCommit);
+    let error = writer.store(&db.task_batch(1, 3)).await.expect_err("not committed");
+    assert!(matches!(error, WriteError::Unavailable(_)), "{error}");
     assert_eq!(cutter.cuts(), 1);
     assert_eq!(count(&db.reader()).await, 0);
     assert_eq!(writer.open(CLUSTER).await.expect("opens").through, 0);
-    assert_eq!(writer.store(&db.lives(1, 3)).await.expect("stored"), 3);
+    assert_eq!(writer.store(&db.task_batch(1, 3)).await.expect("stored"), 3);
 }
 
 #[tokio::test]
 async fn server_crash_between_batches_loses_and_duplicates_nothing() {
-    let (mut server, url, mut writer, batch) = own_server().await;
+    let (mut server, url, mut writer, batch) = dedicated_server().await;
     writer.store(&batch).await.expect("stored");
     server.kill().expect("dies");
     let later = HistoryBatch {
@@ -149,7 +151,7 @@ async fn server_crash_between_batches_loses_and_duplicates_nothing() {
         ..batch
     };
     let error = writer.store(&later).await.expect_err("it is dead");
-    assert!(matches!(error, WriteError::Away(_)), "{error}");
+    assert!(matches!(error, WriteError::Unavailable(_)), "{error}");
     assert!(writer.open(CLUSTER).await.is_err());
     let reader = PostgresReader::new(url).expect("a thread");
     assert!(reader.task("task-000001").await.is_err(), "away, not missing");
@@ -161,8 +163,8 @@ async fn server_crash_between_batches_loses_and_duplicates_nothing() {
 
 #[tokio::test]
 async fn frozen_server_times_out() {
-    let (server, url, writer, batch) = own_server().await;
-    let mut writer = writer.patience(Duration::from_millis(500));
+    let (server, url, writer, batch) = dedicated_server().await;
+    let mut writer = writer.with_statement_timeout(Duration::from_millis(500));
     writer.open(CLUSTER).await.expect("opens");
     let reader = PostgresReader::new(url).expect("a thread");
     writer.store(&batch).await.expect("stored");
@@ -171,7 +173,7 @@ async fn frozen_server_times_out() {
     let again = HistoryBatch { after: 3, through: 4, tasks: vec![one_shot(4)], ..batch };
     let begin = Instant::now();
     let error = writer.store(&again).await.expect_err("no answer");
-    assert!(matches!(error, WriteError::Away(_)), "{error}");
+    assert!(matches!(error, WriteError::Unavailable(_)), "{error}");
     let read = reader.task("task-000001").await;
     assert!(read.is_err(), "{read:?}");
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
@@ -186,7 +188,7 @@ async fn frozen_server_times_out() {
 
 #[tokio::test]
 async fn restored_database_reports_its_older_cursor() {
-    let (server, url, mut writer, batch) = own_server().await;
+    let (server, url, mut writer, batch) = dedicated_server().await;
     let folder = tempfile::tempdir().expect("a temporary directory");
     let dump = folder.path().join("dump");
     writer.store(&batch).await.expect("stored");
@@ -203,11 +205,11 @@ async fn restored_database_reports_its_older_cursor() {
 
 #[tokio::test]
 async fn reader_reconnects_after_server_restart() {
-    let (mut server, url, mut writer, batch) = own_server().await;
+    let (mut server, url, mut writer, batch) = dedicated_server().await;
     writer.store(&batch).await.expect("stored");
     let reader = PostgresReader::new(url).expect("a thread");
     assert_eq!(count(&reader).await, 3);
-    server.stop(Stop::Fast).expect("stops");
+    server.stop(ShutdownMode::Fast).expect("stops");
     let begin = Instant::now();
     assert!(reader.task("task-000001").await.is_err());
     assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
@@ -230,7 +232,7 @@ async fn errors_do_not_contain_the_password() {
 
 #[tokio::test]
 async fn two_leaders_may_open_an_empty_database_at_once() {
-    let backend = Schema::empty();
+    let backend = PostgresDatabase::empty();
     let open = |cluster| {
         let mut writer = backend.writer();
         async move { writer.open(cluster).await }
@@ -243,8 +245,8 @@ async fn two_leaders_may_open_an_empty_database_at_once() {
 
 #[tokio::test]
 async fn nul_bytes_and_extreme_timestamps_are_stored() {
-    let mut db = Database::<Schema>::fresh().await;
-    let mut batch = db.lives(1, 2);
+    let mut db = Database::<PostgresDatabase>::fresh().await;
+    let mut batch = db.task_batch(1, 2);
     batch.attempts[0].view.error = "nul \0 in what a handler said".into();
     batch.tasks[1].view.created_at = Timestamp::from_micros(i64::MIN);
     batch.tasks[1].view.finished_at = Some(Timestamp::MAX);
@@ -257,8 +259,8 @@ async fn nul_bytes_and_extreme_timestamps_are_stored() {
 
 #[tokio::test]
 async fn a_batch_of_large_payloads_is_stored_whole() {
-    let mut db = Database::<Schema>::fresh().await;
-    let mut batch = db.lives(1, 40);
+    let mut db = Database::<PostgresDatabase>::fresh().await;
+    let mut batch = db.task_batch(1, 40);
     for (task, attempt) in batch.tasks.iter_mut().zip(&mut batch.attempts) {
         task.view.payload = Bytes::from(vec![1; 1 << 20]);
         attempt.view.output = Bytes::from(vec![2; 1 << 20]);
@@ -270,7 +272,7 @@ async fn a_batch_of_large_payloads_is_stored_whole() {
 
 #[tokio::test]
 async fn batch_with_two_incarnations_keeps_the_later() {
-    let mut db = Database::<Schema>::fresh().await;
+    let mut db = Database::<PostgresDatabase>::fresh().await;
     let mut batch = db.batch(0, 4);
     for (number, serial, deleted) in [(2, 1, true), (4, 9, false), (3, 1, true)] {
         let mut row = one_shot(1);
@@ -298,11 +300,11 @@ fn run_of(task: &TaskRow) -> RunRow {
 }
 
 /// Every paged query of the API, with the index that it must use.
-fn pages() -> Vec<(Page, &'static str)> {
+fn pages() -> Vec<(ExplainQuery, &'static str)> {
     let text = || Some(Box::from("x"));
     let tasks = |filter| {
         let after = Some((Timestamp::from_seconds(1_800_000_000), "x".into()));
-        Page::Tasks(TaskQuery { filter, newest_first: true, after, limit: 51 })
+        ExplainQuery::Tasks(TaskQuery { filter, newest_first: true, after, limit: 51 })
     };
     let all = TaskFilter::default();
     let base = ExecutionQuery { limit: 51, ..Default::default() };
@@ -319,15 +321,15 @@ fn pages() -> Vec<(Page, &'static str)> {
         (tasks(TaskFilter { name: text(), ..all.clone() }), "tasks_by_name"),
         (tasks(TaskFilter { owner: text(), ..all.clone() }), "tasks_by_owner"),
         (tasks(TaskFilter { created_after: Some(Timestamp::MAX), ..all }), "tasks_by_creation"),
-        (Page::Task("x".into()), "tasks_pkey"),
-        (Page::Found("task-00012".into()), "tasks_by_name"),
+        (ExplainQuery::Task("x".into()), "tasks_pkey"),
+        (ExplainQuery::Found("task-00012".into()), "tasks_by_name"),
         (
-            Page::Runs(RunQuery { task_id: "x".into(), limit: 51, ..RunQuery::default() }),
+            ExplainQuery::Runs(RunQuery { task_id: "x".into(), limit: 51, ..RunQuery::default() }),
             "runs_pkey",
         ),
-        (Page::LatestRuns(vec!["x".into(), "y".into()], 20), "runs_pkey"),
+        (ExplainQuery::LatestRuns(vec!["x".into(), "y".into()], 20), "runs_pkey"),
         (
-            Page::BadRuns(BadRunQuery {
+            ExplainQuery::BadRuns(BadRunQuery {
                 statuses: vec![TaskStatus::Failed],
                 from: Some(Timestamp::default()),
                 limit: 51,
@@ -335,33 +337,36 @@ fn pages() -> Vec<(Page, &'static str)> {
             }),
             "runs_by_status",
         ),
-        (Page::Executions(base.clone()), "execution_logs_pkey"),
+        (ExplainQuery::Executions(base.clone()), "execution_logs_pkey"),
         (
-            Page::Executions(ExecutionQuery { task_id: text(), ..base.clone() }),
+            ExplainQuery::Executions(ExecutionQuery { task_id: text(), ..base.clone() }),
             "execution_logs_by_task",
         ),
         (
-            Page::Executions(ExecutionQuery { outcomes: failed, ..base.clone() }),
+            ExplainQuery::Executions(ExecutionQuery { outcomes: failed, ..base.clone() }),
             "execution_logs_by_status",
         ),
         (
-            Page::Executions(ExecutionQuery { outcomes: some, ..base.clone() }),
+            ExplainQuery::Executions(ExecutionQuery { outcomes: some, ..base.clone() }),
             "execution_logs_by_status",
         ),
         (
-            Page::Executions(ExecutionQuery { worker: text(), ..base.clone() }),
+            ExplainQuery::Executions(ExecutionQuery { worker: text(), ..base.clone() }),
             "execution_logs_by_worker",
         ),
-        (Page::Executions(ExecutionQuery { queue: text(), ..base }), "execution_logs_by_queue"),
-        (Page::Execution(Token(7)), "execution_logs_pkey"),
+        (
+            ExplainQuery::Executions(ExecutionQuery { queue: text(), ..base }),
+            "execution_logs_by_queue",
+        ),
+        (ExplainQuery::Execution(Token(7)), "execution_logs_pkey"),
     ]
 }
 
 #[tokio::test]
 async fn each_page_uses_an_ordered_index() {
-    let mut db = Database::<Schema>::fresh().await;
+    let mut db = Database::<PostgresDatabase>::fresh().await;
     for batch in 0..10 {
-        let mut lives = db.lives(batch * 1_000 + 1, (batch + 1) * 1_000);
+        let mut lives = db.task_batch(batch * 1_000 + 1, (batch + 1) * 1_000);
         lives.runs = lives.tasks.iter().map(run_of).collect();
         db.writer.store(&lives).await.expect("stored");
     }
@@ -377,8 +382,8 @@ async fn each_page_uses_an_ordered_index() {
 
 #[tokio::test]
 async fn rare_tag_uses_the_tag_index() {
-    let mut db = Database::<Schema>::fresh().await;
-    let mut batch = db.lives(1, 10_000);
+    let mut db = Database::<PostgresDatabase>::fresh().await;
+    let mut batch = db.task_batch(1, 10_000);
     for row in &mut batch.tasks {
         let tag = ("order".into(), row.number.to_string().into());
         std::sync::Arc::make_mut(&mut row.view.profile).about.tags.push(tag);
@@ -389,7 +394,7 @@ async fn rare_tag_uses_the_tag_index() {
     let query = TaskQuery { filter, newest_first: true, after: None, limit: 51 };
     let reader = db.reader();
     assert_eq!(reader.tasks(query.clone()).await.expect("readable").len(), 1);
-    let plan = reader.explain(Page::Tasks(query)).await.expect("explained").join("\n");
+    let plan = reader.explain(ExplainQuery::Tasks(query)).await.expect("explained").join("\n");
     assert!(plan.contains("tasks_by_tag"), "{plan}");
     // With an estimate of 1% of the rows, the planner would switch to a scan as the table grows.
     assert!(plan.contains("rows=1 width=0"), "nobody knows how rare it is:\n{plan}");
@@ -399,5 +404,5 @@ async fn rare_tag_uses_the_tag_index() {
 async fn migration_backfills_statistics() {
     let migration = include_str!("../../../../migrations/postgres/0007_hours.sql");
     let minutes = include_str!("../../../../migrations/postgres/0013_minutes.sql");
-    sums_of_earlier_rows::<Schema>(inserts(migration), minutes).await;
+    check_stats_backfill::<PostgresDatabase>(inserts(migration), minutes).await;
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::spec::{
-    About, AttemptOutcome, Backoff, Day, Debounce, Details, DstFold, DstGap, Misfire, Overlap,
-    Profile, Recurrence, Retry, Rule,
+    AttemptOutcome, Backoff, Debounce, DstFold, DstGap, ExcludedDate, Misfire, Overlap, Profile,
+    Recurrence, RecurrenceRule, RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 use dtask_core::state::outbox::{AttemptRow, TaskRow};
 use dtask_core::state::view::{
@@ -20,7 +20,7 @@ pub(crate) fn profile(kind: &str, queue: &str) -> Profile {
     Profile {
         kind: kind.into(),
         queue: queue.into(),
-        retry: Retry {
+        retry: RetryPolicy {
             max_retries: 3,
             backoff: Backoff::Exponential,
             backoff_base_ms: 1_000,
@@ -30,7 +30,7 @@ pub(crate) fn profile(kind: &str, queue: &str) -> Profile {
         run_timeout_ms: 60_000,
         key: "".into(),
         debounce: None,
-        about: About::default(),
+        about: TaskMetadata::default(),
         conditions: None,
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn one_shot(number: u64) -> TaskRow {
             finished_at: Some(created_at),
             paused: None,
             backfill: None,
-            trace: dtask_core::spec::Trace::default(),
+            trace: dtask_core::spec::TraceContext::default(),
         },
     }
 }
@@ -116,7 +116,7 @@ pub(crate) fn recurring(number: u64) -> TaskRow {
     row.view.name = "nightly report".into();
     row.view.status = TaskStatus::Waiting;
     row.view.recurrence = Some(Recurrence {
-        rule: Rule::Cron {
+        rule: RecurrenceRule::Cron {
             expr: "30 2 * * *".into(),
             zone: "Europe/Paris".into(),
             gap: DstGap::Next,
@@ -125,12 +125,12 @@ pub(crate) fn recurring(number: u64) -> TaskRow {
         misfire: Misfire::Skip,
         catch_up_ms: 5_000,
         overlap: Overlap::Allow,
-        details: Details {
+        details: ScheduleDetails {
             ends_at: Some(Timestamp::from_seconds(4_000_000_000)),
-            except: vec![Day { year: 0, month: 12, day: 25 }],
+            except: vec![ExcludedDate { year: 0, month: 12, day: 25 }],
             max_runs: Some(7),
             jitter_ms: 1_500,
-            ..Details::default()
+            ..ScheduleDetails::default()
         },
     });
     row.view.wait = Some(WaitView {
@@ -143,7 +143,7 @@ pub(crate) fn recurring(number: u64) -> TaskRow {
     std::sync::Arc::make_mut(&mut row.view.profile).key = "customer \"7\"".into();
     std::sync::Arc::make_mut(&mut row.view.profile).debounce =
         Some(Debounce::BufferLatest { postpone_max_ms: Some(300_000) });
-    std::sync::Arc::make_mut(&mut row.view.profile).about = About {
+    std::sync::Arc::make_mut(&mut row.view.profile).about = TaskMetadata {
         owner: "billing".into(),
         tags: vec![("a \"b\"".into(), "}".into()), ("team".into(), "mail".into())],
     };

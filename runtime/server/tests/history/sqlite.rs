@@ -2,32 +2,34 @@
 
 use std::path::PathBuf;
 
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_server::history::{Cursor, SqliteReader, SqliteWriter, Writer as _, migrations};
+use dtask_server::history::{
+    CursorPosition, HistoryWriter as _, SqliteReader, SqliteWriter, migrations,
+};
 use dtask_server::ports::{ExecutionQuery, HistoryRead as _, TaskQuery};
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 
-use crate::contract::{Backend, CLUSTER, Database, count, inserts, sums_of_earlier_rows};
+use crate::contract::{Backend, CLUSTER, Database, check_stats_backfill, count, inserts};
 use crate::rows::{one_shot, recurring};
 
-crate::contract_tests!(File);
+crate::contract_tests!(SqliteFile);
 
-struct File {
+struct SqliteFile {
     _dir: tempfile::TempDir,
     path: PathBuf,
 }
 
-impl File {
-    async fn stranger(&self) -> SqliteConnection {
+impl SqliteFile {
+    async fn connect(&self) -> SqliteConnection {
         let url = format!("sqlite:{}", self.path.display());
         SqliteConnection::connect(&url).await.expect("a file")
     }
 }
 
-impl Backend for File {
+impl Backend for SqliteFile {
     type Writer = SqliteWriter;
     type Reader = SqliteReader;
 
@@ -56,11 +58,11 @@ impl Backend for File {
     }
 
     async fn execute(&self, sql: &'static str) {
-        sqlx::query(sql).execute(&mut self.stranger().await).await.expect("executed");
+        sqlx::query(sql).execute(&mut self.connect().await).await.expect("executed");
     }
 
     async fn numbers(&self, sql: &'static str) -> Vec<i64> {
-        let row = sqlx::query(sql).fetch_one(&mut self.stranger().await).await.expect("a row");
+        let row = sqlx::query(sql).fetch_one(&mut self.connect().await).await.expect("a row");
         (0..row.len()).map(|column| row.get(column)).collect()
     }
 }
@@ -75,42 +77,42 @@ async fn missing_file_is_an_error() {
 
 #[tokio::test]
 async fn deleted_file_is_detected_and_its_wal_discarded() {
-    let mut db = Database::<File>::fresh().await;
+    let mut db = Database::<SqliteFile>::fresh().await;
     let reader = db.reader();
-    db.writer.store(&db.lives(1, 3)).await.expect("stored");
-    db.writer.look().await.expect("it is there");
+    db.writer.store(&db.task_batch(1, 3)).await.expect("stored");
+    db.writer.ping().await.expect("it is there");
     assert_eq!(count(&reader).await, 3);
     // The WAL and shared-memory files remain, and the reader has them open.
     std::fs::remove_file(&db.backend.path).expect("deleted");
-    let error = db.writer.look().await.expect_err("gone");
+    let error = db.writer.ping().await.expect_err("gone");
     assert!(error.to_string().contains("history.db was deleted or replaced"), "{error}");
-    let error = db.writer.store(&db.lives(4, 5)).await.expect_err("gone");
+    let error = db.writer.store(&db.task_batch(4, 5)).await.expect_err("gone");
     assert!(error.to_string().contains("history.db was deleted or replaced"), "{error}");
     let cursor = db.writer.open(CLUSTER).await.expect("a new file");
     assert!(cursor.through == 0 && cursor.epoch != db.cursor.epoch, "{cursor:?}");
     db.cursor = cursor;
-    db.writer.store(&db.lives(1, 1)).await.expect("stored");
+    db.writer.store(&db.task_batch(1, 1)).await.expect("stored");
     assert_eq!(count(&reader).await, 1);
     assert_eq!(db.backend.numbers("PRAGMA page_size").await, [8_192]);
 }
 
 #[tokio::test]
 async fn replaced_file_is_read_without_the_old_wal() {
-    let mut db = Database::<File>::fresh().await;
-    db.writer.store(&db.lives(1, 3)).await.expect("stored");
+    let mut db = Database::<SqliteFile>::fresh().await;
+    db.writer.store(&db.task_batch(1, 3)).await.expect("stored");
     let copy = db.backend.path.with_extension("copy");
-    let mut stranger = db.backend.stranger().await;
+    let mut stranger = db.backend.connect().await;
     let backup = format!("VACUUM INTO '{}'", copy.display());
     sqlx::query(AssertSqlSafe(backup)).execute(&mut stranger).await.expect("a backup");
     stranger.close().await.expect("closes");
     let reader = db.reader();
-    db.writer.store(&db.lives(4, 500)).await.expect("stored");
+    db.writer.store(&db.task_batch(4, 500)).await.expect("stored");
     assert_eq!(count(&reader).await, 500);
     std::fs::rename(copy, &db.backend.path).expect("restored");
-    db.writer.look().await.expect_err("another file");
+    db.writer.ping().await.expect_err("another file");
     let cursor = db.writer.open(CLUSTER).await.expect("opens");
-    assert_eq!(cursor, Cursor { through: 3, ..db.cursor });
-    db.writer.store(&db.lives(4, 5)).await.expect("stored");
+    assert_eq!(cursor, CursorPosition { through: 3, ..db.cursor });
+    db.writer.store(&db.task_batch(4, 5)).await.expect("stored");
     assert_eq!(count(&reader).await, 5);
     let whole = "SELECT integrity_check = 'ok' FROM pragma_integrity_check";
     assert_eq!(db.backend.numbers(whole).await, [1]);
@@ -118,7 +120,7 @@ async fn replaced_file_is_read_without_the_old_wal() {
 
 #[tokio::test]
 async fn user_views_survive_table_rebuilds() {
-    let db = File::empty();
+    let db = SqliteFile::empty();
     let options = SqliteConnectOptions::new().filename(&db.path).create_if_missing(true);
     let mut old = SqliteConnection::connect_with(&options).await.expect("a file");
     let older = migrations::SQLITE.iter().take(7).cloned().collect();
@@ -133,7 +135,7 @@ async fn user_views_survive_table_rebuilds() {
 
 #[tokio::test]
 async fn migration_backfills_the_span_index() {
-    let db = File::empty();
+    let db = SqliteFile::empty();
     let options = SqliteConnectOptions::new().filename(&db.path).create_if_missing(true);
     let mut old = SqliteConnection::connect_with(&options).await.expect("a file");
     let older = migrations::SQLITE.iter().take(5).cloned().collect();
@@ -185,7 +187,7 @@ async fn migration_backfills_the_span_index() {
 
 #[tokio::test]
 async fn migration_backfills_tag_spans() {
-    let mut db = Database::<File>::fresh().await;
+    let mut db = Database::<SqliteFile>::fresh().await;
     let batch = HistoryBatch { tasks: vec![one_shot(1), recurring(2)], ..db.batch(0, 2) };
     db.writer.store(&batch).await.expect("stored");
     let reader = db.reader();
@@ -207,18 +209,18 @@ async fn migration_backfills_tag_spans() {
 async fn migration_backfills_statistics() {
     let migration = include_str!("../../../../migrations/sqlite/0012_hours.sql");
     let minutes = include_str!("../../../../migrations/sqlite/0018_minutes.sql");
-    sums_of_earlier_rows::<File>(inserts(migration), minutes).await;
+    check_stats_backfill::<SqliteFile>(inserts(migration), minutes).await;
 }
 
 #[tokio::test]
 async fn write_ahead_log_shrinks_after_a_long_read() {
-    let mut db = Database::<File>::fresh().await;
+    let mut db = Database::<SqliteFile>::fresh().await;
     let wal = db.backend.path.with_file_name("history.db-wal");
     let wal_mib = || std::fs::metadata(&wal).expect("the log exists").len() >> 20;
-    let mut reader = db.backend.stranger().await;
+    let mut reader = db.backend.connect().await;
     let long_read = sqlx::raw_sql("BEGIN; SELECT count(*) FROM tasks");
     long_read.execute(&mut reader).await.expect("the read starts");
-    let mut batch = db.lives(1, 24);
+    let mut batch = db.task_batch(1, 24);
     for task in &mut batch.tasks {
         task.view.payload = vec![1; 1 << 20].into();
     }
@@ -227,7 +229,7 @@ async fn write_ahead_log_shrinks_after_a_long_read() {
     reader.close().await.expect("the read ends");
     // The first write completes a checkpoint, and the second one restarts the log.
     for number in [25, 26] {
-        db.writer.store(&db.lives(number, number)).await.expect("stored");
+        db.writer.store(&db.task_batch(number, number)).await.expect("stored");
     }
     assert!(wal_mib() <= 16, "{} MiB", wal_mib());
 }

@@ -4,7 +4,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use dtask_server::history::{PostgresReader, PostgresUrl, PostgresWriter, WriteError, Writer as _};
+use dtask_server::history::{
+    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, WriteError,
+};
 use dtask_server::ports::HistoryRead as _;
 use dtask_tests::postgres::Postgres;
 
@@ -26,16 +28,16 @@ fn encrypted() -> (Postgres, tempfile::TempDir) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let made = Command::new("sh").args(["-c", CERTIFICATES]).current_dir(folder.path()).output();
     let made = made.expect("a shell");
-    let said = String::from_utf8_lossy(&made.stderr);
-    assert!(made.status.success(), "openssl (install it) ended with {}: {said}", made.status);
+    let message = String::from_utf8_lossy(&made.stderr);
+    assert!(made.status.success(), "openssl (install it) ended with {}: {message}", made.status);
     let at = |name: &str| folder.path().join(name);
     let server = Postgres::start_with_tls(&at("server.pem"), &at("server.key")).expect("starts");
     (server, folder)
 }
 
 /// The server's URL with the given host name and query string.
-fn url(server: &Postgres, host: &str, words: &str) -> PostgresUrl {
-    let url = format!("{}?{words}", server.url().replace("127.0.0.1", host));
+fn url(server: &Postgres, host: &str, query: &str) -> PostgresUrl {
+    let url = format!("{}?{query}", server.url().replace("127.0.0.1", host));
     url.parse().expect("a URL")
 }
 
@@ -46,7 +48,7 @@ fn trusting(mode: &str, folder: &Path, authority: &str) -> String {
 /// Asserts that the writer and the reader both fail to connect, and returns the writer's error.
 async fn refused(url: PostgresUrl) -> String {
     let error = PostgresWriter::new(url.clone()).open(CLUSTER).await.expect_err("refused");
-    assert!(matches!(error, WriteError::Away(_)), "{error}");
+    assert!(matches!(error, WriteError::Unavailable(_)), "{error}");
     let reader = PostgresReader::new(url).expect("a thread");
     reader.task("x").await.expect_err("refused");
     error.to_string()
@@ -56,20 +58,20 @@ async fn refused(url: PostgresUrl) -> String {
 async fn a_verified_server_is_written_and_read_over_tls() {
     let (server, folder) = encrypted();
     let full = trusting("verify-full", folder.path(), "ca.pem");
-    for (host, words) in [
+    for (host, query) in [
         ("localhost", full.as_str()),
         ("127.0.0.1", &trusting("verify-ca", folder.path(), "ca.pem")),
         ("127.0.0.1", "sslmode=require"),
     ] {
-        let url = url(&server, host, words);
+        let url = url(&server, host, query);
         let mut writer = PostgresWriter::new(url.clone());
-        writer.open(CLUSTER).await.unwrap_or_else(|error| panic!("{words}: {error}"));
+        writer.open(CLUSTER).await.unwrap_or_else(|error| panic!("{query}: {error}"));
         let reader = PostgresReader::new(url).expect("a thread");
-        assert_eq!(reader.task("nobody").await, Ok(None), "{words}");
+        assert_eq!(reader.task("nobody").await, Ok(None), "{query}");
         let clear = "SELECT bool_and(ssl), count(*) FROM pg_stat_ssl JOIN pg_stat_activity \
                      USING (pid) WHERE application_name = 'dtask'";
         let seen = server.psql("postgres", clear).expect("answers");
-        assert_eq!(seen, "t|2", "{words}: the writer's connection and the reader's are encrypted");
+        assert_eq!(seen, "t|2", "{query}: the writer's connection and the reader's are encrypted");
         drop((writer, reader));
         let gone = "SELECT count(pg_terminate_backend(pid, 5000)) FROM pg_stat_activity \
                     WHERE application_name = 'dtask'";
@@ -80,9 +82,9 @@ async fn a_verified_server_is_written_and_read_over_tls() {
 #[tokio::test]
 async fn a_server_without_tls_is_refused_where_the_url_demands_it() {
     let server = Postgres::start().expect("PostgreSQL starts");
-    for words in ["sslmode=require", "sslmode=verify-full"] {
-        let said = refused(url(&server, "127.0.0.1", words)).await;
-        assert!(said.to_lowercase().contains("tls"), "{words}: {said}");
+    for query in ["sslmode=require", "sslmode=verify-full"] {
+        let message = refused(url(&server, "127.0.0.1", query)).await;
+        assert!(message.to_lowercase().contains("tls"), "{query}: {message}");
     }
     // `prefer` falls back to plaintext.
     let mut writer = PostgresWriter::new(url(&server, "127.0.0.1", "sslmode=prefer"));

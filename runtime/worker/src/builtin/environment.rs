@@ -17,7 +17,7 @@ const SHELL: &str = "/bin/sh";
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 
 /// A user's entry in the password database.
-struct Account {
+struct PasswdEntry {
     name: OsString,
     home: OsString,
 }
@@ -30,13 +30,13 @@ pub(super) fn base_env(pass_env: &[String]) -> BTreeMap<String, OsString> {
 
 fn compose(
     uid: u32,
-    account: Option<Account>,
+    account: Option<PasswdEntry>,
     pass_env: &[String],
     inherited: impl Fn(&str) -> Option<OsString>,
 ) -> BTreeMap<String, OsString> {
     let non_empty = |name| inherited(name).filter(|value| !value.is_empty());
     // Containers often run under a user id that has no entry.
-    let Account { name, home } = account.unwrap_or_else(|| Account {
+    let PasswdEntry { name, home } = account.unwrap_or_else(|| PasswdEntry {
         name: non_empty("LOGNAME").or(non_empty("USER")).unwrap_or(uid.to_string().into()),
         home: "/".into(),
     });
@@ -55,7 +55,7 @@ fn compose(
 }
 
 /// Looks a user up through the C library, which also finds users from LDAP and other NSS sources.
-fn account(uid: u32) -> Option<Account> {
+fn account(uid: u32) -> Option<PasswdEntry> {
     let mut entry = MaybeUninit::<libc::passwd>::uninit();
     let mut strings: Vec<c_char> = vec![0; ENTRY_BYTES_MAX];
     let mut found = std::ptr::null_mut();
@@ -71,7 +71,7 @@ fn account(uid: u32) -> Option<Account> {
         let text = (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) })?;
         Some(OsStr::from_bytes(text.to_bytes()).to_owned())
     };
-    Some(Account { name: text(entry.pw_name)?, home: text(entry.pw_dir)? })
+    Some(PasswdEntry { name: text(entry.pw_name)?, home: text(entry.pw_dir)? })
 }
 
 /// The variables that describe an attempt (docs/reference/task.md).
@@ -115,7 +115,11 @@ pub(super) fn trace_env(assignment: &Assignment, env: &mut BTreeMap<String, OsSt
 mod tests {
     use super::*;
 
-    fn composed(account: Option<Account>, pass_env: &[String], worker: &[(&str, &str)]) -> String {
+    fn composed(
+        account: Option<PasswdEntry>,
+        pass_env: &[String],
+        worker: &[(&str, &str)],
+    ) -> String {
         let inherited = |name: &str| {
             worker.iter().find(|(key, _)| *key == name).map(|(_, value)| OsString::from(value))
         };
@@ -124,8 +128,8 @@ mod tests {
         lines.collect::<Vec<_>>().join(" ")
     }
 
-    fn backup() -> Option<Account> {
-        Some(Account { name: "backup".into(), home: "/var/backups".into() })
+    fn backup() -> Option<PasswdEntry> {
+        Some(PasswdEntry { name: "backup".into(), home: "/var/backups".into() })
     }
 
     #[test]

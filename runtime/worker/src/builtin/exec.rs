@@ -3,57 +3,57 @@
 use dtask_client::api::exec::{EXAMPLE, parse};
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::worker::Ending;
+use dtask_core::worker::HandlerExit;
 
 use super::environment::{task_env, trace_env};
-use super::process::{Launch, Processes, Stdout};
-use super::secrets::{Mask, Secrets};
-use crate::runner::{Begun, Events, Runner};
+use super::process::{ProcessSettings, ProcessSpec, StdoutUse};
+use super::secrets::{SecretMask, Secrets};
+use crate::runner::{AttemptEvents, Runner, RunnerStart};
 
 #[derive(Debug)]
 pub(super) struct ExecRunner {
-    processes: Processes,
+    processes: ProcessSettings,
     secrets: Secrets,
 }
 
 impl ExecRunner {
-    pub(super) const fn new(processes: Processes, secrets: Secrets) -> Self {
+    pub(super) const fn new(processes: ProcessSettings, secrets: Secrets) -> Self {
         Self { processes, secrets }
     }
 }
 
 impl Runner for ExecRunner {
-    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let payload = match parse(&assignment.payload) {
             Ok(payload) => payload,
             // Not retryable, because every attempt gets the same payload.
             Err(wrong) => {
-                events.unused();
+                events.discard();
                 let text = format!("invalid payload for an exec task: {wrong}; expected {EXAMPLE}");
-                return Begun::Ended(Ending::failure(text, false));
+                return RunnerStart::Ended(HandlerExit::failure(text, false));
             }
         };
         let values = payload.secret_env.values().map(|name| self.secrets.resolve(name));
         let values = match values.collect::<Result<Vec<_>, _>>() {
             Ok(values) => values,
             Err(unavailable) => {
-                events.unused();
-                return Begun::Ended(unavailable.into());
+                events.discard();
+                return RunnerStart::Ended(unavailable.into());
             }
         };
-        let mask = Mask::new(&values, &[]);
+        let mask = SecretMask::new(&values, &[]);
         let mut env = self.processes.env.clone();
         trace_env(&assignment, &mut env);
         env.extend(payload.env.into_iter().map(|(name, value)| (name, value.into())));
         env.extend(payload.secret_env.into_keys().zip(values.into_iter().map(Into::into)));
         env.extend(task_env(&assignment));
-        let launch = Launch {
+        let launch = ProcessSpec {
             argv: payload.argv,
             env,
             mask,
             cwd: payload.cwd,
             stdin: payload.stdin.unwrap_or_default().into(),
-            stdout: Stdout::Logged,
+            stdout: StdoutUse::Logged,
             upstreams: assignment.upstreams,
             saved: assignment.saved,
             // `dtask run` reads only the first run. Later ones come from a retry or trigger,
@@ -62,6 +62,6 @@ impl Runner for ExecRunner {
             grace: self.processes.grace,
             watchdog: self.processes.watchdog.clone(),
         };
-        Begun::Running(Box::new(launch.spawn(events)))
+        RunnerStart::Running(Box::new(launch.spawn(events)))
     }
 }

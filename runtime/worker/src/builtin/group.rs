@@ -8,8 +8,8 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use dtask_client::platform::ExitWatch;
-use dtask_client::platform::members::{self, Member};
-use dtask_core::worker::Signal;
+use dtask_client::platform::members::{self, GroupMember};
+use dtask_core::worker::HandlerSignal;
 use rustix::process::{self, Pid};
 use tokio::process::{Child, Command};
 
@@ -17,16 +17,16 @@ use super::watchdog::Watchdog;
 
 /// A running process group. Dropping it kills all of its processes.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct ProcessGroup {
     child: Child,
     pid: Pid,
     exit: ExitWatch,
     /// The first process has been reaped, so the id may belong to another process.
-    over: bool,
+    is_reaped: bool,
     watchdog: Option<Arc<Watchdog>>,
 }
 
-impl Group {
+impl ProcessGroup {
     /// Starts a command as the first process of a new group. With a watchdog, the command must come
     /// from [`Watchdog::launcher`].
     pub(super) fn spawn(
@@ -42,7 +42,7 @@ impl Group {
             watchdog.started(pid);
         }
         match ExitWatch::new(pid) {
-            Ok(exit) => Ok(Self { child, pid, exit, over: false, watchdog }),
+            Ok(exit) => Ok(Self { child, pid, exit, is_reaped: false, watchdog }),
             Err(error) => {
                 // The process has not been reaped, so its id is still valid.
                 let _ = process::kill_process_group(pid, process::Signal::KILL);
@@ -58,12 +58,12 @@ impl Group {
         &mut self.child
     }
 
-    pub(super) fn signal(&self, signal: Signal) {
+    pub(super) fn signal(&self, signal: HandlerSignal) {
         let signal = match signal {
-            Signal::Term => process::Signal::TERM,
-            Signal::Kill => process::Signal::KILL,
+            HandlerSignal::Term => process::Signal::TERM,
+            HandlerSignal::Kill => process::Signal::KILL,
         };
-        if !self.over {
+        if !self.is_reaped {
             // The error ESRCH means that all processes have exited.
             let _ = process::kill_process_group(self.pid, signal);
         }
@@ -78,35 +78,35 @@ impl Group {
         self.pid
     }
 
-    /// After [`Group::exited`]: the processes of the group that are still running.
-    pub(super) fn leftovers(&self) -> io::Result<Vec<Member>> {
+    /// After [`ProcessGroup::exited`]: the processes of the group that are still running.
+    pub(super) fn leftovers(&self) -> io::Result<Vec<GroupMember>> {
         members::running(self.pid, Some(self.pid))
     }
 
-    /// After [`Group::exited`]: kills what is left of the group and reaps the first process.
+    /// After [`ProcessGroup::exited`]: kills what is left of the group and reaps the first process.
     pub(super) async fn reap(&mut self) -> io::Result<ExitStatus> {
-        self.end();
-        self.over = true;
+        self.kill();
+        self.is_reaped = true;
         self.child.wait().await
     }
 
-    /// After [`Group::reap`]: the error, if the launcher could not execute the command.
-    pub(super) fn failure(&self) -> Option<io::Error> {
-        self.watchdog.as_ref()?.failure(self.pid)
+    /// After [`ProcessGroup::reap`]: the error, if the launcher could not execute the command.
+    pub(super) fn launch_error(&self) -> Option<io::Error> {
+        self.watchdog.as_ref()?.launch_error(self.pid)
     }
 
-    fn end(&self) {
-        self.signal(Signal::Kill);
+    fn kill(&self) {
+        self.signal(HandlerSignal::Kill);
         if let Some(watchdog) = &self.watchdog
-            && !self.over
+            && !self.is_reaped
         {
             watchdog.forget(self.pid);
         }
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        self.end();
+        self.kill();
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use dtask_client::platform::members::Member;
+use dtask_client::platform::members::GroupMember;
 use dtask_core::spec::text::format_duration_ms;
-use dtask_core::worker::Signal;
+use dtask_core::worker::HandlerSignal;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
-use super::group::Group;
+use super::group::ProcessGroup;
 use crate::Grace;
 
 /// The first interval between two checks of the group. It doubles up to [`POLL_MAX`].
@@ -30,15 +30,17 @@ pub(super) const ESCAPED: &str = "a process left the command's process group (as
 /// Returns a message for the attempt if child processes were signalled after the command's exit. The
 /// caller then reaps the group, which sends SIGKILL to any that remain.
 pub(super) async fn wait(
-    group: &Group,
+    group: &ProcessGroup,
     grace: Grace,
-    signals: &mut UnboundedReceiver<Signal>,
-    received: Option<Signal>,
+    signals: &mut UnboundedReceiver<HandlerSignal>,
+    received: Option<HandlerSignal>,
 ) -> Option<String> {
-    if received == Some(Signal::Kill) || group.leftovers().is_ok_and(|found| found.is_empty()) {
+    if received == Some(HandlerSignal::Kill)
+        || group.leftovers().is_ok_and(|found| found.is_empty())
+    {
         return None;
     }
-    if received == Some(Signal::Term) {
+    if received == Some(HandlerSignal::Term) {
         // The whole group has had SIGTERM, and the worker decides when SIGKILL follows.
         let exited = exits_before_kill(group, signals).await;
         let processes = if exited { None } else { describe(group.leftovers()) };
@@ -48,12 +50,12 @@ pub(super) async fn wait(
         biased;
         () = empty(group) => return None,
         // A closed channel means that the worker is gone.
-        signal = signals.recv() => Some(signal.unwrap_or(Signal::Kill)),
+        signal = signals.recv() => Some(signal.unwrap_or(HandlerSignal::Kill)),
         () = sleep(grace.child) => None,
     };
     let processes = describe(group.leftovers())?;
-    group.signal(requested.unwrap_or(Signal::Term));
-    let exited = requested != Some(Signal::Kill)
+    group.signal(requested.unwrap_or(HandlerSignal::Term));
+    let exited = requested != Some(HandlerSignal::Kill)
         && timeout(grace.kill, exits_before_kill(group, signals)).await.unwrap_or(false);
     let when = if requested.is_some() {
         "when the attempt was stopped".to_owned()
@@ -65,8 +67,11 @@ pub(super) async fn wait(
 }
 
 /// Whether the group becomes empty before the worker asks for SIGKILL.
-async fn exits_before_kill(group: &Group, signals: &mut UnboundedReceiver<Signal>) -> bool {
-    let kill = async { while signals.recv().await == Some(Signal::Term) {} };
+async fn exits_before_kill(
+    group: &ProcessGroup,
+    signals: &mut UnboundedReceiver<HandlerSignal>,
+) -> bool {
+    let kill = async { while signals.recv().await == Some(HandlerSignal::Term) {} };
     tokio::select! {
         biased;
         () = empty(group) => true,
@@ -76,9 +81,9 @@ async fn exits_before_kill(group: &Group, signals: &mut UnboundedReceiver<Signal
 
 /// Resolves when no process of the group is running. A failed search proves nothing, so the
 /// wait continues.
-async fn empty(group: &Group) {
+async fn empty(group: &ProcessGroup) {
     let mut interval = POLL_MIN;
-    let mut known: Option<Member> = None;
+    let mut known: Option<GroupMember> = None;
     loop {
         // Checking one known process is much cheaper than searching all of them.
         if !known.as_ref().is_some_and(|member| member.seems_running(group.id())) {
@@ -94,7 +99,7 @@ async fn empty(group: &Group) {
 }
 
 /// Counts and names the processes, or returns `None` if there are none.
-fn describe(found: io::Result<Vec<Member>>) -> Option<String> {
+fn describe(found: io::Result<Vec<GroupMember>>) -> Option<String> {
     let found = match found {
         Ok(found) => found,
         Err(error) => return Some(format!("any child processes (cannot list them: {error})")),

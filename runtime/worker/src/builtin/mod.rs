@@ -1,8 +1,8 @@
 //! The handlers of `dtask work` and `dtask dev`: commands, and the task types `exec` and `http`.
 
+mod attempt_dir;
 mod environment;
 mod exec;
-mod folder;
 mod group;
 mod http;
 mod last_line;
@@ -13,6 +13,6 @@ mod secrets;
 mod settings;
 pub mod watchdog;
 
-pub use http::{Requests, UrlPrefix};
+pub use http::{HttpSettings, UrlPrefix};
 pub use secrets::{SecretPattern, Secrets, SecretsError};
 pub(crate) use settings::BuiltinSettings;

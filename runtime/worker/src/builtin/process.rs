@@ -15,20 +15,22 @@ use bytes::{Bytes, BytesMut};
 use dtask_core::frame::{Assignment, Pipe};
 use dtask_core::limits;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
-use dtask_core::worker::{Ending, Signal, weight};
+use dtask_core::worker::{HandlerExit, HandlerSignal, write_cost};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 
+use super::attempt_dir::{AttemptDir, random_stem};
 use super::environment::{task_env, trace_env};
-use super::folder::{Folder, fresh_stem};
-use super::group::Group;
+use super::group::ProcessGroup;
 use super::last_line::StderrTail;
 use super::leftovers;
-use super::secrets::Mask;
+use super::secrets::SecretMask;
 use super::watchdog::Watchdog;
 use crate::Grace;
-use crate::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
+use crate::runner::{
+    AttemptControl, AttemptEvents, AttemptLog, RERUN_REQUESTED, Runner, RunnerStart,
+};
 
 const READ_BYTES: usize = 16 << 10;
 /// The read size while a client is attached, which is the capacity of a pipe.
@@ -38,18 +40,18 @@ const PIPE_GRACE: Duration = Duration::from_secs(2);
 /// How much is read from a pipe after the group has exited: the most that a pipe can buffer.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 /// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
-const NOT_NOW: i32 = 75;
+const EX_TEMPFAIL: i32 = 75;
 
 /// Runs the shell command of a `--handler TYPE=COMMAND` option.
 #[derive(Debug)]
 pub(super) struct CommandRunner {
     command: String,
-    processes: Processes,
+    processes: ProcessSettings,
 }
 
 /// The settings that all commands of a worker share.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Processes {
+pub(super) struct ProcessSettings {
     /// The base environment, which is read once when the handler is registered.
     pub(super) env: BTreeMap<String, OsString>,
     pub(super) grace: Grace,
@@ -57,46 +59,46 @@ pub(super) struct Processes {
 }
 
 impl CommandRunner {
-    pub(super) fn new(command: &str, processes: Processes) -> Self {
+    pub(super) fn new(command: &str, processes: ProcessSettings) -> Self {
         Self { command: command.to_owned(), processes }
     }
 }
 
 impl Runner for CommandRunner {
-    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let mut env = self.processes.env.clone();
         env.extend(task_env(&assignment));
         trace_env(&assignment, &mut env);
-        let launch = Launch {
+        let launch = ProcessSpec {
             argv: vec!["sh".into(), "-c".into(), self.command.clone()],
             env,
-            mask: Mask::default(),
+            mask: SecretMask::default(),
             cwd: None,
             stdin: assignment.payload,
             upstreams: assignment.upstreams,
             saved: assignment.saved,
-            stdout: Stdout::Result,
+            stdout: StdoutUse::Result,
             attached: false,
             grace: self.processes.grace,
             watchdog: self.processes.watchdog.clone(),
         };
-        Begun::Running(Box::new(launch.spawn(events)))
+        RunnerStart::Running(Box::new(launch.spawn(events)))
     }
 }
 
 /// A process to start. Not `Debug`, because its environment can contain secrets.
-pub(super) struct Launch {
+pub(super) struct ProcessSpec {
     /// The program, which must be present, and its arguments.
     pub(super) argv: Vec<String>,
     /// The complete environment, since nothing is inherited.
     pub(super) env: BTreeMap<String, OsString>,
     /// Hides the secrets in `env` from everything that the process reports.
-    pub(super) mask: Mask,
+    pub(super) mask: SecretMask,
     pub(super) cwd: Option<String>,
     pub(super) stdin: Bytes,
     pub(super) upstreams: Bytes,
     pub(super) saved: Bytes,
-    pub(super) stdout: Stdout,
+    pub(super) stdout: StdoutUse,
     /// A client reads the output live, and a slow reader slows the process.
     pub(super) attached: bool,
     pub(super) grace: Grace,
@@ -105,7 +107,7 @@ pub(super) struct Launch {
 
 /// How a command's stdout is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stdout {
+pub(super) enum StdoutUse {
     /// It is the result, and is not logged (`--handler`).
     Result,
     /// It is logged, and its tail is the result (`exec`).
@@ -115,16 +117,16 @@ pub(super) enum Stdout {
 /// Passes signals and the output limit to the task that supervises a process group.
 #[derive(Debug)]
 pub(super) struct ProcessControl {
-    signals: mpsc::UnboundedSender<Signal>,
+    signals: mpsc::UnboundedSender<HandlerSignal>,
     allowed: watch::Sender<u64>,
 }
 
 /// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
-struct Flow<'a> {
+struct OutputPump<'a> {
     /// Set when a pipe is abandoned before its end, because a process outside the group holds it open.
     is_cut_off: &'a AtomicBool,
-    log: &'a Log,
-    mask: &'a Mask,
+    log: &'a AttemptLog,
+    mask: &'a SecretMask,
     /// The limit for `written`, which rises as an attached client reads.
     allowed: watch::Receiver<u64>,
     /// The total size of the output that has been logged.
@@ -134,11 +136,11 @@ struct Flow<'a> {
     read_bytes: usize,
 }
 
-impl Control for ProcessControl {
-    fn signal(&mut self, signal: Signal) {
+impl AttemptControl for ProcessControl {
+    fn signal(&mut self, signal: HandlerSignal) {
         // There are at most 2 signals per attempt. An error means that the attempt has finished.
         let _ = self.signals.send(signal);
-        if signal == Signal::Kill {
+        if signal == HandlerSignal::Kill {
             // A killed process no longer waits for an attached reader.
             self.allow(u64::MAX);
         }
@@ -149,14 +151,14 @@ impl Control for ProcessControl {
     }
 }
 
-impl Launch {
+impl ProcessSpec {
     /// Starts the process in a new tokio task. Dropping the returned control kills the group.
-    pub(super) fn spawn(self, events: Events) -> ProcessControl {
-        let (signals, asked) = mpsc::unbounded_channel();
+    pub(super) fn spawn(self, events: AttemptEvents) -> ProcessControl {
+        let (signals, requests) = mpsc::unbounded_channel();
         let (allowed, room) =
             watch::channel(if self.attached { ATTACHED_HELD_MAX } else { u64::MAX });
         tokio::spawn(async move {
-            let ending = self.run(&events, asked, room).await;
+            let ending = self.run(&events, requests, room).await;
             events.ended(ending).await;
         });
         ProcessControl { signals, allowed }
@@ -164,18 +166,18 @@ impl Launch {
 
     async fn run(
         mut self,
-        events: &Events,
-        mut asked: mpsc::UnboundedReceiver<Signal>,
+        events: &AttemptEvents,
+        mut requests: mpsc::UnboundedReceiver<HandlerSignal>,
         allowed: watch::Receiver<u64>,
-    ) -> Ending {
-        let stem = self.watchdog.as_ref().map_or_else(fresh_stem, |it| it.stem().to_owned());
-        let (folder, files) = match Folder::make(&stem, &self.upstreams, &self.saved) {
+    ) -> HandlerExit {
+        let stem = self.watchdog.as_ref().map_or_else(random_stem, |it| it.stem().to_owned());
+        let (folder, files) = match AttemptDir::create(&stem, &self.upstreams, &self.saved) {
             Ok(made) => made,
             Err(error) => {
                 let text = format!(
                     "cannot write the attempt's temporary files: {error}; check the worker's TMPDIR"
                 );
-                return Ending::failure(text, true);
+                return HandlerExit::failure(text, true);
             }
         };
         self.env.extend(files);
@@ -188,17 +190,17 @@ impl Launch {
         }
         events.started().await;
         let child = group.child();
-        let stdin = feed(child.stdin.take(), std::mem::take(&mut self.stdin));
+        let stdin = write_stdin(child.stdin.take(), std::mem::take(&mut self.stdin));
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        let mut kept = Kept::new(self.stdout);
+        let mut captured = CapturedStdout::new(self.stdout);
         let mut again_after = None;
         let mut stderr_tail = StderrTail::default();
         let is_cut_off = AtomicBool::new(false);
         let (status, killed) = {
-            let (gone, over) = watch::channel(false);
+            let (exited, over) = watch::channel(false);
             let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
             let written = AtomicU64::new(0);
-            let flow = Flow {
+            let flow = OutputPump {
                 log: events.log(),
                 mask: &self.mask,
                 allowed,
@@ -207,11 +209,12 @@ impl Launch {
                 read_bytes,
                 is_cut_off: &is_cut_off,
             };
-            let shown = (self.stdout == Stdout::Logged).then_some(Pipe::Stdout);
-            let out = flow.read(stdout, shown, |data| kept.push(data));
+            let shown = (self.stdout == StdoutUse::Logged).then_some(Pipe::Stdout);
+            let out = flow.read(stdout, shown, |data| captured.push(data));
             let err = flow.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
-            let report =
-                async { again_after = folder.listen(flow.log, flow.mask, flow.over.clone()).await };
+            let report = async {
+                again_after = folder.follow_report(flow.log, flow.mask, flow.over.clone()).await
+            };
             // A process that the command left behind may keep stdin open forever.
             let mut over = flow.over.clone();
             let stdin = async {
@@ -224,7 +227,7 @@ impl Launch {
             let mut pipes = std::pin::pin!(async { tokio::join!(out, err, stdin, report) });
             let mut piped = false;
             let ended = {
-                let mut ended = std::pin::pin!(supervise(&mut group, self.grace, &mut asked));
+                let mut ended = std::pin::pin!(supervise(&mut group, self.grace, &mut requests));
                 loop {
                     tokio::select! {
                         biased;
@@ -234,20 +237,25 @@ impl Launch {
                 }
             };
             let Some(ended) = ended else {
-                return Ending::failure("the worker stopped before the command finished", true);
+                return HandlerExit::failure(
+                    "the worker stopped before the command finished",
+                    true,
+                );
             };
-            gone.send_replace(true);
+            exited.send_replace(true);
             if !piped {
                 pipes.await;
             }
             ended
         };
-        if let Some(error) = group.failure() {
+        if let Some(error) = group.launch_error() {
             return not_started(&self.argv[0], self.cwd.as_deref(), &error);
         }
         let mut ending = match status {
-            Ok(status) => ending(status, result_of(kept.data.into()), again_after),
-            Err(error) => Ending::failure(format!("cannot wait for the process: {error}"), true),
+            Ok(status) => ending(status, result_of(captured.data.into()), again_after),
+            Err(error) => {
+                HandlerExit::failure(format!("cannot wait for the process: {error}"), true)
+            }
         };
         // A command that was stopped from outside has not written why it ended.
         let was_stopped = [-libc::SIGKILL, -libc::SIGTERM].map(Some).contains(&ending.exit_code);
@@ -266,7 +274,7 @@ impl Launch {
         ending
     }
 
-    fn start(&self) -> io::Result<Group> {
+    fn start(&self) -> io::Result<ProcessGroup> {
         let mut command = match &self.watchdog {
             Some(watchdog) => watchdog.launcher(&self.argv),
             None => {
@@ -284,16 +292,16 @@ impl Launch {
         if let Some(cwd) = &self.cwd {
             command.current_dir(cwd);
         }
-        Group::spawn(&mut command, self.watchdog.clone())
+        ProcessGroup::spawn(&mut command, self.watchdog.clone())
     }
 }
 
 /// Forwards signals to the group until all of it has ended. Returns the command's exit status and a
 /// message if child processes were killed, or `None` if the worker is gone.
 async fn supervise(
-    group: &mut Group,
+    group: &mut ProcessGroup,
     grace: Grace,
-    signals: &mut mpsc::UnboundedReceiver<Signal>,
+    signals: &mut mpsc::UnboundedReceiver<HandlerSignal>,
 ) -> Option<(io::Result<ExitStatus>, Option<String>)> {
     let mut received = None;
     loop {
@@ -313,14 +321,14 @@ async fn supervise(
     Some((group.reap().await, killed))
 }
 
-async fn feed(pipe: Option<ChildStdin>, data: Bytes) {
+async fn write_stdin(pipe: Option<ChildStdin>, data: Bytes) {
     if let Some(mut pipe) = pipe {
         // A process may exit without reading all of its input.
         let _ = pipe.write_all(&data).await;
     }
 }
 
-impl Flow<'_> {
+impl OutputPump<'_> {
     /// Reads a pipe to its end, and passes the masked data to `keep`. It is also logged if `shown`
     /// is set.
     async fn read(
@@ -377,30 +385,30 @@ impl Flow<'_> {
             // An error means that the attempt has finished.
             let _ = self.allowed.clone().wait_for(|allowed| *allowed > written).await;
         }
-        self.written.fetch_add(weight(data.len()), Ordering::Relaxed);
+        self.written.fetch_add(write_cost(data.len()), Ordering::Relaxed);
         self.log.write_to(pipe, data).await;
     }
 }
 
 /// The part of stdout that becomes the result, within the size limit.
-struct Kept {
-    which: Stdout,
+struct CapturedStdout {
+    usage: StdoutUse,
     data: VecDeque<u8>,
 }
 
-impl Kept {
-    const fn new(which: Stdout) -> Self {
-        Self { which, data: VecDeque::new() }
+impl CapturedStdout {
+    const fn new(usage: StdoutUse) -> Self {
+        Self { usage, data: VecDeque::new() }
     }
 
     fn push(&mut self, data: &[u8]) {
-        match self.which {
-            Stdout::Result => {
+        match self.usage {
+            StdoutUse::Result => {
                 // One extra byte shows that the limit was exceeded (P7.8).
                 let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
                 self.data.extend(&data[..data.len().min(room)]);
             }
-            Stdout::Logged => {
+            StdoutUse::Logged => {
                 self.data.extend(data);
                 let surplus = self.data.len().saturating_sub(limits::OUTPUT_TAIL_BYTES_MAX);
                 self.data.drain(..surplus);
@@ -429,18 +437,18 @@ pub(super) fn result_of(data: Vec<u8>) -> Bytes {
 
 /// Converts an exit status to the attempt's outcome. Every failure is marked retryable, because the
 /// leader applies the task's `no_retry_exit`.
-fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> Ending {
-    let again_after = again_after.filter(|_| status.code() == Some(NOT_NOW));
+fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> HandlerExit {
+    let again_after = again_after.filter(|_| status.code() == Some(EX_TEMPFAIL));
     let (code, error) = match (status.code(), status.signal()) {
         (Some(0), _) => (0, String::new()),
-        (Some(code), _) if again_after.is_some() => (code, ASKED_AGAIN.to_owned()),
+        (Some(code), _) if again_after.is_some() => (code, RERUN_REQUESTED.to_owned()),
         (Some(code), _) => (code, format!("exit code {code}")),
         (None, signal) => {
             let signal = signal.unwrap_or_default();
             (-signal, format!("killed by signal {signal}"))
         }
     };
-    Ending {
+    HandlerExit {
         succeeded: code == 0,
         retryable: true,
         exit_code: Some(code),
@@ -454,7 +462,7 @@ fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> E
 
 /// The outcome of a program that cannot be started, with a shell's exit code. It is retryable,
 /// because another worker may have the program.
-fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> Ending {
+fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> HandlerExit {
     let exit_code = match error.kind() {
         io::ErrorKind::NotFound => Some(127),
         io::ErrorKind::PermissionDenied => Some(126),
@@ -466,5 +474,5 @@ fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> Ending {
         }
         _ => format!("cannot start {program:?}: {error}"),
     };
-    Ending { exit_code, ..Ending::failure(text, true) }
+    HandlerExit { exit_code, ..HandlerExit::failure(text, true) }
 }

@@ -9,10 +9,10 @@ use dtask_client::api::http::HTTP;
 
 use super::environment::base_env;
 use super::exec::ExecRunner;
-use super::http::{HttpRunner, Requests};
-use super::process::{CommandRunner, Processes};
+use super::http::{HttpRunner, HttpSettings};
+use super::process::{CommandRunner, ProcessSettings};
 use super::secrets::Secrets;
-use super::watchdog::{Heir, Watchdog};
+use super::watchdog::{FailureReporter, Watchdog};
 use crate::handlers::{HandlerError, Handlers};
 
 impl Handlers {
@@ -37,7 +37,7 @@ impl Handlers {
     pub fn watchdog(
         mut self,
         program: impl AsRef<Path>,
-        reporter: Option<Heir>,
+        reporter: Option<FailureReporter>,
     ) -> io::Result<Self> {
         self.builtin.watchdog = Some(Arc::new(Watchdog::start(program.as_ref(), reporter)?));
         Ok(self)
@@ -63,13 +63,13 @@ impl Handlers {
     }
 
     /// Registers the type `http`, which sends the request in a task's payload to an allowed URL.
-    pub fn http(self, requests: Requests) -> Result<Self, HandlerError> {
+    pub fn http(self, requests: HttpSettings) -> Result<Self, HandlerError> {
         let runner = HttpRunner::new(requests, self.builtin.secrets.clone());
         self.runner(HTTP, runner)
     }
 
-    fn processes(&self) -> Processes {
+    fn processes(&self) -> ProcessSettings {
         let (env, watchdog) = (base_env(&self.builtin.pass_env), self.builtin.watchdog.clone());
-        Processes { env, grace: self.grace, watchdog }
+        ProcessSettings { env, grace: self.grace, watchdog }
     }
 }

@@ -19,14 +19,14 @@ impl BuiltinSettings {
     /// Sets the time at which the watchdog kills all commands.
     pub(crate) fn set_kill_deadline(&self, deadline: Instant) {
         if let Some(watchdog) = &self.watchdog {
-            watchdog.guard(deadline);
+            watchdog.set_deadline(deadline);
         }
     }
 
     /// Tells the watchdog that the worker has drained, so that its exit is not reported as a crash.
     pub(crate) fn mark_drained(&self) {
         if let Some(watchdog) = &self.watchdog {
-            watchdog.settled();
+            watchdog.mark_drained();
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use dtask_core::frame::{Report, WorkerFrame};
+use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::SessionId;
 
 /// A worker sends 1 or 2 frames per event-loop iteration. If this many wait, the connection is
@@ -18,20 +18,20 @@ const REPORT_BYTES_MAX: usize = 256 << 10;
 /// A heartbeat overtakes a backlog of more than this many bytes.
 const BACKLOG_BYTES: usize = 64 << 10;
 
-type Addressed = (Option<SessionId>, WorkerFrame);
+type SessionFrame = (Option<SessionId>, WorkerFrame);
 
 /// The queue of frames between the event loop and the connection's task. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outgoing(Arc<Mutex<Queue>>);
+pub(super) struct FrameQueue(Arc<Mutex<FrameQueueState>>);
 
 #[derive(Debug, Default)]
-struct Queue {
-    frames: VecDeque<Addressed>,
+struct FrameQueueState {
+    frames: VecDeque<SessionFrame>,
     reader: Option<Waker>,
     is_closed: bool,
 }
 
-impl Outgoing {
+impl FrameQueue {
     /// Queues a frame. Returns false if the queue is full.
     pub(super) fn push(&self, session: Option<SessionId>, frame: WorkerFrame) -> bool {
         let mut queue = self.lock();
@@ -58,7 +58,7 @@ impl Outgoing {
         queue.wake();
     }
 
-    pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Addressed>> {
+    pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<SessionFrame>> {
         let mut queue = self.lock();
         let Some((session, mut frame)) = queue.frames.pop_front() else {
             queue.reader = Some(context.waker().clone());
@@ -78,12 +78,12 @@ impl Outgoing {
         Poll::Ready(Some((session, frame)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, FrameQueueState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Queue {
+impl FrameQueueState {
     fn wake(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.wake();
@@ -102,7 +102,7 @@ fn bulk_bytes(frame: &WorkerFrame) -> Option<usize> {
     }
 }
 
-fn report_bytes(report: &Report) -> usize {
+fn report_bytes(report: &AttemptReport) -> usize {
     let saved = report.saved.as_ref().map_or(0, |saved| saved.len());
     saved + report.output.len() + report.error.len() + report.tail.len()
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     fn reports(tokens: &[u64], bytes: usize) -> WorkerFrame {
-        let report = |token: &u64| Report {
+        let report = |token: &u64| AttemptReport {
             token: Token(*token),
             outcome: AttemptOutcome::Succeeded,
             started_at: None,
@@ -139,7 +139,7 @@ mod tests {
 
     /// The order in which the transport gets `frames` if they all have to wait.
     fn sent(frames: &[WorkerFrame]) -> Vec<WorkerFrame> {
-        let outgoing = Outgoing::default();
+        let outgoing = FrameQueue::default();
         assert!(frames.iter().all(|frame| outgoing.push(None, frame.clone())));
         let next = || match outgoing.poll_next(&Context::from_waker(Waker::noop())) {
             Poll::Ready(next) => next.map(|(_, frame)| frame),
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn full_queue_refuses_a_frame() {
-        let outgoing = Outgoing::default();
+        let outgoing = FrameQueue::default();
         assert_eq!(
             (0..).take_while(|&seq| outgoing.push(None, heartbeat(seq))).count(),
             FRAMES_MAX

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dtask_core::worker::Signal;
+use dtask_core::worker::HandlerSignal;
 
-use super::processes::{Attempt, appears, dies};
+use super::processes::{TestAttempt, wait_for_exit, wait_for_file};
 use super::*;
 use crate::{Grace, Handlers};
 
@@ -15,11 +15,11 @@ const FOREVER: Duration = Duration::from_secs(600);
 const AFTER_EXIT: &str =
     "after_exit() { until grep -q ') Z ' /proc/$$/stat; do sleep 0.01; done; }";
 
-fn begin(child: Duration, kill: Duration, directory: &Path, script: &str) -> Attempt {
+fn begin(child: Duration, kill: Duration, directory: &Path, script: &str) -> TestAttempt {
     let handlers = Handlers::new().grace(Grace { child, kill }).exec().expect("the first handler");
     let argv = ["bash", "-c", &format!("{AFTER_EXIT}\n{script}")];
     let payload = serde_json::json!({"argv": argv, "cwd": directory});
-    Attempt::begin(&handlers, assignment(5, "exec", payload.to_string()))
+    TestAttempt::begin(&handlers, assignment(5, "exec", payload.to_string()))
 }
 
 #[tokio::test]
@@ -59,15 +59,16 @@ async fn child_that_outlives_the_grace_period_is_killed_and_recorded() {
         assert_eq!((ending.succeeded, ending.exit_code), (exit_code == 0, Some(exit_code)));
         assert_eq!(&*ending.error, format!("{prefix}{note}"));
         assert_eq!(log, format!("[dtask: {note}]\n"));
-        dies(&appears(&directory.path().join("pid")).await).await;
+        wait_for_exit(&wait_for_file(&directory.path().join("pid")).await).await;
     }
 }
 
 #[tokio::test]
 async fn stop_request_ends_the_wait_for_child_processes() {
-    for (trap, signals) in
-        [("", &[Signal::Term][..]), ("trap '' TERM;", &[Signal::Term, Signal::Kill])]
-    {
+    for (trap, signals) in [
+        ("", &[HandlerSignal::Term][..]),
+        ("trap '' TERM;", &[HandlerSignal::Term, HandlerSignal::Kill]),
+    ] {
         let directory = tempfile::tempdir().expect("a directory");
         let script = format!("{trap} (after_exit; echo waiting; exec sleep 300) & echo $! > pid");
         let mut attempt = begin(FOREVER, FOREVER, directory.path(), &script);
@@ -75,7 +76,7 @@ async fn stop_request_ends_the_wait_for_child_processes() {
         signals.iter().for_each(|signal| attempt.signal(*signal));
         let (ending, _) = attempt.end().await;
         assert!(ending.error.contains("when the attempt was stopped"), "{ending:?}");
-        dies(&appears(&directory.path().join("pid")).await).await;
+        wait_for_exit(&wait_for_file(&directory.path().join("pid")).await).await;
     }
 }
 
@@ -86,7 +87,7 @@ async fn child_of_a_stopped_command_may_clean_up_until_sigkill() {
         while :; do sleep 0.01; done) 2> /dev/null & wait";
     let mut attempt = begin(Duration::ZERO, FOREVER, directory.path(), script);
     attempt.logged("ready").await;
-    attempt.signal(Signal::Term);
+    attempt.signal(HandlerSignal::Term);
     let (ending, log) = attempt.end().await;
     assert_eq!((&*ending.error, &*log), ("killed by signal 15", "ready\ncleaned\n"));
 }
@@ -98,7 +99,7 @@ async fn zombie_in_the_group_is_not_waited_for() {
     let directory = tempfile::tempdir().expect("a directory");
     let script = "echo $$ > pid; until [ -e go ]; do sleep 0.01; done";
     let attempt = begin(FOREVER, FOREVER, directory.path(), script);
-    let group = appears(&directory.path().join("pid")).await.trim().parse().expect("a pid");
+    let group = wait_for_file(&directory.path().join("pid")).await.trim().parse().expect("a pid");
     // This process is its parent, and reaps it only after the attempt has ended.
     let mut zombie = std::process::Command::new("true").process_group(group).spawn().expect("true");
     std::fs::write(directory.path().join("go"), "").expect("a writable directory");

@@ -29,7 +29,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         saved: Bytes::new(),
         queue: "".into(),
         tags: Vec::new(),
-        trace: dtask_core::spec::Trace::default(),
+        trace: dtask_core::spec::TraceContext::default(),
     }
 }
 

@@ -7,34 +7,34 @@ use std::time::{Duration, Instant};
 use dtask_core::frame::Pipe;
 use dtask_core::limits;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
-use dtask_core::worker::{Ending, Input, Signal};
+use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::handlers::Handlers;
-use crate::runner::{Begun, Control, Events};
+use crate::runner::{AttemptControl, AttemptEvents, RunnerStart};
 
 /// A running attempt, and the events that it has reported.
-pub(super) struct Attempt {
+pub(super) struct TestAttempt {
     inbox: mpsc::Receiver<Input>,
-    control: Option<Box<dyn Control>>,
-    ending: Option<Ending>,
+    control: Option<Box<dyn AttemptControl>>,
+    ending: Option<HandlerExit>,
     log: Vec<u8>,
     /// The part of `log` that came from stderr.
     stderr: Vec<u8>,
     /// Progress reports and checkpoints, as text.
-    said: Vec<String>,
+    reports: Vec<String>,
 }
 
-impl Attempt {
+impl TestAttempt {
     pub(super) fn begin(handlers: &Handlers, assignment: Assignment) -> Self {
         let (sender, inbox) = mpsc::channel(16);
-        let events = Events::new(assignment.token, sender);
+        let events = AttemptEvents::new(assignment.token, sender);
         let (control, ending) = match handlers.begin(Box::new(assignment), events) {
-            Begun::Ended(ending) => (None, Some(ending)),
-            Begun::Running(control) => (Some(control), None),
+            RunnerStart::Ended(ending) => (None, Some(ending)),
+            RunnerStart::Running(control) => (Some(control), None),
         };
-        Self { inbox, control, ending, log: Vec::new(), stderr: Vec::new(), said: Vec::new() }
+        Self { inbox, control, ending, log: Vec::new(), stderr: Vec::new(), reports: Vec::new() }
     }
 
     fn exec(payload: impl Into<Bytes>) -> Self {
@@ -47,7 +47,7 @@ impl Attempt {
         Self::begin(&handlers, assignment(5, "job", payload))
     }
 
-    pub(super) fn signal(&mut self, signal: Signal) {
+    pub(super) fn signal(&mut self, signal: HandlerSignal) {
         self.control.as_mut().expect("it runs").signal(signal);
     }
 
@@ -70,22 +70,22 @@ impl Attempt {
                 true
             }
             Input::Progress { progress, .. } => {
-                self.said.push(format!("{} % {}", progress.percent, progress.note));
+                self.reports.push(format!("{} % {}", progress.percent, progress.note));
                 true
             }
             Input::Saved { data, .. } => {
-                self.said.push(text(&data).to_owned());
+                self.reports.push(text(&data).to_owned());
                 true
             }
-            Input::Ended { ending, .. } => {
-                self.ending = Some(ending);
+            Input::Finished { exit, .. } => {
+                self.ending = Some(exit);
                 false
             }
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) async fn end(mut self) -> (Ending, String) {
+    pub(super) async fn end(mut self) -> (HandlerExit, String) {
         while self.ending.is_none() {
             self.next().await;
         }
@@ -104,7 +104,7 @@ fn is_alive(pid: &str) -> bool {
         .is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-pub(super) async fn dies(pid: &str) {
+pub(super) async fn wait_for_exit(pid: &str) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while is_alive(pid) {
         assert!(Instant::now() < deadline, "process {pid} lives on");
@@ -112,7 +112,7 @@ pub(super) async fn dies(pid: &str) {
     }
 }
 
-pub(super) async fn appears(path: &Path) -> String {
+pub(super) async fn wait_for_file(path: &Path) -> String {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         match std::fs::read_to_string(path) {
@@ -126,7 +126,7 @@ pub(super) async fn appears(path: &Path) -> String {
 
 #[tokio::test]
 async fn handler_gets_the_payload_on_stdin_and_its_stdout_is_the_result() {
-    let (ending, log) = Attempt::command("cat; echo noted >&2", r#"{"n": 1}"#).end().await;
+    let (ending, log) = TestAttempt::command("cat; echo noted >&2", r#"{"n": 1}"#).end().await;
     assert!(ending.succeeded);
     assert_eq!((text(&ending.output), ending.exit_code), (r#"{"n": 1}"#, Some(0)));
     assert_eq!(log, "noted\n", "stdout is not part of the log");
@@ -134,18 +134,18 @@ async fn handler_gets_the_payload_on_stdin_and_its_stdout_is_the_result() {
 
 #[tokio::test]
 async fn a_result_that_is_not_json_becomes_a_json_string() {
-    let (ending, _) = Attempt::command("printf 'two\\nlines\\n'", "").end().await;
+    let (ending, _) = TestAttempt::command("printf 'two\\nlines\\n'", "").end().await;
     assert_eq!(text(&ending.output), r#""two\nlines""#);
-    let (ending, _) = Attempt::command("printf '\\377'", "").end().await;
+    let (ending, _) = TestAttempt::command("printf '\\377'", "").end().await;
     assert_eq!(&ending.output[..], [0xff], "bytes that are no text stay as they are");
 }
 
 /// Starts a script as `dtask run` would, in the run with this number.
-fn attached(script: &str, run: u32) -> Attempt {
+fn attached(script: &str, run: u32) -> TestAttempt {
     let payload = serde_json::json!({ "argv": ["sh", "-c", script], "attached": true });
     let handlers = Handlers::new().exec().expect("the first handler");
     let run = dtask_core::id::RunNumber(run);
-    Attempt::begin(&handlers, Assignment { run, ..assignment(5, "exec", payload.to_string()) })
+    TestAttempt::begin(&handlers, Assignment { run, ..assignment(5, "exec", payload.to_string()) })
 }
 
 #[tokio::test]
@@ -176,12 +176,12 @@ async fn later_run_of_an_attached_command_needs_no_reader() {
 
 #[tokio::test]
 async fn exec_logs_both_streams_and_its_result_is_the_tail_of_stdout() {
-    let (ending, log) = Attempt::exec(script("echo out; echo err >&2")).end().await;
+    let (ending, log) = TestAttempt::exec(script("echo out; echo err >&2")).end().await;
     assert_eq!(text(&ending.output), r#""out""#);
     assert!(log.contains("out\n") && log.contains("err\n"), "{log}");
     let count = limits::OUTPUT_TAIL_BYTES_MAX * 2;
     let (ending, log) =
-        Attempt::exec(script(&format!("head -c {count} /dev/zero | tr '\\0' x; echo end")))
+        TestAttempt::exec(script(&format!("head -c {count} /dev/zero | tr '\\0' x; echo end")))
             .end()
             .await;
     assert_eq!(log.len(), count + 4);
@@ -198,7 +198,7 @@ async fn exec_gets_its_stdin_directory_and_variables() {
         "cwd": folder.path(),
         "stdin": "from stdin",
     });
-    let (ending, log) = Attempt::exec(payload.to_string()).end().await;
+    let (ending, log) = TestAttempt::exec(payload.to_string()).end().await;
     assert!(ending.succeeded, "{}", ending.error);
     let folder = folder.path().canonicalize().expect("it exists");
     assert_eq!(log, format!("{}\nredfrom stdin", folder.display()));
@@ -215,7 +215,7 @@ async fn exit_codes_and_signals_are_reported() {
         ("echo working >&2; kill -9 $$", -9, "killed by signal 9"),
         ("kill -9 $$", -9, "killed by signal 9"),
     ] {
-        let (ending, _) = Attempt::exec(script(shell)).end().await;
+        let (ending, _) = TestAttempt::exec(script(shell)).end().await;
         assert_eq!((ending.exit_code, &*ending.error), (Some(code), error));
         assert_eq!((ending.succeeded, ending.retryable), (code == 0, true));
     }
@@ -223,14 +223,14 @@ async fn exit_codes_and_signals_are_reported() {
 
 #[tokio::test]
 async fn a_program_that_does_not_exist_fails_as_in_a_shell() {
-    let (ending, _) = Attempt::exec(r#"{"argv":["/no/such/program"]}"#).end().await;
+    let (ending, _) = TestAttempt::exec(r#"{"argv":["/no/such/program"]}"#).end().await;
     assert_eq!(ending.exit_code, Some(127));
     assert!(ending.error.contains("cannot start \"/no/such/program\""), "{}", ending.error);
 }
 
 #[tokio::test]
 async fn malformed_exec_payload_is_not_retried() {
-    let (ending, _) = Attempt::exec(r#"{"argv":"ls"}"#).end().await;
+    let (ending, _) = TestAttempt::exec(r#"{"argv":"ls"}"#).end().await;
     assert!(!ending.succeeded && !ending.retryable);
     assert!(ending.error.contains("expected {\"argv\""), "{}", ending.error);
 }
@@ -239,7 +239,7 @@ async fn malformed_exec_payload_is_not_retried() {
 async fn the_environment_is_clean_and_names_the_task() {
     // Cargo sets this variable, which stands for any variable of the worker's own environment.
     assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
-    let (_, log) = Attempt::exec(r#"{"argv":["env"]}"#).end().await;
+    let (_, log) = TestAttempt::exec(r#"{"argv":["env"]}"#).end().await;
     let names: Vec<&str> = log.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
     for name in &names {
         let usual = ["PATH", "HOME", "LANG", "LOGNAME", "USER", "SHELL"].contains(name)
@@ -265,7 +265,7 @@ async fn the_environment_is_clean_and_names_the_task() {
 async fn pass_env_forwards_worker_variables() {
     let handlers = Handlers::new().pass_env(["CARGO_MANIFEST_DIR".into()]).exec();
     let handlers = handlers.expect("the first handler");
-    let attempt = Attempt::begin(&handlers, assignment(5, "exec", r#"{"argv":["env"]}"#));
+    let attempt = TestAttempt::begin(&handlers, assignment(5, "exec", r#"{"argv":["env"]}"#));
     let (_, log) = attempt.end().await;
     assert!(log.contains("CARGO_MANIFEST_DIR="), "{log}");
 }
@@ -275,14 +275,14 @@ async fn sigterm_reaches_grandchildren() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");
     let shell = format!("sleep 300 & echo $! > {}; echo ready; wait", pid.display());
-    let mut attempt = Attempt::exec(script(&shell));
+    let mut attempt = TestAttempt::exec(script(&shell));
     attempt.logged("ready").await;
-    let pid = appears(&pid).await;
+    let pid = wait_for_file(&pid).await;
     assert!(is_alive(&pid));
-    attempt.signal(Signal::Term);
+    attempt.signal(HandlerSignal::Term);
     let (ending, _) = attempt.end().await;
     assert_eq!(ending.exit_code, Some(-15));
-    dies(&pid).await;
+    wait_for_exit(&pid).await;
 }
 
 #[tokio::test]
@@ -294,14 +294,14 @@ async fn a_child_that_ignores_term_is_killed_with_its_children() {
          ready; while :; do sleep 1; done",
         pid.display()
     );
-    let mut attempt = Attempt::exec(script(&shell));
+    let mut attempt = TestAttempt::exec(script(&shell));
     attempt.logged("ready").await;
-    let pid = appears(&pid).await;
-    attempt.signal(Signal::Term);
-    attempt.signal(Signal::Kill);
+    let pid = wait_for_file(&pid).await;
+    attempt.signal(HandlerSignal::Term);
+    attempt.signal(HandlerSignal::Kill);
     let (ending, _) = attempt.end().await;
     assert_eq!(ending.exit_code, Some(-9));
-    dies(&pid).await;
+    wait_for_exit(&pid).await;
 }
 
 #[tokio::test]
@@ -311,13 +311,13 @@ async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt()
     let shell =
         format!("setsid sh -c 'echo $$ > {}; exec sleep 60' & sleep 0.3; echo done", pid.display());
     let begin = Instant::now();
-    let (ending, _) = Attempt::exec(script(&shell)).end().await;
+    let (ending, _) = TestAttempt::exec(script(&shell)).end().await;
     assert!(
         ending.succeeded && ending.error.contains("left the command's process group"),
         "{ending:?}"
     );
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
-    let left = appears(&pid).await;
+    let left = wait_for_file(&pid).await;
     std::process::Command::new("kill").arg(left.trim()).status().expect("kill runs");
 }
 
@@ -326,7 +326,7 @@ async fn escaped_process_that_keeps_printing_does_not_hang_the_attempt() {
     // The escaped process exits when its pipe is closed.
     let shell = "setsid sh -c 'for n in $(seq 600); do echo x; sleep 0.1; done' & sleep 0.3";
     let begin = Instant::now();
-    assert!(Attempt::exec(script(shell)).end().await.0.succeeded);
+    assert!(TestAttempt::exec(script(shell)).end().await.0.succeeded);
     assert!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
 }
 
@@ -335,23 +335,23 @@ async fn dropping_the_control_kills_the_group() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");
     let shell = format!("sleep 300 & echo $! > {}; echo ready; wait", pid.display());
-    let mut attempt = Attempt::exec(script(&shell));
+    let mut attempt = TestAttempt::exec(script(&shell));
     attempt.logged("ready").await;
     drop(attempt);
-    dies(&appears(&pid).await).await;
+    wait_for_exit(&wait_for_file(&pid).await).await;
 }
 
 #[tokio::test]
 async fn oversized_result_is_cut_to_1_byte_above_the_limit() {
     let count = 3 * limits::RESULT_BYTES_MAX;
-    let (ending, _) = Attempt::command(&format!("head -c {count} /dev/zero"), "").end().await;
+    let (ending, _) = TestAttempt::command(&format!("head -c {count} /dev/zero"), "").end().await;
     assert!(ending.succeeded, "the machine makes a failure of it");
     assert_eq!(ending.output.len(), limits::RESULT_BYTES_MAX + 1);
 }
 
 #[tokio::test]
 async fn a_process_that_does_not_read_its_stdin_does_not_hang() {
-    let (ending, _) = Attempt::command("true", vec![b'x'; 1 << 20]).end().await;
+    let (ending, _) = TestAttempt::command("true", vec![b'x'; 1 << 20]).end().await;
     assert!(ending.succeeded);
 }
 
@@ -364,11 +364,11 @@ async fn function_is_cancelled_and_then_dropped() {
         std::future::pending().await
     });
     let handlers = handlers.expect("the first handler");
-    let mut attempt = Attempt::begin(&handlers, assignment(5, "job", ""));
+    let mut attempt = TestAttempt::begin(&handlers, assignment(5, "job", ""));
     attempt.logged("working").await;
-    attempt.signal(Signal::Term);
+    attempt.signal(HandlerSignal::Term);
     attempt.logged("asked").await;
-    attempt.signal(Signal::Kill);
+    attempt.signal(HandlerSignal::Kill);
     let (ending, _) = attempt.end().await;
     assert!(!ending.succeeded);
 }
@@ -380,16 +380,16 @@ async fn a_function_that_panics_is_reported() {
         Ok(Bytes::new())
     });
     let handlers = handlers.expect("the first handler");
-    let attempt = Attempt::begin(&handlers, assignment(5, "job", "x"));
+    let attempt = TestAttempt::begin(&handlers, assignment(5, "job", "x"));
     let (ending, _) = attempt.end().await;
     assert!(!ending.succeeded && ending.retryable);
-    let (ending, _) = Attempt::begin(&handlers, assignment(6, "job", "")).end().await;
+    let (ending, _) = TestAttempt::begin(&handlers, assignment(6, "job", "")).end().await;
     assert!(ending.succeeded);
 }
 
 #[tokio::test]
 async fn unknown_type_fails_the_attempt() {
-    let (ending, _) = Attempt::begin(&Handlers::new(), assignment(5, "nope", "")).end().await;
+    let (ending, _) = TestAttempt::begin(&Handlers::new(), assignment(5, "nope", "")).end().await;
     assert!(ending.error.contains("has no handler for task type \"nope\""));
 }
 
@@ -416,7 +416,7 @@ async fn command_gets_its_input_files_in_a_private_temporary_directory() {
     };
     let handlers = Handlers::new().exec().expect("the first handler");
     for (assignment, begin) in [(step, "load\n{}7 700 "), (plain, "\n 700 ")] {
-        let (_, log) = Attempt::begin(&handlers, assignment).end().await;
+        let (_, log) = TestAttempt::begin(&handlers, assignment).end().await;
         let folder = log.strip_prefix(begin).expect(&log).trim();
         assert!(!Path::new(folder).exists(), "{folder} stays");
     }
@@ -429,13 +429,13 @@ async fn a_report_is_read_while_the_command_runs_and_to_its_end() {
         trap rest TERM
         printf '{"progress":40.5,"note":"rows","save":[1, 2]}\n{"save":'
         while :; do sleep 0.05; done"#;
-    let mut attempt = Attempt::exec(script(shell));
-    while attempt.said.len() < 2 {
+    let mut attempt = TestAttempt::exec(script(shell));
+    while attempt.reports.len() < 2 {
         assert!(attempt.next().await, "it runs until it is stopped");
     }
-    attempt.signal(Signal::Term);
+    attempt.signal(HandlerSignal::Term);
     while attempt.next().await {}
-    assert_eq!(attempt.said, ["40 % rows", "[1, 2]", "null", "40 % last"]);
+    assert_eq!(attempt.reports, ["40 % rows", "[1, 2]", "null", "40 % last"]);
     assert!(attempt.end().await.1.contains("unknown field `progres`"));
 }
 
@@ -443,6 +443,6 @@ async fn a_report_is_read_while_the_command_runs_and_to_its_end() {
 async fn rerun_request_counts_only_with_exit_code_75() {
     for (code, wait) in [(75, Some(Duration::from_secs(30))), (1, None), (0, None)] {
         let shell = format!(r#"echo '{{"again_after":"30s"}}' >> $DTASK_TASK_REPORT; exit {code}"#);
-        assert_eq!(Attempt::command(&shell, "").end().await.0.again_after, wait, "{code}");
+        assert_eq!(TestAttempt::command(&shell, "").end().await.0.again_after, wait, "{code}");
     }
 }

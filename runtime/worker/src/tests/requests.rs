@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::{Path, RawQuery};
 use axum::routing::any;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use dtask_core::worker::{Ending, Signal};
+use dtask_core::worker::{HandlerExit, HandlerSignal};
 use hyper::{HeaderMap, Method, StatusCode};
 use ring::hmac;
 use serde_json::{Value, json};
@@ -15,16 +15,16 @@ use tokio::net::TcpListener;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, version};
 
-use super::processes::Attempt;
+use super::processes::TestAttempt;
 use super::*;
-use crate::{Handlers, Requests};
+use crate::{Handlers, HttpSettings};
 
 #[tokio::test]
 async fn request_has_a_json_body_attempt_headers_and_a_signature() {
     let host = server().await;
     let payload = json!({"url": format!("{host}/echo"), "method": "POST", "body": {"a": 1}});
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-    let trace = dtask_core::spec::Trace::parse(parent, "a=1%2").expect("valid");
+    let trace = dtask_core::spec::TraceContext::parse(parent, "a=1%2").expect("valid");
     let task =
         Assignment { task_id: "a~b".into(), task_name: "é".into(), trace, ..request(&payload) };
     let requests = to(&[&host]).signed(&BASE64_STANDARD.encode([7; 32])).expect("a secret");
@@ -108,7 +108,7 @@ async fn a_stopped_request_closes_its_connection() {
     let mut attempt = begin(to(&[&host]), request(&json!({"url": host})));
     let (mut stream, _) = listener.accept().await.expect("it connects");
     stream.read_u8().await.expect("it asks");
-    attempt.signal(Signal::Term);
+    attempt.signal(HandlerSignal::Term);
     assert!(!attempt.end().await.0.succeeded);
     stream.read_to_end(&mut Vec::new()).await.expect("it hangs up");
 }
@@ -147,7 +147,7 @@ async fn https_needs_a_trusted_certificate_for_the_host() {
         });
         let stranger = run(to(&[&host]), json!({"url": host})).await;
         assert!(stranger.retryable && stranger.error.contains("certificate"), "{stranger:?}");
-        let requests = to(&[&host]).believing(&made.cert.pem()).expect("a certificate");
+        let requests = to(&[&host]).trusting(&made.cert.pem()).expect("a certificate");
         let ending = run(requests, json!({"url": host})).await;
         assert_eq!(ending.succeeded, fits, "{ending:?}");
     }
@@ -179,22 +179,22 @@ pub(super) async fn listen(scheme: &str) -> (TcpListener, String) {
     (listener, host)
 }
 
-pub(super) fn to(allowed: &[&String]) -> Requests {
-    Requests::to(allowed.iter().map(|prefix| prefix.parse().expect("a prefix")).collect())
+pub(super) fn to(allowed: &[&String]) -> HttpSettings {
+    HttpSettings::allowing(allowed.iter().map(|prefix| prefix.parse().expect("a prefix")).collect())
 }
 
 pub(super) fn request(payload: &Value) -> Assignment {
     assignment(5, "http", payload.to_string())
 }
 
-pub(super) fn begin(requests: Requests, assignment: Assignment) -> Attempt {
-    Attempt::begin(&Handlers::new().http(requests).expect("the first handler"), assignment)
+pub(super) fn begin(requests: HttpSettings, assignment: Assignment) -> TestAttempt {
+    TestAttempt::begin(&Handlers::new().http(requests).expect("the first handler"), assignment)
 }
 
-pub(super) async fn run(requests: Requests, payload: Value) -> Ending {
+pub(super) async fn run(requests: HttpSettings, payload: Value) -> HandlerExit {
     begin(requests, request(&payload)).end().await.0
 }
 
-pub(super) fn echoed(ending: &Ending) -> Value {
+pub(super) fn echoed(ending: &HandlerExit) -> Value {
     serde_json::from_slice(&ending.output).expect(&ending.error)
 }

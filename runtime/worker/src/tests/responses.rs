@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtask_core::limits::RESULT_BYTES_MAX;
-use dtask_core::worker::{Ending, Signal};
+use dtask_core::worker::{HandlerExit, HandlerSignal};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,7 +24,7 @@ async fn respond(listener: &TcpListener, response: &[u8]) -> (String, TcpStream)
 }
 
 /// Runs one attempt against a server that writes `response` and closes the connection.
-async fn attempt(number: u16, mut payload: Value, response: &str) -> (Ending, String) {
+async fn attempt(number: u16, mut payload: Value, response: &str) -> (HandlerExit, String) {
     let (listener, host) = listen("http").await;
     payload["url"] = host.clone().into();
     let attempt = begin(to(&[&host]), Assignment { attempt: number, ..request(&payload) });
@@ -94,8 +94,8 @@ async fn stop_while_reading_the_body_keeps_the_success() {
     let mut attempt = begin(to(&[&host]), request(&json!({"url": host, "method": "POST"})));
     let _open = respond(&listener, b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nslow").await;
     attempt.logged("returned 200").await;
-    attempt.signal(Signal::Term);
-    attempt.signal(Signal::Kill);
+    attempt.signal(HandlerSignal::Term);
+    attempt.signal(HandlerSignal::Kill);
     let (ending, _) = attempt.end().await;
     assert!(ending.succeeded && ending.conclusive && ending.output.is_empty(), "{ending:?}");
 }

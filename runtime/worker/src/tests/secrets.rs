@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use dtask_core::worker::Ending;
+use dtask_core::worker::HandlerExit;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::processes::Attempt;
+use super::processes::TestAttempt;
 use super::requests::{echoed, listen, request, server, to};
 use super::*;
 use crate::{Handlers, Secrets};
@@ -27,15 +27,15 @@ fn secrets(allowed: &str, directory: &Path) -> Secrets {
 }
 
 /// Runs a script with the secret `name` in `$S`.
-async fn exec(secrets: Secrets, name: &str, script: &str) -> (Ending, String) {
+async fn exec(secrets: Secrets, name: &str, script: &str) -> (HandlerExit, String) {
     let handlers = Handlers::new().secrets(secrets).exec().expect("the first handler");
     let payload = json!({"argv": ["sh", "-c", script], "secret_env": {"S": name}});
-    Attempt::begin(&handlers, assignment(5, "exec", payload.to_string())).end().await
+    TestAttempt::begin(&handlers, assignment(5, "exec", payload.to_string())).end().await
 }
 
-fn http(secrets: Secrets, host: &String, payload: &Value) -> Attempt {
+fn http(secrets: Secrets, host: &String, payload: &Value) -> TestAttempt {
     let handlers = Handlers::new().secrets(secrets).http(to(&[host])).expect("the first handler");
-    Attempt::begin(&handlers, request(payload))
+    TestAttempt::begin(&handlers, request(payload))
 }
 
 #[tokio::test]

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
+use dtask_core::frame::{AttemptReport, Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, NodeId, SessionId};
-use dtask_core::spec::{AttemptOutcome, StopWhy};
+use dtask_core::spec::{AttemptOutcome, StopReason};
 use dtask_core::wire::worker::{decode_worker_frame, encode_leader_frame};
 use dtask_proto::v1::worker_service_server::{WorkerService, WorkerServiceServer};
 use dtask_proto::v1::{LeaderToWorker, WorkerToLeader};
@@ -18,17 +18,17 @@ use super::*;
 use crate::{Drained, Grace, Handlers, WorkConfig, WorkError, run};
 
 /// The leader's end of a worker session.
-struct Session {
+struct FakeSession {
     incoming: Streaming<WorkerToLeader>,
     outgoing: mpsc::Sender<Result<LeaderToWorker, Status>>,
 }
 
-struct Service {
-    sessions: mpsc::Sender<Session>,
+struct FakeLeader {
+    sessions: mpsc::Sender<FakeSession>,
 }
 
 #[tonic::async_trait]
-impl WorkerService for Service {
+impl WorkerService for FakeLeader {
     type SessionStream = ReceiverStream<Result<LeaderToWorker, Status>>;
 
     async fn session(
@@ -36,42 +36,42 @@ impl WorkerService for Service {
         request: Request<Streaming<WorkerToLeader>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let (outgoing, queue) = mpsc::channel(64);
-        let session = Session { incoming: request.into_inner(), outgoing };
+        let session = FakeSession { incoming: request.into_inner(), outgoing };
         self.sessions.send(session).await.map_err(|_| Status::unavailable("the test is over"))?;
         Ok(Response::new(ReceiverStream::new(queue)))
     }
 }
 
-impl Session {
-    async fn hear(&mut self) -> (Option<SessionId>, WorkerFrame) {
+impl FakeSession {
+    async fn receive(&mut self) -> (Option<SessionId>, WorkerFrame) {
         let message = tokio::time::timeout(Duration::from_secs(30), self.incoming.message()).await;
         let message = message.expect("a frame within 30 s").expect("a live stream");
         decode_worker_frame(message.expect("a frame before the end")).expect("a legal frame")
     }
 
     async fn hello(&mut self) -> Hello {
-        match self.hear().await {
+        match self.receive().await {
             (None, WorkerFrame::Hello(hello)) => hello,
             other => panic!("{other:?} instead of a hello"),
         }
     }
 
     /// Returns the next reports, skipping any other frames.
-    async fn reports(&mut self) -> Vec<Report> {
+    async fn reports(&mut self) -> Vec<AttemptReport> {
         loop {
-            if let (_, WorkerFrame::Reports(list)) = self.hear().await {
+            if let (_, WorkerFrame::Reports(list)) = self.receive().await {
                 return list;
             }
         }
     }
 
-    async fn say(&self, frame: LeaderFrame) {
+    async fn send(&self, frame: LeaderFrame) {
         self.outgoing.send(Ok(encode_leader_frame(frame))).await.expect("a live stream");
     }
 
     async fn welcome(&self, extends: Vec<Token>) {
         let session = SessionId(9);
-        self.say(LeaderFrame::Welcome {
+        self.send(LeaderFrame::Welcome {
             session,
             lease_ttl_ms: 15_000,
             heartbeat_ms: 200,
@@ -80,9 +80,9 @@ impl Session {
         .await;
     }
 
-    async fn acknowledge(&self, list: &[Report]) {
+    async fn acknowledge(&self, list: &[AttemptReport]) {
         let ranges = list.iter().map(|report| (report.token, report.token)).collect();
-        self.say(LeaderFrame::Acknowledged(ranges)).await;
+        self.send(LeaderFrame::Acknowledged(ranges)).await;
     }
 
     /// Renews every lease in each heartbeat until the stream ends.
@@ -90,20 +90,20 @@ impl Session {
         while let Ok(Some(message)) = self.incoming.message().await {
             let frame = decode_worker_frame(message).expect("a legal frame").1;
             if let WorkerFrame::Heartbeat { seq, tokens } = frame {
-                self.say(LeaderFrame::Renewed { seq, extends: tokens }).await;
+                self.send(LeaderFrame::Renewed { seq, extends: tokens }).await;
             }
         }
     }
 }
 
 /// Starts a server that sends each new session to the returned channel.
-async fn server() -> (SocketAddr, mpsc::Receiver<Session>, JoinHandle<()>) {
+async fn server() -> (SocketAddr, mpsc::Receiver<FakeSession>, JoinHandle<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (sessions, queue) = mpsc::channel(8);
     let task = tokio::spawn(async move {
         tonic::transport::Server::builder()
-            .add_service(WorkerServiceServer::new(Service { sessions }))
+            .add_service(WorkerServiceServer::new(FakeLeader { sessions }))
             .serve_with_incoming(TcpListenerStream::new(listener))
             .await
             .expect("the server serves");
@@ -134,7 +134,7 @@ fn work(
     (task, stop)
 }
 
-async fn next(sessions: &mut mpsc::Receiver<Session>) -> Session {
+async fn next(sessions: &mut mpsc::Receiver<FakeSession>) -> FakeSession {
     let session = tokio::time::timeout(Duration::from_secs(30), sessions.recv()).await;
     session.expect("a session within 30 s").expect("the server lives")
 }
@@ -148,7 +148,7 @@ async fn attempt_is_run_and_acknowledged_and_the_worker_drains() {
     assert_eq!((&*hello.name, hello.slots), ("w1", 4_000));
     assert_eq!(hello.kinds, ["exec".into()]);
     session.welcome(vec![]).await;
-    session.say(LeaderFrame::Open(vec![assignment(5, "exec", script("echo hi"))])).await;
+    session.send(LeaderFrame::Open(vec![assignment(5, "exec", script("echo hi"))])).await;
     let reports = session.reports().await;
     assert_eq!((reports[0].token, reports[0].outcome), (Token(5), AttemptOutcome::Succeeded));
     assert_eq!(&reports[0].output[..], b"\"hi\"");
@@ -167,8 +167,8 @@ async fn a_result_survives_a_broken_connection() {
     let mut session = next(&mut sessions).await;
     session.hello().await;
     session.welcome(vec![]).await;
-    session.say(LeaderFrame::Open(vec![assignment(5, "exec", script("sleep 0.5"))])).await;
-    while !matches!(session.hear().await.1, WorkerFrame::Started(_)) {}
+    session.send(LeaderFrame::Open(vec![assignment(5, "exec", script("sleep 0.5"))])).await;
+    while !matches!(session.receive().await.1, WorkerFrame::Started(_)) {}
     drop(session);
     let mut session = next(&mut sessions).await;
     assert_eq!(session.hello().await.tokens, [Token(5)]);
@@ -186,7 +186,7 @@ async fn follower_redirects_the_worker_to_the_leader() {
     let mut session = next(&mut at_follower).await;
     session.hello().await;
     let hint = Some((NodeId(2), leader.to_string().into()));
-    session.say(LeaderFrame::NotLeader { leader: hint }).await;
+    session.send(LeaderFrame::NotLeader { leader: hint }).await;
     next(&mut at_leader).await.hello().await;
 }
 
@@ -198,15 +198,15 @@ async fn cancelled_process_is_stopped_after_streaming_output() {
     session.hello().await;
     session.welcome(vec![]).await;
     let shell = script("echo working; sleep 300");
-    session.say(LeaderFrame::Open(vec![assignment(5, "exec", shell)])).await;
-    session.say(LeaderFrame::Follow { token: Token(5), offset: 0, attached: false }).await;
+    session.send(LeaderFrame::Open(vec![assignment(5, "exec", shell)])).await;
+    session.send(LeaderFrame::Follow { token: Token(5), offset: 0, attached: false }).await;
     loop {
-        if let (_, WorkerFrame::Output { data, offset, .. }) = session.hear().await {
+        if let (_, WorkerFrame::Output { data, offset, .. }) = session.receive().await {
             assert_eq!((&data[..], offset), (&b"working\n"[..], 0));
             break;
         }
     }
-    session.say(LeaderFrame::Stop { token: Token(5), why: StopWhy::Cancelled }).await;
+    session.send(LeaderFrame::Stop { token: Token(5), why: StopReason::Cancelled }).await;
     let reports = session.reports().await;
     assert_eq!(reports[0].outcome, AttemptOutcome::Cancelled);
     assert_eq!(reports[0].exit_code, Some(-15));
@@ -221,7 +221,7 @@ async fn a_thousand_noops_come_back_in_few_frames() {
     session.hello().await;
     session.welcome(vec![]).await;
     let list = (1..=1_000).map(|token| assignment(token, "noop", "")).collect();
-    session.say(LeaderFrame::Open(list)).await;
+    session.send(LeaderFrame::Open(list)).await;
     let (mut got, mut frames) = (0, 0);
     while got < 1_000 {
         let reports = session.reports().await;
@@ -243,7 +243,7 @@ async fn a_full_frame_of_large_payloads_passes() {
     // The frame exceeds tonic's default limit of 4 MiB (P1.3).
     let payload = Bytes::from(vec![b'x'; dtask_core::limits::PAYLOAD_BYTES_MAX]);
     let list = (1..=12).map(|token| assignment(token, "noop", payload.clone())).collect();
-    session.say(LeaderFrame::Open(list)).await;
+    session.send(LeaderFrame::Open(list)).await;
     assert_eq!(session.reports().await.len(), 12);
 }
 
@@ -254,7 +254,7 @@ async fn permanent_rejection_is_an_error() {
     let (worker, _stop) = work(&[address], handlers);
     let mut session = next(&mut sessions).await;
     session.hello().await;
-    session.say(LeaderFrame::Refused { reason: "too many workers".into() }).await;
+    session.send(LeaderFrame::Refused { reason: "too many workers".into() }).await;
     let error = worker.await.expect("no panic").expect_err("refused");
     assert_eq!(error.to_string(), "the cluster rejected this worker: too many workers");
 }

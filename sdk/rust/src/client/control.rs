@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use serde::Serialize;
 
@@ -90,8 +90,8 @@ impl Client {
     /// `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has finished.
     pub async fn pause(&self, id: &str, note: &str) -> Result<TaskInfo, Error> {
         let request = v1::PauseTaskRequest { id: id.to_owned(), note: note.to_owned() };
-        let paused =
-            self.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await);
+        let paused = self
+            .call(ResendPolicy::SameId, async |mut to| to.tasks.pause_task(request.clone()).await);
         paused.await.map(TaskInfo::new)
     }
 
@@ -105,8 +105,8 @@ impl Client {
             Missed::Run => v1::Missed::Run,
         };
         let request = v1::ResumeTaskRequest { id: id.to_owned(), missed: missed.into() };
-        let resumed =
-            self.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await);
+        let resumed = self
+            .call(ResendPolicy::SameId, async |mut to| to.tasks.resume_task(request.clone()).await);
         resumed.await.map(TaskInfo::new)
     }
 
@@ -129,8 +129,8 @@ impl Client {
     async fn send_trigger(&self, id: &str, payload: Bytes) -> Result<TaskInfo, Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request = v1::TriggerTaskRequest { id, request_id, payload, ..Default::default() };
-        let triggered = self.call(Repeat::SameId, async |mut to| {
-            let request = v1::TriggerTaskRequest { retry: to.again, ..request.clone() };
+        let triggered = self.call(ResendPolicy::SameId, async |mut to| {
+            let request = v1::TriggerTaskRequest { retry: to.is_resend, ..request.clone() };
             to.tasks.trigger_task(request).await
         });
         triggered.await.map(TaskInfo::new)
@@ -146,8 +146,10 @@ impl Client {
         let (id, request_id) = (id.to_owned(), request_id());
         let request =
             v1::RetryTaskRequest { id, run, request_id, payload, all_steps, retry: false };
-        let retried = self.call(Repeat::SameId, async |mut to| {
-            to.tasks.retry_task(v1::RetryTaskRequest { retry: to.again, ..request.clone() }).await
+        let retried = self.call(ResendPolicy::SameId, async |mut to| {
+            to.tasks
+                .retry_task(v1::RetryTaskRequest { retry: to.is_resend, ..request.clone() })
+                .await
         });
         retried.await.map(drop)
     }
@@ -155,8 +157,10 @@ impl Client {
     async fn send_cancel(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request = v1::CancelTaskRequest { id, run, request_id, retry: false };
-        let cancelled = self.call(Repeat::SameId, async |mut to| {
-            to.tasks.cancel_task(v1::CancelTaskRequest { retry: to.again, ..request.clone() }).await
+        let cancelled = self.call(ResendPolicy::SameId, async |mut to| {
+            to.tasks
+                .cancel_task(v1::CancelTaskRequest { retry: to.is_resend, ..request.clone() })
+                .await
         });
         cancelled.await.map(drop)
     }
@@ -164,8 +168,8 @@ impl Client {
     async fn send_delete(&self, id: &str, cancel: bool) -> Result<(), Error> {
         let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
         let was_resent = AtomicBool::new(false);
-        let deleted = self.call(Repeat::SameId, async |mut to| {
-            was_resent.store(to.again, Ordering::Relaxed);
+        let deleted = self.call(ResendPolicy::SameId, async |mut to| {
+            was_resent.store(to.is_resend, Ordering::Relaxed);
             to.tasks.delete_task(request.clone()).await
         });
         match deleted.await {

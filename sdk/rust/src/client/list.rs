@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 
@@ -101,7 +101,9 @@ impl Client {
                 (client.clone(), v1::ListTasksRequest { page_token, ..first.clone() });
             async move {
                 let page = client
-                    .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
+                    .call(ResendPolicy::Read, async |mut to| {
+                        to.tasks.list_tasks(request.clone()).await
+                    })
                     .await?;
                 let items = page.tasks.into_iter().map(TaskInfo::without_payload).collect();
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })
@@ -126,7 +128,9 @@ impl Client {
                 (client.clone(), v1::ListRunsRequest { page_token, ..first.clone() });
             async move {
                 let page = client
-                    .call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await)
+                    .call(ResendPolicy::Read, async |mut to| {
+                        to.tasks.list_runs(request.clone()).await
+                    })
                     .await?;
                 let items = page.runs.into_iter().map(RunInfo::new).collect();
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::stream;
 use tonic::Streaming;
@@ -39,8 +39,8 @@ impl Client {
     fn stream_logs(&self, id: &str, run: Option<u32>, follow: bool) -> Items<String> {
         let request =
             v1::StreamLogsRequest { task_id: id.to_owned(), run, follow, ..Default::default() };
-        let (client, text) = (self.clone(), Decoder::default());
-        let reader = Reader { client, request, chunks: None, text, has_ended: false };
+        let (client, text) = (self.clone(), Utf8Decoder::default());
+        let reader = LogReader { client, request, chunks: None, text, has_ended: false };
         Items::new(stream::try_unfold(reader, async |mut reader| {
             Ok(reader.next().await?.map(|piece| (piece, reader)))
         }))
@@ -48,16 +48,16 @@ impl Client {
 }
 
 /// The state of a log stream, which is reopened after a lost connection.
-struct Reader {
+struct LogReader {
     client: Client,
     /// The request that continues after the last chunk received.
     request: v1::StreamLogsRequest,
     chunks: Option<Streaming<v1::LogChunk>>,
-    text: Decoder,
+    text: Utf8Decoder,
     has_ended: bool,
 }
 
-impl Reader {
+impl LogReader {
     async fn next(&mut self) -> Result<Option<String>, Error> {
         while !self.has_ended {
             let chunk = self.next_chunk().await?;
@@ -96,7 +96,7 @@ async fn open(
     request: &v1::StreamLogsRequest,
 ) -> Result<Streaming<v1::LogChunk>, Error> {
     let wait = if request.follow { FOLLOW_WAIT } else { Duration::ZERO };
-    let opened = client.call_with_wait(wait, Repeat::Read, async |mut to| {
+    let opened = client.call_with_wait(wait, ResendPolicy::Read, async |mut to| {
         to.tasks.stream_logs(request.clone()).await
     });
     opened.await
@@ -104,11 +104,11 @@ async fn open(
 
 /// Decodes UTF-8 whose characters may be split between chunks.
 #[derive(Default)]
-struct Decoder {
+struct Utf8Decoder {
     incomplete: Vec<u8>,
 }
 
-impl Decoder {
+impl Utf8Decoder {
     fn decode(&mut self, data: &[u8], is_last: bool) -> String {
         let mut bytes = std::mem::take(&mut self.incomplete);
         bytes.extend_from_slice(data);
@@ -128,7 +128,7 @@ mod tests {
     fn text_is_the_same_wherever_the_chunks_are_split() {
         let bytes = ["a€😀".as_bytes(), b"\xffb\xe2\x82"].concat();
         for size in 1..=bytes.len() {
-            let mut decoder = Decoder::default();
+            let mut decoder = Utf8Decoder::default();
             let text: String = bytes.chunks(size).map(|it| decoder.decode(it, false)).collect();
             assert_eq!(text + &decoder.decode(&[], true), "a€😀\u{fffd}b\u{fffd}", "{size}");
         }

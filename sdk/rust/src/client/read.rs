@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, TaskStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
@@ -92,7 +92,7 @@ impl Client {
     pub async fn steps(&self, id: &str, run: Option<u32>) -> Result<Vec<StepInfo>, Error> {
         let request = v1::GetGraphRequest { id: id.to_owned(), run };
         let graph =
-            self.call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
+            self.call(ResendPolicy::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
         Ok(graph.await?.steps.into_iter().map(StepInfo::new).collect())
     }
 
@@ -112,7 +112,7 @@ impl Client {
 
     pub(crate) async fn fetch(&self, id: &str) -> Result<v1::Task, Error> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        self.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await
+        self.call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await).await
     }
 
     async fn step_output(
@@ -132,7 +132,7 @@ impl Client {
     }
 
     async fn raw_output(&self, execution: u64) -> Result<Bytes, Error> {
-        let attempt = self.call(Repeat::Read, async |mut to| {
+        let attempt = self.call(ResendPolicy::Read, async |mut to| {
             to.tasks.get_execution(v1::GetExecutionRequest { id: execution, stale: false }).await
         });
         Ok(attempt.await?.output)
@@ -149,7 +149,7 @@ impl Client {
         loop {
             let request =
                 v1::WaitTaskRequest { id: id.to_owned(), run, timeout, include_execution };
-            let response = self.call_with_wait(WAIT, Repeat::Read, async |mut to| {
+            let response = self.call_with_wait(WAIT, ResendPolicy::Read, async |mut to| {
                 to.tasks.wait_task(request.clone()).await
             });
             let response = response.await?;
@@ -168,14 +168,15 @@ impl Client {
             view: v1::View::Full.into(),
             ..Default::default()
         };
-        let list =
-            self.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
+        let list = self.call(ResendPolicy::Read, async |mut to| {
+            to.tasks.list_executions(request.clone()).await
+        });
         list.await?.executions.pop().ok_or_else(|| {
-            let said = format!(
+            let message = format!(
                 "task {id} succeeded, but its result is not in the history database; \
                  try again later"
             );
-            Error::new("HISTORY_UNAVAILABLE", said)
+            Error::new("HISTORY_UNAVAILABLE", message)
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use dtask_core::client::Repeat;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use prost::Message as _;
 use serde::de::DeserializeOwned;
@@ -136,8 +136,8 @@ impl Client {
         delay: Option<Duration>,
     ) -> Result<v1::SubmitTaskResponse, Error> {
         let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
-        let created = self.call(Repeat::SameId, async |mut to| {
-            let (task, retry) = (Some(Box::new(spec.clone())), to.again);
+        let created = self.call(ResendPolicy::SameId, async |mut to| {
+            let (task, retry) = (Some(Box::new(spec.clone())), to.is_resend);
             let request = v1::SubmitTaskRequest { task, retry, delay, ..Default::default() };
             to.tasks.submit_task(request).await
         });
@@ -148,8 +148,8 @@ impl Client {
         &self,
         tasks: Vec<v1::TaskSpec>,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
-        let response = self.call(Repeat::SameId, async |mut to| {
-            let (tasks, retry) = (tasks.clone(), to.again);
+        let response = self.call(ResendPolicy::SameId, async |mut to| {
+            let (tasks, retry) = (tasks.clone(), to.is_resend);
             let request = v1::SubmitTasksRequest { tasks, retry, ..Default::default() };
             to.tasks.submit_tasks(request).await
         });

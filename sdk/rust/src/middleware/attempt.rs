@@ -51,7 +51,7 @@ impl Output {
 #[derive(Debug)]
 #[must_use = "the handler does not run until you call `run`"]
 pub struct NextAttempt {
-    handler: Handler,
+    handler: ErasedHandler,
     context: Context,
 }
 
@@ -65,13 +65,13 @@ impl NextAttempt {
     }
 }
 
-type Outcome = BoxFuture<'static, Result<Output, Failure>>;
+type AttemptFuture = BoxFuture<'static, Result<Output, Failure>>;
 
 /// A handler, possibly wrapped in middleware.
 #[derive(Clone)]
-pub(crate) struct Handler(Arc<dyn Fn(Context) -> Outcome + Send + Sync>);
+pub(crate) struct ErasedHandler(Arc<dyn Fn(Context) -> AttemptFuture + Send + Sync>);
 
-impl Handler {
+impl ErasedHandler {
     pub(crate) fn new<P, R, F>(function: impl Fn(P, Context) -> F + Send + Sync + 'static) -> Self
     where
         P: DeserializeOwned + Send,
@@ -100,9 +100,9 @@ impl Handler {
 
 /// A type-erased worker middleware.
 #[derive(Clone)]
-pub(crate) struct Layer(Arc<dyn Fn(Context, NextAttempt) -> Outcome + Send + Sync>);
+pub(crate) struct AttemptLayer(Arc<dyn Fn(Context, NextAttempt) -> AttemptFuture + Send + Sync>);
 
-impl Layer {
+impl AttemptLayer {
     pub(crate) fn new<F>(
         middleware: impl Fn(Context, NextAttempt) -> F + Send + Sync + 'static,
     ) -> Self
@@ -112,21 +112,21 @@ impl Layer {
         Self(Arc::new(move |context, next| Box::pin(middleware(context, next))))
     }
 
-    pub(crate) fn wrap(&self, inner: Handler) -> Handler {
+    pub(crate) fn wrap(&self, inner: ErasedHandler) -> ErasedHandler {
         let layer = self.0.clone();
-        Handler(Arc::new(move |context| {
+        ErasedHandler(Arc::new(move |context| {
             layer(context.clone(), NextAttempt { handler: inner.clone(), context })
         }))
     }
 }
 
-impl fmt::Debug for Handler {
+impl fmt::Debug for ErasedHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Handler")
     }
 }
 
-impl fmt::Debug for Layer {
+impl fmt::Debug for AttemptLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Layer")
     }

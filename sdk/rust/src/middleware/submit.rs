@@ -57,7 +57,7 @@ impl NextSubmit {
     /// The same as for [`Client::submit`] or [`Client::submit_many`].
     pub async fn run(self, submission: Submission) -> Result<Vec<Accepted>, Error> {
         match self.client.middleware.get(self.position).cloned() {
-            Some(Layer(layer)) => {
+            Some(SubmitLayer(layer)) => {
                 layer(submission, Self { position: self.position + 1, ..self }).await
             }
             None => self.client.send(submission).await,
@@ -65,13 +65,13 @@ impl NextSubmit {
     }
 }
 
-type Outcome = BoxFuture<'static, Result<Vec<Accepted>, Error>>;
+type SubmitFuture = BoxFuture<'static, Result<Vec<Accepted>, Error>>;
 
 /// A type-erased submit middleware.
 #[derive(Clone)]
-pub(crate) struct Layer(Arc<dyn Fn(Submission, NextSubmit) -> Outcome + Send + Sync>);
+pub(crate) struct SubmitLayer(Arc<dyn Fn(Submission, NextSubmit) -> SubmitFuture + Send + Sync>);
 
-impl Layer {
+impl SubmitLayer {
     pub(crate) fn new<F>(
         middleware: impl Fn(Submission, NextSubmit) -> F + Send + Sync + 'static,
     ) -> Self
@@ -82,7 +82,7 @@ impl Layer {
     }
 }
 
-impl fmt::Debug for Layer {
+impl fmt::Debug for SubmitLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Layer")
     }

@@ -8,8 +8,8 @@ use std::thread::{self, Thread};
 
 use dtask_client::ClientConfig;
 use dtask_client::credentials::keys;
-use dtask_client::credentials::proof::Proof;
-use dtask_core::client::Repeat;
+use dtask_client::credentials::node::CredentialSource;
+use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use dtask_server::serve::{ServeConfig, node};
 use tokio::runtime::Builder;
@@ -27,8 +27,8 @@ async fn access_file(
     let name = role.as_str_name().to_lowercase().replace('_', "-");
     let path = node.folder.join(&name);
     let request = v1::CreateTokenRequest { name, role: role.into(), ..Default::default() };
-    let created =
-        admin.call(Repeat::Once, async |mut to| to.access.create_token(request.clone()).await);
+    let created = admin
+        .call(ResendPolicy::Once, async |mut to| to.access.create_token(request.clone()).await);
     let (token, servers) = (created.await?.secret, admin.cluster.servers());
     let ca = admin.cluster.config().ca_certificates().expect("the cluster key");
     let text = format!("servers = {servers:?}\ntoken = {token:?}\nauthority = {ca:?}\n");
@@ -40,11 +40,11 @@ async fn access_file(
 async fn clients_in_one_process_have_their_own_tokens_and_namespaces() -> Result<(), Error> {
     let mut secured = TempNode::new();
     let (config, key) = (secured.config().map_err(Error::setup)?, secured.folder.join("key"));
-    keys::make(&key).map_err(Error::setup)?;
-    let proof = Proof::Key(key);
+    keys::create_file(&key).map_err(Error::setup)?;
+    let proof = CredentialSource::Key(key);
     let admin = ClientConfig::default().with_credentials_from(&proof).map_err(Error::setup)?;
     let running =
-        node::start(ServeConfig { proof: Some(proof), ..config }).map_err(Error::setup)?;
+        node::start(ServeConfig { credentials: Some(proof), ..config }).map_err(Error::setup)?;
     let servers = [secured.running.insert(running).grpc.to_string()];
     let admin = Client::with_config(&servers, admin)?;
     let submit = access_file(&secured, &admin, v1::AccessRole::Submit).await?;

@@ -3,23 +3,23 @@
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::{Applied, Command};
 
-use super::{Chain, Meanings};
+use super::{CommittedLog, LedgerEvents};
 
-use crate::check::ledger::{Entry, Meaning};
-use crate::check::promises::Promises;
-use crate::check::standing::{s34_nothing_else_changes, s35_nobody_loses_a_task_to_another_s_wish};
+use crate::check::ledger::{EntryContext, LedgerEvent};
+use crate::check::promises::ClientRecord;
+use crate::check::queued::{s34_next_fire_time_matches, s35_skips_have_a_cause};
 use crate::check::{Verdict, hold};
 
 /// The rows that are read from the state at a time.
 const BATCH_ROWS: usize = 1_000;
 
-impl Chain {
+impl CommittedLog {
     pub(super) fn apply(
         &mut self,
         index: u64,
         data: &[u8],
-        promises: &Promises,
-        meanings: &mut Meanings,
+        promises: &ClientRecord,
+        meanings: &mut LedgerEvents,
     ) -> Verdict {
         self.changes.clear();
         let observed = meanings.len();
@@ -34,13 +34,13 @@ impl Chain {
             let Ok(bytes) = EntryRef::parse(data) else { return Ok(()) };
             self.apply_commands(index, &bytes, promises, meanings)?;
         }
-        meanings.extend(self.ledger.entry_ends(&self.state, &self.changes)?);
-        if meanings[observed..].contains(&Meaning::Dropped) {
+        meanings.extend(self.ledger.finish_entry(&self.state, &self.changes)?);
+        if meanings[observed..].contains(&LedgerEvent::Dropped) {
             self.departed.on_dropped(stored, self.state.stored());
         }
         self.check_changed_rows(newest)?;
         self.check_waiting_runs(meanings)?;
-        self.ledger.check_tokens_and_queues(&self.state, self.changes.passes)?;
+        self.ledger.check_tokens_and_queues(&self.state, self.changes.grants_changed)?;
         self.ledger.l17_ids_expire(&self.state)?;
         // These scan all unfinished runs, which is too slow for every entry.
         if index.is_multiple_of(16) {
@@ -57,15 +57,15 @@ impl Chain {
         &mut self,
         index: u64,
         bytes: &EntryRef<'_>,
-        promises: &Promises,
-        meanings: &mut Meanings,
+        promises: &ClientRecord,
+        meanings: &mut LedgerEvents,
     ) -> Verdict {
-        self.ledger.s16_replicated_time_never_falls(index, bytes.at())?;
-        let mut entry = Entry { index, at: bytes.at(), bytes, by: None };
+        self.ledger.s16_time_never_decreases(index, bytes.at())?;
+        let mut entry = EntryContext { index, at: bytes.at(), bytes, by: None };
         for (command, &answer) in bytes.commands().zip(&self.changes.answers) {
             let Ok(command) = command else { break };
             match (&command, answer) {
-                (Command::By(by), _) => {
+                (Command::OnBehalfOf(by), _) => {
                     entry.by = *by;
                     continue;
                 }
@@ -78,18 +78,18 @@ impl Chain {
                     promises.s8_created_was_invoked(&id, update.payload)?;
                 }
                 (
-                    Command::Again { past, .. }
-                    | Command::Revive { past, .. }
-                    | Command::DeletePast { past, .. },
+                    Command::Rerun { archived, .. }
+                    | Command::Revive { archived, .. }
+                    | Command::DeleteArchived { archived, .. },
                     _,
-                ) => self.times.forget(past.serial.0),
+                ) => self.times.forget(archived.serial.0),
                 _ => {}
             }
-            self.level.take(index, &command, answer, &self.members)?;
+            self.level.apply(index, &command, answer, &self.members)?;
             self.intents.s65_command_matches_a_request(entry, &command, answer, &self.ledger)?;
             self.worker_messages.s65_command_matches_a_message(&command, answer, &self.ledger)?;
-            let meaning = self.ledger.take(entry, &command, answer)?;
-            meanings.extend((meaning != Meaning::Nothing).then_some(meaning));
+            let meaning = self.ledger.apply(entry, &command, answer)?;
+            meanings.extend((meaning != LedgerEvent::Nothing).then_some(meaning));
         }
         Ok(())
     }
@@ -101,32 +101,29 @@ impl Chain {
             self.ledger.s66_rows_match(&batch)?;
             self.departed.on_rows(&batch);
             for row in &batch.tasks {
-                self.times.s64_times_are_the_task_s_own(
-                    &row.view,
-                    self.state.at(),
-                    self.state.level(),
-                )?;
+                self.times.s64_task_times_match(&row.view, self.state.at(), self.state.level())?;
             }
-            self.acts.extend(batch.acts.into_iter().map(|row| (row.number, row.act)));
+            self.audit_entries
+                .extend(batch.audit_entries.into_iter().map(|row| (row.number, row.entry)));
             after = batch.through;
         }
-        self.ledger.s31_audit_matches(self.acts.range(newest + 1..).map(|(_, act)| act))
+        self.ledger.s31_audit_matches(self.audit_entries.range(newest + 1..).map(|(_, act)| act))
     }
 
     /// Checks which runs are queued, and why the others wait (S27, S32, S34, S35).
-    fn check_waiting_runs(&mut self, meanings: &mut Meanings) -> Verdict {
+    fn check_waiting_runs(&mut self, meanings: &mut LedgerEvents) -> Verdict {
         let touched = self.ledger.take_touched();
         let (state, ledger) = (&self.state, &self.ledger);
-        s34_nothing_else_changes(state, ledger, &touched)?;
-        s35_nobody_loses_a_task_to_another_s_wish(&self.changes.finished, ledger, &touched)?;
-        self.round.s32_a_run_is_held_by_rule_alone(state, ledger, &touched)?;
+        s34_next_fire_time_matches(state, ledger, &touched)?;
+        s35_skips_have_a_cause(&self.changes.finished, ledger, &touched)?;
+        self.round.s32_due_runs_are_queued(state, ledger, &touched)?;
         // Besides the tasks that the entry changed, each entry checks the task of one more run.
-        let next = ledger.unfinished_after(self.asked).next();
-        self.asked = next.unwrap_or_default();
+        let next = ledger.unfinished_after(self.reason_cursor).next();
+        self.reason_cursor = next.unwrap_or_default();
         for serial in touched.tasks.iter().copied().chain(next) {
             let task = ledger.record(serial).and_then(|it| state.find(&it.id));
             if let Some(view) = task.and_then(|task| state.task_brief(task)) {
-                meanings.push(ledger.s27_a_reason_is_true(&view)?);
+                meanings.push(ledger.s27_wait_reason_is_true(&view)?);
             }
         }
         Ok(())

@@ -1,10 +1,10 @@
 //! S6 beyond the digest. A bug that omits a field from a row's encoding omits it from both the
 //! snapshot and the digest, so a node that loaded a snapshot differs only in what it shows.
 
-use dtask_core::ask::QueueView;
+use dtask_core::api::QueueView;
 use dtask_core::state::State;
 
-use super::Chain;
+use super::CommittedLog;
 use crate::check::{Verdict, hold};
 
 /// The views are compared at indexes that are a multiple of this.
@@ -12,7 +12,7 @@ const VIEWS_PERIOD: u64 = 32;
 /// The schedules, the unfinished runs and the history rows of which each comparison takes a sample.
 const SAMPLE_MAX: usize = 24;
 
-impl Chain {
+impl CommittedLog {
     /// S6: a node that has just applied the whole log shows the same as the reference state.
     pub fn s6_equal_index_equal_views(&self, who: usize, state: &State) -> Verdict {
         let reference = &self.state;
@@ -34,7 +34,7 @@ impl Chain {
         if !state.applied_index().is_multiple_of(VIEWS_PERIOD) {
             return Ok(());
         }
-        let schedules = self.ledger.clocks().map(|(task, _)| task).take(SAMPLE_MAX);
+        let schedules = self.ledger.next_fire_times().map(|(task, _)| task).take(SAMPLE_MAX);
         let runs = self.ledger.unfinished().map(|(_, run)| run).take(SAMPLE_MAX);
         for record in schedules.chain(runs) {
             let Some(task) = reference.find(&record.id) else { continue };
@@ -56,7 +56,7 @@ impl Chain {
                 batch.tasks.retain(|row| row.number <= end);
                 batch.runs.retain(|row| row.number <= end);
                 batch.attempts.retain(|row| row.number <= end);
-                batch.acts.retain(|row| row.number <= end);
+                batch.audit_entries.retain(|row| row.number <= end);
                 batch
             });
             hold!(
@@ -66,7 +66,7 @@ impl Chain {
                 who + 1
             );
         }
-        compare!(|state| (state.settings(), state.passes(), state.next_due(), state.dropped()));
+        compare!(|state| (state.settings(), state.grants(), state.next_due(), state.dropped()));
         // The order of `work` depends on the order in which a node met the classes.
         let without_work = |queue| QueueView { work: Vec::new(), ..queue };
         compare!(|state| state.queues().into_iter().map(without_work).collect::<Vec<_>>());

@@ -1,6 +1,6 @@
 //! An independent model of what an access token permits: roles, types, queues and namespaces (S22).
 
-use dtask_core::pass::{Pass, Role};
+use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::spec::Profile;
 
 /// Roles in ascending order. Each includes those before it.
@@ -29,9 +29,9 @@ pub fn queue_matches(pattern: &str, queue: &str) -> bool {
 
 /// The permissions of a valid access token.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a>(pub &'a Pass);
+pub(super) struct GrantModel<'a>(pub &'a TokenGrant);
 
-impl<'a> Scope<'a> {
+impl<'a> GrantModel<'a> {
     pub(super) fn has_role(self, required: Role) -> bool {
         ROLES.iter().skip_while(|role| **role != required).any(|role| *role == self.0.role)
     }
@@ -50,7 +50,7 @@ impl<'a> Scope<'a> {
 
     /// The only namespace whose ids the token can use, if it is limited to queues.
     fn home(self) -> Option<&'a str> {
-        self.0.queues.first().map(|queue| if self.0.inside { namespace(queue) } else { "" })
+        self.0.queues.first().map(|queue| if self.0.namespaced { namespace(queue) } else { "" })
     }
 
     pub(super) fn may_use_id(self, id: &str) -> bool {

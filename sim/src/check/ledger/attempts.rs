@@ -7,22 +7,22 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::record::AttemptResult;
 use super::views::failure_reason;
-use super::{Attempt, End, Entry, Ledger, Meaning, policy};
+use super::{EntryContext, FinalStatus, Ledger, LedgerAttempt, LedgerEvent, policy};
 use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
     pub(super) fn open(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         target: RecordRef,
         token: Token,
         instance: InstanceId,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         self.s11_tokens_increase(token)?;
         let serial = target.serial.0;
-        self.s44_nothing_starts_under_a_pause(token, serial)?;
+        self.s44_no_start_while_paused(token, serial)?;
         self.s35_one_run_at_a_time(token, serial)?;
-        let meaning = self.s21_a_start_keeps_to_the_limits(token, serial, entry.at)?;
+        let meaning = self.s21_start_is_within_limits(token, serial, entry.at)?;
         self.begin(serial);
         let Some(record) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("token {token} opens unknown {serial}")));
@@ -51,7 +51,7 @@ impl Ledger {
         let is_registered =
             instance == InstanceId::SCHEDULER || self.instances.contains_key(&instance);
         hold!("S43", is_registered, "token {token} opens {id} on the unregistered {instance}");
-        record.flow.saved = vec![record.flow.saved.pop().unwrap_or_default()];
+        record.flow.checkpoints = vec![record.flow.checkpoints.pop().unwrap_or_default()];
         record.counted += 1;
         let most = 1 + u32::from(record.profile.retry.max_retries);
         hold!("S14", record.counted <= most, "{id} has {} attempts of {most}", record.counted);
@@ -60,7 +60,7 @@ impl Ledger {
         self.newest_of.insert(instance, token);
         record.visible.attempts += 1;
         record.visible.last_token = Some(token);
-        let attempt = Attempt {
+        let attempt = LedgerAttempt {
             serial,
             instance,
             opened_at: entry.at,
@@ -84,16 +84,16 @@ impl Ledger {
 
     pub(super) fn close(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         close: &Close<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let Applied::Closed { target, token, retried } = answer else {
             let open = self.attempts.get(&close.token).is_some_and(|it| it.outcome.is_none());
             hold!("S12", !open, "the close of open token {} is refused: {answer:?}", close.token);
-            return Ok(Meaning::StaleReport);
+            return Ok(LedgerEvent::StaleReport);
         };
-        self.s12_only_the_open_token_closes(target, token, close)?;
+        self.s12_only_open_token_closes(target, token, close)?;
         let serial = target.serial.0;
         let (Some(record), Some(attempt)) =
             (self.records.get_mut(&serial), self.attempts.get_mut(&token))
@@ -114,7 +114,7 @@ impl Ledger {
         }
         record.open = None;
         let profile = record.profile.clone();
-        record.flow.handed_back += u32::from(close.outcome == AttemptOutcome::Interrupted);
+        record.flow.interruptions += u32::from(close.outcome == AttemptOutcome::Interrupted);
         if close.outcome == AttemptOutcome::Succeeded {
             record.flow.outcome.result = Some((token, close.output.to_vec()));
         }
@@ -126,11 +126,11 @@ impl Ledger {
             record.id,
             close.outcome
         );
-        let (least, most) = policy::waits(record, close);
+        let (least, most) = policy::backoff_range(record, close);
         // The ledger does not know the backoff's jitter. Where that decides, either answer is
         // accepted.
         let next = entry.at.plus_micros(if retried { least } else { most });
-        let wanted = policy::goes_on(record, close);
+        let wanted = policy::is_retried(record, close);
         let given_up = wanted && (unknown || record.deadline().is_some_and(|end| end <= next));
         let expected = wanted && !given_up;
         hold!(
@@ -153,8 +153,8 @@ impl Ledger {
         if retried {
             record.not_before = entry.at.plus_micros(least);
             record.due_by = entry.at.plus_micros(most);
-            self.leave_queue(&profile);
-            return Ok(Meaning::Closed { token, outcome: close.outcome, retried });
+            self.release_limits(&profile);
+            return Ok(LedgerEvent::Closed { token, outcome: close.outcome, retried });
         }
         let is_past_deadline = close.outcome == AttemptOutcome::TimedOut
             && record.deadline().is_some_and(|end| end <= entry.at);
@@ -166,19 +166,19 @@ impl Ledger {
             failure_reason(close.outcome, close.error)
         };
         let end = match close.outcome {
-            AttemptOutcome::Succeeded => End::Succeeded,
-            _ if failed => End::Failed,
-            _ => End::Cancelled,
+            AttemptOutcome::Succeeded => FinalStatus::Succeeded,
+            _ if failed => FinalStatus::Failed,
+            _ => FinalStatus::Cancelled,
         };
-        self.leave_queue(&profile);
+        self.release_limits(&profile);
         self.end(serial, end, entry.at);
         let succeeded = close.outcome == AttemptOutcome::Succeeded;
         self.count_failures(serial, succeeded, failed);
-        Ok(Meaning::Closed { token, outcome: close.outcome, retried })
+        Ok(LedgerEvent::Closed { token, outcome: close.outcome, retried })
     }
 
     /// S12: a fencing token that is not the run's open attempt changes nothing.
-    fn s12_only_the_open_token_closes(
+    fn s12_only_open_token_closes(
         &self,
         target: RecordRef,
         token: Token,

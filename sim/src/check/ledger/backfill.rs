@@ -2,37 +2,38 @@
 //! regular fire times.
 
 use dtask_core::limits::UNFINISHED_RUNS_MAX;
-use dtask_core::spec::Rule;
+use dtask_core::spec::RecurrenceRule;
 use dtask_core::state::view::{BackfillView, RunCause};
 use dtask_core::state::{Applied, Backfill, Fire};
 use dtask_core::time::Timestamp;
 
-use super::{Entry, Kind, Ledger, Meaning, Record, Said};
+use super::{EntryContext, Ledger, LedgerEvent, LedgerRecord, RecordKind, RequestContent};
 use crate::check::timetable::Timetable;
 use crate::check::{Violation, hold};
 
 impl Ledger {
     pub(super) fn backfill(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         backfill: &Backfill<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         if let Some(key) = backfill.key {
-            let said = Said::Backfill(self.id_of(backfill.target.serial.0), key.content);
+            let said = RequestContent::Backfill(self.id_of(backfill.target.serial.0), key.content);
             let meaning = self.request(entry.at, key.request, said, answer)?;
-            if meaning != Meaning::Nothing {
+            if meaning != LedgerEvent::Nothing {
                 return Ok(meaning);
             }
         }
         if answer != Applied::Done {
-            return Ok(Meaning::Nothing);
+            return Ok(LedgerEvent::Nothing);
         }
         let serial = backfill.target.serial.0;
-        let Some(Record {
+        let Some(LedgerRecord {
             id,
             done,
-            kind: Kind::Recurring { recurrence, timetable, next, taken, hand, .. },
+            kind:
+                RecordKind::Recurring { recurrence, timetable, next, consumed, backfill: hand, .. },
             ..
         }) = self.records.get_mut(&serial)
         else {
@@ -42,43 +43,47 @@ impl Ledger {
             ));
         };
         hold!("S13", done.is_none(), "{id} is backfilled after {done:?}");
-        if let Some(new) = backfill.hand {
+        if let Some(new) = backfill.cursor {
             hold!("S39", hand.is_none(), "{id} is backfilled twice at once: {hand:?}");
             let own = next.is_none_or(|next| new.end <= next);
             let past = new.end <= entry.at.plus_micros(1);
             hold!("S39", own && past, "{id} backfills up to {}, and fires at {next:?}", new.end);
-            let is_named = timetable.as_ref().is_some_and(|it| it.names(new.next));
+            let is_named = timetable.as_ref().is_some_and(|it| it.is_fire_time(new.next));
             if !is_named
                 && next.is_none()
-                && matches!(recurrence.rule, Rule::Every { start: None, .. })
+                && matches!(recurrence.rule, RecurrenceRule::Every { start: None, .. })
             {
                 // The schedule no longer fires, so the period's phase comes from its latest fire
                 // time, or else from the backfill.
-                let known = taken.last().copied().unwrap_or(new.next);
+                let known = consumed.last().copied().unwrap_or(new.next);
                 *timetable = Timetable::of(recurrence, known);
             }
-            let named = timetable.as_ref().is_none_or(|it| it.names(new.next));
+            let named = timetable.as_ref().is_none_or(|it| it.is_fire_time(new.next));
             hold!("S39", named, "{id} backfills {}, which {timetable:?} does not name", new.next);
         }
-        *hand = backfill.hand;
+        *hand = backfill.cursor;
         self.close_if_over(serial, entry.at);
-        Ok(Meaning::Nothing)
+        Ok(LedgerEvent::Nothing)
     }
 
     /// Applies a `Fire` command that advances a backfill cursor.
-    pub(super) fn fire_again(
+    pub(super) fn fire_backfill(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         fire: &Fire<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let serial = fire.target.serial.0;
         let Applied::Fired { run, opened } = answer else {
-            return self.refused((serial, fire.fire_time.as_micros().unsigned_abs()), answer);
+            return self.count_refusal((serial, fire.fire_time.as_micros().unsigned_abs()), answer);
         };
         let under_way = self.backfill_runs(serial);
-        let Some(Record { id, profile, kind: Kind::Recurring { timetable, hand, .. }, .. }) =
-            self.records.get_mut(&serial)
+        let Some(LedgerRecord {
+            id,
+            profile,
+            kind: RecordKind::Recurring { timetable, backfill, .. },
+            ..
+        }) = self.records.get_mut(&serial)
         else {
             return Err(Violation::new(
                 "S39",
@@ -86,7 +91,7 @@ impl Ledger {
             ));
         };
         let (id, profile, time) = (id.clone(), profile.clone(), fire.fire_time);
-        let Some(held) = *hand else {
+        let Some(held) = *backfill else {
             return Err(Violation::new("S39", format!("{id} backfills {time} without a request")));
         };
         hold!("S39", held.next == time, "{id} backfills {time}; next is {}", held.next);
@@ -103,32 +108,32 @@ impl Ledger {
             "{id} continues from {time} to {:?}; {after:?} follows",
             fire.next
         );
-        *hand = fire.next.map(|next| BackfillView { next, ..held });
+        *backfill = fire.next.map(|next| BackfillView { next, ..held });
         let Some(run) = run else {
             return Err(Violation::new("S39", format!("{id} skips {time}, which it backfills")));
         };
         self.touched.tasks.insert(serial);
-        self.add(run, id, Kind::Run { parent: serial }, profile, time)?;
+        self.add(run, id, RecordKind::Run { parent: serial }, profile, time)?;
         if let Some(run) = self.records.get_mut(&run.serial.0) {
-            (run.by_hand, run.beside, run.backfilled) = (true, true, true);
+            (run.is_manual, run.beside, run.backfilled) = (true, true, true);
             (run.visible.cause, run.visible.scheduled_for) = (RunCause::Backfill, time);
         }
         self.add_run(serial, run.serial.0);
         if let Some(token) = opened {
             self.open(entry, run, token, fire.open.unwrap_or_default())?;
         }
-        Ok(Meaning::Backfilled)
+        Ok(LedgerEvent::Backfilled)
     }
 
     /// The number of a schedule's unfinished backfill runs.
     fn backfill_runs(&self, task: u64) -> usize {
-        self.runs_left(task).iter().filter(|run| self.records[*run].backfilled).count()
+        self.unfinished_runs(task).iter().filter(|run| self.records[*run].backfilled).count()
     }
 
     /// The schedules whose backfill can create a run now, each with that run's fire time.
     pub fn due_backfills(&self) -> impl Iterator<Item = (u64, Timestamp)> {
-        self.schedules.iter().filter(|_| self.valve("").is_none()).filter_map(|&serial| {
-            let Kind::Recurring { hand: Some(cursor), unfinished, .. } =
+        self.schedules.iter().filter(|_| self.queue_paused_at("").is_none()).filter_map(|&serial| {
+            let RecordKind::Recurring { backfill: Some(cursor), unfinished, .. } =
                 &self.records[&serial].kind
             else {
                 return None;
@@ -140,8 +145,8 @@ impl Ledger {
     }
 
     /// Whether a schedule has no unfinished run apart from backfill runs.
-    pub(super) fn is_at_rest(&self, task: u64) -> bool {
+    pub(super) fn has_no_regular_run(&self, task: u64) -> bool {
         let backfilled = |run: &u64| self.records.get(run).is_none_or(|run| run.backfilled);
-        self.runs_left(task).iter().all(backfilled)
+        self.unfinished_runs(task).iter().all(backfilled)
     }
 }

@@ -1,25 +1,27 @@
 //! Checks which callers' commands take effect (S22) and the audit entries that they leave (S31),
 //! against the ledger's own table of access tokens.
 
+use dtask_core::grant::{Role, TokenGrants};
 use dtask_core::id::RecordRef;
-use dtask_core::member::SECOND;
-use dtask_core::pass::{Passes, Role};
+use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{Profile, steps};
-use dtask_core::state::{Act, Applied, By, Command, Refusal, RequestId, Start, Verb, Wish};
+use dtask_core::state::{
+    Applied, AuditAction, AuditEntry, Command, PrincipalRef, Refusal, RequestId, RerunKind, Start,
+};
 use dtask_core::stored_text::{AUDIT_REVIVED, AUDIT_SKIPPED_AHEAD};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::access::Scope;
-use super::ids::said_by;
-use super::{Entry, Kind, Ledger, Record};
+use super::access::GrantModel;
+use super::ids::hash_spec;
+use super::{EntryContext, Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 /// Access tokens, and the audit entries that the current log entry must produce.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Callers {
-    pub(super) passes: Passes,
+    pub(super) passes: TokenGrants,
     /// Each `detail` is only the start of the expected text.
-    audit: Vec<Act>,
+    audit: Vec<AuditEntry>,
 }
 
 /// Whether a token permits a command.
@@ -45,8 +47,8 @@ impl Permission {
     }
 
     /// The permission that concerns `task`, which counts only while the task is in memory.
-    const fn if_in_memory(self, task: &Record) -> Self {
-        let may_be_absent = task.done.is_some() || task.back_at > 0;
+    const fn if_in_memory(self, task: &LedgerRecord) -> Self {
+        let may_be_absent = task.done.is_some() || task.rerun_index > 0;
         if matches!(self, Self::Denied) && may_be_absent { Self::Unknown } else { self }
     }
 }
@@ -56,20 +58,22 @@ impl Ledger {
     /// the task before and after it. Returns whether the command was forbidden.
     pub(super) fn s22_command_is_authorized(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         command: &Command<'_>,
         answer: Applied,
     ) -> Result<bool, Violation> {
         let is_forbidden = answer == Applied::Refused(Refusal::Forbidden);
         let permission = match entry.by {
-            Some(By { name, hash: Some(hash) }) => {
+            Some(PrincipalRef { name, hash: Some(hash) }) => {
                 let grant = self.callers.passes.get(name).filter(|grant| {
-                    grant.hash == hash && grant.until.is_none_or(|end| entry.at < end)
+                    grant.hash == hash && grant.expires_at.is_none_or(|end| entry.at < end)
                 });
-                grant.map_or(Permission::Denied, |it| self.permission(Scope(it), entry, command))
+                grant.map_or(Permission::Denied, |it| {
+                    self.permission(GrantModel(it), entry, command)
+                })
             }
             // The leader itself, or a client with the cluster key.
-            Some(By { hash: None, .. }) | None => Permission::Granted,
+            Some(PrincipalRef { hash: None, .. }) | None => Permission::Granted,
         };
         let is_right = match permission {
             Permission::Granted => !is_forbidden,
@@ -87,11 +91,11 @@ impl Ledger {
             let audit = entry.by.and_then(|by| self.audit_entry(entry, by, command));
             self.callers.audit.extend(audit);
         }
-        if let (Command::Pass { name, pass }, Applied::Done) = (command, answer) {
+        if let (Command::SetGrant { name, grant: pass }, Applied::Done) = (command, answer) {
             if let Some(pass) = pass {
                 hold!(
                     "S24",
-                    pass.role != Role::Metrics || self.level >= SECOND,
+                    pass.role != Role::Metrics || self.level >= LEVEL_2,
                     "{name} has the metrics role at level 1"
                 );
                 // A repeat keeps the first grant.
@@ -103,13 +107,18 @@ impl Ledger {
         Ok(is_forbidden)
     }
 
-    fn permission(&self, scope: Scope<'_>, entry: Entry<'_>, command: &Command<'_>) -> Permission {
+    fn permission(
+        &self,
+        scope: GrantModel<'_>,
+        entry: EntryContext<'_>,
+        command: &Command<'_>,
+    ) -> Permission {
         let task_of = |target: &RecordRef| self.record(self.task_of(target.serial.0));
         let sees =
             |target| task_of(target).map_or(Permission::Granted, |task| self.may_see(scope, task));
-        let starts = |task: Option<&Record>| {
+        let starts = |task: Option<&LedgerRecord>| {
             task.map_or(Permission::Granted, |task| {
-                self.may_run(scope, &task.profile, task.payload).if_in_memory(task)
+                self.may_run(scope, &task.profile, task.payload_hash).if_in_memory(task)
             })
         };
         let starts_new = |profile: u16, payload: &[u8]| match entry.bytes.profile(profile) {
@@ -127,11 +136,11 @@ impl Ledger {
                 let new = starts_new(update.profile, update.payload);
                 (Role::Submit, starts(task_of(&update.target)).and(new))
             }
-            Command::Again { past, .. }
-            | Command::DeletePast { past, .. }
-            | Command::Revive { past, .. } => {
+            Command::Rerun { archived: past, .. }
+            | Command::DeleteArchived { archived: past, .. }
+            | Command::Revive { archived: past, .. } => {
                 let (payload, key) = match command {
-                    Command::Again { rerun, .. } => (rerun.payload, rerun.key),
+                    Command::Rerun { rerun, .. } => (rerun.payload, rerun.key),
                     _ => (None, None),
                 };
                 let current = starts(self.find(past.id).map(|(_, task)| task));
@@ -159,11 +168,11 @@ impl Ledger {
                 (Role::Submit, starts(task_of(&backfill.target)).and(uses_key(backfill.key)))
             }
             Command::Claim { request, .. } => (Role::Submit, uses(request)),
-            Command::Valve { queue, .. } | Command::Limit { queue, .. } => {
+            Command::SetQueuePause { queue, .. } | Command::Limit { queue, .. } => {
                 (Role::Operate, Permission::of(scope.may_operate(queue)))
             }
             Command::SkipAhead => (Role::Operate, Permission::of(scope.may_operate(""))),
-            Command::Pass { .. } | Command::Settings(_) => (Role::Admin, Permission::Granted),
+            Command::SetGrant { .. } | Command::Settings(_) => (Role::Admin, Permission::Granted),
             // The leader must not propose its own commands in a caller's name.
             _ => return Permission::Denied,
         };
@@ -180,13 +189,13 @@ impl Ledger {
         table.into_iter().flatten().map(|step| &step.work.profile).chain([task])
     }
 
-    fn may_see(&self, scope: Scope<'_>, task: &Record) -> Permission {
-        let sees_all = self.profiles(&task.profile, task.payload).all(|it| scope.sees(it));
+    fn may_see(&self, scope: GrantModel<'_>, task: &LedgerRecord) -> Permission {
+        let sees_all = self.profiles(&task.profile, task.payload_hash).all(|it| scope.sees(it));
         Permission::of(sees_all).if_in_memory(task)
     }
 
     /// A token must cover everything that a task starts, and every task whose result it receives.
-    fn may_run(&self, scope: Scope<'_>, task: &Profile, payload: u64) -> Permission {
+    fn may_run(&self, scope: GrantModel<'_>, task: &Profile, payload: u64) -> Permission {
         let starts = Permission::of(self.profiles(task, payload).all(|it| scope.may_start(it)));
         task.conditions().after.iter().fold(starts, |permission, id| {
             let upstream = self.find(id).map(|(_, upstream)| self.may_see(scope, upstream));
@@ -196,76 +205,100 @@ impl Ledger {
         })
     }
 
-    fn audit_entry(&self, entry: Entry<'_>, by: By<'_>, command: &Command<'_>) -> Option<Act> {
+    fn audit_entry(
+        &self,
+        entry: EntryContext<'_>,
+        by: PrincipalRef<'_>,
+        command: &Command<'_>,
+    ) -> Option<AuditEntry> {
         let id = |target: &RecordRef| self.id_of(target.serial.0);
         let rerun = |wish| match wish {
-            Wish::Trigger => (Verb::Trigger, String::new()),
-            Wish::RetryLatest => (Verb::Retry, String::new()),
-            Wish::Retry(run) => (Verb::Retry, format!("run {run}")),
+            RerunKind::Trigger => (AuditAction::Trigger, String::new()),
+            RerunKind::RetryLatest => (AuditAction::Retry, String::new()),
+            RerunKind::Retry(run) => (AuditAction::Retry, format!("run {run}")),
         };
-        let plain = |verb| (verb, String::new());
-        let ((verb, detail), target) = match command {
+        let plain = |action| (action, String::new());
+        let ((action, detail), target) = match command {
             Command::Create(create) if matches!(create.start, Start::Recurring { .. }) => {
-                (plain(Verb::Submit), create.id.into())
+                (plain(AuditAction::Submit), create.id.into())
             }
             Command::Update(update) => {
                 let task = self.record(update.target.serial.0)?;
-                let spec =
-                    said_by(&task.id, update.name, update.priority, update.payload, &update.start);
-                let detail = match task.is_as(spec, &entry.bytes.profile(update.profile).ok()?) {
-                    _ if self.level < SECOND => String::new(),
+                let spec = hash_spec(
+                    &task.id,
+                    update.name,
+                    update.priority,
+                    update.payload,
+                    &update.start,
+                );
+                let detail = match task.has_spec(spec, &entry.bytes.profile(update.profile).ok()?) {
+                    _ if self.level < LEVEL_2 => String::new(),
                     true => "no change".into(),
                     false => format!("revision {}", task.revision + 1),
                 };
-                ((Verb::Update, detail), task.id.clone())
+                ((AuditAction::Update, detail), task.id.clone())
             }
-            Command::Pause { target, note } => ((Verb::Pause, (*note).into()), id(target)),
-            Command::Resume { target, .. } => (plain(Verb::Resume), id(target)),
-            Command::Revive { past, .. } => ((Verb::Resume, AUDIT_REVIVED.into()), past.id.into()),
+            Command::Pause { target, note } => ((AuditAction::Pause, (*note).into()), id(target)),
+            Command::Resume { target, .. } => (plain(AuditAction::Resume), id(target)),
+            Command::Revive { archived, .. } => {
+                ((AuditAction::Resume, AUDIT_REVIVED.into()), archived.id.into())
+            }
             Command::Cancel { target, .. } => {
                 let run = self.record(target.serial.0);
-                let run = run.filter(|run| matches!(run.kind, Kind::Run { .. }));
+                let run = run.filter(|run| matches!(run.kind, RecordKind::Run { .. }));
                 let detail = run.map(|run| format!("run {}", run.run_number()));
-                ((Verb::Cancel, detail.unwrap_or_default()), id(target))
+                ((AuditAction::Cancel, detail.unwrap_or_default()), id(target))
             }
-            Command::Trigger { target, rerun: options } => (rerun(options.wish), id(target)),
-            Command::Again { past, rerun: options } => (rerun(options.wish), past.id.into()),
-            Command::Delete { target, .. } => (plain(Verb::Delete), id(target)),
-            Command::DeletePast { past, .. } => (plain(Verb::Delete), past.id.into()),
+            Command::Trigger { target, rerun: options } => (rerun(options.kind), id(target)),
+            Command::Rerun { archived, rerun: options } => {
+                (rerun(options.kind), archived.id.into())
+            }
+            Command::Delete { target, .. } => (plain(AuditAction::Delete), id(target)),
+            Command::DeleteArchived { archived, .. } => {
+                (plain(AuditAction::Delete), archived.id.into())
+            }
             Command::Backfill(backfill) => {
-                let range = backfill.hand.map(|it| format!("from {} to {}", it.next, it.end));
-                ((Verb::Backfill, range.unwrap_or_else(|| "stopped".into())), id(&backfill.target))
+                let range = backfill.cursor.map(|it| format!("from {} to {}", it.next, it.end));
+                (
+                    (AuditAction::Backfill, range.unwrap_or_else(|| "stopped".into())),
+                    id(&backfill.target),
+                )
             }
-            Command::Valve { queue, pause } => {
-                let verb = match (*queue, pause) {
-                    ("", Some(_)) => Verb::PauseCluster,
-                    ("", None) => Verb::ResumeCluster,
-                    (_, Some(_)) => Verb::PauseQueue,
-                    (_, None) => Verb::ResumeQueue,
+            Command::SetQueuePause { queue, pause } => {
+                let action = match (*queue, pause) {
+                    ("", Some(_)) => AuditAction::PauseCluster,
+                    ("", None) => AuditAction::ResumeCluster,
+                    (_, Some(_)) => AuditAction::PauseQueue,
+                    (_, None) => AuditAction::ResumeQueue,
                 };
-                ((verb, pause.unwrap_or("").into()), (*queue).into())
+                ((action, pause.unwrap_or("").into()), (*queue).into())
             }
             Command::SkipAhead => {
-                ((Verb::ResumeCluster, AUDIT_SKIPPED_AHEAD.into()), Box::default())
+                ((AuditAction::ResumeCluster, AUDIT_SKIPPED_AHEAD.into()), Box::default())
             }
-            Command::Limit { queue, .. } => (plain(Verb::LimitQueue), (*queue).into()),
-            Command::Pass { name, pass: Some(grant) } => {
-                ((Verb::CreateToken, grant.role.name().into()), (*name).into())
+            Command::Limit { queue, .. } => (plain(AuditAction::LimitQueue), (*queue).into()),
+            Command::SetGrant { name, grant: Some(grant) } => {
+                ((AuditAction::CreateToken, grant.role.name().into()), (*name).into())
             }
-            Command::Pass { name, pass: None } => (plain(Verb::RevokeToken), (*name).into()),
-            Command::Settings(_) => (plain(Verb::UpdateSettings), Box::default()),
+            Command::SetGrant { name, grant: None } => {
+                (plain(AuditAction::RevokeToken), (*name).into())
+            }
+            Command::Settings(_) => (plain(AuditAction::UpdateSettings), Box::default()),
             _ => return None,
         };
         let by = by.hash.map_or("", |_| by.name).into();
-        Some(Act { at: self.at, by, verb, target, detail: detail.into() })
+        Some(AuditEntry { at: self.at, by, action, target, detail: detail.into() })
     }
 
     /// S31: a log entry adds one audit entry for each client action, and no others.
-    pub fn s31_audit_matches<'a>(&mut self, found: impl Iterator<Item = &'a Act>) -> Verdict {
+    pub fn s31_audit_matches<'a>(
+        &mut self,
+        found: impl Iterator<Item = &'a AuditEntry>,
+    ) -> Verdict {
         let (expected, found) = (std::mem::take(&mut self.callers.audit), Vec::from_iter(found));
-        let matches = |(expected, found): (&Act, &&Act)| {
+        let matches = |(expected, found): (&AuditEntry, &&AuditEntry)| {
             found.detail.starts_with(&*expected.detail)
-                && **found == Act { detail: found.detail.clone(), ..expected.clone() }
+                && **found == AuditEntry { detail: found.detail.clone(), ..expected.clone() }
         };
         hold!(
             "S31",
@@ -276,7 +309,7 @@ impl Ledger {
     }
 
     /// S22: the state has exactly the access tokens that the log created and did not revoke.
-    pub(super) fn s22_grants_match(&self, found: &Passes) -> Verdict {
+    pub(super) fn s22_grants_match(&self, found: &TokenGrants) -> Verdict {
         let expected = &self.callers.passes;
         hold!("S22", found == expected, "the state has the tokens {found:?}, not {expected:?}");
         Ok(())

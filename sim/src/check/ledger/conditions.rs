@@ -6,53 +6,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_core::id::{InstanceId, RecordRef};
-use dtask_core::spec::steps::Step;
-use dtask_core::spec::{Event, OnFailure, StopWhy};
+use dtask_core::spec::steps::WorkflowStep;
+use dtask_core::spec::{NotifyEvent, OnFailure, StopReason};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Changes, Finished, State};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::derived::Notification;
-use super::steps::{Graph, Outcome};
-use super::{End, Kind, Ledger, Meaning, Record};
+use super::steps::{PassedOutcome, WorkflowRun};
+use super::{FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 /// The parts of a run's record that concern its conditions and steps.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flow {
+pub(super) struct ConditionState {
     /// The earliest and latest time from which its `queue_timeout` counts. They differ because the
     /// ledger does not know jitter.
-    since: (Option<Timestamp>, Option<Timestamp>),
-    told_late: bool,
+    queued_since: (Option<Timestamp>, Option<Timestamp>),
+    is_late_notified: bool,
     /// The number of interrupted attempts.
-    pub(super) handed_back: u32,
+    pub(super) interruptions: u32,
     /// The checkpoint with which the latest attempt opened, and each one saved since.
-    pub(super) saved: Vec<Vec<u8>>,
+    pub(super) checkpoints: Vec<Vec<u8>>,
     /// The serials of its upstream tasks, each with its outcome once it has finished.
-    pub(super) after: Vec<(u64, Option<Outcome>)>,
+    pub(super) upstreams: Vec<(u64, Option<PassedOutcome>)>,
     /// The outcome that downstream tasks and steps receive.
-    pub(super) outcome: Outcome,
+    pub(super) outcome: PassedOutcome,
     /// The serial of the workflow run, if this is a step.
-    pub(super) of: Option<u64>,
+    pub(super) workflow: Option<u64>,
 }
 
 /// The state of conditions and workflows across all runs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flows {
+pub(super) struct ConditionsModel {
     /// Tables of steps, by the hash of their bytes.
-    pub(super) tables: BTreeMap<u64, Vec<Step>>,
+    pub(super) tables: BTreeMap<u64, Vec<WorkflowStep>>,
     /// Workflow runs that have begun, by serial.
-    pub(super) graphs: BTreeMap<u64, Graph>,
+    pub(super) graphs: BTreeMap<u64, WorkflowRun>,
     /// Unfinished runs that have, or had, conditions or steps.
     pub(super) watched: BTreeSet<u64>,
     /// The notifications that tasks asked for and that the current entry must create.
-    owed: Vec<Notification>,
+    due_notifications: Vec<Notification>,
     /// When each queue was last resumed.
     pub(super) resumed: BTreeMap<Box<str>, Timestamp>,
 }
 
-impl Record {
+impl LedgerRecord {
     /// When a run's `deadline` expires. A backfill run counts from its creation.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         let from = if self.backfilled { self.visible.created_at } else { self.due_since() };
@@ -61,17 +61,17 @@ impl Record {
 
     /// A manual retry keeps an old fire time, so it is due from its creation.
     const fn due_since(&self) -> Timestamp {
-        if self.repeats { self.visible.created_at } else { self.visible.scheduled_for }
+        if self.is_retry { self.visible.created_at } else { self.visible.scheduled_for }
     }
 
     /// Whether an interrupted attempt may have moved the run to the front of its ready queue.
-    pub const fn was_handed_back(&self) -> bool {
-        self.flow.handed_back > 0
+    pub const fn was_requeued(&self) -> bool {
+        self.flow.interruptions > 0
     }
 
     /// Whether an upstream task is unfinished.
-    pub fn awaits(&self) -> bool {
-        self.flow.after.iter().any(|(_, end)| end.is_none())
+    pub fn awaits_upstream(&self) -> bool {
+        self.flow.upstreams.iter().any(|(_, end)| end.is_none())
     }
 }
 
@@ -86,7 +86,7 @@ impl Ledger {
     }
 
     /// Expects a notification for an event of a run, if it has a URL for the event.
-    pub(super) fn owe(&mut self, serial: u64, event: Event) {
+    pub(super) fn expect_event(&mut self, serial: u64, event: NotifyEvent) {
         let run = &self.records[&serial];
         if run.backfilled {
             return;
@@ -95,69 +95,69 @@ impl Ledger {
         let url =
             defaults.as_ref().unwrap_or(run.profile.conditions()).url(event).map(String::from);
         if let Some(url) = url {
-            self.owe_notification(serial, number, event, &url, defaults.is_some());
+            self.expect_notification(serial, number, event, &url, defaults.is_some());
         }
     }
 
     /// Expects a notification about run `number` of the task of `source`.
-    pub(super) fn owe_notification(
+    pub(super) fn expect_notification(
         &mut self,
         source: u64,
         number: u32,
-        event: Event,
+        event: NotifyEvent,
         url: &str,
         is_default: bool,
     ) {
         let notification = self.notification(source, number, event, url, is_default);
         if is_default {
-            self.owe_default(source, event, notification);
+            self.expect_default(source, event, notification);
         } else {
-            self.flows.owed.push(notification);
+            self.flows.due_notifications.push(notification);
         }
     }
 
     /// Applies and checks what an entry did after its commands.
-    pub fn entry_ends(
+    pub fn finish_entry(
         &mut self,
         state: &State,
         changes: &Changes,
-    ) -> Result<Vec<Meaning>, Violation> {
+    ) -> Result<Vec<LedgerEvent>, Violation> {
         let mut meanings = Vec::new();
 
-        self.wind_clocks();
+        self.update_alarms();
         self.time_out_workflows(state);
-        for &made in &changes.made {
-            self.made(made, state)?;
+        for &made in &changes.spawned {
+            self.add_derived_task(made, state)?;
         }
         for ended in &changes.finished {
             if self.unfinished.contains(&ended.target.serial.0) {
-                meanings.push(self.ends_by_itself(ended)?);
+                meanings.push(self.finish_without_command(ended)?);
             }
         }
         self.s17_stops_are_sent(changes)?;
-        for &made in &changes.made {
+        for &made in &changes.spawned {
             let serial = made.serial.0;
             let payload = || state.task_view(made).map(|view| view.payload).unwrap_or_default();
-            meanings.push(match self.records[&serial].flow.of {
-                Some(run) => self.s36_a_step_begins_in_its_turn(run, serial)?,
-                None => self.s40_a_notification_has_its_event(serial, &payload())?,
+            meanings.push(match self.records[&serial].flow.workflow {
+                Some(run) => self.s36_step_is_due(run, serial)?,
+                None => self.s40_notification_has_a_cause(serial, &payload())?,
             });
         }
         // Only a task that was created or finished since the first pass can change its result.
-        if !changes.made.is_empty() || !changes.finished.is_empty() {
-            self.wind_clocks();
+        if !changes.spawned.is_empty() || !changes.finished.is_empty() {
+            self.update_alarms();
         }
         // One entry handles a limited number of alarms.
-        if !state.is_behind_alarms() {
+        if !state.has_overdue_alarms() {
             hold!(
                 "S40",
-                self.flows.owed.is_empty(),
+                self.flows.due_notifications.is_empty(),
                 "these notifications are missing: {:?}",
-                self.flows.owed
+                self.flows.due_notifications
             );
             self.s48_nothing_is_dropped_silently(state)?;
             for &serial in &self.flows.watched {
-                self.s41_no_moment_passes(&self.records[&serial])?;
+                self.s41_no_alarm_is_overdue(&self.records[&serial])?;
                 self.s36_nothing_is_left_waiting(serial)?;
             }
         }
@@ -172,55 +172,57 @@ impl Ledger {
             else {
                 continue;
             };
-            let is_postponed = state.is_behind_alarms()
+            let is_postponed = state.has_overdue_alarms()
                 && state.open_attempt(token).is_some_and(|open| open.stop.is_none());
             if let Some(attempt) = self.attempts.get_mut(&token).filter(|_| !is_postponed) {
-                attempt.stop.get_or_insert(StopWhy::TimedOut);
+                attempt.stop.get_or_insert(StopReason::TimedOut);
             }
         }
     }
 
     /// Updates since when each run is queued, and expects the `late` notifications that are due.
-    fn wind_clocks(&mut self) {
+    fn update_alarms(&mut self) {
         self.flows.watched.retain(|serial| self.unfinished.contains(serial));
         for serial in Vec::from_iter(self.flows.watched.iter().copied()) {
             let (at, run) = (self.at, &self.records[&serial]);
             let late_after =
                 run.profile.conditions().late_after_ms.or_else(|| self.default_late_after(serial));
-            let is_late = !run.flow.told_late
+            let is_late = !run.flow.is_late_notified
                 && late_after.is_some_and(|ms| run.due_since() + Duration::from_millis(ms) <= at)
                 && !self.has_started(serial);
             let queues = run.profile.conditions().queue_timeout_ms.is_some()
                 && run.open.is_none()
                 && !self.is_held(run);
-            if !is_late && !queues && run.flow.since == (None, None) {
+            if !is_late && !queues && run.flow.queued_since == (None, None) {
                 continue;
             }
             let Some(run) = self.records.get_mut(&serial) else { continue };
             let since =
                 |known: Option<Timestamp>, due| known.or(Some(at)).filter(|_| queues && due <= at);
-            run.flow.since =
-                (since(run.flow.since.0, run.not_before), since(run.flow.since.1, run.due_by));
+            run.flow.queued_since = (
+                since(run.flow.queued_since.0, run.not_before),
+                since(run.flow.queued_since.1, run.due_by),
+            );
             if is_late {
-                run.flow.told_late = true;
-                self.owe(serial, Event::Late);
+                run.flow.is_late_notified = true;
+                self.expect_event(serial, NotifyEvent::Late);
             }
         }
     }
 
     /// Adds a task that the scheduler created. Its spec is copied from the state here, and verified
     /// once its cause is known.
-    fn made(&mut self, made: RecordRef, state: &State) -> Verdict {
+    fn add_derived_task(&mut self, made: RecordRef, state: &State) -> Verdict {
         let view = state
             .task_view(made)
             .ok_or_else(|| Violation::new("S8", format!("{made:?} is gone")))?;
         hold!("S36", !self.by_id.contains_key(&view.id), "{} is made twice", view.id);
         let serial = made.serial.0;
-        self.add(made, view.id.clone(), Kind::OneShot, (*view.profile).clone(), self.at)?;
+        self.add(made, view.id.clone(), RecordKind::OneOff, (*view.profile).clone(), self.at)?;
         self.by_id.insert(view.id.clone(), serial);
         let of = self.enter_step(&view.id, serial);
         if let Some(task) = self.records.get_mut(&serial) {
-            (task.payload, task.priority, task.flow.of) =
+            (task.payload_hash, task.priority, task.flow.workflow) =
                 (xxh3_64(&view.payload), view.priority, of);
             task.visible.name = if view.name == view.id { Box::default() } else { view.name };
         }
@@ -228,23 +230,20 @@ impl Ledger {
     }
 
     /// S40: a notification belongs to an event that has no other.
-    fn s40_a_notification_has_its_event(
+    fn s40_notification_has_a_cause(
         &mut self,
         serial: u64,
         payload: &[u8],
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let id = self.id_of(serial);
         let (expected, meaning) = if id.starts_with("cluster~") {
-            (
-                self.s48_a_default_notification_has_its_cause(&id, payload)?,
-                Meaning::NotifiedByDefault,
-            )
+            (self.s48_take_default_notification(&id, payload)?, LedgerEvent::NotifiedByDefault)
         } else {
-            let place = self.flows.owed.iter().position(|it| it.matches(&id, payload));
-            (place.map(|place| self.flows.owed.remove(place)), Meaning::Notified)
+            let place = self.flows.due_notifications.iter().position(|it| it.matches(&id, payload));
+            (place.map(|place| self.flows.due_notifications.remove(place)), LedgerEvent::Notified)
         };
         let Some(expected) = expected else {
-            let (payload, owed) = (String::from_utf8_lossy(payload), &self.flows.owed);
+            let (payload, owed) = (String::from_utf8_lossy(payload), &self.flows.due_notifications);
             hold!(
                 "S40",
                 false,
@@ -259,62 +258,64 @@ impl Ledger {
 
     /// S41: a run that no command finished has reached a timeout, or its steps or upstream tasks
     /// explain its status.
-    fn ends_by_itself(&mut self, ended: &Finished) -> Result<Meaning, Violation> {
+    fn finish_without_command(&mut self, ended: &Finished) -> Result<LedgerEvent, Violation> {
         let (serial, status, at) = (ended.target.serial.0, ended.status, self.at);
         let run = &self.records[&serial];
-        let moments = [run.deadline(), self.queue_timeout(run, run.flow.since.0, 0)];
-        let has_come = moments.iter().flatten().any(|moment| *moment <= at);
+        let alarms = [run.deadline(), self.queue_timeout(run, run.flow.queued_since.0, 0)];
+        let has_come = alarms.iter().flatten().any(|alarm| *alarm <= at);
         let meaning =
             if run.open.is_some_and(|it| self.attempts[&it].instance == InstanceId::SCHEDULER) {
-                self.s36_a_run_ends_with_its_steps(serial, status)?
-            } else if status == TaskStatus::Cancelled && self.is_stopped_with_its_run(serial) {
-                Meaning::CancelledWaiting
+                self.s36_workflow_follows_steps(serial, status)?
+            } else if status == TaskStatus::Cancelled && self.is_workflow_stopping(serial) {
+                LedgerEvent::CancelledWaiting
             } else if !(has_come && status == TaskStatus::Failed)
                 && self.may_end_by_upstreams(run, status)
             {
-                Meaning::UpstreamEnded
+                LedgerEvent::FinishedByUpstream
             } else {
                 let right = has_come && status == TaskStatus::Failed && run.open.is_none();
                 hold!(
                     "S41",
                     right,
-                    "{} ends as {status:?} at {at}; its alarms are {moments:?}: {run:?}",
+                    "{} ends as {status:?} at {at}; its alarms are {alarms:?}: {run:?}",
                     run.id
                 );
-                Meaning::TimeRanOut
+                LedgerEvent::AlarmExpired
             };
         let end = match status {
-            TaskStatus::Succeeded => End::Succeeded,
-            TaskStatus::Failed => End::Failed,
-            TaskStatus::Skipped => End::Replaced,
-            _ => End::Cancelled,
+            TaskStatus::Succeeded => FinalStatus::Succeeded,
+            TaskStatus::Failed => FinalStatus::Failed,
+            TaskStatus::Skipped => FinalStatus::Skipped,
+            _ => FinalStatus::Cancelled,
         };
         let run = &self.records[&serial];
         let is_cleanup = run.profile.conditions().on_failure == OnFailure::Only;
         let reason = match meaning {
-            Meaning::TimeRanOut if run.deadline().is_some_and(|end| end <= at) => Some("deadline"),
-            Meaning::UpstreamEnded if is_cleanup => Some("not_needed"),
-            Meaning::UpstreamEnded => Some("upstream"),
-            Meaning::TimeRanOut => Some("queue_timeout"),
+            LedgerEvent::AlarmExpired if run.deadline().is_some_and(|end| end <= at) => {
+                Some("deadline")
+            }
+            LedgerEvent::FinishedByUpstream if is_cleanup => Some("not_needed"),
+            LedgerEvent::FinishedByUpstream => Some("upstream"),
+            LedgerEvent::AlarmExpired => Some("queue_timeout"),
             _ => None,
         };
         if let Some(reason) = reason {
             self.records.entry(serial).and_modify(|run| run.visible.reason = reason.into());
         }
-        if end == End::Replaced {
-            self.touched.met.insert(serial);
+        if end == FinalStatus::Skipped {
+            self.touched.skipped.insert(serial);
             self.skipped_by_upstreams(serial);
         }
         self.end(serial, end, at);
-        self.count_failures(serial, end == End::Succeeded, end == End::Failed);
+        self.count_failures(serial, end == FinalStatus::Succeeded, end == FinalStatus::Failed);
         Ok(meaning)
     }
 
     /// S41: no run waits beyond a timeout, or runs beyond its deadline without being stopped.
-    fn s41_no_moment_passes(&self, run: &Record) -> Verdict {
-        let moments = self.alarms(run);
-        let ahead = moments.iter().flatten().all(|moment| *moment > self.at);
-        hold!("S41", ahead, "{} is unfinished at {}, beyond {moments:?}: {run:?}", run.id, self.at);
+    fn s41_no_alarm_is_overdue(&self, run: &LedgerRecord) -> Verdict {
+        let alarms = self.alarms(run);
+        let ahead = alarms.iter().flatten().all(|alarm| *alarm > self.at);
+        hold!("S41", ahead, "{} is unfinished at {}, beyond {alarms:?}: {run:?}", run.id, self.at);
         Ok(())
     }
 
@@ -326,17 +327,18 @@ impl Ledger {
     }
 
     /// The latest times at which a run's `deadline` and `queue_timeout` take effect.
-    fn alarms(&self, run: &Record) -> [Option<Timestamp>; 2] {
+    fn alarms(&self, run: &LedgerRecord) -> [Option<Timestamp>; 2] {
         let stops = run.open.is_some_and(|token| self.attempts[&token].stop.is_some());
-        let task = if let Kind::Run { parent } = run.kind { &self.records[&parent] } else { run };
-        let since = run.flow.since.1.map(|since| since.max(task.resumed_at));
+        let task =
+            if let RecordKind::Run { parent } = run.kind { &self.records[&parent] } else { run };
+        let since = run.flow.queued_since.1.map(|since| since.max(task.resumed_at));
         [run.deadline().filter(|_| !stops), self.queue_timeout(run, since, 60)]
     }
 
     /// When a run's `queue_timeout` expires, allowing `grace` seconds after a queue pause.
     fn queue_timeout(
         &self,
-        run: &Record,
+        run: &LedgerRecord,
         since: Option<Timestamp>,
         grace: u64,
     ) -> Option<Timestamp> {
@@ -346,7 +348,7 @@ impl Ledger {
             [queue, ""].into_iter().filter_map(|name| self.flows.resumed.get(name).copied());
         let since = resumed
             .map(|at| at + Duration::from_secs(grace))
-            .fold(since.filter(|_| !self.stands(queue))?, Timestamp::max);
+            .fold(since.filter(|_| !self.is_paused(queue))?, Timestamp::max);
         Some(since + timeout)
     }
 }

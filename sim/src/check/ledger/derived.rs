@@ -1,13 +1,15 @@
 //! The specs of the tasks that the scheduler creates: workflow steps, the copies of a broadcast and
 //! notifications (S33, S36, S40, S48).
 
-use dtask_core::spec::steps::Step;
-use dtask_core::spec::{About, Backoff, Conditions, Event, Needs, Profile, Retry};
+use dtask_core::spec::steps::WorkflowStep;
+use dtask_core::spec::{
+    Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata, WorkerRequirements,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::{namespace, notify_queue};
 use super::views::hold_fields;
-use super::{Ledger, Record};
+use super::{Ledger, LedgerRecord};
 use crate::check::{Verdict, hold};
 
 /// A notification that the current entry must create.
@@ -27,7 +29,7 @@ pub(super) struct Notification {
 impl Notification {
     /// A notification that belongs to the cluster. `fields` are the first fields after the event.
     pub(super) fn for_cluster(url: &str, event: &str, fields: &str, link_path: &str) -> Self {
-        let retry = Retry {
+        let retry = RetryPolicy {
             max_retries: 10,
             backoff: Backoff::Exponential,
             backoff_base_ms: 10_000,
@@ -41,7 +43,7 @@ impl Notification {
             run_timeout_ms: 30_000,
             key: Box::default(),
             debounce: None,
-            about: About::default(),
+            about: TaskMetadata::default(),
             conditions: None,
         };
         Self {
@@ -66,20 +68,20 @@ impl Ledger {
         &self,
         source: u64,
         number: u32,
-        event: Event,
+        event: NotifyEvent,
         url: &str,
         is_default: bool,
     ) -> Notification {
-        let Record { id, profile: own, .. } = &self.records[&source];
+        let LedgerRecord { id, profile: own, .. } = &self.records[&source];
         let run = self.numbered_run(&self.records[&self.task_of(source)], number);
         let (scheduled_for, reason) =
             run.map(|run| (run.scheduled_for, run.reason)).unwrap_or_default();
         let mut fields =
             format!(r#""task":"{id}","run":{number},"scheduled_for":"{scheduled_for}""#);
-        let reason = if event == Event::Overlap { "overlap" } else { &reason };
+        let reason = if event == NotifyEvent::Overlap { "overlap" } else { &reason };
         // A late run can finish in the same entry, and the ledger knows only the start of some reasons.
         let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !br#""\:"#.contains(&byte);
-        if event != Event::Late && reason.bytes().all(is_plain) {
+        if event != NotifyEvent::Late && reason.bytes().all(is_plain) {
             fields += &format!(r#","reason":"{reason}""#);
         }
         let link_path = format!("/tasks/{}/runs/{number}", id.replace('/', "%2F"));
@@ -99,7 +101,7 @@ impl Ledger {
     /// S40: a notification task has the spec of the notification that was due.
     pub(super) fn s40_notification_matches(
         &self,
-        task: &Record,
+        task: &LedgerRecord,
         payload: &[u8],
         expected: &Notification,
     ) -> Verdict {
@@ -124,13 +126,13 @@ impl Ledger {
     /// is its task restricted to the worker `name`.
     pub(super) fn s33_step_matches(
         &self,
-        task: &Record,
-        workflow: &Record,
+        task: &LedgerRecord,
+        workflow: &LedgerRecord,
         name: &str,
-        step: Option<&Step>,
+        step: Option<&WorkflowStep>,
     ) -> Verdict {
         let expected = match step {
-            Some(Step { work, .. }) => {
+            Some(WorkflowStep { work, .. }) => {
                 (work.profile.clone(), work.priority, Some(xxh3_64(&work.payload)))
             }
             None => {
@@ -138,7 +140,7 @@ impl Ledger {
                 (broadcast_copy(&workflow.profile, name), workflow.priority, payload)
             }
         };
-        let spec = (task.profile.clone(), task.priority, Some(task.payload));
+        let spec = (task.profile.clone(), task.priority, Some(task.payload_hash));
         let (id, display_name) = (&*task.id, task.display_name());
         let token = workflow.visible.last_token.unwrap_or_default();
         hold_fields!(
@@ -172,7 +174,7 @@ fn broadcast_copy(task: &Profile, worker: &str) -> Profile {
     let conditions = Conditions {
         queue_timeout_ms: Some(queue_timeout_ms.unwrap_or(300_000)),
         at_most_once,
-        needs: Needs { require, broadcast: false, ..needs },
+        needs: WorkerRequirements { require, broadcast: false, ..needs },
         retain_ms,
         ..Conditions::default()
     };

@@ -1,17 +1,17 @@
 //! Models the optional settings of a schedule: `max_runs`, `every_from: finish`, jitter and
 //! `pause_after_failures` (S15, S34).
 
-use dtask_core::spec::Event;
-use dtask_core::spec::{Recurrence, Rule};
+use dtask_core::spec::NotifyEvent;
+use dtask_core::spec::{Recurrence, RecurrenceRule};
 use dtask_core::stored_text::failures_note;
 use dtask_core::time::Timestamp;
 
-use super::{End, Kind, Ledger, Record};
+use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
 
 impl Ledger {
     /// Advances a schedule past a fire time. `after` is the following one, and `ran` says whether
     /// this one got a run.
-    pub(super) fn go_on(
+    pub(super) fn advance_schedule(
         &mut self,
         serial: u64,
         after: Option<Timestamp>,
@@ -19,7 +19,8 @@ impl Ledger {
         at: Timestamp,
     ) {
         let Some(task) = self.records.get_mut(&serial) else { return };
-        let Kind::Recurring { recurrence, next, counted, rests, .. } = &mut task.kind else {
+        let RecordKind::Recurring { recurrence, next, counted, awaits_finish, .. } = &mut task.kind
+        else {
             return;
         };
         let details = &recurrence.details;
@@ -28,66 +29,69 @@ impl Ledger {
             *counted += 1;
         }
         if *counted >= most {
-            return self.set_closing(serial, End::Exhausted, at);
+            return self.set_closing(serial, FinalStatus::Exhausted, at);
         }
-        *rests = details.from_finish;
+        *awaits_finish = details.from_finish;
         *next = after.filter(|_| !details.from_finish);
         if details.from_finish {
-            self.wind(serial, at);
+            self.restart_period(serial, at);
         } else if after.is_none() {
-            self.set_closing(serial, End::Exhausted, at);
+            self.set_closing(serial, FinalStatus::Exhausted, at);
         }
     }
 
     /// Sets the next fire time of an `every_from: finish` schedule once its runs have finished.
-    pub(super) fn wind(&mut self, serial: u64, at: Timestamp) {
-        let at_rest = self.is_at_rest(serial);
+    pub(super) fn restart_period(&mut self, serial: u64, at: Timestamp) {
+        let at_rest = self.has_no_regular_run(serial);
         let Some(task) = self.records.get_mut(&serial) else { return };
-        let Kind::Recurring { recurrence, next, rests, .. } = &mut task.kind else { return };
-        if !*rests || !at_rest {
+        let RecordKind::Recurring { recurrence, next, awaits_finish, .. } = &mut task.kind else {
+            return;
+        };
+        if !*awaits_finish || !at_rest {
             return;
         }
-        *rests = false;
-        let Rule::Every { period_ms, .. } = recurrence.rule else { return };
+        *awaits_finish = false;
+        let RecurrenceRule::Every { period_ms, .. } = recurrence.rule else { return };
         let first = at.plus_micros(period_ms as i64 * 1_000);
         let over = task.cancelled || recurrence.details.ends_at.is_some_and(|end| first > end);
         if over {
-            self.set_closing(serial, End::Exhausted, at);
+            self.set_closing(serial, FinalStatus::Exhausted, at);
         } else {
             *next = Some(first);
         }
     }
 
     /// Applies edited settings. The runs counted so far can already reach a new `max_runs`.
-    pub(super) fn take_details(&mut self, serial: u64, at: Timestamp) {
+    pub(super) fn apply_details(&mut self, serial: u64, at: Timestamp) {
         let Some(task) = self.records.get_mut(&serial) else { return };
-        let Kind::Recurring { recurrence, next, counted, rests, .. } = &mut task.kind else {
+        let RecordKind::Recurring { recurrence, next, counted, awaits_finish, .. } = &mut task.kind
+        else {
             return;
         };
         let most = recurrence.details.max_runs;
         if most.is_none() {
             *counted = 0;
         }
-        *rests = *rests && recurrence.details.from_finish && next.is_none();
+        *awaits_finish = *awaits_finish && recurrence.details.from_finish && next.is_none();
         if most.is_some_and(|most| *counted >= most) {
-            *rests = false;
-            self.set_closing(serial, End::Exhausted, at);
+            *awaits_finish = false;
+            self.set_closing(serial, FinalStatus::Exhausted, at);
         }
     }
 
     /// Counts a finished run in its task's failure streak, which can cause a notification or a
     /// pause.
     pub(super) fn count_failures(&mut self, run: u64, succeeded: bool, failed: bool) {
-        self.note_result(run, succeeded, failed);
+        self.record_result(run, succeeded, failed);
         let parent = match self.records.get(&run).filter(|run| !run.backfilled).map(|run| &run.kind)
         {
-            Some(Kind::Run { parent }) => *parent,
-            Some(Kind::OneShot) => run,
-            Some(Kind::Recurring { .. } | Kind::Again { .. }) | None => return,
+            Some(RecordKind::Run { parent }) => *parent,
+            Some(RecordKind::OneOff) => run,
+            Some(RecordKind::Recurring { .. } | RecordKind::Rerun { .. }) | None => return,
         };
         match self.records.get(&parent).map(|task| task.failures) {
-            Some(0) if failed => self.owe(run, Event::Failure),
-            Some(1..) if succeeded => self.owe(run, Event::Recovered),
+            Some(0) if failed => self.expect_event(run, NotifyEvent::Failure),
+            Some(1..) if succeeded => self.expect_event(run, NotifyEvent::Recovered),
             Some(_) | None => {}
         }
 
@@ -100,8 +104,8 @@ impl Ledger {
         }
         task.failures += u32::from(failed);
         let most = match &task.kind {
-            Kind::Recurring { recurrence, .. } => recurrence.details.pause_after_failures,
-            Kind::OneShot | Kind::Again { .. } | Kind::Run { .. } => None,
+            RecordKind::Recurring { recurrence, .. } => recurrence.details.pause_after_failures,
+            RecordKind::OneOff | RecordKind::Rerun { .. } | RecordKind::Run { .. } => None,
         };
         let pauses = failed && most.is_some_and(|most| task.failures >= most);
         if pauses && task.done.is_none() && !task.cancelled && task.paused.is_none() {
@@ -116,12 +120,12 @@ pub(super) fn due_by(recurrence: &Recurrence, fire_time: Timestamp) -> Timestamp
     fire_time.plus_micros(recurrence.details.jitter_ms as i64 * 1_000)
 }
 
-impl Record {
+impl LedgerRecord {
     /// The rule and policies of a schedule.
     pub fn recurrence(&self) -> Option<&Recurrence> {
         match &self.kind {
-            Kind::Recurring { recurrence, .. } => Some(recurrence),
-            Kind::OneShot | Kind::Again { .. } | Kind::Run { .. } => None,
+            RecordKind::Recurring { recurrence, .. } => Some(recurrence),
+            RecordKind::OneOff | RecordKind::Rerun { .. } | RecordKind::Run { .. } => None,
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Checks edits: each applies to the revision that it names, changes only runs that have not begun,
 //! and loses no fire time (S33, S34).
 
-use dtask_core::spec::{Profile, Recurrence, Rule};
-use dtask_core::state::{Applied, Passed, Refusal, Start, Update};
+use dtask_core::spec::{Profile, Recurrence, RecurrenceRule};
+use dtask_core::state::{Applied, Refusal, SkippedFires, Start, Update};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ids::said_by;
-use super::{End, Entry, Kind, Ledger, Meaning, Record};
+use super::ids::hash_spec;
+use super::{EntryContext, FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind};
 use crate::check::timetable::Timetable;
 use crate::check::{Verdict, Violation, hold};
 
@@ -15,22 +15,22 @@ impl Ledger {
     /// S34: an edit applies only to the revision that it names. An identical spec changes nothing.
     pub(super) fn update(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         update: &Update<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let serial = update.target.serial.0;
         let Some(task) = self.records.get(&serial) else {
             hold!("S8", answer != Applied::Done, "unknown {serial} is changed");
-            return Ok(Meaning::Nothing);
+            return Ok(LedgerEvent::Nothing);
         };
         let (id, is, on) = (task.id.clone(), task.revision, update.revision);
         match answer {
-            Applied::Refused(Refusal::Revision) => {
+            Applied::Refused(Refusal::RevisionMismatch) => {
                 hold!("S34", is != on, "an edit of {id} at revision {on} is refused as too late");
-                return Ok(Meaning::EditOvertaken);
+                return Ok(LedgerEvent::EditOvertaken);
             }
-            Applied::Refused(_) => return Ok(Meaning::Nothing),
+            Applied::Refused(_) => return Ok(LedgerEvent::Nothing),
             _ => {}
         }
         let over = task.done.is_some() || task.cancelled;
@@ -38,41 +38,45 @@ impl Ledger {
         let Ok(profile) = entry.bytes.profile(update.profile) else {
             return Err(Violation::new("S8", format!("entry {} lacks a profile", entry.index)));
         };
-        let said = said_by(&id, update.name, update.priority, update.payload, &update.start);
+        let spec_hash = hash_spec(&id, update.name, update.priority, update.payload, &update.start);
         self.touched.tasks.insert(serial);
-        if task.is_as(said, &profile) {
-            return Ok(Meaning::Nothing);
+        if task.has_spec(spec_hash, &profile) {
+            return Ok(LedgerEvent::Nothing);
         }
         hold!("S34", is == on, "an edit of revision {on} changes {id}, which is at {is}");
-        let meaning = self.edit_meets(entry.at, serial);
+        let meaning = self.observe_edit(entry.at, serial);
         match &update.start {
-            Start::Ready => self.s33_a_run_that_begun_stays(serial, None)?,
-            Start::At(at) => self.s33_a_run_that_begun_stays(serial, Some(*at))?,
+            Start::Ready => self.s33_edit_one_off(serial, None)?,
+            Start::At(at) => self.s33_edit_one_off(serial, Some(*at))?,
             Start::Recurring { recurrence, next } => {
-                self.set_clock(entry, serial, recurrence, *next, update.passed)?;
+                self.update_schedule(entry, serial, recurrence, *next, update.skipped)?;
             }
         }
-        self.replace_spec(serial, said, update, &profile);
+        self.replace_spec(serial, spec_hash, update, &profile);
         self.s24_task_fits_the_level(serial)?;
         self.close_if_over(serial, entry.at);
         Ok(meaning)
     }
 
-    fn edit_meets(&self, at: Timestamp, serial: u64) -> Meaning {
-        let runs = self.runs_left(serial);
+    fn observe_edit(&self, at: Timestamp, serial: u64) -> LedgerEvent {
+        let runs = self.unfinished_runs(serial);
         let runs = || runs.iter().filter_map(|run| self.records.get(run));
-        Meaning::Edited {
+        LedgerEvent::Edited {
             running: runs().any(|run| run.open.is_some()),
-            in_line: runs().any(|run| run.began.is_none() && run.due_by <= at),
+            queued: runs().any(|run| run.began.is_none() && run.due_by <= at),
             due: self.records.get(&serial).is_some_and(|task| task.due(at).is_some()),
         }
     }
 
     /// S33: a one-off task can be edited only before its run begins.
-    fn s33_a_run_that_begun_stays(&mut self, serial: u64, at: Option<Timestamp>) -> Verdict {
+    fn s33_edit_one_off(&mut self, serial: u64, at: Option<Timestamp>) -> Verdict {
         let Some(task) = self.records.get_mut(&serial) else { return Ok(()) };
         let id = &task.id;
-        hold!("S34", matches!(task.kind, Kind::OneShot), "{id} recurs, and is made to run once");
+        hold!(
+            "S34",
+            matches!(task.kind, RecordKind::OneOff),
+            "{id} recurs, and is made to run once"
+        );
         hold!("S33", task.began.is_none(), "{id} is changed, and has begun: {:?}", task.began);
         (task.not_before, task.due_by) = (at.unwrap_or_default(), at.unwrap_or_default());
         // Without a time the task is due now, unless it has been due since its creation or later.
@@ -86,25 +90,25 @@ impl Ledger {
     /// S34: an edit that keeps the rule keeps the next fire time, unless it raises an exhausted
     /// `max_runs`. Any other edit continues with the new rule's first fire time, and records those
     /// that are due as skipped.
-    fn set_clock(
+    fn update_schedule(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         serial: u64,
         new: &Recurrence,
         first: Option<Timestamp>,
-        passed: Option<Passed>,
+        passed: Option<SkippedFires>,
     ) -> Verdict {
         let Some(task) = self.records.get_mut(&serial) else { return Ok(()) };
         let (id, due) = (task.id.clone(), task.due(entry.at));
-        let Kind::Recurring { recurrence, next, counted, .. } = &mut task.kind else {
+        let RecordKind::Recurring { recurrence, next, counted, .. } = &mut task.kind else {
             return Err(Violation::new("S34", format!("{id} runs once, and is made to recur")));
         };
         let (known, counted) = (*next, *counted);
         let spent = |it: &Recurrence| it.details.max_runs.is_some_and(|most| counted >= most);
         let more = spent(recurrence) && !spent(new);
-        if recurrence.same_clock(new) && !more {
+        if recurrence.same_fire_times(new) && !more {
             **recurrence = new.clone();
-            self.take_details(serial, entry.at);
+            self.apply_details(serial, entry.at);
             return Ok(());
         }
         // An unchanged period keeps its phase.
@@ -113,7 +117,7 @@ impl Ledger {
             && !new.details.from_finish;
         let clock = known.filter(|_| stays).and_then(|known| Timetable::of(new, known));
         if let (Some(clock), Some(first)) = (clock, first) {
-            hold!("S34", clock.names(first), "{id} continues with {first}; {clock:?} stays");
+            hold!("S34", clock.is_fire_time(first), "{id} continues with {first}; {clock:?} stays");
         }
         // A schedule that keeps `every_from: finish` keeps its next fire time.
         let kept = recurrence.rule == new.rule
@@ -127,52 +131,69 @@ impl Ledger {
                     format!("an edit of {id} loses fire time {due}"),
                 ));
             };
-            self.pass_over(entry, serial, (due, passed, first), "edited")?;
+            self.skip_fire_times(entry, serial, (due, passed, first), "edited")?;
         }
         let timetable = first.and_then(|next| Timetable::of(new, next));
         if let (Some(timetable), Some(next)) = (&timetable, first) {
-            let begins = matches!(new.rule, Rule::Every { start: Some(at), .. } if at == next);
+            let begins =
+                matches!(new.rule, RecurrenceRule::Every { start: Some(at), .. } if at == next);
             let ahead = timetable.next_after(entry.at);
             hold!(
                 "S34",
                 next > entry.at
-                    && (kept || timetable.names(next) && (begins || ahead == Some(next))),
+                    && (kept || timetable.is_fire_time(next) && (begins || ahead == Some(next))),
                 "{id} is changed at {} and goes on with {next}; {timetable:?} names {ahead:?}",
                 entry.at
             );
         }
         // With `every_from: finish`, the period starts when the unfinished run ends.
-        let waits = new.details.from_finish && known.is_none() && !self.is_at_rest(serial);
-        let Some(Record {
-            kind: Kind::Recurring { recurrence, timetable: held, next, closing, hand, rests, .. },
+        let waits = new.details.from_finish && known.is_none() && !self.has_no_regular_run(serial);
+        let Some(LedgerRecord {
+            kind:
+                RecordKind::Recurring {
+                    recurrence,
+                    timetable: held,
+                    next,
+                    closing,
+                    backfill,
+                    awaits_finish,
+                    ..
+                },
             ..
         }) = self.records.get_mut(&serial)
         else {
             return Ok(());
         };
         **recurrence = new.clone();
-        (*held, *next, *hand, *rests) = (timetable, first.filter(|_| !waits), None, waits);
-        *closing = (first.is_none() && !waits).then_some(End::Exhausted);
-        self.take_details(serial, entry.at);
+        (*held, *next, *backfill, *awaits_finish) =
+            (timetable, first.filter(|_| !waits), None, waits);
+        *closing = (first.is_none() && !waits).then_some(FinalStatus::Exhausted);
+        self.apply_details(serial, entry.at);
         Ok(())
     }
 
-    fn replace_spec(&mut self, serial: u64, said: u64, update: &Update<'_>, profile: &Profile) {
-        let runs = self.runs_left(serial);
+    fn replace_spec(
+        &mut self,
+        serial: u64,
+        spec_hash: u64,
+        update: &Update<'_>,
+        profile: &Profile,
+    ) {
+        let runs = self.unfinished_runs(serial);
         if let Some(task) = self.records.get_mut(&serial) {
-            let before = (task.said, task.profile.clone());
-            task.first.get_or_insert(before);
-            (task.said, task.payload) = (said, xxh3_64(update.payload));
+            let before = (task.spec_hash, task.profile.clone());
+            task.original_spec.get_or_insert(before);
+            (task.spec_hash, task.payload_hash) = (spec_hash, xxh3_64(update.payload));
             task.revision += 1;
             task.visible.name = update.name.into();
-            task.define(profile, update.priority);
+            task.set_profile(profile, update.priority);
         }
         for run in runs.into_iter().filter(|run| *run != serial) {
             if let Some(run) = self.records.get_mut(&run).filter(|run| run.began.is_none()) {
-                run.define(profile, update.priority);
+                run.set_profile(profile, update.priority);
             }
         }
-        for run in self.runs_left(serial) {
+        for run in self.unfinished_runs(serial) {
             self.watch(run);
         }
     }
@@ -181,22 +202,22 @@ impl Ledger {
     pub(super) fn begin(&mut self, serial: u64) {
         let Some(run) = self.records.get(&serial) else { return };
         let task = match run.kind {
-            Kind::Run { parent } => self.records.get(&parent).unwrap_or(run),
-            Kind::OneShot | Kind::Recurring { .. } | Kind::Again { .. } => run,
+            RecordKind::Run { parent } => self.records.get(&parent).unwrap_or(run),
+            RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => run,
         };
-        let spec = (task.revision, run.own.unwrap_or(task.payload));
+        let spec = (task.revision, run.payload_override.unwrap_or(task.payload_hash));
         if let Some(run) = self.records.get_mut(&serial) {
             run.began.get_or_insert(spec);
         }
     }
 }
 
-impl Record {
-    fn define(&mut self, profile: &Profile, priority: u8) {
+impl LedgerRecord {
+    fn set_profile(&mut self, profile: &Profile, priority: u8) {
         self.priority = priority;
         let before = std::mem::replace(&mut self.profile, profile.clone());
         if before != *profile {
-            self.former.push(before);
+            self.former_profiles.push(before);
         }
     }
 }

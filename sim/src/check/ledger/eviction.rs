@@ -7,7 +7,7 @@ use dtask_core::limits::DEDUP_WINDOW;
 use dtask_core::state::State;
 use dtask_core::time::Timestamp;
 
-use super::{Kind, Ledger};
+use super::{Ledger, RecordKind};
 use crate::check::{Verdict, hold};
 
 /// Entries that an expired id can outlast, because each entry forgets a limited number of ids.
@@ -33,7 +33,8 @@ impl Ledger {
     /// runs.
     pub fn l17_finished_records_are_evicted(&self, state: &State) -> Verdict {
         let tasks = self.live_tasks().len();
-        let runs = self.unfinished().filter(|(_, it)| matches!(it.kind, Kind::Run { .. })).count();
+        let runs =
+            self.unfinished().filter(|(_, it)| matches!(it.kind, RecordKind::Run { .. })).count();
         let found = (state.live_tasks() as usize, state.records());
         let detail = || format!("{found:?} tasks and records for {tasks} tasks and {runs} runs");
         hold!("S68", found.0 >= tasks && found.1 >= tasks + runs, "memory has only {}", detail());
@@ -47,7 +48,7 @@ impl Ledger {
         let Some(expiring) = &mut self.expiring else {
             let serial = self.last_finished;
             let is_evicted = self.record(serial).is_some_and(|task| {
-                state.ended(&task.id).is_some_and(|ended| ended.serial == serial)
+                state.finished_task(&task.id).is_some_and(|ended| ended.serial == serial)
             });
             let evicted_by = self.at;
             self.expiring =
@@ -56,8 +57,8 @@ impl Ledger {
         };
         let task = &self.records[&expiring.serial];
         let is_unchanged =
-            task.back_at == 0 && !task.deleted && self.by_id[&task.id] == expiring.serial;
-        let is_reserved = state.ended(&task.id).is_some();
+            task.rerun_index == 0 && !task.deleted && self.by_id[&task.id] == expiring.serial;
+        let is_reserved = state.finished_task(&task.id).is_some();
         if is_unchanged {
             let may_expire =
                 self.at.since(task.done_at) >= DEDUP_WINDOW || self.ids_kept > self.ids_max;

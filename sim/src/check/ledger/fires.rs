@@ -10,26 +10,27 @@ use dtask_core::stored_text::TOO_MANY_RUNS;
 use dtask_core::time::Timestamp;
 
 use super::details::due_by;
-use super::policy::s15_a_missed_fire_time_has_its_policy;
-use super::{End, Entry, Kind, Ledger, Meaning, Record};
+use super::policy::s15_misfire_policy_is_followed;
+use super::{EntryContext, FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind};
 use crate::check::{Violation, hold};
 
 impl Ledger {
     pub(super) fn fire(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         fire: &Fire<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let serial = fire.target.serial.0;
         let Applied::Fired { run, opened } = answer else {
-            return self.refused((serial, fire.fire_time.as_micros().unsigned_abs()), answer);
+            return self.count_refusal((serial, fire.fire_time.as_micros().unsigned_abs()), answer);
         };
-        self.s44_nothing_fires_under_a_pause(serial)?;
+        self.s44_no_fire_while_paused(serial)?;
         self.touched.tasks.insert(serial);
         let skip = self.classify_skip(fire);
-        let overlap_reason = if self.overlaps(serial) { "overlap" } else { TOO_MANY_RUNS };
-        let (id, profile, overlaps) = self.s15_the_calendar_fires(entry, fire, serial, run)?;
+        let overlap_reason = if self.skips_for_overlap(serial) { "overlap" } else { TOO_MANY_RUNS };
+        let (id, profile, overlaps) =
+            self.s15_fire_time_matches_calendar(entry, fire, serial, run)?;
         let skips = fire.skip.is_some() || overlaps;
         hold!(
             "S15",
@@ -39,9 +40,9 @@ impl Ledger {
             fire.skip.is_some()
         );
         if let Some(run) = run {
-            let kind = Kind::Run { parent: serial };
+            let kind = RecordKind::Run { parent: serial };
             self.add(run, id, kind, profile, fire.fire_time)?;
-            let owner = self.records.get(&serial).and_then(Record::recurrence);
+            let owner = self.records.get(&serial).and_then(LedgerRecord::recurrence);
             let due_by = owner.map_or(fire.fire_time, |owner| due_by(owner, fire.fire_time));
             if let Some(run) = self.records.get_mut(&run.serial.0) {
                 run.due_by = due_by;
@@ -52,32 +53,32 @@ impl Ledger {
             if let Some(token) = opened {
                 self.open(entry, run, token, fire.open.unwrap_or_default())?;
             }
-            self.make_way(serial, run.serial.0, entry.at);
+            self.displace_runs(serial, run.serial.0, entry.at);
         } else {
             let why = fire.skip.unwrap_or(overlap_reason);
             self.add_skipped_run(serial, fire.fire_time, why, fire.also_missed);
         }
         if let Some(skip) = skip {
-            self.owe_for_skip(skip);
+            self.expect_skip_notification(skip);
         }
-        self.go_on(serial, fire.next, run.is_some(), entry.at);
+        self.advance_schedule(serial, fire.next, run.is_some(), entry.at);
         if Some(fire.fire_time) <= self.skips_through {
-            return Ok(Meaning::SkippedAhead);
+            return Ok(LedgerEvent::SkippedAhead);
         }
-        Ok(Meaning::Fired { skipped: run.is_none() })
+        Ok(LedgerEvent::Fired { skipped: run.is_none() })
     }
 
     /// S15: each fire time matches the calendar and is consumed once, in order and not early, and
     /// none is silently omitted. Returns the task's id and profile, and whether unfinished runs
     /// cause a skip.
-    fn s15_the_calendar_fires(
+    fn s15_fire_time_matches_calendar(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         fire: &Fire<'_>,
         serial: u64,
         run: Option<RecordRef>,
     ) -> Result<(Box<str>, Profile, bool), Violation> {
-        let overlaps = self.overlaps(serial);
+        let overlaps = self.skips_for_overlap(serial);
         let Some(record) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S15", format!("unknown {serial} fires")));
         };
@@ -89,7 +90,7 @@ impl Ledger {
             "{id} fires by revision {}, and has {revision}",
             fire.revision
         );
-        let Kind::Recurring { recurrence, timetable, next, taken, unfinished, .. } =
+        let RecordKind::Recurring { recurrence, timetable, next, consumed, unfinished, .. } =
             &mut record.kind
         else {
             return Err(Violation::new("S15", format!("{id} fires and does not recur")));
@@ -97,7 +98,7 @@ impl Ledger {
         record.fired_at = entry.at;
         let (time, after) = (fire.fire_time, fire.next);
         hold!("S15", *next == Some(time), "{id} fires at {time}; its next is {next:?}");
-        hold!("S15", taken.insert(time), "{id} fires twice at {time}");
+        hold!("S15", consumed.insert(time), "{id} fires twice at {time}");
         hold!("S16", entry.at >= time, "{id} fires at {}, before {time}", entry.at);
         hold!("S15", fire.skip != Some(SKIPPED_MOVED), "{id}: the correct time {time} is moved");
         let ahead = self.skips_through.filter(|through| time <= *through);
@@ -110,7 +111,11 @@ impl Ledger {
         );
         if let (Some(timetable), Some(after)) = (&*timetable, after) {
             hold!("S15", after > time, "{id}: {after} does not follow {time}");
-            hold!("S15", timetable.names(after), "{id}: {timetable:?} does not name {after}");
+            hold!(
+                "S15",
+                timetable.is_fire_time(after),
+                "{id}: {timetable:?} does not name {after}"
+            );
             let between = timetable.between(time, after);
             hold!(
                 "S15",
@@ -124,9 +129,7 @@ impl Ledger {
                     hold!("S15", last <= through, "{id} skips {last} for a pause until {through}");
                 }
                 None => {
-                    s15_a_missed_fire_time_has_its_policy(
-                        &id, recurrence, timetable, entry.at, fire,
-                    )?;
+                    s15_misfire_policy_is_followed(&id, recurrence, timetable, entry.at, fire)?;
                 }
             }
         }
@@ -147,12 +150,14 @@ impl Ledger {
         Ok((id, record.profile.clone(), overlaps))
     }
 
-    pub(super) fn set_closing(&mut self, serial: u64, end: End, at: Timestamp) {
-        if let Some(Record { kind: Kind::Recurring { closing, next, hand, .. }, .. }) =
-            self.records.get_mut(&serial)
+    pub(super) fn set_closing(&mut self, serial: u64, end: FinalStatus, at: Timestamp) {
+        if let Some(LedgerRecord {
+            kind: RecordKind::Recurring { closing, next, backfill, .. },
+            ..
+        }) = self.records.get_mut(&serial)
         {
-            if end == End::Cancelled {
-                *hand = None;
+            if end == FinalStatus::Cancelled {
+                *backfill = None;
             }
             *next = None;
             *closing = Some(end);

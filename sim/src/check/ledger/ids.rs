@@ -6,11 +6,11 @@ use dtask_core::spec::Profile;
 use dtask_core::state::{Create, Start};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{After, Entry, Ledger, Meaning, Record};
+use super::{EntryContext, Ledger, LedgerEvent, LedgerRecord, PriorTask};
 use crate::check::{Verdict, Violation, hold};
 
 /// Hashes the parts of a spec other than its profile and id.
-pub(super) fn said_by(id: &str, name: &str, priority: u8, payload: &[u8], start: &Start) -> u64 {
+pub(super) fn hash_spec(id: &str, name: &str, priority: u8, payload: &[u8], start: &Start) -> u64 {
     let when = match start {
         Start::Ready => String::new(),
         Start::At(at) => at.as_micros().to_string(),
@@ -21,18 +21,18 @@ pub(super) fn said_by(id: &str, name: &str, priority: u8, payload: &[u8], start:
     xxh3_64(words.as_bytes())
 }
 
-impl Record {
+impl LedgerRecord {
     /// Whether the task was submitted with this spec.
-    fn began_as(&self, said: u64, profile: &Profile) -> bool {
-        match &self.first {
-            Some(first) => first.0 == said && first.1 == *profile,
-            None => self.is_as(said, profile),
+    fn had_original_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
+        match &self.original_spec {
+            Some(first) => first.0 == spec_hash && first.1 == *profile,
+            None => self.has_spec(spec_hash, profile),
         }
     }
 
     /// Whether the task currently has this spec.
-    pub(super) fn is_as(&self, said: u64, profile: &Profile) -> bool {
-        self.said == said && self.profile == *profile
+    pub(super) fn has_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
+        self.spec_hash == spec_hash && self.profile == *profile
     }
 }
 
@@ -41,60 +41,62 @@ impl Ledger {
     /// until it is deleted (P8.2).
     pub(super) fn s9_one_id_one_task(
         &self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         create: &Create<'_>,
-        (said, profile): (u64, &Profile),
-    ) -> Result<After, Violation> {
-        let Some((_, record)) = self.find(create.id) else { return Ok(After::Nothing) };
-        let long_ago = |record: &Record| {
+        (spec_hash, profile): (u64, &Profile),
+    ) -> Result<PriorTask, Violation> {
+        let Some((_, record)) = self.find(create.id) else { return Ok(PriorTask::NotDeleted) };
+        let long_ago = |record: &LedgerRecord| {
             record.done.is_some() && entry.at.since(record.done_at) >= limits::DEDUP_WINDOW
         };
         let free = record.deleted || long_ago(record);
         hold!("S9", free, "entry {} creates {} a second time", entry.index, create.id);
         if long_ago(record) {
-            return Ok(After::Nothing);
+            return Ok(PriorTask::NotDeleted);
         }
-        let own = |held: &Record| {
-            let same = *held.id == *create.id && held.began_as(said, profile);
+        let own = |held: &LedgerRecord| {
+            let same = *held.id == *create.id && held.had_original_spec(spec_hash, profile);
             same && held.deleted && !long_ago(held)
         };
-        let own = create.retry && self.records.values().any(own);
-        Ok(if own { After::OwnDeletion } else { After::Deletion })
+        let own = create.is_resend && self.records.values().any(own);
+        Ok(if own { PriorTask::DeletedBeforeResend } else { PriorTask::Deleted })
     }
 
     /// S7: a deleted task is not reported as accepted. S9: a repeat has the task's original or
     /// current spec.
-    pub(super) fn s9_a_repeat_says_the_same(
+    pub(super) fn s9_repeat_has_same_spec(
         &self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         id: &str,
-        (said, profile): (u64, &Profile),
-    ) -> Result<Meaning, Violation> {
+        (spec_hash, profile): (u64, &Profile),
+    ) -> Result<LedgerEvent, Violation> {
         let Some((_, record)) = self.find(id) else {
             return Err(Violation::new("S9", format!("{id} repeats nothing")));
         };
         let index = entry.index;
         hold!("S7", !record.deleted, "entry {index}: {id} is told as accepted, and was deleted");
-        let (first, present) = (record.began_as(said, profile), record.is_as(said, profile));
+        let (first, present) =
+            (record.had_original_spec(spec_hash, profile), record.has_spec(spec_hash, profile));
         hold!("S9", first || present, "entry {index} takes another spec for a repeat of {id}");
-        Ok(if present { Meaning::Repeated } else { Meaning::RepeatedAfterEdit })
+        Ok(if present { LedgerEvent::Repeated } else { LedgerEvent::RepeatedAfterEdit })
     }
 
     /// S9: a submit does not conflict if it has the task's original spec, or the current spec of an
     /// unfinished task.
-    pub(super) fn s9_a_conflict_says_something_else(
+    pub(super) fn s9_conflict_has_other_spec(
         &self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         id: &str,
-        (said, profile): (u64, &Profile),
+        (spec_hash, profile): (u64, &Profile),
     ) -> Verdict {
         let Some((_, record)) = self.find(id) else { return Ok(()) };
         // Once ids are evicted, only history knows the task, and it has the latest spec.
         let may_have_expired =
-            record.back_at > 0 && entry.at.since(self.first_at) >= limits::DEDUP_WINDOW;
-        let first =
-            record.began_as(said, profile) && self.ids_kept <= self.ids_max && !may_have_expired;
-        let present = record.is_as(said, profile) && record.done.is_none();
+            record.rerun_index > 0 && entry.at.since(self.first_at) >= limits::DEDUP_WINDOW;
+        let first = record.had_original_spec(spec_hash, profile)
+            && self.ids_kept <= self.ids_max
+            && !may_have_expired;
+        let present = record.has_spec(spec_hash, profile) && record.done.is_none();
         let (index, revision) = (entry.index, record.revision);
         hold!(
             "S9",
@@ -106,13 +108,17 @@ impl Ledger {
     }
 
     /// S9: only a marked resend is told that its task was deleted, and only if that is true.
-    pub(super) fn s9_a_re_send_lost_its_task(
+    pub(super) fn s9_resent_task_was_deleted(
         &self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         create: &Create<'_>,
     ) -> Verdict {
         let (id, index) = (create.id, entry.index);
-        hold!("S9", create.retry, "entry {index}: {id}, sent once, is told that it was deleted");
+        hold!(
+            "S9",
+            create.is_resend,
+            "entry {index}: {id}, sent once, is told that it was deleted"
+        );
         let was = self.records.values().any(|record| record.deleted && *record.id == *id);
         hold!("S9", was, "entry {index}: {id} is told as deleted, and never was");
         Ok(())

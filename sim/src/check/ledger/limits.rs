@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use dtask_core::id::Token;
 use dtask_core::spec::{Profile, Rate};
-use dtask_core::state::{Applied, Becomes, NewLimits};
+use dtask_core::state::{Applied, LimitsPatch, Patch};
 use dtask_core::time::Timestamp;
 
-use super::{Ledger, Meaning, Record};
+use super::{Ledger, LedgerEvent, LedgerRecord};
 use crate::check::{Verdict, Violation, hold};
 
 /// How far a queue can run ahead of its rate.
@@ -17,7 +17,7 @@ const STARTS_KEPT: usize = 300;
 
 /// The limits of one queue, and its recent starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Limited {
+pub(super) struct LimitModel {
     pub concurrency: Option<u32>,
     pub rate: Option<Rate>,
     pub per_key: u32,
@@ -26,7 +26,7 @@ pub(super) struct Limited {
     next_start: Timestamp,
 }
 
-impl Limited {
+impl LimitModel {
     pub(super) fn rate_allows(&self, at: Timestamp) -> bool {
         self.rate.is_none() || self.next_start <= at.plus_micros(AHEAD_MICROS as i64)
     }
@@ -37,7 +37,7 @@ fn interval(rate: Rate) -> i64 {
     (rate.period_ms * 1_000).div_ceil(rate.starts.into()) as i64
 }
 
-impl Default for Limited {
+impl Default for LimitModel {
     fn default() -> Self {
         Self {
             concurrency: None,
@@ -51,7 +51,7 @@ impl Default for Limited {
 
 impl Ledger {
     /// The queues that have limits.
-    pub fn limited(&self) -> impl Iterator<Item = &str> {
+    pub fn limited_queues(&self) -> impl Iterator<Item = &str> {
         self.limits.keys().map(AsRef::as_ref)
     }
 
@@ -59,15 +59,15 @@ impl Ledger {
         self.limits.contains_key(queue)
     }
 
-    pub(super) fn set_limits(&mut self, queue: &str, new: &NewLimits, answer: Applied) {
+    pub(super) fn set_limits(&mut self, queue: &str, new: &LimitsPatch, answer: Applied) {
         if answer != Applied::Done {
             return;
         }
-        self.moved.insert(queue.into(), self.index);
+        self.queue_changes.insert(queue.into(), self.index);
         let mut limited = self.limits.remove(queue).unwrap_or_default();
-        let NewLimits { concurrency, rate, per_key } = *new;
+        let LimitsPatch { concurrency, rate, per_key } = *new;
         limited.concurrency = updated(limited.concurrency, concurrency);
-        if rate != Becomes::Same {
+        if rate != Patch::Keep {
             limited.rate = updated(None, rate);
             limited.starts.clear();
             // A new rate never makes the queue wait for more than one of its intervals.
@@ -75,20 +75,20 @@ impl Ledger {
             limited.next_start = limited.next_start.min(latest.unwrap_or_default());
         }
         limited.per_key = updated(Some(limited.per_key), per_key).unwrap_or(u32::MAX);
-        if limited != Limited::default() {
+        if limited != LimitModel::default() {
             self.limits.insert(queue.into(), limited);
         }
     }
 
     /// S21: a new attempt stays within the limits of its queue and key, and no interval has more
     /// starts than the rate allows.
-    pub(super) fn s21_a_start_keeps_to_the_limits(
+    pub(super) fn s21_start_is_within_limits(
         &mut self,
         token: Token,
         serial: u64,
         at: Timestamp,
-    ) -> Result<Meaning, Violation> {
-        let Some(run) = self.records.get(&serial) else { return Ok(Meaning::Nothing) };
+    ) -> Result<LedgerEvent, Violation> {
+        let Some(run) = self.records.get(&serial) else { return Ok(LedgerEvent::Nothing) };
         let (id, queue, key) = (&run.id, &run.profile.queue, &run.profile.key);
         if !key.is_empty() {
             let open = self.open_of_key.entry((queue.clone(), key.clone())).or_default();
@@ -98,11 +98,11 @@ impl Ledger {
         }
         // A workflow does not count, because its steps do.
         if run.profile.has_steps() {
-            return Ok(Meaning::Nothing);
+            return Ok(LedgerEvent::Nothing);
         }
         let open = self.open_in.entry(queue.clone()).or_default();
         *open += 1;
-        let Some(limited) = self.limits.get_mut(queue) else { return Ok(Meaning::Nothing) };
+        let Some(limited) = self.limits.get_mut(queue) else { return Ok(LedgerEvent::Nothing) };
         if let Some(most) = limited.concurrency {
             hold!("S21", *open <= most, "token {token} opens {id}: {open} of {most} in {queue}");
         }
@@ -115,10 +115,14 @@ impl Ledger {
             s21_starts_are_spread(rate, &limited.starts, queue)?;
         }
         let full = limited.concurrency == Some(*open);
-        Ok(if full || limited.rate.is_some() { Meaning::LimitMet } else { Meaning::Nothing })
+        Ok(if full || limited.rate.is_some() {
+            LedgerEvent::LimitReached
+        } else {
+            LedgerEvent::Nothing
+        })
     }
 
-    pub(super) fn leave_queue(&mut self, profile: &Profile) {
+    pub(super) fn release_limits(&mut self, profile: &Profile) {
         if let Some(open) = self.open_in.get_mut(&profile.queue).filter(|_| !profile.has_steps()) {
             *open -= 1;
         }
@@ -131,20 +135,21 @@ impl Ledger {
     /// Whether pauses and limits let a queue start another attempt now.
     pub fn has_room(&self, queue: &str) -> bool {
         let open = self.open_in.get(queue).copied().unwrap_or(0);
-        let allows =
-            |it: &Limited| it.rate_allows(self.at) && it.concurrency.is_none_or(|most| open < most);
-        !self.stands(queue) && self.limits.get(queue).is_none_or(allows)
+        let allows = |it: &LimitModel| {
+            it.rate_allows(self.at) && it.concurrency.is_none_or(|most| open < most)
+        };
+        !self.is_paused(queue) && self.limits.get(queue).is_none_or(allows)
     }
 
     /// Whether the run's queue is at its concurrency limit.
-    pub(super) fn is_at_its_limit(&self, run: &Record) -> bool {
+    pub(super) fn is_queue_full(&self, run: &LedgerRecord) -> bool {
         let queue = &run.profile.queue;
         let most = self.limits.get(queue).and_then(|limited| limited.concurrency);
         most.is_some_and(|most| self.open_in.get(queue).is_some_and(|open| *open >= most))
     }
 
     /// Whether the rate of the run's queue can delay the next start until `until`.
-    pub(super) fn is_ahead_of_its_rate(&self, run: &Record, until: Option<Timestamp>) -> bool {
+    pub(super) fn is_rate_limited(&self, run: &LedgerRecord, until: Option<Timestamp>) -> bool {
         let rate = self.limits.get(&run.profile.queue).and_then(|limited| limited.rate);
         rate.zip(until).is_some_and(|(rate, until)| {
             let gap = i128::from(rate.period_ms * 1_000 / u64::from(rate.starts) + 1);
@@ -153,15 +158,18 @@ impl Ledger {
     }
 
     /// Whether the run's concurrency key is at its limit.
-    pub fn is_key_full(&self, run: &Record) -> bool {
+    pub fn is_key_full(&self, run: &LedgerRecord) -> bool {
         let Profile { queue, key, .. } = &run.profile;
         let open = self.open_of_key.get(&(queue.clone(), key.clone())).copied().unwrap_or(0);
         !key.is_empty() && open >= self.limits.get(queue).map_or(1, |limited| limited.per_key)
     }
 
     /// The other unfinished runs with the same queue, key, type, needs and priority.
-    pub fn sharing<'a>(&'a self, run: &'a Record) -> impl Iterator<Item = (u64, &'a Record)> {
-        let rank = |run: &'a Record| {
+    pub fn key_peers<'a>(
+        &'a self,
+        run: &'a LedgerRecord,
+    ) -> impl Iterator<Item = (u64, &'a LedgerRecord)> {
+        let rank = |run: &'a LedgerRecord| {
             let Profile { queue, key, kind, .. } = &run.profile;
             (queue, key, kind, &run.profile.conditions().needs, run.priority)
         };
@@ -187,10 +195,10 @@ fn s21_starts_are_spread(rate: Rate, starts: &VecDeque<Timestamp>, queue: &str) 
     Ok(())
 }
 
-fn updated<T>(old: Option<T>, change: Becomes<T>) -> Option<T> {
+fn updated<T>(old: Option<T>, change: Patch<T>) -> Option<T> {
     match change {
-        Becomes::Same => old,
-        Becomes::Lifted => None,
-        Becomes::Is(new) => Some(new),
+        Patch::Keep => old,
+        Patch::Clear => None,
+        Patch::Set(new) => Some(new),
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use dtask_core::ask::{QueueView, Reply, Request, TaskFilter};
+use dtask_core::api::{QueueView, Reply, Request, TaskFilter};
 use dtask_core::state::view::{TaskStatus, TaskView, WaitCode};
 
 use super::access::queue_matches;
 use super::views::hold_fields;
-use super::{Kind, Ledger, Record};
+use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
 impl Ledger {
@@ -19,17 +19,20 @@ impl Ledger {
                 hold_fields!("S66", id, serial == self.by_id.get(id).copied());
                 self.s66_task_matches(view, true)
             }
-            (Request::Attempts { id, whole, .. }, Reply::Attempts { task, runs, attempts, .. }) => {
+            (
+                Request::Attempts { id, with_output, .. },
+                Reply::Attempts { task, runs, attempts, .. },
+            ) => {
                 self.s66_task_matches(task, false)?;
                 runs.iter().try_for_each(|run| self.s66_run_matches(task.serial, run))?;
-                for run in self.runs_left(task.serial).iter().map(|run| &self.records[run]) {
+                for run in self.unfinished_runs(task.serial).iter().map(|run| &self.records[run]) {
                     let is_listed = runs.iter().any(|it| it.run.0 == run.run_number())
                         && run.open.is_none_or(|open| attempts.iter().any(|it| it.token == open));
                     hold!("S66", is_listed, "the runs and attempts of {id} lack {run:?}");
                 }
                 attempts
                     .iter()
-                    .try_for_each(|it| self.s66_attempt_matches(it, *whole == Some(it.token)))
+                    .try_for_each(|it| self.s66_attempt_matches(it, *with_output == Some(it.token)))
             }
             (Request::Tasks { ids: Some(_), .. }, Reply::Tasks { tasks, .. }) => {
                 tasks.iter().try_for_each(|task| self.s66_task_matches(task, false))
@@ -48,19 +51,22 @@ impl Ledger {
                 let times = after.map(|(at, serial)| (at, serial.0)).into_iter().chain(times);
                 let times: Vec<_> = times.collect();
                 hold!("S66", times.is_sorted_by(|a, b| a < b), "the upcoming order is {times:?}");
-                let is_complete =
-                    after.is_none() && next.is_none() && !capped && self.valve("").is_none();
+                let is_complete = after.is_none()
+                    && next.is_none()
+                    && !capped
+                    && self.queue_paused_at("").is_none();
                 self.s66_listing_is_complete(filter, tasks, |task| {
-                    let is_delayed = matches!(task.kind, Kind::OneShot)
+                    let is_delayed = matches!(task.kind, RecordKind::OneOff)
                         && task.began.is_none()
                         && task.not_before > self.at;
-                    is_complete && (is_planned(task) || is_delayed && !filter.is_of_schedules())
+                    is_complete
+                        && (is_planned(task) || is_delayed && !filter.matches_only_schedules())
                 })
             }
             (Request::Queues { .. }, Reply::Queues(views)) => {
                 let is_listed = |name: &str| views.iter().any(|view| *view.name == *name);
                 let busy = self.open_in.iter().filter(|(_, open)| **open > 0).map(|it| &**it.0);
-                let missing = self.valves().chain(self.limited()).chain(busy);
+                let missing = self.paused_queues().chain(self.limited_queues()).chain(busy);
                 let missing: Vec<_> = missing.filter(|name| !is_listed(name)).collect();
                 hold!("S66", missing.is_empty(), "the list of queues lacks {missing:?}");
                 views.iter().try_for_each(|view| self.s66_queue_matches(view))
@@ -89,7 +95,7 @@ impl Ledger {
         &self,
         filter: &TaskFilter,
         tasks: &[TaskView],
-        is_due: impl Fn(&Record) -> bool,
+        is_due: impl Fn(&LedgerRecord) -> bool,
     ) -> Verdict {
         let listed: BTreeSet<u64> = tasks.iter().map(|view| view.serial).collect();
         for serial in self.live_tasks().difference(&listed) {
@@ -112,8 +118,8 @@ impl Ledger {
             per_key,
             running,
             ready,
-            behind,
-            held,
+            waiting_for_key,
+            blocked_by,
             types,
             // Hints for workers' autoscalers, which depend on the classes that are in memory.
             work: _,
@@ -121,8 +127,8 @@ impl Ledger {
         let limits = self.limits.get(name).cloned().unwrap_or_default();
         let open = self.open_in.get(name).copied().unwrap_or(0);
         let holds = [
-            (self.valve("").is_some(), WaitCode::PausedCluster),
-            (self.valve(name).is_some(), WaitCode::PausedQueue),
+            (self.queue_paused_at("").is_some(), WaitCode::PausedCluster),
+            (self.queue_paused_at(name).is_some(), WaitCode::PausedQueue),
             (!limits.rate_allows(self.at), WaitCode::RateLimit),
             (!self.has_room(name), WaitCode::QueueLimit),
         ];
@@ -130,13 +136,13 @@ impl Ledger {
         hold_fields!(
             "S66",
             format_args!("queue {name:?}"),
-            paused == self.valves.get(name).map(|(_, pause)| pause),
+            paused == self.queue_pauses.get(name).map(|(_, pause)| pause),
             concurrency == &limits.concurrency,
             rate == &limits.rate,
             per_key == &Some(limits.per_key).filter(|most| *most != u32::MAX),
             running == &open,
             ready == &types.iter().map(|of_type| of_type.ready).sum::<u64>(),
-            held == &holds.into_iter().find(|(holds, _)| *holds).map(|(_, code)| code),
+            blocked_by == &holds.into_iter().find(|(holds, _)| *holds).map(|(_, code)| code),
         );
         let (mut most, mut least) = (0, 0);
         for (_, run) in self.unfinished().filter(|(_, run)| run.profile.queue == *name) {
@@ -147,19 +153,19 @@ impl Ledger {
         let least = least.min(dtask_core::limits::ROWS_PER_COMMAND_MAX as u64 / 2);
         hold!(
             "S66",
-            (least..=most).contains(&(ready + behind)),
-            "queue {name} has {ready} + {behind} waiting runs, but the log gives {least} to {most}"
+            (least..=most).contains(&(ready + waiting_for_key)),
+            "queue {name} has {ready} + {waiting_for_key} waiting runs, but the log gives {least} to {most}"
         );
         Ok(())
     }
 }
 
-fn is_planned(task: &Record) -> bool {
-    matches!(task.kind, Kind::Recurring { next: Some(_), .. }) && task.paused.is_none()
+fn is_planned(task: &LedgerRecord) -> bool {
+    matches!(task.kind, RecordKind::Recurring { next: Some(_), .. }) && task.paused.is_none()
 }
 
 /// Whether a filter selects a task with this status.
-fn is_selected(filter: &TaskFilter, task: &Record, status: TaskStatus) -> bool {
+fn is_selected(filter: &TaskFilter, task: &LedgerRecord, status: TaskStatus) -> bool {
     let TaskFilter {
         statuses,
         kind,

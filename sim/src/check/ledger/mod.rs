@@ -4,11 +4,11 @@
 
 mod access;
 mod alerts;
+mod assignments;
 mod attempts;
 mod backfill;
 mod callers;
 mod conditions;
-mod context;
 mod creation;
 mod debounce;
 mod derived;
@@ -16,12 +16,12 @@ mod details;
 mod edits;
 mod eviction;
 mod fires;
-mod holds;
 mod ids;
 mod limits;
 mod listings;
-mod meaning;
+mod observation;
 mod overlap;
+mod pauses;
 mod policy;
 mod reasons;
 mod record;
@@ -40,33 +40,33 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::member::FIRST;
-use dtask_core::spec::StopWhy;
+use dtask_core::member::LEVEL_1;
+use dtask_core::spec::StopReason;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::view::PauseView;
-use dtask_core::state::{Applied, By, Command, State};
+use dtask_core::state::{Applied, Command, PrincipalRef, State};
 use dtask_core::time::Timestamp;
 
 use self::callers::Callers;
 
-use self::limits::Limited;
-use self::requests::Said;
+use self::limits::LimitModel;
+use self::requests::RequestContent;
 
 use super::{Verdict, Violation, hold};
 
 pub use self::access::queue_matches;
-pub use self::holds::Touched;
-pub use self::meaning::{After, Meaning};
-pub use self::record::{Attempt, End, Kind, Record};
+pub use self::observation::{LedgerEvent, PriorTask};
+pub use self::pauses::Touched;
+pub use self::record::{FinalStatus, LedgerAttempt, LedgerRecord, RecordKind};
 
 /// The model of everything that the log has done so far.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    records: BTreeMap<u64, Record>,
-    attempts: BTreeMap<Token, Attempt>,
+    records: BTreeMap<u64, LedgerRecord>,
+    attempts: BTreeMap<Token, LedgerAttempt>,
     by_id: BTreeMap<Box<str>, u64>,
     /// The request that each request id stands for, and when it was first seen.
-    requests: BTreeMap<Box<str>, (Said, Timestamp)>,
+    requests: BTreeMap<Box<str>, (RequestContent, Timestamp)>,
     /// An upper bound on the ids that have entered the deduplication table.
     ids_kept: u64,
     /// The capacity of the deduplication table.
@@ -83,16 +83,16 @@ pub struct Ledger {
     schedules: BTreeSet<u64>,
     /// Paused queues, each with the index of the entry that paused it. The empty name stands for
     /// the cluster.
-    valves: BTreeMap<Box<str>, (u64, PauseView)>,
+    queue_pauses: BTreeMap<Box<str>, (u64, PauseView)>,
     /// When the cluster was last resumed without its missed fire times.
     skips_through: Option<Timestamp>,
     /// Queues that were ever paused.
-    valves_known: BTreeSet<Box<str>>,
+    ever_paused: BTreeSet<Box<str>>,
     /// The index of the latest entry that paused, resumed or limited each queue.
-    moved: BTreeMap<Box<str>, u64>,
+    queue_changes: BTreeMap<Box<str>, u64>,
     /// The serials of paused tasks.
     paused: BTreeSet<u64>,
-    limits: BTreeMap<Box<str>, Limited>,
+    limits: BTreeMap<Box<str>, LimitModel>,
     /// The number of open attempts by queue.
     open_in: BTreeMap<Box<str>, u32>,
     /// The number of open attempts by queue and concurrency key.
@@ -101,16 +101,16 @@ pub struct Ledger {
     /// How often each plan was refused, by serial and attempt number or fire time.
     refused: BTreeMap<(u64, u64), u32>,
     callers: Callers,
-    flows: conditions::Flows,
+    flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
-    defaults: settings::Defaults,
+    defaults: settings::SettingsModel,
     /// The feature level, which only `RaiseLevel` changes.
     level: u32,
     /// The time of the first entry.
     first_at: Timestamp,
-    instances: BTreeMap<InstanceId, workers::Instance>,
+    instances: BTreeMap<InstanceId, workers::RegisteredWorker>,
     /// The stops that the current entry must send to workers.
-    stops: BTreeSet<(Token, StopWhy)>,
+    stops: BTreeSet<(Token, StopReason)>,
     /// The serial of the latest finished task.
     last_finished: u64,
     expiring: Option<eviction::ExpiringId>,
@@ -120,23 +120,23 @@ pub struct Ledger {
 
 /// The log entry that contains the current command.
 #[derive(Clone, Copy)]
-pub struct Entry<'a> {
+pub struct EntryContext<'a> {
     pub index: u64,
     pub at: Timestamp,
     /// The encoded entry, which has the table of profiles.
     pub bytes: &'a EntryRef<'a>,
     /// The caller of the current command, if the cluster authenticates callers.
-    pub by: Option<By<'a>>,
+    pub by: Option<PrincipalRef<'a>>,
 }
 
 impl Ledger {
     /// An empty ledger for a cluster whose deduplication table holds `ids_max` ids (P8.2).
-    pub fn keeping_ended_ids(ids_max: u64) -> Self {
-        Self { ids_max, level: FIRST, ..Self::default() }
+    pub fn with_dedup_capacity(ids_max: u64) -> Self {
+        Self { ids_max, level: LEVEL_1, ..Self::default() }
     }
 
     /// Begins an entry. S16: replicated time never decreases.
-    pub fn s16_replicated_time_never_falls(&mut self, index: u64, at: Timestamp) -> Verdict {
+    pub fn s16_time_never_decreases(&mut self, index: u64, at: Timestamp) -> Verdict {
         hold!("S16", at >= self.at, "entry {index} says {at} after {}", self.at);
         if self.first_at == Timestamp::default() {
             self.first_at = at;
@@ -147,22 +147,22 @@ impl Ledger {
     }
 
     /// Checks a command and its answer, and applies it to the ledger.
-    pub fn take(
+    pub fn apply(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         command: &Command<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         match command {
-            Command::Create(create) => self.learn(create.payload),
-            Command::Update(update) => self.learn(update.payload),
-            Command::Trigger { rerun, .. } | Command::Again { rerun, .. } => {
-                self.learn(rerun.payload.unwrap_or_default())
+            Command::Create(create) => self.remember_table(create.payload),
+            Command::Update(update) => self.remember_table(update.payload),
+            Command::Trigger { rerun, .. } | Command::Rerun { rerun, .. } => {
+                self.remember_table(rerun.payload.unwrap_or_default())
             }
             _ => {}
         }
         if self.s22_command_is_authorized(entry, command, answer)? {
-            return Ok(Meaning::Forbidden);
+            return Ok(LedgerEvent::Forbidden);
         }
         self.s67_refusal_has_a_reason(entry, command, answer)?;
         match command {
@@ -172,12 +172,12 @@ impl Ledger {
                     hold!("S12", target == open.target, "open of {:?} hit {target:?}", open.target);
                     self.open(entry, target, token, open.instance)
                 }
-                _ => self.refused((open.target.serial.0, u64::from(open.attempt)), answer),
+                _ => self.count_refusal((open.target.serial.0, u64::from(open.attempt)), answer),
             },
             Command::Begin { workers, .. } => self.begin_steps(entry, workers, answer),
             Command::Save { token, data } => self.save(*token, data, answer),
             Command::Close(close) => self.close(entry, close, answer),
-            Command::Fire(fire) if fire.again => self.fire_again(entry, fire, answer),
+            Command::Fire(fire) if fire.is_backfill => self.fire_backfill(entry, fire, answer),
             Command::Fire(fire) => self.fire(entry, fire, answer),
             // All simulated nodes have the same time zone tables.
             Command::Reschedule(moved) => {
@@ -186,83 +186,87 @@ impl Ledger {
             Command::Backfill(backfill) => self.backfill(entry, backfill, answer),
             Command::Cancel { target, key } => self.cancel(entry, *target, *key, answer),
             Command::Claim { request, content } => {
-                self.request(entry.at, request, Said::Tasks(*content), answer)
+                self.request(entry.at, request, RequestContent::Tasks(*content), answer)
             }
             Command::Trigger { target, rerun } => {
                 self.rerun(entry, target.serial.0, *rerun, answer)
             }
-            Command::Again { past, rerun } => {
-                self.of_past(past, answer, |it| it.rerun(entry, past.serial.0, *rerun, answer))
+            Command::Rerun { archived, rerun } => self.with_archived_task(archived, answer, |it| {
+                it.rerun(entry, archived.serial.0, *rerun, answer)
+            }),
+            Command::DeleteArchived { archived, cancel } => {
+                self.with_archived_task(archived, answer, |it| {
+                    it.delete(archived.serial.0, *cancel, answer)
+                })
             }
-            Command::DeletePast { past, cancel } => {
-                self.of_past(past, answer, |it| it.delete(past.serial.0, *cancel, answer))
-            }
-            Command::Revive { past, next } => {
-                self.of_past(past, answer, |it| it.revive(entry, past.serial.0, *next, answer))
-            }
+            Command::Revive { archived, next } => self.with_archived_task(archived, answer, |it| {
+                it.revive(entry, archived.serial.0, *next, answer)
+            }),
             Command::Delete { target, cancel } => self.delete(target.serial.0, *cancel, answer),
-            Command::HistoryDropped { .. } => {
-                Ok(if answer == Applied::Done { Meaning::Dropped } else { Meaning::Nothing })
-            }
+            Command::HistoryDropped { .. } => Ok(if answer == Applied::Done {
+                LedgerEvent::Dropped
+            } else {
+                LedgerEvent::Nothing
+            }),
             Command::HistoryStored { epoch, through } if answer == Applied::Done => {
-                Ok(Meaning::Stored { epoch: *epoch, through: *through })
+                Ok(LedgerEvent::Stored { epoch: *epoch, through: *through })
             }
             Command::Update(update) => self.update(entry, update, answer),
             Command::Pause { target, note } => self.pause(target.serial.0, note, answer),
-            Command::Resume { target, onward } => {
-                self.resume(entry, target.serial.0, *onward, answer)
+            Command::Resume { target, resume_point } => {
+                self.resume(entry, target.serial.0, *resume_point, answer)
             }
-            Command::Valve { queue, pause } => {
-                self.set_valve(entry, queue, *pause, answer);
-                Ok(Meaning::Nothing)
+            Command::SetQueuePause { queue, pause } => {
+                self.set_queue_pause(entry, queue, *pause, answer);
+                Ok(LedgerEvent::Nothing)
             }
             Command::SkipAhead => {
-                if answer == Applied::Done && self.valves.contains_key("") {
+                if answer == Applied::Done && self.queue_pauses.contains_key("") {
                     self.skips_through = Some(entry.at);
                 }
-                self.set_valve(entry, "", None, answer);
-                Ok(Meaning::Nothing)
+                self.set_queue_pause(entry, "", None, answer);
+                Ok(LedgerEvent::Nothing)
             }
             Command::Limit { queue, new } => {
                 self.set_limits(queue, new, answer);
-                Ok(Meaning::Nothing)
+                Ok(LedgerEvent::Nothing)
             }
             Command::Settings(update) => {
-                self.update_settings(update, answer).map(|()| Meaning::Nothing)
+                self.update_settings(update, answer).map(|()| LedgerEvent::Nothing)
             }
             Command::Fault { fault, active, .. } => {
-                self.note_fault(*fault, *active);
-                Ok(Meaning::Nothing)
+                self.record_fault(*fault, *active);
+                Ok(LedgerEvent::Nothing)
             }
             Command::TimeOut { token, .. } => {
                 self.time_out(*token);
-                Ok(Meaning::Nothing)
+                Ok(LedgerEvent::Nothing)
             }
             Command::RegisterInstance { .. } | Command::RetireInstance { .. } => {
-                self.update_instances(command, answer).map(|()| Meaning::Nothing)
+                self.update_instances(command, answer).map(|()| LedgerEvent::Nothing)
             }
             Command::RaiseLevel(raise) if answer == Applied::Done => {
                 self.level = raise.to;
-                Ok(Meaning::Nothing)
+                Ok(LedgerEvent::Nothing)
             }
-            Command::Pass { .. }
+            Command::SetGrant { .. }
             | Command::HistoryStored { .. }
             | Command::SetAddresses { .. }
-            | Command::By(_)
-            | Command::RaiseLevel(_) => Ok(Meaning::Nothing),
+            | Command::OnBehalfOf(_)
+            | Command::RaiseLevel(_) => Ok(LedgerEvent::Nothing),
         }
     }
 
     /// Compares the tokens and queues that the current entry may have changed with `state`.
     pub fn check_tokens_and_queues(&self, state: &State, tokens_changed: bool) -> Verdict {
         if tokens_changed || self.index.is_multiple_of(64) {
-            self.s22_grants_match(state.passes())?;
+            self.s22_grants_match(state.grants())?;
         }
-        for (queue, _) in self.moved.iter().filter(|(_, index)| **index == self.index) {
+        for (queue, _) in self.queue_changes.iter().filter(|(_, index)| **index == self.index) {
             self.s66_queue_matches(&state.queue(queue))?;
         }
-        for queue in self.limited() {
-            let (found, expected) = (state.room_in(queue) > 0, self.has_room(queue));
+        for queue in self.limited_queues() {
+            let (found, expected) = (state.capacity_of(queue) > 0, self.has_room(queue));
             hold!(
                 "S21",
                 found == expected,
@@ -276,22 +280,23 @@ impl Ledger {
     /// The serial of a run's task. A task is its own.
     pub(super) fn task_of(&self, serial: u64) -> u64 {
         match self.record(serial).map(|record| &record.kind) {
-            Some(Kind::Run { parent }) => *parent,
-            Some(Kind::OneShot | Kind::Recurring { .. } | Kind::Again { .. }) | None => serial,
+            Some(RecordKind::Run { parent }) => *parent,
+            Some(RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. })
+            | None => serial,
         }
     }
 
-    pub fn record(&self, serial: u64) -> Option<&Record> {
+    pub fn record(&self, serial: u64) -> Option<&LedgerRecord> {
         self.records.get(&serial)
     }
 
     /// The newest task with this id, and its serial.
-    pub fn find(&self, id: &str) -> Option<(u64, &Record)> {
+    pub fn find(&self, id: &str) -> Option<(u64, &LedgerRecord)> {
         let serial = *self.by_id.get(id)?;
         self.records.get(&serial).map(|record| (serial, record))
     }
 
-    pub fn attempt(&self, token: Token) -> Option<&Attempt> {
+    pub fn attempt(&self, token: Token) -> Option<&LedgerAttempt> {
         self.attempts.get(&token)
     }
 
@@ -305,11 +310,11 @@ impl Ledger {
         self.newest_of.get(&instance).copied().unwrap_or_default()
     }
 
-    pub fn attempts(&self) -> impl Iterator<Item = (Token, &Attempt)> {
+    pub fn attempts(&self) -> impl Iterator<Item = (Token, &LedgerAttempt)> {
         self.attempts.iter().map(|(&token, attempt)| (token, attempt))
     }
 
-    pub fn records(&self) -> impl Iterator<Item = (u64, &Record)> {
+    pub fn records(&self) -> impl Iterator<Item = (u64, &LedgerRecord)> {
         self.records.iter().map(|(&serial, record)| (serial, record))
     }
 

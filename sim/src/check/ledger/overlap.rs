@@ -2,52 +2,56 @@
 //! S35).
 
 use dtask_core::id::Token;
-use dtask_core::spec::{Overlap, StopWhy};
+use dtask_core::spec::{Overlap, StopReason};
 use dtask_core::time::Timestamp;
 
-use super::{End, Kind, Ledger, Record};
+use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
 impl Ledger {
-    pub(super) fn policy(&self, task: u64) -> Overlap {
+    pub(super) fn overlap_policy(&self, task: u64) -> Overlap {
         match self.records.get(&task).map(|task| &task.kind) {
-            Some(Kind::Recurring { recurrence, .. }) => recurrence.overlap,
-            Some(Kind::OneShot | Kind::Again { .. } | Kind::Run { .. }) | None => Overlap::Allow,
+            Some(RecordKind::Recurring { recurrence, .. }) => recurrence.overlap,
+            Some(RecordKind::OneOff | RecordKind::Rerun { .. } | RecordKind::Run { .. }) | None => {
+                Overlap::Allow
+            }
         }
     }
 
     /// A task's unfinished runs that are subject to its overlap policy.
-    pub(super) fn group(&self, task: u64) -> impl Iterator<Item = (u64, &Record)> {
-        let runs = self.runs_left(task).into_iter();
+    pub(super) fn overlapping_runs(&self, task: u64) -> impl Iterator<Item = (u64, &LedgerRecord)> {
+        let runs = self.unfinished_runs(task).into_iter();
         let runs = runs.filter_map(|serial| Some((serial, self.records.get(&serial)?)));
         runs.filter(|(_, run)| !run.beside)
     }
 
     /// The serial of the task whose other runs this run must wait for before it begins.
-    fn waits_within(&self, run: &Record) -> Option<u64> {
-        let Kind::Run { parent } = run.kind else { return None };
-        let waits = run.began.is_none() && !run.beside && self.policy(parent) != Overlap::Allow;
+    fn waits_within(&self, run: &LedgerRecord) -> Option<u64> {
+        let RecordKind::Run { parent } = run.kind else { return None };
+        let waits =
+            run.began.is_none() && !run.beside && self.overlap_policy(parent) != Overlap::Allow;
         waits.then_some(parent)
     }
 
     /// Whether a run must wait for another run of its task that has begun. A retry that a pause
     /// holds does not count.
-    pub fn is_behind(&self, run: &Record) -> bool {
-        let goes_on = |other: &Record| {
+    pub fn waits_for_previous_run(&self, run: &LedgerRecord) -> bool {
+        let goes_on = |other: &LedgerRecord| {
             other.began.is_some() && (other.open.is_some() || !self.is_held(other))
         };
         let task = self.waits_within(run);
-        task.is_some_and(|task| self.group(task).any(|(_, other)| goes_on(other)))
+        task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| goes_on(other)))
     }
 
     /// The runs of the task, including this one, that could begin now if they did not wait for each
     /// other. Empty if one has begun or overlap is allowed.
-    pub fn rivals(&self, run: &Record) -> Vec<(u64, &Record)> {
-        let Some(task) = self.waits_within(run).filter(|_| !self.is_behind(run)) else {
+    pub fn competing_runs(&self, run: &LedgerRecord) -> Vec<(u64, &LedgerRecord)> {
+        let Some(task) = self.waits_within(run).filter(|_| !self.waits_for_previous_run(run))
+        else {
             return Vec::new();
         };
-        let due = |run: &Record| run.not_before <= self.at && !self.is_held(run);
-        self.group(task).filter(|(_, run)| due(run)).collect()
+        let due = |run: &LedgerRecord| run.not_before <= self.at && !self.is_held(run);
+        self.overlapping_runs(task).filter(|(_, run)| due(run)).collect()
     }
 
     /// S35: unless the policy allows it, no run begins while another run of its task is in
@@ -56,7 +60,7 @@ impl Ledger {
         let Some(run) = self.records.get(&serial) else { return Ok(()) };
         hold!(
             "S35",
-            !self.is_behind(run),
+            !self.waits_for_previous_run(run),
             "token {token} begins a run of {}, another one of which has begun and not ended",
             run.id
         );
@@ -64,10 +68,10 @@ impl Ledger {
     }
 
     /// Whether the overlap policy skips a fire time that comes now.
-    pub(super) fn overlaps(&self, task: u64) -> bool {
-        match self.policy(task) {
-            Overlap::Skip => self.group(task).next().is_some(),
-            Overlap::BufferOne => self.group(task).any(|(_, run)| run.began.is_none()),
+    pub(super) fn skips_for_overlap(&self, task: u64) -> bool {
+        match self.overlap_policy(task) {
+            Overlap::Skip => self.overlapping_runs(task).next().is_some(),
+            Overlap::BufferOne => self.overlapping_runs(task).any(|(_, run)| run.began.is_none()),
             Overlap::Allow
             | Overlap::BufferLatest
             | Overlap::BufferAll
@@ -77,33 +81,36 @@ impl Ledger {
     }
 
     /// S35: a new run replaces or stops earlier runs as its own task's policy says.
-    pub(super) fn make_way(&mut self, task: u64, new: u64, at: Timestamp) {
-        let stop = match self.policy(task) {
+    pub(super) fn displace_runs(&mut self, task: u64, new: u64, at: Timestamp) {
+        let stop = match self.overlap_policy(task) {
             Overlap::Allow | Overlap::Skip | Overlap::BufferOne | Overlap::BufferAll => return,
             Overlap::BufferLatest => None,
-            Overlap::CancelRunning => Some(StopWhy::Cancelled),
-            Overlap::TerminateRunning => Some(StopWhy::Terminated),
+            Overlap::CancelRunning => Some(StopReason::Cancelled),
+            Overlap::TerminateRunning => Some(StopReason::Terminated),
         };
-        let others = self.group(task).filter(|(serial, _)| *serial != new);
+        let others = self.overlapping_runs(task).filter(|(serial, _)| *serial != new);
         let others: Vec<(u64, bool, bool)> =
-            others.map(|(serial, run)| (serial, run.began.is_some(), run.by_hand)).collect();
+            others.map(|(serial, run)| (serial, run.began.is_some(), run.is_manual)).collect();
         for (run, begun, by_hand) in others {
             if let (true, Some(why)) = (begun, stop) {
                 self.stop(run, why);
             } else if !begun && !by_hand {
                 self.records.entry(run).and_modify(|run| run.visible.reason = "replaced".into());
-                self.end(run, End::Replaced, at);
+                self.end(run, FinalStatus::Skipped, at);
             }
         }
     }
 
     /// A run has finished, so the runs that waited for it are due from `at` on.
-    pub(super) fn next_may_begin(&mut self, task: u64, at: Timestamp) {
-        if self.policy(task) == Overlap::Allow {
+    pub(super) fn release_waiting_runs(&mut self, task: u64, at: Timestamp) {
+        if self.overlap_policy(task) == Overlap::Allow {
             return;
         }
-        let waited: Vec<u64> =
-            self.group(task).filter(|(_, run)| run.began.is_none()).map(|(run, _)| run).collect();
+        let waited: Vec<u64> = self
+            .overlapping_runs(task)
+            .filter(|(_, run)| run.began.is_none())
+            .map(|(run, _)| run)
+            .collect();
         for run in waited {
             if let Some(run) = self.records.get_mut(&run) {
                 (run.not_before, run.due_by) = (run.not_before.max(at), run.due_by.max(at));

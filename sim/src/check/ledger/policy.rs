@@ -5,18 +5,18 @@ use dtask_core::spec::{AttemptOutcome, Backoff, Misfire, Recurrence};
 use dtask_core::state::{Close, Fire};
 use dtask_core::time::Timestamp;
 
-use super::Record;
+use super::LedgerRecord;
 use crate::check::timetable::Timetable;
 use crate::check::{Verdict, hold};
 
 /// Whether the retry policy calls for another attempt after `close`.
-pub(super) fn goes_on(record: &Record, close: &Close<'_>) -> bool {
+pub(super) fn is_retried(record: &LedgerRecord, close: &Close<'_>) -> bool {
     let retry = &record.profile.retry;
     let left = record.counted <= u32::from(retry.max_retries);
-    let for_good = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
+    let is_fatal_exit = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
     let wanted = match close.outcome {
         AttemptOutcome::Succeeded | AttemptOutcome::Cancelled => false,
-        AttemptOutcome::Failed => left && close.retryable && !for_good,
+        AttemptOutcome::Failed => left && close.retryable && !is_fatal_exit,
         AttemptOutcome::TimedOut | AttemptOutcome::Lost => left,
         AttemptOutcome::Interrupted => true,
     };
@@ -25,12 +25,12 @@ pub(super) fn goes_on(record: &Record, close: &Close<'_>) -> bool {
 
 /// Whether `close` fails the run. A failure that is final by itself stays a failure even if the run
 /// was cancelled.
-pub(super) fn fails(record: &Record, close: &Close<'_>) -> bool {
+pub(super) fn fails(record: &LedgerRecord, close: &Close<'_>) -> bool {
     let retry = &record.profile.retry;
     let spent = record.counted > u32::from(retry.max_retries);
-    let for_good = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
+    let is_fatal_exit = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
     match close.outcome {
-        AttemptOutcome::Failed => spent || for_good || !close.retryable,
+        AttemptOutcome::Failed => spent || is_fatal_exit || !close.retryable,
         AttemptOutcome::TimedOut | AttemptOutcome::Lost => spent && !record.cancelled,
         AttemptOutcome::Succeeded | AttemptOutcome::Cancelled | AttemptOutcome::Interrupted => {
             false
@@ -39,7 +39,7 @@ pub(super) fn fails(record: &Record, close: &Close<'_>) -> bool {
 }
 
 /// S37: whether the outcome of an at-most-once attempt is unknown.
-pub(super) fn is_unknown(record: &Record, close: &Close<'_>) -> bool {
+pub(super) fn is_unknown(record: &LedgerRecord, close: &Close<'_>) -> bool {
     let broken_off = close.started_at.is_some() && close.again_after_ms.is_none();
     record.profile.conditions().at_most_once
         && (close.outcome == AttemptOutcome::Lost
@@ -48,11 +48,11 @@ pub(super) fn is_unknown(record: &Record, close: &Close<'_>) -> bool {
 
 /// The shortest and longest wait before the next attempt, in microseconds. Jitter removes up to
 /// half of an exponential backoff.
-pub(super) fn waits(record: &Record, close: &Close<'_>) -> (i64, i64) {
+pub(super) fn backoff_range(record: &LedgerRecord, close: &Close<'_>) -> (i64, i64) {
     let (retry, failures) = (&record.profile.retry, record.counted);
     if close.outcome == AttemptOutcome::Interrupted {
         let seconds =
-            [0, 0, 0, 0, 1, 2, 4, 8, 16, 32].get(record.flow.handed_back as usize).unwrap_or(&60);
+            [0, 0, 0, 0, 1, 2, 4, 8, 16, 32].get(record.flow.interruptions as usize).unwrap_or(&60);
         let wait =
             close.again_after_ms.map_or(seconds * 1_000, |asked| asked.max(100)) as i64 * 1_000;
         return (wait, wait);
@@ -74,7 +74,7 @@ pub(super) fn waits(record: &Record, close: &Close<'_>) -> (i64, i64) {
 
 /// S15: a fire time that is on time runs, and the misfire policy decides about a missed one. `at`
 /// is the time of the decision.
-pub(super) fn s15_a_missed_fire_time_has_its_policy(
+pub(super) fn s15_misfire_policy_is_followed(
     id: &str,
     recurrence: &Recurrence,
     timetable: &Timetable,
@@ -110,7 +110,7 @@ pub(super) fn s15_a_missed_fire_time_has_its_policy(
 mod tests {
     use super::*;
     use dtask_core::id::{RecordRef, Serial, Slot};
-    use dtask_core::spec::{Details, Overlap, Rule};
+    use dtask_core::spec::{Overlap, RecurrenceRule, ScheduleDetails};
 
     fn second(at: i64) -> Timestamp {
         Timestamp::from_micros(at * 1_000_000)
@@ -120,11 +120,11 @@ mod tests {
     /// period of 1 minute.
     fn verdict(misfire: Misfire, catch_up_s: u64, at: i64, next: i64, skips: bool) -> Verdict {
         let recurrence = Recurrence {
-            rule: Rule::Every { period_ms: 60_000, start: None },
+            rule: RecurrenceRule::Every { period_ms: 60_000, start: None },
             misfire,
             catch_up_ms: catch_up_s * 1_000,
             overlap: Overlap::Allow,
-            details: Details::default(),
+            details: ScheduleDetails::default(),
         };
         let fire = Fire {
             target: RecordRef { slot: Slot(1), serial: Serial(1) },
@@ -134,10 +134,10 @@ mod tests {
             skip: skips.then_some("misfire"),
             also_missed: 0,
             open: None,
-            again: false,
+            is_backfill: false,
         };
         let timetable = Timetable::of(&recurrence, second(60)).expect("a period has one");
-        s15_a_missed_fire_time_has_its_policy("t", &recurrence, &timetable, second(at), &fire)
+        s15_misfire_policy_is_followed("t", &recurrence, &timetable, second(at), &fire)
     }
 
     #[test]

@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{InstanceId, Slot, Token};
-use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, StopWhy};
+use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, StopReason};
 use dtask_core::state::view::BackfillView;
 use dtask_core::time::Timestamp;
 
-use super::conditions::Flow;
-use super::debounce::Row;
+use super::conditions::ConditionState;
+use super::debounce::DebounceState;
 use super::views::Visible;
 use crate::check::timetable::Timetable;
 
 /// One attempt of a run on a worker, or of a workflow in the scheduler.
 #[derive(Clone, Debug)]
-pub struct Attempt {
+pub struct LedgerAttempt {
     /// The serial of its run.
     pub serial: u64,
     pub instance: InstanceId,
@@ -25,7 +25,7 @@ pub struct Attempt {
     pub(super) number: u16,
     /// The feature level at which it opened.
     pub(super) level: u32,
-    pub(super) stop: Option<StopWhy>,
+    pub(super) stop: Option<StopReason>,
     /// Absent while it is open, and for a workflow.
     pub(super) result: Option<AttemptResult>,
 }
@@ -43,29 +43,29 @@ pub(super) struct AttemptResult {
 
 /// Whether a record is a task or a run, with the state that only this kind has.
 #[derive(Clone, Debug)]
-pub enum Kind {
+pub enum RecordKind {
     /// A one-off task, which is its own run.
-    OneShot,
+    OneOff,
     Recurring {
         recurrence: Box<Recurrence>,
         /// Its fire times, or `None` for a rule that the independent calendar cannot read.
         timetable: Option<Timetable>,
         next: Option<Timestamp>,
         /// The fire times consumed so far.
-        taken: BTreeSet<Timestamp>,
+        consumed: BTreeSet<Timestamp>,
         /// The serials of its unfinished runs.
         unfinished: BTreeSet<u64>,
         /// Set once it no longer fires: how it finishes after its last run.
-        closing: Option<End>,
+        closing: Option<FinalStatus>,
         /// The runs that count toward `max_runs`.
         counted: u32,
         /// Whether the next fire time waits for the current run to finish (`every_from: finish`).
-        rests: bool,
+        awaits_finish: bool,
         /// The cursor of the backfill in progress.
-        hand: Option<BackfillView>,
+        backfill: Option<BackfillView>,
     },
     /// A one-off task that ran again after it finished. Its later runs have their own records.
-    Again {
+    Rerun {
         /// The serial of its unfinished run, if any.
         unfinished: BTreeSet<u64>,
     },
@@ -75,12 +75,12 @@ pub enum Kind {
 
 /// The ledger's model of a task or run.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub struct LedgerRecord {
     /// Its slot in the state, valid while it is unfinished.
     pub slot: Slot,
     /// The id of the task.
     pub id: Box<str>,
-    pub kind: Kind,
+    pub kind: RecordKind,
     /// The serials of a task's runs, in the order of their numbers. `None` stands for a skipped
     /// fire time, or for the first run of a one-off task that ran again.
     pub runs: Vec<Option<u64>>,
@@ -96,35 +96,35 @@ pub struct Record {
     pub counted: u32,
     /// Whether it was cancelled, or stopped by a policy or its workflow.
     pub cancelled: bool,
-    pub done: Option<End>,
+    pub done: Option<FinalStatus>,
     pub done_at: Timestamp,
     /// The index of the entry that last made the finished task run again, or 0.
-    pub back_at: u64,
+    pub rerun_index: u64,
     pub deleted: bool,
     /// A hash of a task's spec apart from its profile; 0 for a run.
-    pub said: u64,
+    pub spec_hash: u64,
     /// A hash of a task's payload.
-    pub payload: u64,
+    pub payload_hash: u64,
     /// The stored form of a task's trace context.
     pub trace: Box<str>,
     pub revision: u32,
     /// The spec hash and profile with which an edited task was submitted.
-    pub first: Option<(u64, Profile)>,
+    pub original_spec: Option<(u64, Profile)>,
     /// Its earlier profiles, on which a leader may still have planned.
-    pub former: Vec<Profile>,
+    pub former_profiles: Vec<Profile>,
     /// The task's revision and the payload's hash when the run's first attempt opened.
     pub began: Option<(u32, u64)>,
     /// Whether it is a manual run, which its task's pause does not hold.
-    pub by_hand: bool,
+    pub is_manual: bool,
     /// Whether it ignores the task's overlap policy.
     pub beside: bool,
     pub backfilled: bool,
     /// A hash of the run's payload override.
-    pub own: Option<u64>,
+    pub payload_override: Option<u64>,
     /// The time that a user or a schedule named for this run; `None` if it is only when the run was requested.
     pub fire_time: Option<Timestamp>,
     /// Whether it is a manual retry, which is due when it is requested.
-    pub repeats: bool,
+    pub is_retry: bool,
     /// When a schedule last consumed a fire time.
     pub fired_at: Timestamp,
     /// A task's failed runs since its latest success.
@@ -134,19 +134,19 @@ pub struct Record {
     /// How often the task was paused.
     pub pauses: u32,
     pub resumed_at: Timestamp,
-    pub(super) row: Row,
-    pub(super) flow: Flow,
+    pub(super) burst: DebounceState,
+    pub(super) flow: ConditionState,
     pub(super) visible: Visible,
 }
 
 /// How a task or run finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum FinalStatus {
     Succeeded,
     Failed,
     Cancelled,
     /// It was skipped before it began: by overlap, debounce or its upstream tasks.
-    Replaced,
+    Skipped,
     /// A schedule has no fire time left.
     Exhausted,
 }

@@ -3,13 +3,15 @@
 
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
-use dtask_core::member::SECOND;
+use dtask_core::member::LEVEL_2;
 use dtask_core::spec::Profile;
-use dtask_core::state::{Applied, Command, Create, Past, Refusal, Rerun, Start, Update, Wish};
+use dtask_core::state::{
+    Applied, ArchivedTaskRef, Command, Create, Refusal, Rerun, RerunKind, Start, Update,
+};
 
 use super::access::namespace;
-use super::ids::said_by;
-use super::{Entry, Kind, Ledger, Record};
+use super::ids::hash_spec;
+use super::{EntryContext, Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
 /// The reasons to refuse one command.
@@ -35,7 +37,7 @@ impl Ledger {
     /// S67, before the ledger applies the command.
     pub(super) fn s67_refusal_has_a_reason(
         &self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         command: &Command<'_>,
         answer: Applied,
     ) -> Verdict {
@@ -55,7 +57,7 @@ impl Ledger {
     /// `None` for the leader's own commands, whose repeated refusal B4 detects.
     fn reasons_to_refuse(
         &self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         command: &Command<'_>,
         answer: Applied,
     ) -> Option<Reasons> {
@@ -68,12 +70,12 @@ impl Ledger {
                 }
                 return Some(reasons);
             }
-            Command::Pass { name, pass } => {
-                let held = self.callers.passes.get(*name).zip(pass.as_deref());
+            Command::SetGrant { name, grant } => {
+                let held = self.callers.passes.get(*name).zip(grant.as_deref());
                 reasons.must(Refusal::IdConflict, held.is_some_and(|(a, b)| a.hash != b.hash));
                 return Some(reasons);
             }
-            Command::Valve { .. }
+            Command::SetQueuePause { .. }
             | Command::SkipAhead
             | Command::Limit { .. }
             | Command::Claim { .. }
@@ -85,11 +87,11 @@ impl Ledger {
             | Command::Trigger { target, .. } => target.serial.0,
             Command::Update(update) => update.target.serial.0,
             Command::Backfill(backfill) => backfill.target.serial.0,
-            Command::Again { past, .. }
-            | Command::DeletePast { past, .. }
-            | Command::Revive { past, .. } => {
-                reasons.may(Refusal::Stale, self.may_be_outdated(past));
-                past.serial.0
+            Command::Rerun { archived, .. }
+            | Command::DeleteArchived { archived, .. }
+            | Command::Revive { archived, .. } => {
+                reasons.may(Refusal::Stale, self.may_be_outdated(archived));
+                archived.serial.0
             }
             _ => return None,
         };
@@ -97,40 +99,43 @@ impl Ledger {
         let is_done = task.done.is_some();
         let is_over = is_done || task.cancelled;
         // A finished task leaves memory, and can return to another slot.
-        reasons.may(Refusal::NotFound, is_done || task.back_at > 0);
+        reasons.may(Refusal::NotFound, is_done || task.rerun_index > 0);
         if answer == Applied::Refused(Refusal::NamespaceFull) {
             reasons.may(Refusal::NamespaceFull, self.may_be_over_quota(&task.profile.queue));
         }
         match command {
             Command::Cancel { .. } => reasons.must(Refusal::Terminal, is_done),
-            Command::Delete { cancel, .. } | Command::DeletePast { cancel, .. } => {
+            Command::Delete { cancel, .. } | Command::DeleteArchived { cancel, .. } => {
                 let is_running = |run: &u64| self.records[run].open.is_some();
                 reasons.must(Refusal::NotFound, is_done && task.deleted);
                 reasons.must(
                     Refusal::Running,
-                    !cancel && self.runs_left(serial).iter().any(is_running),
+                    !cancel && self.unfinished_runs(serial).iter().any(is_running),
                 );
             }
             Command::Pause { .. } => reasons.must(Refusal::Terminal, is_over),
-            Command::Resume { onward, .. } => {
+            Command::Resume { resume_point, .. } => {
                 reasons.must(Refusal::Terminal, is_over);
-                if let (Some(_), Some(due), Some(onward)) = (task.paused, task.due(self.at), onward)
+                if let (Some(_), Some(due), Some(resume_point)) =
+                    (task.paused, task.due(self.at), resume_point)
                 {
-                    let is_past = onward.next.is_some_and(|next| next <= self.at);
-                    let has_moved = onward.revision != task.revision || onward.passed.due != due;
+                    let is_past = resume_point.next.is_some_and(|next| next <= self.at);
+                    let has_moved =
+                        resume_point.revision != task.revision || resume_point.skipped.due != due;
                     reasons.must(Refusal::Stale, is_past || has_moved);
                 }
             }
             Command::Update(update) => {
                 reasons.must(Refusal::Terminal, is_over);
-                reasons.must(Refusal::Step, task.flow.of.is_some());
+                reasons.must(Refusal::IsStep, task.flow.workflow.is_some());
                 let profile = entry.bytes.profile(update.profile).ok()?;
                 self.reasons_for_update(task, update, &profile, &mut reasons);
             }
             Command::Backfill(backfill) => {
                 reasons.must(Refusal::Terminal, is_over);
                 reasons.must(Refusal::Malformed, task.recurrence().is_none());
-                if let (Some(new), Kind::Recurring { hand, next, .. }) = (backfill.hand, &task.kind)
+                if let (Some(new), RecordKind::Recurring { backfill: hand, next, .. }) =
+                    (backfill.cursor, &task.kind)
                 {
                     let overlaps =
                         next.is_some_and(|next| next < new.end) || self.at.plus_micros(1) < new.end;
@@ -138,14 +143,14 @@ impl Ledger {
                     reasons.must(Refusal::Stale, backfill.revision != task.revision || overlaps);
                 }
             }
-            Command::Trigger { rerun, .. } | Command::Again { rerun, .. } => {
+            Command::Trigger { rerun, .. } | Command::Rerun { rerun, .. } => {
                 self.reasons_for_rerun(serial, rerun, &mut reasons);
             }
-            Command::Revive { past, next } => {
+            Command::Revive { archived, next } => {
                 reasons.must(Refusal::NotFound, task.deleted);
                 reasons.must(Refusal::Stale, *next <= self.at);
                 // A task that was in memory at the plan can have left it since.
-                reasons.may(Refusal::Stale, is_over || past.revision != task.revision);
+                reasons.may(Refusal::Stale, is_over || archived.revision != task.revision);
             }
             _ => {}
         }
@@ -161,14 +166,15 @@ impl Ledger {
     ) {
         let is_absent = |id: &str| self.find(id).is_none_or(|(_, task)| task.done.is_some());
         let is_unknown = |id: &str| {
-            let is_recalled = create.recalled.iter().any(|(recalled, _)| **recalled == *id);
+            let is_recalled =
+                create.archived_upstreams.iter().any(|(recalled, _)| **recalled == *id);
             is_absent(id) && (!is_recalled || self.find(id).is_some_and(|(_, it)| it.deleted))
         };
         let applies = match refusal {
             Refusal::IdConflict => self.find(create.id).is_some_and(|(_, task)| !task.deleted),
             Refusal::Deleted => true,
             Refusal::UpstreamUnknown => profile.conditions().after.iter().any(|id| is_unknown(id)),
-            Refusal::Awaited => self.flows.watched.len() >= limits::AWAITING_MAX,
+            Refusal::TooManyDependents => self.flows.watched.len() >= limits::DEPENDENTS_MAX,
             Refusal::NamespaceFull => self.may_be_over_quota(&profile.queue),
             _ => false,
         };
@@ -177,79 +183,81 @@ impl Ledger {
 
     fn reasons_for_update(
         &self,
-        task: &Record,
+        task: &LedgerRecord,
         update: &Update<'_>,
         profile: &Profile,
         reasons: &mut Reasons,
     ) {
-        let spec = said_by(&task.id, update.name, update.priority, update.payload, &update.start);
-        if task.is_as(spec, profile) {
+        let spec = hash_spec(&task.id, update.name, update.priority, update.payload, &update.start);
+        if task.has_spec(spec, profile) {
             return;
         }
-        reasons.must(Refusal::Revision, update.revision != task.revision);
+        reasons.must(Refusal::RevisionMismatch, update.revision != task.revision);
         let (before, after) = (task.profile.conditions(), profile.conditions());
-        reasons.must(Refusal::OtherUpstreams, before.after != after.after);
+        reasons.must(Refusal::UpstreamsChanged, before.after != after.after);
         let Start::Recurring { recurrence, next } = &update.start else {
-            return reasons.must(Refusal::Begun, task.began.is_some() || task.back_at > 0);
+            return reasons
+                .must(Refusal::AlreadyStarted, task.began.is_some() || task.rerun_index > 0);
         };
-        let runs = self.runs_left(update.target.serial.0);
+        let runs = self.unfinished_runs(update.target.serial.0);
         let runs = || runs.iter().map(|run| &self.records[run]);
-        let is_moved = |run: &Record| {
+        let is_moved = |run: &LedgerRecord| {
             (&run.profile.kind, &run.profile.queue) != (&profile.kind, &profile.queue)
         };
-        let moves_payload = runs().any(|it| it.own.is_some() && it.began.is_none() && is_moved(it));
-        reasons.must(Refusal::OtherKind, moves_payload);
-        reasons.may(Refusal::PayloadsKept, runs().count() >= 4);
+        let moves_payload =
+            runs().any(|it| it.payload_override.is_some() && it.began.is_none() && is_moved(it));
+        reasons.must(Refusal::TypeOrQueueChanged, moves_payload);
+        reasons.may(Refusal::RetainedPayloadsFull, runs().count() >= 4);
         let keeps_clock = task
             .recurrence()
-            .is_some_and(|old| old.same_clock(recurrence) && old.details.max_runs.is_none());
+            .is_some_and(|old| old.same_fire_times(recurrence) && old.details.max_runs.is_none());
         let due = task.due(self.at);
         let is_outdated = next.is_some_and(|next| next <= self.at)
-            || due.is_some() && due != update.passed.map(|passed| passed.due);
+            || due.is_some() && due != update.skipped.map(|passed| passed.due);
         reasons.may(Refusal::Stale, !keeps_clock && is_outdated);
     }
 
     fn reasons_for_rerun(&self, serial: u64, rerun: &Rerun<'_>, reasons: &mut Reasons) {
-        let (task, unfinished) = (&self.records[&serial], self.runs_left(serial));
+        let (task, unfinished) = (&self.records[&serial], self.unfinished_runs(serial));
         reasons.must(Refusal::NotFound, task.done.is_some() && task.deleted);
-        let has_runs = !matches!(task.kind, Kind::OneShot);
+        let has_runs = !matches!(task.kind, RecordKind::OneOff);
         reasons.must(Refusal::Terminal, has_runs && task.done.is_none() && task.cancelled);
         // A one-off task has one unfinished run at most, which a trigger only brings forward.
         if let (None, Some(run)) = (task.recurrence(), unfinished.first()) {
             let is_running = self.records[run].open.is_some();
-            reasons.must(Refusal::Running, is_running || rerun.wish != Wish::Trigger);
+            reasons.must(Refusal::Running, is_running || rerun.kind != RerunKind::Trigger);
             return reasons.must(Refusal::OwnPayload, rerun.payload.is_some());
         }
-        reasons.must(Refusal::Step, task.flow.of.is_some());
+        reasons.must(Refusal::IsStep, task.flow.workflow.is_some());
         reasons.must(Refusal::Full, unfinished.len() >= limits::UNFINISHED_RUNS_MAX);
         let has_payload = rerun.payload.or(rerun.original.and_then(|it| it.payload)).is_some();
-        reasons.may(Refusal::PayloadsKept, has_payload && unfinished.len() >= 4);
-        let repeated = match rerun.wish {
-            Wish::Trigger => return,
-            Wish::RetryLatest => RunNumber(self.runs_of(serial)),
-            Wish::Retry(run) => run,
+        reasons.may(Refusal::RetainedPayloadsFull, has_payload && unfinished.len() >= 4);
+        let repeated = match rerun.kind {
+            RerunKind::Trigger => return,
+            RerunKind::RetryLatest => RunNumber(self.run_count(serial)),
+            RerunKind::Retry(run) => run,
         };
-        let has_ended = self.has_ended(serial, repeated);
+        let has_ended = self.has_finished(serial, repeated);
         reasons.must(Refusal::NoSuchRun, has_ended.is_none());
         reasons.must(Refusal::Running, has_ended == Some(false));
         let is_current = rerun.original.is_some_and(|original| {
             original.run == repeated
                 && (original.payload.is_none() || original.revision == task.revision)
         });
-        reasons.must(Refusal::Stale, self.level >= SECOND && !is_current);
+        reasons.must(Refusal::Stale, self.level >= LEVEL_2 && !is_current);
     }
 
     /// Whether a history row may be older than the log, or the state may be unable to tell.
-    fn may_be_outdated(&self, past: &Past<'_>) -> bool {
+    fn may_be_outdated(&self, past: &ArchivedTaskRef<'_>) -> bool {
         let forgets =
             self.ids_kept > self.ids_max || self.at.since(self.first_at) >= limits::DEDUP_WINDOW;
         forgets
             || self.find(past.id).is_none_or(|(serial, task)| {
                 serial != past.serial.0
                     || task.deleted
-                    || task.back_at > 0
+                    || task.rerun_index > 0
                     || task.done.is_none()
-                    || task.done_at != past.ended_at
+                    || task.done_at != past.finished_at
             })
     }
 
@@ -258,7 +266,7 @@ impl Ledger {
     fn may_be_over_quota(&self, queue: &str) -> bool {
         let own =
             self.records.values().filter(|it| namespace(&it.profile.queue) == namespace(queue));
-        let most = limits::CLASS_WEIGHT + limits::FREQUENT_WEIGHT + self.largest_payload;
-        !namespace(queue).is_empty() && own.count() as u64 * most >= limits::NAMESPACE_WEIGHT_MAX
+        let most = limits::CLASS_COST + limits::FREQUENT_SCHEDULE_COST + self.largest_payload;
+        !namespace(queue).is_empty() && own.count() as u64 * most >= limits::NAMESPACE_QUOTA
     }
 }

@@ -1,12 +1,12 @@
 //! S67 for the rejections that a node sends without a command, and S66 for the reply to a submit.
 
-use dtask_core::ask::{Accepted, Mutation, Rejection, Reply, Request, Stretch};
-use dtask_core::member::SECOND;
-use dtask_core::spec::{Rule, Schedule};
+use dtask_core::api::{Accepted, BackfillRange, Mutation, Rejection, Reply, Request};
+use dtask_core::member::LEVEL_2;
+use dtask_core::spec::{RecurrenceRule, Schedule};
 use dtask_core::state::view::TaskStatus;
 
 use super::views::hold_fields;
-use super::{Kind, Ledger, Record};
+use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
 impl Ledger {
@@ -29,13 +29,13 @@ impl Ledger {
         let Some((serial, task)) = self.find(id) else { return Ok(()) };
         let has_reason = match (request, reply) {
             (_, Reply::NotLive { .. }) => task.done.is_some(),
-            (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < SECOND,
+            (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < LEVEL_2,
             (
-                Request::Mutate(Mutation::Update { seen, .. }),
+                Request::Mutate(Mutation::Update { expected, .. }),
                 Reply::Rejected(Rejection::Revision { is }),
             ) => {
-                let is_other = seen.serial.is_some_and(|seen| seen.0 != serial);
-                *is == task.revision && (is_other || seen.revision > Some(task.revision))
+                let is_other = expected.serial.is_some_and(|expected| expected.0 != serial);
+                *is == task.revision && (is_other || expected.revision > Some(task.revision))
             }
             (
                 Request::Mutate(Mutation::Update { task: new, .. }),
@@ -53,15 +53,16 @@ impl Ledger {
         Ok(())
     }
 
-    fn has_fire_time_to_backfill(&self, task: &Record, range: &Stretch) -> bool {
-        let Kind::Recurring { recurrence, timetable: Some(timetable), next: Some(next), .. } =
-            &task.kind
+    fn has_fire_time_to_backfill(&self, task: &LedgerRecord, range: &BackfillRange) -> bool {
+        let RecordKind::Recurring {
+            recurrence, timetable: Some(timetable), next: Some(next), ..
+        } = &task.kind
         else {
             return false;
         };
         let from = match recurrence.rule {
-            Rule::Every { start: Some(origin), .. } => range.from.max(origin),
-            Rule::Every { start: None, .. } | Rule::Cron { .. } => range.from,
+            RecurrenceRule::Every { start: Some(origin), .. } => range.from.max(origin),
+            RecurrenceRule::Every { start: None, .. } | RecurrenceRule::Cron { .. } => range.from,
         };
         let first = timetable.next_after(from.plus_micros(-1));
         !recurrence.details.from_finish

@@ -1,18 +1,18 @@
 //! Checks request ids: each stands for one request while it is remembered (P8.3).
 
 use dtask_core::limits;
-use dtask_core::state::{Applied, Refusal, Wish};
+use dtask_core::state::{Applied, Refusal, RerunKind};
 use dtask_core::time::Timestamp;
 
-use super::{Ledger, Meaning};
+use super::{Ledger, LedgerEvent};
 use crate::check::{Violation, hold};
 
 /// The content of a request with an id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum RequestContent {
     /// A rerun of the task with this id: its kind, whether it ignores overlap, and its payload's
     /// hash.
-    Run(Box<str>, Wish, bool, Option<u64>),
+    Run(Box<str>, RerunKind, bool, Option<u64>),
     /// A cancel of the task with this id, or of one of its runs, with the leader's hash of the request.
     Cancel(Box<str>, Option<u32>, u64),
     /// A backfill of the task with this id, with the leader's hash of the request.
@@ -33,22 +33,26 @@ impl Ledger {
         &mut self,
         at: Timestamp,
         request: &str,
-        said: Said,
+        content: RequestContent,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let known = self.requests.get(request).cloned();
         match answer {
             Applied::Repeated { .. } => {
-                let same = known.as_ref().is_some_and(|(before, _)| *before == said);
-                hold!("S9", same, "request {request} repeats {said:?}, it was {known:?}");
-                return Ok(Meaning::RequestRepeated);
+                let same = known.as_ref().is_some_and(|(before, _)| *before == content);
+                hold!("S9", same, "request {request} repeats {content:?}, it was {known:?}");
+                return Ok(LedgerEvent::RequestRepeated);
             }
             Applied::Refused(Refusal::RequestReused) => {
-                let other = known.as_ref().is_some_and(|(before, _)| *before != said);
-                hold!("S9", other, "request {request} is refused for {said:?}, it was {known:?}");
-                return Ok(Meaning::RequestReused);
+                let other = known.as_ref().is_some_and(|(before, _)| *before != content);
+                hold!(
+                    "S9",
+                    other,
+                    "request {request} is refused for {content:?}, it was {known:?}"
+                );
+                return Ok(LedgerEvent::RequestReused);
             }
-            Applied::Refused(_) => return Ok(Meaning::Nothing),
+            Applied::Refused(_) => return Ok(LedgerEvent::Nothing),
             Applied::Created { .. }
             | Applied::Opened { .. }
             | Applied::Closed { .. }
@@ -57,10 +61,10 @@ impl Ledger {
             | Applied::Done => {}
         }
         let new = known.as_ref().is_none_or(|(_, then)| at.since(*then) >= limits::DEDUP_WINDOW);
-        hold!("S9", new, "request {request} is carried out for {said:?}, it was {known:?}");
-        self.requests.insert(request.into(), (said, at));
+        hold!("S9", new, "request {request} is carried out for {content:?}, it was {known:?}");
+        self.requests.insert(request.into(), (content, at));
         self.ids_kept += 1;
-        Ok(Meaning::Nothing)
+        Ok(LedgerEvent::Nothing)
     }
 
     /// When a request id was first committed.

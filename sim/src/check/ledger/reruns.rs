@@ -3,40 +3,47 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{RecordRef, RunNumber};
-use dtask_core::member::SECOND;
+use dtask_core::member::LEVEL_2;
 use dtask_core::spec::steps;
 use dtask_core::state::view::RunCause;
-use dtask_core::state::{Applied, Past, Refusal, Rerun, Wish};
+use dtask_core::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{End, Entry, Kind, Ledger, Meaning, Record, Said};
+use super::{
+    EntryContext, FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind, RequestContent,
+};
 use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
     /// Runs `action` for a command that carries a task from history. S9: that task must be the newest
     /// one with its id.
-    pub(super) fn of_past(
+    pub(super) fn with_archived_task(
         &mut self,
-        past: &Past<'_>,
+        past: &ArchivedTaskRef<'_>,
         answer: Applied,
-        action: impl FnOnce(&mut Self) -> Result<Meaning, Violation>,
-    ) -> Result<Meaning, Violation> {
+        action: impl FnOnce(&mut Self) -> Result<LedgerEvent, Violation>,
+    ) -> Result<LedgerEvent, Violation> {
         let serial = past.serial.0;
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
             let newest = self.by_id.get(past.id) == Some(&serial);
             hold!("S9", newest, "{} comes back as serial {serial}, an older task", past.id);
             // History keeps neither the count toward `max_runs` nor the notification streaks.
-            if let Some(Record { kind: Kind::Recurring { counted, .. }, done: Some(_), .. }) =
-                self.records.get_mut(&serial)
+            if let Some(LedgerRecord {
+                kind: RecordKind::Recurring { counted, .. },
+                done: Some(_),
+                ..
+            }) = self.records.get_mut(&serial)
             {
                 *counted = 0;
                 self.end_streaks(serial);
             }
         }
         Ok(match action(self)? {
-            Meaning::Rerun { .. } => Meaning::Rerun { from_history: true },
-            Meaning::Nothing if answer == Applied::Refused(Refusal::Stale) => Meaning::StaleRow,
+            LedgerEvent::Rerun { .. } => LedgerEvent::Rerun { from_history: true },
+            LedgerEvent::Nothing if answer == Applied::Refused(Refusal::Stale) => {
+                LedgerEvent::StaleRow
+            }
             other => other,
         })
     }
@@ -44,44 +51,50 @@ impl Ledger {
     /// Applies a trigger or a manual retry.
     pub(super) fn rerun(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         serial: u64,
         rerun: Rerun<'_>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         if let Some(key) = rerun.key {
             // The steps that a retry takes over are not part of the request.
             let own = rerun.payload.filter(|payload| !steps::is_table(payload)).map(xxh3_64);
-            let said = Said::Run(self.id_of(serial), rerun.wish, rerun.beside, own);
+            let said = RequestContent::Run(self.id_of(serial), rerun.kind, rerun.concurrent, own);
             let meaning = self.request(entry.at, key.request, said, answer)?;
-            if meaning != Meaning::Nothing {
+            if meaning != LedgerEvent::Nothing {
                 return Ok(meaning);
             }
         }
-        let Applied::Fired { run: Some(run), opened } = answer else { return Ok(Meaning::Nothing) };
+        let Applied::Fired { run: Some(run), opened } = answer else {
+            return Ok(LedgerEvent::Nothing);
+        };
         self.touched.tasks.insert(serial);
         let ended = self.records.get(&serial).is_some_and(|task| task.done.is_some());
         if run.serial.0 == serial || self.records.contains_key(&run.serial.0) {
-            self.brought_forward(serial, run)?;
+            self.bring_forward(serial, run)?;
         } else {
-            self.further_run(entry.index, serial, run, rerun)?;
+            self.add_manual_run(entry.index, serial, run, rerun)?;
         }
         if let Some(token) = opened {
             self.open(entry, run, token, rerun.open.unwrap_or_default())?;
         }
-        if !rerun.beside {
-            self.make_way(serial, run.serial.0, entry.at);
+        if !rerun.concurrent {
+            self.displace_runs(serial, run.serial.0, entry.at);
         }
-        Ok(if ended { Meaning::Rerun { from_history: false } } else { Meaning::Triggered })
+        Ok(if ended { LedgerEvent::Rerun { from_history: false } } else { LedgerEvent::Triggered })
     }
 
     /// The fire time and the hash of the own payload that a retry must keep, from the ledger's own record of
     /// the repeated run. They are compared with what the handler is given (S60, S33).
-    fn inputs_of_repeated_run(&self, serial: u64, wish: Wish) -> (Option<Timestamp>, Option<u64>) {
+    fn inputs_of_repeated_run(
+        &self,
+        serial: u64,
+        wish: RerunKind,
+    ) -> (Option<Timestamp>, Option<u64>) {
         let run = match wish {
-            Wish::Trigger => return (None, None),
-            Wish::RetryLatest => self.runs_of(serial),
-            Wish::Retry(run) => run.0,
+            RerunKind::Trigger => return (None, None),
+            RerunKind::RetryLatest => self.run_count(serial),
+            RerunKind::Retry(run) => run.0,
         };
         let Some(task) = self.records.get(&serial) else { return (None, None) };
         // A retry of a workflow runs its steps, even if the repeated run had a payload of its own.
@@ -97,8 +110,9 @@ impl Ledger {
     }
 
     /// The hash of a run's own payload, unless that is empty or a table of steps, which history omits.
-    pub(super) fn stored_payload(&self, run: &Record) -> Option<u64> {
-        run.own.filter(|hash| *hash != xxh3_64(b"") && !self.flows.tables.contains_key(hash))
+    pub(super) fn stored_payload(&self, run: &LedgerRecord) -> Option<u64> {
+        run.payload_override
+            .filter(|hash| *hash != xxh3_64(b"") && !self.flows.tables.contains_key(hash))
     }
 
     /// S60: a retry keeps a payload override only for the type and queue for which it was authorized.
@@ -118,12 +132,12 @@ impl Ledger {
 
     /// The run that a retry repeats, and the fire time of the new run.
     fn origin_of_rerun(&self, serial: u64, rerun: &Rerun<'_>) -> (Option<RunNumber>, Timestamp) {
-        let number = match rerun.wish {
-            Wish::Trigger => return (None, self.at),
-            Wish::RetryLatest => RunNumber(self.runs_of(serial)),
-            Wish::Retry(run) => run,
+        let number = match rerun.kind {
+            RerunKind::Trigger => return (None, self.at),
+            RerunKind::RetryLatest => RunNumber(self.run_count(serial)),
+            RerunKind::Retry(run) => run,
         };
-        let Some(task) = self.record(serial).filter(|_| self.level >= SECOND) else {
+        let Some(task) = self.record(serial).filter(|_| self.level >= LEVEL_2) else {
             return (Some(number), self.at);
         };
         // Without the row of an edited one-off task's first run, the leader uses the task's creation.
@@ -138,33 +152,33 @@ impl Ledger {
     }
 
     /// Makes the only run of a one-off task due now.
-    fn brought_forward(&mut self, serial: u64, run: RecordRef) -> Verdict {
+    fn bring_forward(&mut self, serial: u64, run: RecordRef) -> Verdict {
         let Some(record) = self.records.get_mut(&run.serial.0) else { return Ok(()) };
         let own = match record.kind {
-            Kind::OneShot => run.serial.0 == serial,
-            Kind::Run { parent } => parent == serial,
-            Kind::Recurring { .. } | Kind::Again { .. } => false,
+            RecordKind::OneOff => run.serial.0 == serial,
+            RecordKind::Run { parent } => parent == serial,
+            RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => false,
         };
         hold!("S8", own, "a trigger of serial {serial} runs {}, another task", record.id);
         hold!("S13", record.done.is_none(), "{} is triggered after its end", record.id);
         (record.not_before, record.due_by) = Default::default();
         // A trigger also resumes the task.
         record.paused = None;
-        record.row.asked = true;
+        record.burst.is_triggered = true;
         self.paused.remove(&run.serial.0);
         Ok(())
     }
 
     /// Adds a manual run. S13: finished runs stay unchanged, and a one-off task has at most one
     /// unfinished run.
-    fn further_run(
+    fn add_manual_run(
         &mut self,
         index: u64,
         serial: u64,
         run: RecordRef,
         rerun: Rerun<'_>,
     ) -> Verdict {
-        let (fire_time, own) = self.inputs_of_repeated_run(serial, rerun.wish);
+        let (fire_time, own) = self.inputs_of_repeated_run(serial, rerun.kind);
         let (retry_of, scheduled_for) = self.origin_of_rerun(serial, &rerun);
         if let (Some(_), None, Some(number)) = (own, rerun.payload, retry_of) {
             self.s60_payload_keeps_its_type(serial, number)?;
@@ -176,39 +190,40 @@ impl Ledger {
         let id = task.id.clone();
         hold!("S13", !task.deleted, "{id} runs after it was deleted");
         match &mut task.kind {
-            Kind::OneShot => {
+            RecordKind::OneOff => {
                 hold!("S13", task.done.is_some(), "{id} gets a second run beside its first");
-                task.kind = Kind::Again { unfinished: BTreeSet::new() };
+                task.kind = RecordKind::Rerun { unfinished: BTreeSet::new() };
                 task.runs.push(None);
                 task.visible.closed_runs.extend(first_run);
             }
-            Kind::Again { unfinished } => {
+            RecordKind::Rerun { unfinished } => {
                 hold!("S13", unfinished.is_empty(), "{id} gets a second run beside another");
             }
-            Kind::Recurring { closing, .. } => {
+            RecordKind::Recurring { closing, .. } => {
                 if task.done.is_some() {
-                    *closing = Some(End::Exhausted);
+                    *closing = Some(FinalStatus::Exhausted);
                 }
             }
-            Kind::Run { .. } => {
+            RecordKind::Run { .. } => {
                 return Err(Violation::new("S8", format!("{id}: a run is given a run")));
             }
         }
         if task.done.take().is_some() {
             task.cancelled = false;
-            task.back_at = index;
+            task.rerun_index = index;
         }
         hold!("S17", !task.cancelled, "{id} gets a run after its cancel");
         let profile = task.profile.clone();
-        let kind = Kind::Run { parent: serial };
+        let kind = RecordKind::Run { parent: serial };
         self.add(run, id, kind, profile, Timestamp::default())?;
         if let Some(run) = self.records.get_mut(&run.serial.0) {
-            run.by_hand = true;
-            (run.beside, run.own) = (rerun.beside, rerun.payload.map(xxh3_64).or(own));
-            (run.fire_time, run.repeats) = (fire_time, rerun.wish != Wish::Trigger);
-            run.visible.cause = if run.repeats { RunCause::Retry } else { RunCause::Trigger };
+            run.is_manual = true;
+            (run.beside, run.payload_override) =
+                (rerun.concurrent, rerun.payload.map(xxh3_64).or(own));
+            (run.fire_time, run.is_retry) = (fire_time, rerun.kind != RerunKind::Trigger);
+            run.visible.cause = if run.is_retry { RunCause::Retry } else { RunCause::Trigger };
             (run.visible.retry_of, run.visible.scheduled_for) = (retry_of, scheduled_for);
-            run.visible.records_payload = self.level >= SECOND;
+            run.visible.records_payload = self.level >= LEVEL_2;
         }
         self.add_run(serial, run.serial.0);
         Ok(())

@@ -1,11 +1,11 @@
 //! S61: checks the reactivation of cancelled schedules.
 
-use dtask_core::spec::Rule;
+use dtask_core::spec::RecurrenceRule;
 use dtask_core::state::Applied;
 use dtask_core::state::view::RunCause;
 use dtask_core::time::Timestamp;
 
-use super::{Entry, Kind, Ledger, Meaning};
+use super::{EntryContext, Ledger, LedgerEvent, RecordKind};
 use crate::check::timetable::Timetable;
 use crate::check::{Violation, hold};
 
@@ -14,44 +14,48 @@ impl Ledger {
     /// checks the later ones, so none from before the cancel can repeat.
     pub(super) fn revive(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         serial: u64,
         first: Timestamp,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         if answer != Applied::Done {
-            return Ok(Meaning::Nothing);
+            return Ok(LedgerEvent::Nothing);
         }
-        let at_rest = self.is_at_rest(serial);
+        let at_rest = self.has_no_regular_run(serial);
         let last_run =
-            self.record(serial).and_then(|task| self.numbered_run(task, self.runs_of(serial)));
+            self.record(serial).and_then(|task| self.numbered_run(task, self.run_count(serial)));
         let Some(task) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is revived")));
         };
         let id = &task.id;
         hold!("S61", !task.deleted, "{id} is revived after it was deleted");
-        let Kind::Recurring { recurrence, timetable, next, closing, rests, .. } = &mut task.kind
+        let RecordKind::Recurring { recurrence, timetable, next, closing, awaits_finish, .. } =
+            &mut task.kind
         else {
             return Err(Violation::new("S61", format!("{id} is revived and has no schedule")));
         };
         if closing.take().is_none() {
-            return Ok(Meaning::Nothing);
+            return Ok(LedgerEvent::Nothing);
         }
         // A period without an origin keeps the phase of its last run.
         if task.revision == 1
             && !recurrence.details.from_finish
             && let Some(run) = last_run.filter(|run| run.cause == RunCause::Schedule)
         {
-            let keeps_phase =
-                Timetable::of(recurrence, run.scheduled_for).is_none_or(|it| it.names(first));
+            let keeps_phase = Timetable::of(recurrence, run.scheduled_for)
+                .is_none_or(|it| it.is_fire_time(first));
             hold!("S61", keeps_phase, "{id} continues with {first} after {}", run.scheduled_for);
         }
         *timetable = Timetable::of(recurrence, first);
         hold!("S61", first > entry.at, "{id} is revived at {} with fire time {first}", entry.at);
         if let Some(timetable) = timetable {
-            hold!("S61", timetable.names(first), "{id} continues with {first}, no fire time of it");
-            let is_origin =
-                matches!(recurrence.rule, Rule::Every { start: Some(at), .. } if at == first);
+            hold!(
+                "S61",
+                timetable.is_fire_time(first),
+                "{id} continues with {first}, no fire time of it"
+            );
+            let is_origin = matches!(recurrence.rule, RecurrenceRule::Every { start: Some(at), .. } if at == first);
             let omitted = timetable.between(entry.at.plus_micros(1), first);
             hold!(
                 "S61",
@@ -59,14 +63,14 @@ impl Ledger {
                 "{id} omits {omitted} fire times before {first}"
             );
         }
-        *rests = recurrence.details.from_finish && !at_rest;
-        *next = Some(first).filter(|_| !*rests);
+        *awaits_finish = recurrence.details.from_finish && !at_rest;
+        *next = Some(first).filter(|_| !*awaits_finish);
         (task.cancelled, task.resumed_at) = (false, entry.at);
         if task.done.take().is_some() {
-            task.back_at = entry.index;
+            task.rerun_index = entry.index;
         }
         self.touched.tasks.insert(serial);
         self.end_streaks(serial);
-        Ok(Meaning::Revived)
+        Ok(LedgerEvent::Revived)
     }
 }

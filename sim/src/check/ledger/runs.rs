@@ -4,14 +4,16 @@ use dtask_core::id::{InstanceId, RunNumber};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 
-use super::{Kind, Ledger, Record};
+use super::{Ledger, LedgerRecord, RecordKind};
 
 impl Ledger {
     /// Gives a task its next run, which has a record.
     pub(super) fn add_run(&mut self, task: u64, run: u64) {
         let Some(record) = self.records.get_mut(&task) else { return };
         record.runs.push(Some(run));
-        if let Kind::Recurring { unfinished, .. } | Kind::Again { unfinished } = &mut record.kind {
+        if let RecordKind::Recurring { unfinished, .. } | RecordKind::Rerun { unfinished } =
+            &mut record.kind
+        {
             unfinished.insert(run);
         }
         let number = record.runs.len() as u32;
@@ -50,20 +52,20 @@ impl Ledger {
     }
 
     /// The number of runs that a task has had.
-    pub fn runs_of(&self, task: u64) -> u32 {
+    pub fn run_count(&self, task: u64) -> u32 {
         self.records.get(&task).map_or(0, |record| match record.kind {
-            Kind::OneShot => 1,
-            Kind::Recurring { .. } | Kind::Again { .. } | Kind::Run { .. } => {
+            RecordKind::OneOff => 1,
+            RecordKind::Recurring { .. } | RecordKind::Rerun { .. } | RecordKind::Run { .. } => {
                 record.runs.len() as u32
             }
         })
     }
 
     /// Whether a run of a task has finished. `None` if there is no such run.
-    pub fn has_ended(&self, task: u64, run: RunNumber) -> Option<bool> {
+    pub fn has_finished(&self, task: u64, run: RunNumber) -> Option<bool> {
         let record = self.records.get(&task)?;
         let place = (run.0 as usize).checked_sub(1)?;
-        if let Kind::OneShot = record.kind {
+        if let RecordKind::OneOff = record.kind {
             return (place == 0).then_some(record.done.is_some());
         }
         let own = (*record.runs.get(place)?).and_then(|run| self.records.get(&run));
@@ -71,27 +73,27 @@ impl Ledger {
     }
 
     /// The unfinished runs, in the order of their serials.
-    pub fn unfinished(&self) -> impl Iterator<Item = (u64, &Record)> {
+    pub fn unfinished(&self) -> impl Iterator<Item = (u64, &LedgerRecord)> {
         self.unfinished.iter().filter_map(|serial| Some((*serial, self.records.get(serial)?)))
     }
 
     /// The slots that the open attempts of a worker instance occupy.
     pub fn slots_of(&self, instance: InstanceId) -> u32 {
-        let own = |run: &&Record| {
+        let own = |run: &&LedgerRecord| {
             run.open.is_some_and(|token| self.attempts[&token].instance == instance)
         };
         self.open_of(instance)
             + self
-                .large()
+                .multi_slot_runs()
                 .filter(own)
-                .map(|run| run.profile.conditions().needs.more_slots)
+                .map(|run| run.profile.conditions().needs.extra_slots)
                 .sum::<u32>()
     }
 
     /// The unfinished runs that need several slots.
-    pub fn large(&self) -> impl Iterator<Item = &Record> {
+    pub fn multi_slot_runs(&self) -> impl Iterator<Item = &LedgerRecord> {
         let watched = self.flows.watched.iter().map(|serial| &self.records[serial]);
-        watched.filter(|run| run.profile.conditions().needs.more_slots > 0)
+        watched.filter(|run| run.profile.conditions().needs.extra_slots > 0)
     }
 
     /// The serials of unfinished runs that are greater than `serial`.
@@ -102,20 +104,20 @@ impl Ledger {
     /// For each schedule that is not paused, the time from which its next fire time can be
     /// consumed.
     pub fn fire_times(&self) -> impl Iterator<Item = (&str, Timestamp)> {
-        self.clocks().filter(|(task, _)| task.paused.is_none() && self.valve("").is_none()).map(
-            |(task, next)| {
+        self.next_fire_times()
+            .filter(|(task, _)| task.paused.is_none() && self.queue_paused_at("").is_none())
+            .map(|(task, next)| {
                 // Missed fire times are consumed one after another.
                 let since = next.max(task.resumed_at).max(task.fired_at);
                 (&*task.id, since.max(self.flows.resumed.get("").copied().unwrap_or_default()))
-            },
-        )
+            })
     }
 
     /// The schedules that have a next fire time, with that time.
-    pub fn clocks(&self) -> impl Iterator<Item = (&Record, Timestamp)> {
+    pub fn next_fire_times(&self) -> impl Iterator<Item = (&LedgerRecord, Timestamp)> {
         self.schedules.iter().filter_map(|serial| {
             let record = self.records.get(serial)?;
-            let Kind::Recurring { next, .. } = &record.kind else { return None };
+            let RecordKind::Recurring { next, .. } = &record.kind else { return None };
             Some((record, next.filter(|_| record.done.is_none())?))
         })
     }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{Conditions, Event, Settings, SettingsUpdate};
-use dtask_core::state::{Applied, Fault, SettingsRow, State};
+use dtask_core::spec::{ClusterSettings, Conditions, NotifyEvent, SettingsUpdate};
+use dtask_core::state::{Applied, ClusterFault, SettingsRow, State};
 use dtask_core::time::Timestamp;
 
 use super::derived::Notification;
-use super::{Kind, Ledger, Record};
+use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 const WINDOW: Duration = Duration::from_secs(600);
@@ -21,40 +21,40 @@ const SCHEDULE_LIMIT: u64 = 4;
 
 /// The ledger's own model of the settings.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Defaults {
-    pub(super) settings: Settings,
+pub(super) struct SettingsModel {
+    pub(super) settings: ClusterSettings,
     /// The entry that last updated the settings.
     pub(super) updated_index: u64,
     /// The retention applies to tasks that finish from this time on.
     retain_since: Timestamp,
     /// The newest serial when the `late` setting last changed.
     late_after_serial: u64,
-    faults: BTreeSet<Fault>,
+    faults: BTreeSet<ClusterFault>,
     /// Events that get a default notification unless the limit suppresses it.
-    events: Vec<Owed>,
+    events: Vec<DueNotification>,
     /// Fault notifications and summaries that are due.
     reports: Vec<Notification>,
-    window: Option<Window>,
+    window: Option<LimitWindow>,
     suppressed: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Owed {
+struct DueNotification {
     notification: Notification,
-    event: Event,
+    event: NotifyEvent,
     /// The serial of its schedule, unless it is about a one-off task.
     schedule: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Window {
+struct LimitWindow {
     start: Timestamp,
     sent: [u64; 2],
     by_schedule: BTreeMap<u64, u64>,
-    suppressed: BTreeMap<Event, u64>,
+    suppressed: BTreeMap<NotifyEvent, u64>,
 }
 
-impl Defaults {
+impl SettingsModel {
     fn update(&mut self, update: &SettingsUpdate, at: Timestamp) {
         let SettingsUpdate {
             notify,
@@ -70,7 +70,7 @@ impl Defaults {
         } else if old.retain_ms == KEEP_FOREVER {
             self.retain_since = at;
         }
-        self.settings = Settings {
+        self.settings = ClusterSettings {
             notify: notify.unwrap_or(old.notify),
             late_after_ms: late_after_ms.unwrap_or(old.late_after_ms),
             node_fault_after_ms: node_fault_after_ms.unwrap_or(old.node_fault_after_ms),
@@ -85,7 +85,7 @@ impl Defaults {
     }
 }
 
-impl Window {
+impl LimitWindow {
     fn is_full_for(&self, schedule: Option<u64>) -> bool {
         let class = usize::from(schedule.is_some());
         let own = schedule.and_then(|serial| self.by_schedule.get(&serial));
@@ -96,7 +96,8 @@ impl Window {
 impl Ledger {
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate, answer: Applied) -> Verdict {
         hold!("S48", answer == Applied::Done, "{update:?} is answered {answer:?}");
-        let late = |it: &Settings| it.notify.url(Event::Late).map(|_| it.late_after_ms);
+        let late =
+            |it: &ClusterSettings| it.notify.url(NotifyEvent::Late).map(|_| it.late_after_ms);
         let before = late(&self.defaults.settings);
         self.defaults.update(update, self.at);
         self.defaults.updated_index = self.index;
@@ -110,8 +111,8 @@ impl Ledger {
     }
 
     /// Whatever leaders propose, the reports of a fault alternate between its start and its end.
-    pub(super) fn note_fault(&mut self, fault: Fault, active: bool) {
-        let Defaults { settings, faults, reports, .. } = &mut self.defaults;
+    pub(super) fn record_fault(&mut self, fault: ClusterFault, active: bool) {
+        let SettingsModel { settings, faults, reports, .. } = &mut self.defaults;
         let Some(url) = &settings.notify.node else { return };
         if if active { faults.insert(fault) } else { faults.remove(&fault) } {
             let event = if active { "node_fault" } else { "node_recovered" };
@@ -122,7 +123,7 @@ impl Ledger {
     }
 
     /// The notification settings that a task or run gets from the cluster, if it gets any.
-    pub(super) fn default_conditions(&self, record: &Record) -> Option<Conditions> {
+    pub(super) fn default_conditions(&self, record: &LedgerRecord) -> Option<Conditions> {
         let settings = &self.defaults.settings;
         self.uses_defaults(record).then(|| Conditions {
             notify: settings.notify.tasks.clone(),
@@ -131,7 +132,7 @@ impl Ledger {
         })
     }
 
-    fn uses_defaults(&self, record: &Record) -> bool {
+    fn uses_defaults(&self, record: &LedgerRecord) -> bool {
         let own = record.profile.conditions();
         !self.defaults.settings.notify.tasks.is_empty()
             && own.notify.is_empty()
@@ -142,9 +143,12 @@ impl Ledger {
     /// After how many milliseconds a run gets the default `late` notification, if it ever does.
     pub(super) fn default_late_after(&self, serial: u64) -> Option<u64> {
         let settings = &self.defaults.settings;
-        settings.notify.url(Event::Late).filter(|_| serial > self.defaults.late_after_serial)?;
+        settings
+            .notify
+            .url(NotifyEvent::Late)
+            .filter(|_| serial > self.defaults.late_after_serial)?;
         let run = &self.records[&serial];
-        let applies = matches!(run.kind, Kind::Run { .. })
+        let applies = matches!(run.kind, RecordKind::Run { .. })
             && self.uses_defaults(run)
             && self.schedule_of(serial).is_some();
         applies.then_some(settings.late_after_ms)
@@ -155,13 +159,18 @@ impl Ledger {
         self.records[&task].recurrence().map(|_| task)
     }
 
-    pub(super) fn owe_default(&mut self, source: u64, event: Event, notification: Notification) {
+    pub(super) fn expect_default(
+        &mut self,
+        source: u64,
+        event: NotifyEvent,
+        notification: Notification,
+    ) {
         let schedule = self.schedule_of(source);
-        self.defaults.events.push(Owed { notification, event, schedule });
+        self.defaults.events.push(DueNotification { notification, event, schedule });
     }
 
     /// Whether a fault is reported as active. `None` if faults are not reported at all.
-    pub fn is_reported(&self, fault: Fault) -> Option<bool> {
+    pub fn is_reported(&self, fault: ClusterFault) -> Option<bool> {
         self.defaults.settings.notify.node.as_ref().map(|_| self.defaults.faults.contains(&fault))
     }
 
@@ -172,12 +181,14 @@ impl Ledger {
 
     /// Closes the rate limit's window if it is over. This happens before an entry's commands.
     pub(super) fn close_window(&mut self) {
-        let (at, Defaults { settings, window, reports, .. }) = (self.at, &mut self.defaults);
+        let (at, SettingsModel { settings, window, reports, .. }) = (self.at, &mut self.defaults);
         let Some(window) = window.take_if(|window| window.start + WINDOW <= at) else { return };
         for (event, count) in window.suppressed {
-            let is_skip = matches!(event, Event::Missed | Event::Overlap);
-            let url =
-                settings.notify.url(event).or(settings.notify.url(Event::Late).filter(|_| is_skip));
+            let is_skip = matches!(event, NotifyEvent::Missed | NotifyEvent::Overlap);
+            let url = settings
+                .notify
+                .url(event)
+                .or(settings.notify.url(NotifyEvent::Late).filter(|_| is_skip));
             let (event, since) = (event.name(), window.start);
             let fields =
                 format!(r#""suppressed_event":"{event}","count":{count},"since":"{since}""#);
@@ -187,20 +198,20 @@ impl Ledger {
     }
 
     /// S48: a default notification is within the limit. Returns the notification that was due.
-    pub(super) fn s48_a_default_notification_has_its_cause(
+    pub(super) fn s48_take_default_notification(
         &mut self,
         id: &str,
         payload: &[u8],
     ) -> Result<Option<Notification>, Violation> {
-        let Defaults { events, reports, window, .. } = &mut self.defaults;
+        let SettingsModel { events, reports, window, .. } = &mut self.defaults;
         if let Some(place) = reports.iter().position(|it| it.matches(id, payload)) {
             return Ok(Some(reports.remove(place)));
         }
         let Some(place) = events.iter().position(|it| it.notification.matches(id, payload)) else {
             return Ok(None);
         };
-        let Owed { notification, schedule, .. } = events.remove(place);
-        let window = window.get_or_insert(Window { start: self.at, ..Window::default() });
+        let DueNotification { notification, schedule, .. } = events.remove(place);
+        let window = window.get_or_insert(LimitWindow { start: self.at, ..LimitWindow::default() });
         hold!("S48", !window.is_full_for(schedule), "{id} exceeds the limit: {window:?}");
         window.sent[usize::from(schedule.is_some())] += 1;
         if let Some(serial) = schedule {
@@ -212,7 +223,7 @@ impl Ledger {
     /// S48: an event without a notification was suppressed by the limit and is counted, and the
     /// state has the settings and faults that the log gives.
     pub(super) fn s48_nothing_is_dropped_silently(&mut self, state: &State) -> Verdict {
-        let Defaults { events, reports, window, suppressed, .. } = &mut self.defaults;
+        let SettingsModel { events, reports, window, suppressed, .. } = &mut self.defaults;
         hold!("S48", reports.is_empty(), "{reports:?} are not sent");
         for owed in events.drain(..) {
             let full = window.as_mut().filter(|window| window.is_full_for(owed.schedule));

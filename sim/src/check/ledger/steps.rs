@@ -5,28 +5,30 @@ use std::collections::BTreeMap;
 
 use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::spec::steps::{self, Step};
-use dtask_core::spec::{AttemptOutcome, Fate, OnFailure, Recalled};
+use dtask_core::spec::steps::{self, WorkflowStep};
+use dtask_core::spec::{ArchivedUpstreams, AttemptOutcome, OnFailure, UpstreamOutcome};
 use dtask_core::state::Applied;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::stored_text::NO_STEPS;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::local_name;
-use super::{Attempt, End, Entry, Kind, Ledger, Meaning, Record};
+use super::{
+    EntryContext, FinalStatus, Ledger, LedgerAttempt, LedgerEvent, LedgerRecord, RecordKind,
+};
 use crate::check::{Verdict, Violation, hold};
 
 /// A workflow run or a broadcast that has begun.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Graph {
-    steps: Vec<Step>,
+pub(super) struct WorkflowRun {
+    steps: Vec<WorkflowStep>,
     /// The names of a broadcast's workers.
     workers: Vec<Box<str>>,
     /// The serials of the steps that have become tasks, by name.
     made: BTreeMap<Box<str>, u64>,
 }
 
-impl Graph {
+impl WorkflowRun {
     fn names(&self) -> impl Iterator<Item = &str> {
         self.steps.iter().map(|step| &*step.name).chain(self.workers.iter().map(|name| &**name))
     }
@@ -34,7 +36,7 @@ impl Graph {
 
 /// How a task or step finished, as its downstream tasks see it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct PassedOutcome {
     /// Whether it succeeded or was not needed. `None` if the ledger does not know, as for a whole
     /// schedule.
     pub(super) good: Option<bool>,
@@ -46,11 +48,11 @@ pub(super) struct Outcome {
 
 /// The progress of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stand {
-    Waits,
-    IsDue,
-    Runs,
-    Ended { good: bool },
+enum StepState {
+    Waiting,
+    Due,
+    Running,
+    Finished { good: bool },
 }
 
 /// Whether a step or task with this policy runs, given whether all of its upstreams succeeded.
@@ -60,7 +62,7 @@ fn runs(rule: OnFailure, all_good: bool) -> bool {
 
 impl Ledger {
     /// Remembers a payload if it is a table of steps.
-    pub(super) fn learn(&mut self, payload: &[u8]) {
+    pub(super) fn remember_table(&mut self, payload: &[u8]) {
         self.largest_payload = self.largest_payload.max(payload.len() as u64);
         if let Ok(steps) = steps::read(payload) {
             self.flows.tables.insert(xxh3_64(payload), steps);
@@ -69,18 +71,20 @@ impl Ledger {
 
     pub(super) fn begin_steps(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         workers: &[&str],
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
-        let Applied::Opened { token, target } = answer else { return Ok(Meaning::Nothing) };
+    ) -> Result<LedgerEvent, Violation> {
+        let Applied::Opened { token, target } = answer else { return Ok(LedgerEvent::Nothing) };
         self.open(entry, target, token, InstanceId::SCHEDULER)?;
         let began = self.records[&target.serial.0].began.filter(|_| workers.is_empty());
         let steps =
             began.and_then(|(_, table)| self.flows.tables.get(&table)).cloned().unwrap_or_default();
         let workers = workers.iter().map(|&name| name.into()).collect();
-        self.flows.graphs.insert(target.serial.0, Graph { steps, workers, ..Graph::default() });
-        Ok(Meaning::Nothing)
+        self.flows
+            .graphs
+            .insert(target.serial.0, WorkflowRun { steps, workers, ..WorkflowRun::default() });
+        Ok(LedgerEvent::Nothing)
     }
 
     /// If the new task `id` is a step, enters it in its workflow and returns that run's serial.
@@ -91,35 +95,44 @@ impl Ledger {
         Some(run)
     }
 
-    fn stand(&self, graph: &Graph, name: &str) -> Stand {
+    fn step_state(&self, graph: &WorkflowRun, name: &str) -> StepState {
         match graph.made.get(name).map(|serial| self.records[serial].done) {
-            Some(Some(end)) => Stand::Ended { good: end == End::Succeeded },
-            Some(None) => Stand::Runs,
-            None => self.turn(graph, name),
+            Some(Some(end)) => StepState::Finished { good: end == FinalStatus::Succeeded },
+            Some(None) => StepState::Running,
+            None => self.pending_step_state(graph, name),
         }
     }
 
     /// The state of a step that has not become a task, according to its dependencies.
-    fn turn(&self, graph: &Graph, name: &str) -> Stand {
+    fn pending_step_state(&self, graph: &WorkflowRun, name: &str) -> StepState {
         let Some(step) = graph.steps.iter().find(|step| *step.name == *name) else {
-            return if graph.workers.contains(&name.into()) { Stand::IsDue } else { Stand::Waits };
+            return if graph.workers.contains(&name.into()) {
+                StepState::Due
+            } else {
+                StepState::Waiting
+            };
         };
         let mut all_good = true;
         for before in &step.after {
-            let Stand::Ended { good } = self.stand(graph, before) else { return Stand::Waits };
+            let StepState::Finished { good } = self.step_state(graph, before) else {
+                return StepState::Waiting;
+            };
             all_good &= good;
         }
-        match &step.work.taken_over {
-            _ if !runs(step.on_failure, all_good) => Stand::Ended { good: all_good },
-            Some(end) => {
-                Stand::Ended { good: matches!(end.fate, Fate::Succeeded | Fate::NotNeeded) }
-            }
-            None => Stand::IsDue,
+        match &step.work.reused_result {
+            _ if !runs(step.on_failure, all_good) => StepState::Finished { good: all_good },
+            Some(end) => StepState::Finished {
+                good: matches!(
+                    end.outcome,
+                    UpstreamOutcome::Succeeded | UpstreamOutcome::NotNeeded
+                ),
+            },
+            None => StepState::Due,
         }
     }
 
-    fn stands_of(&self, graph: &Graph) -> Vec<Stand> {
-        graph.names().map(|name| self.stand(graph, name)).collect()
+    fn step_states(&self, graph: &WorkflowRun) -> Vec<StepState> {
+        graph.names().map(|name| self.step_state(graph, name)).collect()
     }
 
     /// Whether a worker has started the run or any of its steps.
@@ -135,53 +148,53 @@ impl Ledger {
         run.cancelled || run.deadline().is_some_and(|at| at <= self.at)
     }
 
-    pub(super) fn is_stopped_with_its_run(&self, step: u64) -> bool {
-        self.records[&step].flow.of.is_some_and(|run| self.is_stopping(run))
+    pub(super) fn is_workflow_stopping(&self, step: u64) -> bool {
+        self.records[&step].flow.workflow.is_some_and(|run| self.is_stopping(run))
     }
 
     /// S36: a step begins after all its dependencies have finished, as its policy says, with the
     /// spec in its table.
-    pub(super) fn s36_a_step_begins_in_its_turn(
-        &self,
-        run: u64,
-        serial: u64,
-    ) -> Result<Meaning, Violation> {
+    pub(super) fn s36_step_is_due(&self, run: u64, serial: u64) -> Result<LedgerEvent, Violation> {
         let (graph, made) = (&self.flows.graphs[&run], &self.records[&serial]);
         let (id, name) = (&made.id, made.id.rsplit('~').next().unwrap_or_default());
-        let turn = self.turn(graph, name);
-        hold!("S36", turn == Stand::IsDue, "{id} begins; by those before it: {turn:?}");
+        let turn = self.pending_step_state(graph, name);
+        hold!("S36", turn == StepState::Due, "{id} begins; by those before it: {turn:?}");
         let step = graph.steps.iter().find(|step| *step.name == *name);
         self.s33_step_matches(made, &self.records[&run], name, step)?;
-        let Some(step) = step else { return Ok(Meaning::Broadcast) };
+        let Some(step) = step else { return Ok(LedgerEvent::Broadcast) };
         hold!("S17", !self.is_stopping(run), "{id} begins, and its run was stopped");
-        Ok(Meaning::StepBegan {
+        Ok(LedgerEvent::StepBegan {
             joins: step.after.len() > 1,
-            cleans: step.on_failure == OnFailure::Only,
+            is_cleanup: step.on_failure == OnFailure::Only,
         })
     }
 
     /// S36: a workflow run finishes after its steps, and succeeds exactly if they all did.
-    pub(super) fn s36_a_run_ends_with_its_steps(
+    pub(super) fn s36_workflow_follows_steps(
         &mut self,
         serial: u64,
         status: TaskStatus,
-    ) -> Result<Meaning, Violation> {
-        let (stands, stopped) =
-            (self.stands_of(&self.flows.graphs[&serial]), self.is_stopping(serial));
-        let over = |it: &Stand| matches!(it, Stand::Ended { .. }) || stopped && *it != Stand::Runs;
-        let well = !stands.is_empty() && stands.iter().all(|it| *it == Stand::Ended { good: true });
-        let first_bad = stands.iter().position(|stand| *stand != Stand::Ended { good: true });
+    ) -> Result<LedgerEvent, Violation> {
+        let (states, stopped) =
+            (self.step_states(&self.flows.graphs[&serial]), self.is_stopping(serial));
+        let over = |it: &StepState| {
+            matches!(it, StepState::Finished { .. }) || stopped && *it != StepState::Running
+        };
+        let well =
+            !states.is_empty() && states.iter().all(|it| *it == StepState::Finished { good: true });
+        let first_bad =
+            states.iter().position(|stand| *stand != StepState::Finished { good: true });
         let reason = match first_bad.and_then(|place| self.flows.graphs[&serial].names().nth(place))
         {
-            _ if stands.is_empty() => NO_STEPS.into(),
+            _ if states.is_empty() => NO_STEPS.into(),
             Some(name) if !stopped => format!("step {name}: "),
             Some(_) | None => "deadline".into(),
         };
-        let Some(run) = self.records.get_mut(&serial) else { return Ok(Meaning::Nothing) };
+        let Some(run) = self.records.get_mut(&serial) else { return Ok(LedgerEvent::Nothing) };
         run.visible.reason = reason.into();
         let (right, outcome) = match status {
             TaskStatus::Succeeded => (well, AttemptOutcome::Succeeded),
-            TaskStatus::Failed if stopped && !stands.is_empty() => {
+            TaskStatus::Failed if stopped && !states.is_empty() => {
                 (!run.cancelled, AttemptOutcome::TimedOut)
             }
             TaskStatus::Failed => (!well, AttemptOutcome::Failed),
@@ -189,16 +202,16 @@ impl Ledger {
         };
         hold!(
             "S36",
-            right && stands.iter().all(over),
-            "{} ends as {status:?}; its steps: {stands:?}",
+            right && states.iter().all(over),
+            "{} ends as {status:?}; its steps: {states:?}",
             run.id
         );
         if let Some(attempt) = run.open.take().and_then(|token| self.attempts.get_mut(&token)) {
             attempt.outcome = Some(outcome);
         }
         let profile = run.profile.clone();
-        self.leave_queue(&profile);
-        Ok(if stopped { Meaning::StepsStopped } else { Meaning::Nothing })
+        self.release_limits(&profile);
+        Ok(if stopped { LedgerEvent::StepsStopped } else { LedgerEvent::Nothing })
     }
 
     /// S36: no due step is left unstarted, no workflow outlasts its steps, and no task that its
@@ -210,15 +223,16 @@ impl Ledger {
             upstreams_good(run).is_none_or(|good| good.into_iter().any(|good| runs(rule, good)));
         hold!(
             "S36",
-            stays || !run.former.is_empty(),
+            stays || !run.former_profiles.is_empty(),
             "{} goes on behind {:?}",
             run.id,
-            run.flow.after
+            run.flow.upstreams
         );
         let Some(graph) = self.flows.graphs.get(&serial) else { return Ok(()) };
-        let (stands, stopped) = (self.stands_of(graph), self.is_stopping(serial));
-        let moves = stands.contains(&Stand::Runs) && (stopped || !stands.contains(&Stand::IsDue));
-        hold!("S36", moves, "{} makes no progress; its steps: {stands:?}", run.id);
+        let (states, stopped) = (self.step_states(graph), self.is_stopping(serial));
+        let moves =
+            states.contains(&StepState::Running) && (stopped || !states.contains(&StepState::Due));
+        hold!("S36", moves, "{} makes no progress; its steps: {states:?}", run.id);
         let mut left =
             graph.made.values().map(|step| &self.records[step]).filter(|it| it.done.is_none());
         hold!(
@@ -230,7 +244,7 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn may_end_by_upstreams(&self, run: &Record, status: TaskStatus) -> bool {
+    pub(super) fn may_end_by_upstreams(&self, run: &LedgerRecord, status: TaskStatus) -> bool {
         let rule = run.profile.conditions().on_failure;
         let end = if rule == OnFailure::Fail { TaskStatus::Failed } else { TaskStatus::Skipped };
         status == end
@@ -246,30 +260,31 @@ impl Ledger {
     }
 
     /// Makes a new run wait for its task's upstream tasks.
-    pub(super) fn come_after(&mut self, serial: u64) {
+    pub(super) fn wait_for_upstreams(&mut self, serial: u64) {
         let run = &self.records[&serial];
         let before = run.profile.conditions().after.iter().filter_map(|id| self.find(id));
         // The ledger knows the outcome of a finished upstream task only if both are one-off tasks.
-        let known =
-            |task: &Record| matches!((&run.kind, &task.kind), (Kind::OneShot, Kind::OneShot));
-        let end = |task: &Record| {
+        let known = |task: &LedgerRecord| {
+            matches!((&run.kind, &task.kind), (RecordKind::OneOff, RecordKind::OneOff))
+        };
+        let end = |task: &LedgerRecord| {
             if known(task) && !task.deleted {
                 task.flow.outcome.clone()
             } else {
-                Outcome::default()
+                PassedOutcome::default()
             }
         };
         let after = before.map(|(serial, task)| (serial, task.done.map(|_| end(task)))).collect();
         if let Some(run) = self.records.get_mut(&serial) {
-            run.flow.after = after;
+            run.flow.upstreams = after;
         }
     }
 
     /// Passes the outcome of a task, or of one of its runs, to the runs that wait for it.
-    pub(super) fn hand_on(&mut self, task: u64, outcome: &Outcome) {
+    pub(super) fn notify_downstream(&mut self, task: u64, outcome: &PassedOutcome) {
         for serial in &self.flows.watched {
             let Some(run) = self.records.get_mut(serial) else { continue };
-            for (_, end) in run.flow.after.iter_mut().filter(|(own, _)| *own == task) {
+            for (_, end) in run.flow.upstreams.iter_mut().filter(|(own, _)| *own == task) {
                 end.get_or_insert_with(|| outcome.clone());
             }
         }
@@ -277,47 +292,49 @@ impl Ledger {
 
     /// Forgets the outcome of an upstream task if the submitter read another one from history. The
     /// state then uses that one, unless the task is in memory.
-    pub(super) fn distrust_recalled(&mut self, serial: u64, recalled: &Recalled) {
+    pub(super) fn distrust_recalled(&mut self, serial: u64, recalled: &ArchivedUpstreams) {
         for (id, told) in recalled {
             let Some((upstream, task)) = self.find(id) else {
                 // After a restore, history can know a task that the ledger does not.
-                let unknown = (0, Some(Outcome::default()));
-                self.records.entry(serial).and_modify(|run| run.flow.after.push(unknown));
+                let unknown = (0, Some(PassedOutcome::default()));
+                self.records.entry(serial).and_modify(|run| run.flow.upstreams.push(unknown));
                 continue;
             };
-            let is_same = TaskStatus::from(told.fate) == task.run_status()
+            let is_same = TaskStatus::from(told.outcome) == task.run_status()
                 && told.execution == task.visible.last_token
                 && told.output.is_some() == task.flow.outcome.result.is_some();
             let Some(run) = self.records.get_mut(&serial).filter(|_| !is_same) else { continue };
-            for (_, end) in run.flow.after.iter_mut().filter(|(own, _)| *own == upstream) {
-                *end = end.take().map(|_| Outcome::default());
+            for (_, end) in run.flow.upstreams.iter_mut().filter(|(own, _)| *own == upstream) {
+                *end = end.take().map(|_| PassedOutcome::default());
             }
         }
     }
 
     /// How a step of a workflow has finished.
-    fn step_outcome(&self, graph: &Graph, name: &str) -> Outcome {
+    fn step_outcome(&self, graph: &WorkflowRun, name: &str) -> PassedOutcome {
         if let Some(task) = graph.made.get(name) {
             return self.records[task].flow.outcome.clone();
         }
         let Some(step) = graph.steps.iter().find(|step| *step.name == *name) else {
-            return Outcome::default();
+            return PassedOutcome::default();
         };
-        let all_good =
-            step.after.iter().all(|it| self.stand(graph, it) == Stand::Ended { good: true });
-        let (status, result) = match &step.work.taken_over {
+        let all_good = step
+            .after
+            .iter()
+            .all(|it| self.step_state(graph, it) == StepState::Finished { good: true });
+        let (status, result) = match &step.work.reused_result {
             Some(end) if runs(step.on_failure, all_good) => {
                 let output = end.output.as_ref().map(|output| output.as_bytes().to_vec());
-                (end.fate.into(), end.execution.zip(output))
+                (end.outcome.into(), end.execution.zip(output))
             }
             _ if step.on_failure == OnFailure::Fail => (TaskStatus::Failed, None),
             _ => (TaskStatus::Skipped, None),
         };
-        Outcome { good: None, status: Some(status), result }
+        PassedOutcome { good: None, status: Some(status), result }
     }
 
     /// S36: the result of a finished workflow lists each step with its status and its task.
-    pub(super) fn s36_result_lists_steps(&self, attempt: &Attempt, result: &[u8]) -> Verdict {
+    pub(super) fn s36_result_lists_steps(&self, attempt: &LedgerAttempt, result: &[u8]) -> Verdict {
         let (graph, result) =
             (&self.flows.graphs[&attempt.serial], String::from_utf8_lossy(result));
         for name in graph.names() {
@@ -342,14 +359,14 @@ impl Ledger {
 
     /// S38: an attempt receives its checkpoint and the results of exactly its upstream steps or
     /// tasks, byte for byte. A step without dependencies receives those of its workflow.
-    pub(super) fn s38_what_is_handed_on_is_what_was_agreed(
+    pub(super) fn s38_inputs_match_the_log(
         &self,
-        run: &Record,
+        run: &LedgerRecord,
         given: &Assignment,
     ) -> Verdict {
         let id = &run.id;
         if run.open == Some(given.token) {
-            let saved = &run.flow.saved;
+            let saved = &run.flow.checkpoints;
             hold!(
                 "S38",
                 saved.contains(&given.saved.to_vec()),
@@ -357,27 +374,27 @@ impl Ledger {
                 given.saved
             );
         }
-        let outer = run.flow.of.map_or(run, |workflow| &self.records[&workflow]);
-        let graph = run.flow.of.map(|workflow| &self.flows.graphs[&workflow]);
+        let outer = run.flow.workflow.map_or(run, |workflow| &self.records[&workflow]);
+        let graph = run.flow.workflow.map(|workflow| &self.flows.graphs[&workflow]);
         let step = graph.and_then(|graph| graph.steps.iter().find(|it| it.name == given.step));
-        let (upstreams, is_complete): (Vec<(&str, Outcome)>, _) = match graph.zip(step) {
+        let (upstreams, is_complete): (Vec<(&str, PassedOutcome)>, _) = match graph.zip(step) {
             Some((graph, step)) if !step.after.is_empty() => {
                 (step.after.iter().map(|it| (&**it, self.step_outcome(graph, it))).collect(), true)
             }
             _ => {
-                let tasks = outer.flow.after.iter().map(|(serial, end)| {
+                let tasks = outer.flow.upstreams.iter().map(|(serial, end)| {
                     let id = self.record(*serial).map_or("", |task| &task.id);
                     (local_name(id, id), end.clone().unwrap_or_default())
                 });
                 // A later run omits the upstream tasks that are no longer known.
-                (tasks.collect(), matches!(outer.kind, Kind::OneShot))
+                (tasks.collect(), matches!(outer.kind, RecordKind::OneOff))
             }
         };
         let told = String::from_utf8_lossy(&given.upstreams);
         let count = told.matches(r#":{"status":""#).count();
         let is_right = count == upstreams.len() || !is_complete && count < upstreams.len();
         hold!("S38", is_right, "{id} is given {told} for {upstreams:?}");
-        for (name, Outcome { status, result, .. }) in upstreams {
+        for (name, PassedOutcome { status, result, .. }) in upstreams {
             let Some(status) = status else { continue };
             let result = result.map(|(token, output)| {
                 format!(r#","execution":{token},"output":"{}""#, String::from_utf8_lossy(&output))
@@ -392,8 +409,10 @@ impl Ledger {
 
 /// Whether all upstream tasks succeeded, in the worst and the best case. `None` if they do not
 /// decide about this run yet.
-fn upstreams_good(run: &Record) -> Option<[bool; 2]> {
-    let judged = matches!(run.kind, Kind::OneShot) && !run.flow.after.is_empty() && !run.awaits();
-    let ends = || run.flow.after.iter().filter_map(|(_, end)| end.as_ref());
+fn upstreams_good(run: &LedgerRecord) -> Option<[bool; 2]> {
+    let judged = matches!(run.kind, RecordKind::OneOff)
+        && !run.flow.upstreams.is_empty()
+        && !run.awaits_upstream();
+    let ends = || run.flow.upstreams.iter().filter_map(|(_, end)| end.as_ref());
     judged.then(|| [false, true].map(|unknown| ends().all(|end| end.good.unwrap_or(unknown))))
 }

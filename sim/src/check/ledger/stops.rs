@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{InstanceId, RecordRef, Token};
-use dtask_core::spec::StopWhy;
+use dtask_core::spec::StopReason;
 use dtask_core::state::{Applied, Changes, RequestId};
 use dtask_core::time::Timestamp;
 
-use super::steps::Outcome;
-use super::{End, Entry, Kind, Ledger, Meaning, Record, Said};
+use super::steps::PassedOutcome;
+use super::{
+    EntryContext, FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind, RequestContent,
+};
 use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
-    pub(super) fn end(&mut self, serial: u64, end: End, at: Timestamp) {
+    pub(super) fn end(&mut self, serial: u64, end: FinalStatus, at: Timestamp) {
         let Some(record) = self.records.get_mut(&serial) else { return };
         self.unfinished.remove(&serial);
         record.done = Some(end);
@@ -20,26 +22,26 @@ impl Ledger {
         // A finished task is not paused.
         record.paused = None;
         self.paused.remove(&serial);
-        record.flow.outcome.good.get_or_insert(end == End::Succeeded);
+        record.flow.outcome.good.get_or_insert(end == FinalStatus::Succeeded);
         record.flow.outcome.status = Some(record.run_status());
         let outcome = record.flow.outcome.clone();
-        let Kind::Run { parent } = record.kind else {
+        let RecordKind::Run { parent } = record.kind else {
             self.ids_kept += 1;
             self.last_finished = serial;
-            return self.hand_on(serial, &outcome);
+            return self.notify_downstream(serial, &outcome);
         };
-        if end != End::Replaced {
-            self.hand_on(parent, &outcome);
+        if end != FinalStatus::Skipped {
+            self.notify_downstream(parent, &outcome);
         }
         match self.records.get_mut(&parent) {
-            Some(Record { kind: Kind::Recurring { unfinished, .. }, .. }) => {
+            Some(LedgerRecord { kind: RecordKind::Recurring { unfinished, .. }, .. }) => {
                 unfinished.remove(&serial);
-                self.next_may_begin(parent, at);
-                self.wind(parent, at);
+                self.release_waiting_runs(parent, at);
+                self.restart_period(parent, at);
                 self.close_if_over(parent, at);
             }
-            Some(task @ Record { kind: Kind::Again { .. }, .. }) => {
-                task.kind = Kind::Again { unfinished: BTreeSet::new() };
+            Some(task @ LedgerRecord { kind: RecordKind::Rerun { .. }, .. }) => {
+                task.kind = RecordKind::Rerun { unfinished: BTreeSet::new() };
                 (task.done, task.done_at, task.paused) = (Some(end), at, None);
                 self.paused.remove(&parent);
                 self.ids_kept += 1;
@@ -51,7 +53,8 @@ impl Ledger {
     /// Finishes a schedule that has no fire time, backfill or run left.
     pub(super) fn close_if_over(&mut self, serial: u64, at: Timestamp) {
         let Some(record) = self.records.get_mut(&serial) else { return };
-        if let Kind::Recurring { unfinished, closing: Some(end), hand: None, .. } = &record.kind
+        if let RecordKind::Recurring { unfinished, closing: Some(end), backfill: None, .. } =
+            &record.kind
             && unfinished.is_empty()
             && record.done.is_none()
         {
@@ -59,49 +62,55 @@ impl Ledger {
             (record.done_at, record.paused) = (at, None);
             self.paused.remove(&serial);
             self.ids_kept += 1;
-            self.hand_on(serial, &Outcome::default());
+            self.notify_downstream(serial, &PassedOutcome::default());
         }
     }
 
     pub(super) fn cancel(
         &mut self,
-        entry: Entry<'_>,
+        entry: EntryContext<'_>,
         target: RecordRef,
         key: Option<RequestId<'_>>,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         if let Some(key) = key {
-            let run = self.record(target.serial.0).filter(|it| matches!(it.kind, Kind::Run { .. }));
-            let said =
-                Said::Cancel(self.id_of(target.serial.0), run.map(Record::run_number), key.content);
+            let run =
+                self.record(target.serial.0).filter(|it| matches!(it.kind, RecordKind::Run { .. }));
+            let said = RequestContent::Cancel(
+                self.id_of(target.serial.0),
+                run.map(LedgerRecord::run_number),
+                key.content,
+            );
             let meaning = self.request(entry.at, key.request, said, answer)?;
-            if meaning != Meaning::Nothing {
+            if meaning != LedgerEvent::Nothing {
                 return Ok(meaning);
             }
         }
         if matches!(answer, Applied::Refused(_)) {
-            return Ok(Meaning::CancelTooLate);
+            return Ok(LedgerEvent::CancelTooLate);
         }
-        let Some(running) = self.stop(target.serial.0, StopWhy::Cancelled) else {
+        let Some(running) = self.stop(target.serial.0, StopReason::Cancelled) else {
             return Err(Violation::new("S13", format!("{target:?} is cancelled after its end")));
         };
-        Ok(if running { Meaning::CancelledRunning } else { Meaning::CancelledWaiting })
+        Ok(if running { LedgerEvent::CancelledRunning } else { LedgerEvent::CancelledWaiting })
     }
 
     /// Cancels a task or run at once if it is not running, and otherwise stops its attempts.
     /// Returns whether one is running, or `None` if the record is unknown or finished.
-    pub(super) fn stop(&mut self, serial: u64, why: StopWhy) -> Option<bool> {
+    pub(super) fn stop(&mut self, serial: u64, why: StopReason) -> Option<bool> {
         let at = self.at;
         let record = self.records.get_mut(&serial).filter(|record| record.done.is_none())?;
         record.cancelled = true;
-        if let Kind::Recurring { unfinished, .. } | Kind::Again { unfinished } = &record.kind {
+        if let RecordKind::Recurring { unfinished, .. } | RecordKind::Rerun { unfinished } =
+            &record.kind
+        {
             let runs = unfinished.clone();
-            self.set_closing(serial, End::Cancelled, at);
+            self.set_closing(serial, FinalStatus::Cancelled, at);
             let stopped: Vec<_> = runs.into_iter().map(|run| self.stop(run, why)).collect();
             return Some(stopped.contains(&Some(true)));
         }
         let Some(token) = record.open else {
-            self.end(serial, End::Cancelled, at);
+            self.end(serial, FinalStatus::Cancelled, at);
             return Some(false);
         };
         self.stop_attempt(token, why);
@@ -109,9 +118,9 @@ impl Ledger {
     }
 
     /// A later stop replaces an earlier one, except that an order to kill stays.
-    fn stop_attempt(&mut self, token: Token, why: StopWhy) {
+    fn stop_attempt(&mut self, token: Token, why: StopReason) {
         let Some(attempt) = self.attempts.get_mut(&token) else { return };
-        if attempt.stop != Some(why) && attempt.stop != Some(StopWhy::Terminated) {
+        if attempt.stop != Some(why) && attempt.stop != Some(StopReason::Terminated) {
             attempt.stop = Some(why);
             self.stops.extend((attempt.instance != InstanceId::SCHEDULER).then_some((token, why)));
         }
@@ -120,7 +129,7 @@ impl Ledger {
     /// Stops an open attempt for a timeout, unless it is already stopping.
     pub(super) fn time_out(&mut self, token: Token) {
         if self.attempt(token).is_some_and(|it| it.outcome.is_none() && it.stop.is_none()) {
-            self.stop_attempt(token, StopWhy::TimedOut);
+            self.stop_attempt(token, StopReason::TimedOut);
         }
     }
 
@@ -132,13 +141,20 @@ impl Ledger {
             let run = &self.records[&serial];
             if self.stops.contains(&(token, why)) {
                 continue;
-            } else if why == StopWhy::TimedOut && run.deadline().is_some_and(|end| end <= self.at) {
+            } else if why == StopReason::TimedOut
+                && run.deadline().is_some_and(|end| end <= self.at)
+            {
                 self.time_out(token);
-            } else if self.is_stopped_with_its_run(serial) {
-                let workflow =
-                    run.flow.of.and_then(|it| self.attempt(self.records[&it].visible.last_token?));
-                let is_killed = workflow.is_some_and(|it| it.stop == Some(StopWhy::Terminated));
-                self.stop(serial, if is_killed { StopWhy::Terminated } else { StopWhy::Cancelled });
+            } else if self.is_workflow_stopping(serial) {
+                let workflow = run
+                    .flow
+                    .workflow
+                    .and_then(|it| self.attempt(self.records[&it].visible.last_token?));
+                let is_killed = workflow.is_some_and(|it| it.stop == Some(StopReason::Terminated));
+                self.stop(
+                    serial,
+                    if is_killed { StopReason::Terminated } else { StopReason::Cancelled },
+                );
             }
         }
         let expected = std::mem::take(&mut self.stops);
@@ -157,9 +173,9 @@ impl Ledger {
         serial: u64,
         cancel: bool,
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         if matches!(answer, Applied::Refused(_)) {
-            return Ok(Meaning::Nothing);
+            return Ok(LedgerEvent::Nothing);
         }
         let Some(record) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is deleted")));
@@ -167,8 +183,8 @@ impl Ledger {
         record.deleted = true;
         self.ids_kept += 1;
         let id = record.id.clone();
-        let running = self.stop(serial, StopWhy::Cancelled) == Some(true);
+        let running = self.stop(serial, StopReason::Cancelled) == Some(true);
         hold!("S13", cancel || !running, "{id} is deleted while it runs");
-        Ok(Meaning::Deleted { serial })
+        Ok(LedgerEvent::Deleted { serial })
     }
 }

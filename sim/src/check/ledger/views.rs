@@ -12,7 +12,7 @@ use dtask_core::state::view::{AttemptView, PauseView, RunCause, RunView, TaskSta
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{End, Kind, Ledger, Record};
+use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 /// Fails with `$id` unless each field of `$subject` equals its expected value.
@@ -31,7 +31,7 @@ macro_rules! hold_fields {
 }
 pub(super) use hold_fields;
 
-/// The parts of a [`Record`] that only views show.
+/// The parts of a [`LedgerRecord`] that only views show.
 #[derive(Clone, Debug)]
 pub(super) struct Visible {
     /// The display name of a task; empty stands for its id.
@@ -52,7 +52,7 @@ pub(super) struct Visible {
     pub records_payload: bool,
     pub last_success_at: Option<Timestamp>,
     pub last_failure_at: Option<Timestamp>,
-    /// The latest pause. It is in effect only while [`Record::paused`] is set.
+    /// The latest pause. It is in effect only while [`LedgerRecord::paused`] is set.
     pub pause: Option<PauseView>,
     /// A task's runs that have no record, by number: skipped fire times, and the first run of a
     /// one-off task that ran again.
@@ -81,7 +81,7 @@ impl Visible {
     }
 }
 
-impl Record {
+impl LedgerRecord {
     /// The number of a run within its task, from 1.
     pub const fn run_number(&self) -> u32 {
         self.visible.number
@@ -96,10 +96,10 @@ impl Record {
         match (self.done, self.open) {
             (None, None) => TaskStatus::Waiting,
             (None, Some(_)) => TaskStatus::Running,
-            (Some(End::Succeeded), _) => TaskStatus::Succeeded,
-            (Some(End::Failed), _) => TaskStatus::Failed,
-            (Some(End::Cancelled), _) => TaskStatus::Cancelled,
-            (Some(End::Replaced | End::Exhausted), _) => TaskStatus::Skipped,
+            (Some(FinalStatus::Succeeded), _) => TaskStatus::Succeeded,
+            (Some(FinalStatus::Failed), _) => TaskStatus::Failed,
+            (Some(FinalStatus::Cancelled), _) => TaskStatus::Cancelled,
+            (Some(FinalStatus::Skipped | FinalStatus::Exhausted), _) => TaskStatus::Skipped,
         }
     }
 }
@@ -110,7 +110,7 @@ const fn without_ready(status: TaskStatus) -> TaskStatus {
 
 impl Ledger {
     /// The view that a run's record should have.
-    pub(super) fn run_view(&self, run: &Record) -> RunView {
+    pub(super) fn run_view(&self, run: &LedgerRecord) -> RunView {
         let Visible { number, cause, scheduled_for, attempts, retry_of, last_token, .. } =
             run.visible;
         let status = run.run_status();
@@ -131,22 +131,28 @@ impl Ledger {
     }
 
     /// The record of run `number` of a task, unless the run is one of [`Visible::closed_runs`].
-    pub(super) fn run_record<'a>(&'a self, task: &'a Record, number: u32) -> Option<&'a Record> {
-        if matches!(task.kind, Kind::OneShot) {
+    pub(super) fn run_record<'a>(
+        &'a self,
+        task: &'a LedgerRecord,
+        number: u32,
+    ) -> Option<&'a LedgerRecord> {
+        if matches!(task.kind, RecordKind::OneOff) {
             return (number == 1).then_some(task);
         }
         self.record((*task.runs.get((number as usize).checked_sub(1)?)?)?)
     }
 
     /// The view that run `number` of a task should have, if the task has such a run.
-    pub(super) fn numbered_run(&self, task: &Record, number: u32) -> Option<RunView> {
+    pub(super) fn numbered_run(&self, task: &LedgerRecord, number: u32) -> Option<RunView> {
         let recorded = self.run_record(task, number).map(|run| self.run_view(run));
         recorded.or_else(|| task.visible.closed_runs.get(&number).cloned())
     }
 
     /// The status of a task. `Waiting` also stands for `Ready`.
-    pub(super) fn task_status(&self, task: &Record) -> TaskStatus {
-        let (Kind::Recurring { unfinished, .. } | Kind::Again { unfinished }) = &task.kind else {
+    pub(super) fn task_status(&self, task: &LedgerRecord) -> TaskStatus {
+        let (RecordKind::Recurring { unfinished, .. } | RecordKind::Rerun { unfinished }) =
+            &task.kind
+        else {
             return task.run_status();
         };
         if task.done.is_none() {
@@ -159,8 +165,8 @@ impl Ledger {
         self.numbered_run(task, task.runs.len() as u32).map_or(TaskStatus::Skipped, |it| it.status)
     }
 
-    fn task_record(&self, serial: u64) -> Result<&Record, Violation> {
-        let task = self.record(serial).filter(|task| !matches!(task.kind, Kind::Run { .. }));
+    fn task_record(&self, serial: u64) -> Result<&LedgerRecord, Violation> {
+        let task = self.record(serial).filter(|task| !matches!(task.kind, RecordKind::Run { .. }));
         task.ok_or_else(|| Violation::new("S8", format!("serial {serial} is shown as a task")))
     }
 
@@ -196,8 +202,8 @@ impl Ledger {
         } = view;
         let task = self.task_record(*serial)?;
         let (next_fire, cursor) = match &task.kind {
-            Kind::Recurring { next, hand, .. } => (*next, *hand),
-            Kind::OneShot | Kind::Again { .. } | Kind::Run { .. } => (None, None),
+            RecordKind::Recurring { next, backfill: hand, .. } => (*next, *hand),
+            RecordKind::OneOff | RecordKind::Rerun { .. } | RecordKind::Run { .. } => (None, None),
         };
         let (name, profile, trace) = (&**name, &**profile, trace.as_stored());
         let (recurrence, paused) = (recurrence.as_ref(), paused.as_ref());
@@ -209,12 +215,12 @@ impl Ledger {
             id == &task.id,
             name == task.display_name(),
             profile == &task.profile,
-            payload_hash == has_payload.then_some(task.payload),
+            payload_hash == has_payload.then_some(task.payload_hash),
             priority == &task.priority,
             recurrence == task.recurrence(),
             at == &task.visible.at,
             status == self.task_status(task),
-            runs_count == &self.runs_of(*serial),
+            runs_count == &self.run_count(*serial),
             last_success_at == &task.visible.last_success_at,
             last_failure_at == &task.visible.last_failure_at,
             consecutive_failures == &task.failures,
@@ -226,12 +232,14 @@ impl Ledger {
             trace == &*task.trace,
         );
         let is_next = match (&task.kind, *next_run_at) {
-            (Kind::OneShot, Some(next)) => {
+            (RecordKind::OneOff, Some(next)) => {
                 status == TaskStatus::Waiting && (task.not_before..=task.due_by).contains(&next)
             }
-            (Kind::OneShot, None) => status != TaskStatus::Waiting || task.not_before <= self.at,
+            (RecordKind::OneOff, None) => {
+                status != TaskStatus::Waiting || task.not_before <= self.at
+            }
             // A history row keeps the fire time while the cluster is paused.
-            (_, None) if self.valve("").is_some() => true,
+            (_, None) if self.queue_paused_at("").is_some() => true,
             (_, next) => next == next_fire.filter(|_| paused.is_none()),
         };
         hold!("S66", is_next, "{id} runs next at {next_run_at:?}, but the log gives {task:?}");
@@ -263,7 +271,7 @@ impl Ledger {
         let status = without_ready(*status);
         let is_prefix = expected.reason.ends_with(": ") && reason.starts_with(&*expected.reason);
         // The first run of a one-off task that returns from history has lost its attempts.
-        let is_restored = *cause == RunCause::Submit && task.back_at > 0 && token.is_none();
+        let is_restored = *cause == RunCause::Submit && task.rerun_index > 0 && token.is_none();
         // A run that finishes between attempts may have let its last attempt go.
         let may_lack_start =
             is_restored || matches!(status, TaskStatus::Cancelled | TaskStatus::Failed);

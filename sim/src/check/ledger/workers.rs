@@ -6,12 +6,12 @@ use dtask_core::id::{InstanceId, Token};
 use dtask_core::limits::LEASE_TTL;
 use dtask_core::state::{Applied, Command, Refusal};
 
-use super::{Ledger, Meaning};
+use super::{Ledger, LedgerEvent};
 use crate::check::{Verdict, Violation, hold};
 
 /// One lifetime of a worker process.
 #[derive(Clone, Debug)]
-pub(super) struct Instance {
+pub(super) struct RegisteredWorker {
     pub name: Box<str>,
     /// 0 stands for the default.
     lease_ms: u32,
@@ -23,8 +23,10 @@ impl Ledger {
     pub(super) fn update_instances(&mut self, command: &Command<'_>, answer: Applied) -> Verdict {
         match *command {
             Command::RegisterInstance { instance, name, lease_ms } if answer == Applied::Done => {
-                self.instances
-                    .insert(instance, Instance { name: name.into(), lease_ms, is_retired: false });
+                self.instances.insert(
+                    instance,
+                    RegisteredWorker { name: name.into(), lease_ms, is_retired: false },
+                );
             }
             Command::RetireInstance { instance } if answer == Applied::Done => {
                 hold!("S68", self.open_of(instance) == 0, "{instance} is retired while it runs");
@@ -52,14 +54,14 @@ impl Ledger {
         token: Token,
         data: &[u8],
         answer: Applied,
-    ) -> Result<Meaning, Violation> {
+    ) -> Result<LedgerEvent, Violation> {
         let open = self.attempts.get(&token).filter(|attempt| attempt.outcome.is_none());
         let run = open.and_then(|attempt| self.records.get_mut(&attempt.serial));
         match (run, answer) {
-            (Some(run), Applied::Done) => run.flow.saved.push(data.to_vec()),
+            (Some(run), Applied::Done) => run.flow.checkpoints.push(data.to_vec()),
             (Some(_), Applied::Refused(Refusal::NamespaceFull)) | (None, Applied::Refused(_)) => {}
             _ => hold!("S12", false, "the checkpoint of token {token} is answered {answer:?}"),
         }
-        Ok(Meaning::Nothing)
+        Ok(LedgerEvent::Nothing)
     }
 }

@@ -2,7 +2,7 @@
 
 use dtask_core::spec::AttemptOutcome;
 
-use crate::check::ledger::{After, Meaning};
+use crate::check::ledger::{LedgerEvent, PriorTask};
 use crate::world::World;
 use crate::world::trace::Probe;
 
@@ -10,16 +10,19 @@ use crate::world::trace::Probe;
 const NEW_LEADER_MICROS: u64 = 2_000_000;
 
 impl World {
-    pub(super) fn probe_meaning(&mut self, who: usize, meaning: Meaning) {
+    pub(super) fn probe_observation(&mut self, who: usize, meaning: LedgerEvent) {
         let probe = match meaning {
-            Meaning::Nothing | Meaning::Repeated | Meaning::Conflict | Meaning::Stored { .. } => {
+            LedgerEvent::Nothing
+            | LedgerEvent::Repeated
+            | LedgerEvent::Conflict
+            | LedgerEvent::Stored { .. } => {
                 return;
             }
-            Meaning::RepeatedAfterEdit => Probe::RepeatedAfterEdit,
-            Meaning::Edited { running, in_line, due } => {
+            LedgerEvent::RepeatedAfterEdit => Probe::RepeatedAfterEdit,
+            LedgerEvent::Edited { running, queued, due } => {
                 let met = [
                     (running, Probe::EditedRunning),
-                    (in_line, Probe::EditedInLine),
+                    (queued, Probe::EditedInLine),
                     (due, Probe::EditedDue),
                 ];
                 for (_, probe) in met.into_iter().filter(|(met, _)| *met) {
@@ -27,8 +30,8 @@ impl World {
                 }
                 return;
             }
-            Meaning::EditOvertaken => Probe::EditOvertaken,
-            Meaning::Resumed { missed, retried } => {
+            LedgerEvent::EditOvertaken => Probe::EditOvertaken,
+            LedgerEvent::Resumed { missed, retried } => {
                 if retried {
                     self.probes.hit(Probe::RetryHeld);
                 }
@@ -37,23 +40,25 @@ impl World {
                 }
                 Probe::ResumedAfterMisses
             }
-            Meaning::PauseMet => Probe::PauseMet,
-            Meaning::SkippedAhead => Probe::SkippedAhead,
-            Meaning::Waits(code) => return self.probe_reason(code),
-            Meaning::LimitMet => {
+            LedgerEvent::RefusedByPause => Probe::PauseMet,
+            LedgerEvent::SkippedAhead => Probe::SkippedAhead,
+            LedgerEvent::Waits(code) => return self.probe_reason(code),
+            LedgerEvent::LimitReached => {
                 let leads = self.nodes[who].leads_since;
                 let new = leads.is_some_and(|since| self.at - since < NEW_LEADER_MICROS);
                 if new { Probe::LimitKept } else { Probe::LimitMet }
             }
-            Meaning::RequestRepeated => Probe::RequestRepeated,
-            Meaning::RequestReused => Probe::RequestReused,
-            Meaning::Created { serial, .. } if self.chain.ledger().is_at_its_bound(serial) => {
+            LedgerEvent::RequestRepeated => Probe::RequestRepeated,
+            LedgerEvent::RequestReused => Probe::RequestReused,
+            LedgerEvent::Created { serial, .. }
+                if self.chain.ledger().is_debounce_capped(serial) =>
+            {
                 Probe::DebounceBound
             }
-            Meaning::Created { after: After::Deletion, .. } => Probe::SubmittedAnew,
-            Meaning::Created { opened: true, .. } => Probe::OpenedAtOnce,
-            Meaning::Created { opened: false, .. } => return,
-            Meaning::Closed { token: _, outcome, retried } => {
+            LedgerEvent::Created { after: PriorTask::Deleted, .. } => Probe::SubmittedAnew,
+            LedgerEvent::Created { opened: true, .. } => Probe::OpenedAtOnce,
+            LedgerEvent::Created { opened: false, .. } => return,
+            LedgerEvent::Closed { token: _, outcome, retried } => {
                 match outcome {
                     AttemptOutcome::TimedOut => self.probes.hit(Probe::TimedOut),
                     AttemptOutcome::Interrupted => self.probes.hit(Probe::Interrupted),
@@ -62,7 +67,7 @@ impl World {
                     | AttemptOutcome::Lost
                     | AttemptOutcome::Cancelled => {}
                 }
-                if self.is_full_of_history() {
+                if self.is_history_backlog_full() {
                     self.probes.hit(Probe::ClosedBeyondBound);
                 }
                 if !retried {
@@ -70,42 +75,42 @@ impl World {
                 }
                 Probe::Retried
             }
-            Meaning::Fired { skipped } => {
+            LedgerEvent::Fired { skipped } => {
                 let leads = self.nodes[who].leads_since;
                 if leads.is_some_and(|since| self.at - since < NEW_LEADER_MICROS) {
                     self.probes.hit(Probe::FiredAfterElection);
                 }
-                if self.is_full_of_history() {
+                if self.is_history_backlog_full() {
                     self.probes.hit(Probe::FiredBeyondBound);
                 }
                 if skipped { Probe::FireSkipped } else { Probe::Fired }
             }
-            Meaning::Triggered => Probe::Triggered,
-            Meaning::Backfilled => Probe::Backfilled,
-            Meaning::Rerun { from_history: false } => Probe::RanAgain,
-            Meaning::Rerun { from_history: true } => Probe::RanAgainFromHistory,
-            Meaning::Revived => Probe::Revived,
-            Meaning::StaleRow => Probe::StaleRow,
-            Meaning::CancelledWaiting => Probe::CancelledWaiting,
-            Meaning::CancelledRunning => Probe::CancelledRunning,
-            Meaning::CancelTooLate => Probe::CancelTooLate,
-            Meaning::StaleReport => Probe::StaleReportRefused,
-            Meaning::Deleted { serial } => {
+            LedgerEvent::Triggered => Probe::Triggered,
+            LedgerEvent::Backfilled => Probe::Backfilled,
+            LedgerEvent::Rerun { from_history: false } => Probe::RanAgain,
+            LedgerEvent::Rerun { from_history: true } => Probe::RanAgainFromHistory,
+            LedgerEvent::Revived => Probe::Revived,
+            LedgerEvent::StaleRow => Probe::StaleRow,
+            LedgerEvent::CancelledWaiting => Probe::CancelledWaiting,
+            LedgerEvent::CancelledRunning => Probe::CancelledRunning,
+            LedgerEvent::CancelTooLate => Probe::CancelTooLate,
+            LedgerEvent::StaleReport => Probe::StaleReportRefused,
+            LedgerEvent::Deleted { serial } => {
                 self.promises.deleted(serial, self.at);
                 Probe::Deleted
             }
-            Meaning::DeletedSince => Probe::DeletedSince,
-            Meaning::Dropped => Probe::ChangesDropped,
-            Meaning::Forbidden => Probe::Forbidden,
-            Meaning::Notified => Probe::Notified,
-            Meaning::NotifiedByDefault => Probe::NotifiedByDefault,
-            Meaning::TimeRanOut => Probe::TimeRanOut,
-            Meaning::UpstreamEnded => Probe::UpstreamEnded,
-            Meaning::Broadcast => Probe::Broadcast,
-            Meaning::StepsStopped => Probe::StepsStopped,
-            Meaning::StepBegan { cleans: true, .. } => Probe::CleanedUp,
-            Meaning::StepBegan { joins: true, .. } => Probe::StepJoins,
-            Meaning::StepBegan { .. } => return,
+            LedgerEvent::DeletedSince => Probe::DeletedSince,
+            LedgerEvent::Dropped => Probe::ChangesDropped,
+            LedgerEvent::Forbidden => Probe::Forbidden,
+            LedgerEvent::Notified => Probe::Notified,
+            LedgerEvent::NotifiedByDefault => Probe::NotifiedByDefault,
+            LedgerEvent::AlarmExpired => Probe::TimeRanOut,
+            LedgerEvent::FinishedByUpstream => Probe::UpstreamEnded,
+            LedgerEvent::Broadcast => Probe::Broadcast,
+            LedgerEvent::StepsStopped => Probe::StepsStopped,
+            LedgerEvent::StepBegan { is_cleanup: true, .. } => Probe::CleanedUp,
+            LedgerEvent::StepBegan { joins: true, .. } => Probe::StepJoins,
+            LedgerEvent::StepBegan { .. } => return,
         };
         self.probes.hit(probe);
     }

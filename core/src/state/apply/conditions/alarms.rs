@@ -8,16 +8,16 @@ use core::time::Duration;
 
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::spec::{Event, Profile, StopWhy};
+use crate::spec::{NotifyEvent, Profile, StopReason};
 use crate::state::State;
 use crate::state::apply::Changes;
-use crate::state::rows::course::Why;
 use crate::state::rows::record::{Hold, Phase, Record, flag};
+use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::{RunCause, TaskStatus};
 use crate::time::Timestamp;
 
 /// The times at which a run's conditions still need a check.
-struct Moments {
+struct AlarmTimes {
     /// The start of the period that `queue_timeout` measures.
     since: Option<Timestamp>,
     queue_timeout: Option<Timestamp>,
@@ -27,121 +27,135 @@ struct Moments {
 
 impl State {
     /// Sets the alarms of the runs that the entry touched, and checks the runs whose alarm is due.
-    pub(in crate::state::apply) fn ring(&mut self, changes: &mut Changes) {
-        if self.profiles.are_plain() && self.courses.is_empty() && !self.has_default_late() {
+    pub(in crate::state::apply) fn run_alarms(&mut self, changes: &mut Changes) {
+        if self.profiles.are_plain() && self.run_conditions.is_empty() && !self.has_default_late() {
             return;
         }
         let (mut watched, mut work) = (0, 0);
         loop {
             while let Some(&slot) = self.dirty.get(watched) {
-                self.watch(slot);
+                self.set_alarm(slot);
                 watched += 1;
             }
-            let due = self.courses.first_alarm().filter(|(at, _)| *at <= self.meta.at);
+            let due = self.run_conditions.first_alarm().filter(|(at, _)| *at <= self.meta.at);
             let Some((_, slot)) = due.filter(|_| work < limits::ROWS_PER_COMMAND_MAX) else {
                 return;
             };
             // Visiting 16 dependencies costs about as much as touching one record.
-            work += 1 + self.courses.at(slot).map_or(0, |course| course.parts().len() / 16);
-            let told = changes.told;
-            self.amend(slot, |head| head.alarm = None);
-            self.look(slot, changes);
-            self.settle_keys();
-            self.watch(slot);
-            work += self.dirty.len() - watched + changes.told - told;
+            work += 1 + self
+                .run_conditions
+                .get(slot)
+                .map_or(0, |course| course.dependencies().len() / 16);
+            let told = changes.resolved_dependencies;
+            self.edit_conditions_head(slot, |head| head.alarm = None);
+            self.check_conditions(slot, changes);
+            self.promote_touched_keys();
+            self.set_alarm(slot);
+            work += self.dirty.len() - watched + changes.resolved_dependencies - told;
         }
     }
 
     /// Makes a run's alarm due now, because something that it may wait for has happened.
-    pub(in crate::state::apply) fn stir(&mut self, slot: u32) {
+    pub(in crate::state::apply) fn alarm_now(&mut self, slot: u32) {
         let at = self.meta.at;
-        self.amend(slot, |head| head.alarm = Some(head.alarm.map_or(at, |set| set.min(at))));
+        self.edit_conditions_head(slot, |head| {
+            head.alarm = Some(head.alarm.map_or(at, |set| set.min(at)))
+        });
     }
 
     /// Advances a run's alarm to the earliest time that its conditions need.
-    pub(in crate::state::apply) fn watch(&mut self, slot: u32) {
-        let Some(Moments { since, queue_timeout, deadline, late }) = self.moments(slot) else {
+    pub(in crate::state::apply) fn set_alarm(&mut self, slot: u32) {
+        let Some(AlarmTimes { since, queue_timeout, deadline, late }) = self.alarm_times(slot)
+        else {
             return;
         };
-        let held = self.courses.at(slot).map_or((None, None), |it| (it.head.alarm, it.head.since));
+        let held = self
+            .run_conditions
+            .get(slot)
+            .map_or((None, None), |it| (it.head.alarm, it.head.queued_since));
         let alarm = [held.0, queue_timeout, deadline, late].into_iter().flatten().min();
         if held != (alarm, since) {
-            self.amend(slot, |head| (head.alarm, head.since) = (alarm, since));
+            self.edit_conditions_head(slot, |head| {
+                (head.alarm, head.queued_since) = (alarm, since)
+            });
         }
     }
 
     /// Enforces a run's conditions at the current time. Upholds S41.
-    fn look(&mut self, slot: u32, changes: &mut Changes) {
-        let Some(moments) = self.moments(slot) else { return };
+    fn check_conditions(&mut self, slot: u32, changes: &mut Changes) {
+        let Some(times) = self.alarm_times(slot) else { return };
         let at = self.meta.at;
-        let has_come = |moment: Option<Timestamp>| moment.is_some_and(|moment| moment <= at);
-        if has_come(moments.late) {
-            self.amend(slot, |head| head.told_late = true);
-            self.notify(slot, Event::Late, changes);
+        let is_due = |time: Option<Timestamp>| time.is_some_and(|time| time <= at);
+        if is_due(times.late) {
+            self.edit_conditions_head(slot, |head| head.late_notified = true);
+            self.notify(slot, NotifyEvent::Late, changes);
         }
         let open =
-            self.slab.at(slot).filter(|run| run.phase == Phase::Running).map(|run| run.last_token);
+            self.slab.get(slot).filter(|run| run.phase == Phase::Running).map(|run| run.last_token);
         match open {
             Some(token) => {
-                if has_come(moments.deadline) {
+                if is_due(times.deadline) {
                     self.touch_run(slot);
-                    self.stop_attempt(token, StopWhy::TimedOut, changes);
+                    self.stop_attempt(token, StopReason::TimedOut, changes);
                 }
-                self.conduct(slot, token, changes);
+                self.advance_workflow(slot, token, changes);
             }
-            None if has_come(moments.deadline) => {
-                self.give_up(slot, TaskStatus::Failed, Why::Deadline, changes)
+            None if is_due(times.deadline) => {
+                self.finish_with_reason(slot, TaskStatus::Failed, FinishReason::Deadline, changes)
             }
-            None if has_come(moments.queue_timeout) => {
-                self.give_up(slot, TaskStatus::Failed, Why::QueueTimeout, changes)
-            }
-            None => self.judge_upstreams(slot, changes),
+            None if is_due(times.queue_timeout) => self.finish_with_reason(
+                slot,
+                TaskStatus::Failed,
+                FinishReason::QueueTimeout,
+                changes,
+            ),
+            None => self.check_upstreams(slot, changes),
         }
     }
 
     /// Finishes a run that has no open attempt, and records the reason.
-    pub(in crate::state::apply) fn give_up(
+    pub(in crate::state::apply) fn finish_with_reason(
         &mut self,
         slot: u32,
         status: TaskStatus,
-        why: Why,
+        reason: FinishReason,
         changes: &mut Changes,
     ) {
         self.touch_run(slot);
         self.unlink(slot);
-        self.amend(slot, |head| head.why = Some(why));
+        self.edit_conditions_head(slot, |head| head.finish_reason = Some(reason));
         self.finish(slot, status, changes);
     }
 
     /// Returns `None` unless `slot` holds an unfinished run.
-    fn moments(&self, slot: u32) -> Option<Moments> {
-        let run = self.slab.at(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
-        let profile = &self.profiles.at(run.profile)?.profile;
+    fn alarm_times(&self, slot: u32) -> Option<AlarmTimes> {
+        let run = self.slab.get(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
+        let profile = &self.profiles.get(run.profile)?.profile;
         let conditions = profile.conditions();
-        let head = self.courses.at(slot).map(|course| &course.head);
+        let head = self.run_conditions.get(slot).map(|course| &course.head);
         // During a resume the run can be `Held` without a cause, until its predecessor is admitted.
         let queues = || {
-            run.is_up()
+            run.is_runnable()
                 || run.phase == Phase::Held
                     && matches!(self.hold_of(slot, run), None | Some(Hold::Previous(_)))
         };
         let timeout = conditions.queue_timeout_ms.filter(|_| queues());
-        let since = timeout.map(|_| head.and_then(|head| head.since).unwrap_or(self.meta.at));
+        let since =
+            timeout.map(|_| head.and_then(|head| head.queued_since).unwrap_or(self.meta.at));
         let stops = || self.attempts.open(run.last_token).is_some_and(|open| open.stop.is_some());
-        let unstarted =
-            || run.attempts == 0 || profile.has_steps() && !self.has_a_step_started(slot);
-        let untold = head.is_none_or(|head| !head.told_late);
-        Some(Moments {
+        let unstarted = || run.attempts == 0 || profile.has_steps() && !self.has_started_step(slot);
+        let not_notified = head.is_none_or(|head| !head.late_notified);
+        Some(AlarmTimes {
             since,
             queue_timeout: since.zip(timeout).map(|(since, timeout)| {
                 self.queue_timeout(&profile.queue, since, Duration::from_millis(timeout.max(1)))
             }),
             deadline: deadline(run, profile).filter(|_| !stops()),
             late: conditions
-                .url(Event::Late)
+                .url(NotifyEvent::Late)
                 .map(|_| conditions.late_after())
                 .or_else(|| self.default_late_after(slot))
-                .filter(|_| untold && unstarted())
+                .filter(|_| not_notified && unstarted())
                 .map(|late_after| run.due_since() + late_after),
         })
     }
@@ -161,7 +175,7 @@ impl State {
 
     /// Records when a queue or the cluster resumed. Keeps the newest `QUEUES_PAUSED_MAX` times.
     pub(in crate::state::apply) fn note_resumed(&mut self, queue: &str) {
-        if self.courses.is_empty() {
+        if self.run_conditions.is_empty() {
             return;
         }
         self.set_resumed(queue, Some(self.meta.at));
@@ -177,6 +191,6 @@ impl State {
 /// because its fire time is long past.
 pub(in crate::state::apply) fn deadline(run: &Record, profile: &Profile) -> Option<Timestamp> {
     let span = Duration::from_millis(profile.conditions().deadline_ms?);
-    let made_up = run.has(flag::RUN) && run.body.run_head().cause == RunCause::Backfill;
-    Some(if made_up { run.created_at } else { run.due_since() } + span)
+    let is_backfill = run.has(flag::RUN) && run.body.run_head().cause == RunCause::Backfill;
+    Some(if is_backfill { run.created_at } else { run.due_since() } + span)
 }

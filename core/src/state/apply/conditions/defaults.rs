@@ -7,9 +7,9 @@ use core::time::Duration;
 use super::message;
 use super::notify::work;
 use crate::id::RecordRef;
-use crate::spec::{About, Event};
+use crate::spec::{NotifyEvent, TaskMetadata};
 use crate::state::apply::Changes;
-use crate::state::rows::settings::{FAULTS_MAX, Fault, SettingsRow, Window};
+use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
 use crate::state::{Applied, Refusal, State};
 
 impl State {
@@ -24,7 +24,7 @@ impl State {
 
     /// Whether runs without conditions can need an alarm.
     pub(super) fn has_default_late(&self) -> bool {
-        self.settings().is_some_and(|row| row.values.notify.url(Event::Late).is_some())
+        self.settings().is_some_and(|row| row.values.notify.url(NotifyEvent::Late).is_some())
     }
 
     /// After how long the default `late` notification is due for a run. One-off tasks get none,
@@ -35,20 +35,21 @@ impl State {
         }
         let run = self.parent_of(slot).map(|_| self.reference(slot))?;
         let row = self.defaults_for(run).filter(|row| run.serial.0 >= row.late_from_serial)?;
-        self.is_of_schedule(run).then(|| Duration::from_millis(row.values.late_after_ms))
+        self.belongs_to_schedule(run).then(|| Duration::from_millis(row.values.late_after_ms))
     }
 
-    fn is_of_schedule(&self, source: RecordRef) -> bool {
-        let task = self.task_of(source).and_then(|task| self.schedules.at(task.slot.0));
+    fn belongs_to_schedule(&self, source: RecordRef) -> bool {
+        let task = self.task_of(source).and_then(|task| self.schedules.get(task.slot.0));
         task.is_some_and(|task| task.recurrence.is_some())
     }
 
     /// Counts a default notification against the limit. Returns false if it is suppressed.
-    pub(super) fn admit_default(&mut self, source: RecordRef, event: Event) -> bool {
-        let schedule = self.task_of(source).filter(|_| self.is_of_schedule(source));
+    pub(super) fn admit_default(&mut self, source: RecordRef, event: NotifyEvent) -> bool {
+        let schedule = self.task_of(source).filter(|_| self.belongs_to_schedule(source));
         let (start, schedule) = (self.meta.at, schedule.map(|task| task.serial.0));
         self.edit_settings(|row| {
-            let window = row.window.get_or_insert(Window { start, ..Window::default() });
+            let window =
+                row.window.get_or_insert(NotifyWindow { start, ..NotifyWindow::default() });
             if window.admit(schedule) {
                 return true;
             }
@@ -70,9 +71,9 @@ impl State {
             row.window = None;
             row.values.clone()
         });
-        for (event, count) in Event::ALL.into_iter().zip(window.suppressed) {
-            let is_skip = matches!(event, Event::Missed | Event::Overlap);
-            let fallback = settings.notify.url(Event::Late).filter(|_| is_skip);
+        for (event, count) in NotifyEvent::ALL.into_iter().zip(window.suppressed) {
+            let is_skip = matches!(event, NotifyEvent::Missed | NotifyEvent::Overlap);
+            let fallback = settings.notify.url(NotifyEvent::Late).filter(|_| is_skip);
             if let Some(url) = settings.notify.url(event).or(fallback).filter(|_| count > 0) {
                 let payload = message::summary(url, &settings.ui_url, event, count, window.start);
                 self.post_for_cluster("suppressed", payload, changes);
@@ -84,7 +85,7 @@ impl State {
     /// the same fault sends nothing.
     pub(in crate::state::apply) fn set_fault(
         &mut self,
-        fault: Fault,
+        fault: ClusterFault,
         active: bool,
         text: &str,
         changes: &mut Changes,
@@ -114,6 +115,7 @@ impl State {
         changes: &mut Changes,
     ) -> bool {
         let id = format!("cluster~{event}.{}", self.meta.next_serial);
-        self.make_task((&id, ""), &work("", About::default(), None, payload), changes).is_ok()
+        self.spawn_task((&id, ""), &work("", TaskMetadata::default(), None, payload), changes)
+            .is_ok()
     }
 }

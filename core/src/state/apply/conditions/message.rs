@@ -8,15 +8,15 @@ use alloc::vec::Vec;
 
 use crate::id::Serial;
 use crate::limits;
-use crate::spec::Event;
-use crate::spec::text::Json;
-use crate::state::rows::settings::Fault;
+use crate::spec::NotifyEvent;
+use crate::spec::text::JsonString;
+use crate::state::rows::settings::ClusterFault;
 use crate::state::view::RunView;
 use crate::time::Timestamp;
 
 /// An event about a run, and the URL to post it to.
 pub(super) struct Notice {
-    pub(super) event: Event,
+    pub(super) event: NotifyEvent,
     pub(super) url: Box<str>,
     pub(super) run: RunView,
     /// Makes the id of the notification task unique.
@@ -24,7 +24,7 @@ pub(super) struct Notice {
 }
 
 /// What feature level 2 adds to a notification about a run.
-pub(super) struct Context<'a> {
+pub(super) struct MessageContext<'a> {
     /// The web UI's URL, or empty.
     pub(super) ui_url: &'a str,
     /// The output of the run's latest attempt.
@@ -32,35 +32,37 @@ pub(super) struct Context<'a> {
 }
 
 /// A notification about a run. `context` is `None` at feature level 1.
-pub(super) fn run(notice: &Notice, task: &str, context: Option<Context<'_>>) -> String {
+pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_>>) -> String {
     let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
     let text = match event {
-        Event::Failure => format!("{task}: run {run} failed: {reason}"),
-        Event::Recovered => format!("{task}: run {run} succeeded, after a failure"),
-        Event::Late => format!("{task}: run {run} was due at {scheduled_for} and has not started"),
-        Event::Missed => format!(
+        NotifyEvent::Failure => format!("{task}: run {run} failed: {reason}"),
+        NotifyEvent::Recovered => format!("{task}: run {run} succeeded, after a failure"),
+        NotifyEvent::Late => {
+            format!("{task}: run {run} was due at {scheduled_for} and has not started")
+        }
+        NotifyEvent::Missed => format!(
             "{task}: the fire time {scheduled_for} was missed ({reason}); \
              `dtask task backfill {task} --from {scheduled_for} --to {}` runs it, and a later \
              --to also runs any further missed fire times",
             scheduled_for.plus_micros(1_000_000)
         ),
-        Event::Overlap => format!(
+        NotifyEvent::Overlap => format!(
             "{task}: run {run}, due at {scheduled_for}, has not ended, so later fire times are \
              skipped; `dtask task cancel {task} --run {run}` ends it"
         ),
     };
     let fields = format!(
         r#""task":{},"run":{run},"scheduled_for":"{scheduled_for}","reason":{}"#,
-        Json(task),
-        Json(reason)
+        JsonString(task),
+        JsonString(reason)
     );
-    let Some(Context { ui_url, output }) = context else {
+    let Some(MessageContext { ui_url, output }) = context else {
         return request(url, event.name(), &fields, &text);
     };
     // The slash of a namespace is the only character of an id that a path segment cannot hold.
     let link = link(ui_url, &format!("/tasks/{}/runs/{run}", task.replace('/', "%2F")));
     let log = last_lines(output);
-    let fields = format!(r#"{fields},"log":{}"#, Json(&log));
+    let fields = format!(r#"{fields},"log":{}"#, JsonString(&log));
     linked_request(url, event.name(), &fields, &text, link, &log)
 }
 
@@ -68,7 +70,7 @@ pub(super) fn run(notice: &Notice, task: &str, context: Option<Context<'_>>) -> 
 pub(super) fn summary(
     url: &str,
     ui_url: &str,
-    event: Event,
+    event: NotifyEvent,
     count: u64,
     since: Timestamp,
 ) -> String {
@@ -82,7 +84,13 @@ pub(super) fn summary(
 }
 
 /// The start or end of a fault.
-pub(super) fn fault(url: &str, ui_url: &str, event: &str, fault: Fault, text: &str) -> String {
+pub(super) fn fault(
+    url: &str,
+    ui_url: &str,
+    event: &str,
+    fault: ClusterFault,
+    text: &str,
+) -> String {
     let node = if fault.node.0 == 0 { "null".into() } else { format!("{}", fault.node.0) };
     let fields = format!(r#""fault":"{}","node":{node}"#, fault.kind.name());
     linked_request(url, event, &fields, text, link(ui_url, "/cluster"), "")
@@ -106,12 +114,12 @@ fn linked_request(
         // The log must not close its own code block.
         lines.push(format!("```\n{}\n```", log.replace("```", "` ` ` ")));
     }
-    let link = link.map_or_else(|| "null".into(), |link| format!("{}", Json(&link)));
+    let link = link.map_or_else(|| "null".into(), |link| format!("{}", JsonString(&link)));
     request(url, event, &format!(r#"{fields},"link":{link}"#), &escape_markup(&lines.join("\n")))
 }
 
 fn request(url: &str, event: &str, fields: &str, text: &str) -> String {
-    let [url, event, text] = [url, event, text].map(Json);
+    let [url, event, text] = [url, event, text].map(JsonString);
     format!(r#"{{"url":{url},"method":"POST","body":{{"event":{event},{fields},"text":{text}}}}}"#)
 }
 

@@ -8,19 +8,19 @@ use alloc::vec::Vec;
 
 use super::message::{self, Notice};
 use crate::id::RecordRef;
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
-use crate::spec::steps::Work;
+use crate::spec::steps::StepTask;
 use crate::spec::task::defaults;
-use crate::spec::{About, Backoff, Conditions, Event, Profile, Retry};
+use crate::spec::{Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata};
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::view::{RunCause, TaskStatus};
 
 /// These retries outlast a receiver that is unavailable for 30 minutes.
-const RETRY: Retry = Retry {
+const RETRY: RetryPolicy = RetryPolicy {
     max_retries: 10,
     backoff: Backoff::Exponential,
     backoff_base_ms: 10_000,
@@ -32,25 +32,25 @@ const RUN_TIMEOUT_MS: u64 = 30_000;
 impl State {
     /// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
     /// counted in its task's failure streak.
-    pub(in crate::state::apply) fn notify_of_end(
+    pub(in crate::state::apply) fn notify_of_finish(
         &mut self,
         slot: u32,
         status: TaskStatus,
         changes: &mut Changes,
     ) {
-        let task = self.parent_of(slot).and_then(|task| self.schedules.at(task.slot.0));
+        let task = self.parent_of(slot).and_then(|task| self.schedules.get(task.slot.0));
         let was_failing = task.is_some_and(|task| task.failures > 0);
         if status == TaskStatus::Failed && (!was_failing || Bug::EveryFailureNotifies.is_on()) {
-            self.notify(slot, Event::Failure, changes);
+            self.notify(slot, NotifyEvent::Failure, changes);
         } else if status == TaskStatus::Succeeded && was_failing {
-            self.notify(slot, Event::Recovered, changes);
+            self.notify(slot, NotifyEvent::Recovered, changes);
         }
     }
 
     pub(in crate::state::apply) fn notify(
         &mut self,
         slot: u32,
-        event: Event,
+        event: NotifyEvent,
         changes: &mut Changes,
     ) {
         let named = self.reference(slot);
@@ -59,11 +59,11 @@ impl State {
             return;
         };
         let notice = Notice { event, url: url.into(), run, serial: named.serial };
-        self.post(named, &notice, changes);
+        self.post_notice(named, &notice, changes);
     }
 
     /// The URL for an event of a task or run: its own, or else the cluster's default.
-    pub(super) fn notify_url(&self, source: RecordRef, event: Event) -> Option<&str> {
+    pub(super) fn notify_url(&self, source: RecordRef, event: NotifyEvent) -> Option<&str> {
         match self.defaults_for(source) {
             Some(row) => row.values.notify.url(event),
             None => self.profile_of(source)?.conditions().url(event),
@@ -72,7 +72,7 @@ impl State {
 
     /// Creates the task that posts a notice about `source`, a run or task, or counts the notice as
     /// suppressed. Returns false if the namespace or the cluster is full.
-    pub(super) fn post(
+    pub(super) fn post_notice(
         &mut self,
         source: RecordRef,
         notice: &Notice,
@@ -83,13 +83,13 @@ impl State {
             return true;
         }
         // P12.10: a notification can cost 100 times as much as its task.
-        if !is_default && self.overflows(source.slot.0) {
+        if !is_default && self.is_at_hard_quota(source.slot.0) {
             return false;
         }
         let (Some(own), Some(task)) = (self.profile_of(source), self.id_of(source)) else {
             return false;
         };
-        let context = (self.meta.level >= SECOND).then(|| message::Context {
+        let context = (self.meta.level >= LEVEL_2).then(|| message::MessageContext {
             ui_url: self.settings().map_or("", |row| &row.values.ui_url),
             output: notice.run.token.map_or(&[], |token| self.tail_of(token)),
         });
@@ -101,18 +101,23 @@ impl State {
             true => ("", format!("cluster~{event}.{serial}"), format!("{task}~{event}")),
             false => (namespace::of(task), format!("{task}~{event}.{serial}"), String::new()),
         };
-        let about = if is_default { About::default() } else { own.about.clone() };
+        let about = if is_default { TaskMetadata::default() } else { own.about.clone() };
         let work = work(home, about, own.conditions().retain_ms, payload);
         // This is refused only with 20 million records in memory.
-        self.make_task((&id, &name), &work, changes).is_ok()
+        self.spawn_task((&id, &name), &work, changes).is_ok()
     }
 }
 
 /// A notification task in the given namespace.
-pub(super) fn work(home: &str, about: About, retain_ms: Option<u64>, payload: String) -> Work {
+pub(super) fn work(
+    home: &str,
+    about: TaskMetadata,
+    retain_ms: Option<u64>,
+    payload: String,
+) -> StepTask {
     let profile = Profile {
         kind: NOTIFY_KIND.into(),
-        queue: namespace::whole(home, NOTIFY_QUEUE).into(),
+        queue: namespace::qualify(home, NOTIFY_QUEUE).into(),
         retry: RETRY,
         run_timeout_ms: RUN_TIMEOUT_MS,
         key: Box::default(),
@@ -120,5 +125,5 @@ pub(super) fn work(home: &str, about: About, retain_ms: Option<u64>, payload: St
         about,
         conditions: Conditions { retain_ms, ..Conditions::default() }.boxed(),
     };
-    Work { priority: defaults::PRIORITY, profile, payload: payload.into(), taken_over: None }
+    StepTask { priority: defaults::PRIORITY, profile, payload: payload.into(), reused_result: None }
 }

@@ -8,25 +8,25 @@ use core::time::Duration;
 
 use super::message::Notice;
 use crate::id::{RecordRef, Serial};
-use crate::member::SECOND;
-use crate::spec::Event;
+use crate::member::LEVEL_2;
+use crate::spec::NotifyEvent;
 use crate::spec::schedule::SKIPPED_MISFIRE;
 use crate::state::apply::Changes;
-use crate::state::rows::schedules::{Notified, Series};
+use crate::state::rows::schedules::{Notified, RunSeries};
 use crate::state::view::RunView;
 use crate::state::{Fire, State};
 use crate::time::Timestamp;
 
 /// What a fire time means for the streaks of its schedule.
-pub(in crate::state::apply) struct Skip {
+pub(in crate::state::apply) struct StreakEvent {
     task: RecordRef,
     fire_time: Timestamp,
     /// The serial of the fire time's run.
     serial: Serial,
-    cause: Cause,
+    cause: SkipCause,
 }
 
-enum Cause {
+enum SkipCause {
     /// The misfire policy skips the fire time.
     Misfire,
     /// This unfinished run costs the schedule a fire time.
@@ -37,59 +37,65 @@ enum Cause {
 
 impl State {
     /// Classifies a fire time before its run is created. Returns `None` if it affects no streak.
-    pub(in crate::state::apply) fn classify_skip(&self, fire: &Fire<'_>) -> Option<Skip> {
-        if self.meta.level < SECOND {
+    pub(in crate::state::apply) fn classify_skip(&self, fire: &Fire<'_>) -> Option<StreakEvent> {
+        if self.meta.level < LEVEL_2 {
             return None;
         }
-        let schedule = self.schedules.at(fire.target.slot.0)?;
+        let schedule = self.schedules.get(fire.target.slot.0)?;
         let is_silent = self.profile_of(fire.target)?.conditions().notify.is_empty()
             && self.defaults_for(fire.target).is_none();
         if is_silent && schedule.notified == Notified::default() {
             return None;
         }
         let cause = match fire.skip {
-            Some(SKIPPED_MISFIRE) => Cause::Misfire,
+            Some(SKIPPED_MISFIRE) => SkipCause::Misfire,
             // An operator asked for any other skip.
             Some(_) => return None,
-            None => self.blocking_run(schedule).map_or(Cause::None, Cause::Overlap),
+            None => self.blocking_run(schedule).map_or(SkipCause::None, SkipCause::Overlap),
         };
         let serial = Serial(self.meta.next_serial);
-        Some(Skip { task: fire.target, fire_time: fire.fire_time, serial, cause })
+        Some(StreakEvent { task: fire.target, fire_time: fire.fire_time, serial, cause })
     }
 
-    fn blocking_run(&self, schedule: &Series) -> Option<RunView> {
-        let (oldest, _) = self.group(schedule).next().filter(|_| self.loses_fire_time(schedule))?;
+    fn blocking_run(&self, schedule: &RunSeries) -> Option<RunView> {
+        let (oldest, _) =
+            self.exclusive_runs(schedule).next().filter(|_| self.loses_fire_time(schedule))?;
         Some(RunView { reason: "overlap".into(), ..self.run_view(oldest)? })
     }
 
     /// Sends the notification that starts a streak, or ends the streak. The task is touched, and the
     /// run of the fire time exists.
-    pub(in crate::state::apply) fn notify_of_skip(&mut self, skip: Skip, changes: &mut Changes) {
+    pub(in crate::state::apply) fn notify_of_skip(
+        &mut self,
+        skip: StreakEvent,
+        changes: &mut Changes,
+    ) {
         let slot = skip.task.slot.0;
-        let Some(schedule) = self.schedules.at(slot) else { return };
+        let Some(schedule) = self.schedules.get(slot) else { return };
         let Notified { missed, overlap } = schedule.notified;
         let notified = match &skip.cause {
-            Cause::None => Notified::default(),
-            Cause::Misfire => {
+            SkipCause::None => Notified::default(),
+            SkipCause::Misfire => {
                 let run = schedule.last_run.clone().filter(|_| !missed);
                 let sent =
-                    run.is_some_and(|run| self.post_skip(&skip, Event::Missed, run, changes));
+                    run.is_some_and(|run| self.post_skip(&skip, NotifyEvent::Missed, run, changes));
                 Notified { missed: missed || sent, overlap }
             }
-            Cause::Overlap(run) => Notified {
+            SkipCause::Overlap(run) => Notified {
                 missed: false,
-                overlap: overlap || self.post_skip(&skip, Event::Overlap, run.clone(), changes),
+                overlap: overlap
+                    || self.post_skip(&skip, NotifyEvent::Overlap, run.clone(), changes),
             },
         };
-        if let Some(schedule) = self.schedules.at_mut(slot) {
+        if let Some(schedule) = self.schedules.get_mut(slot) {
             schedule.notified = notified;
         }
     }
 
     fn post_skip(
         &mut self,
-        skip: &Skip,
-        event: Event,
+        skip: &StreakEvent,
+        event: NotifyEvent,
         run: RunView,
         changes: &mut Changes,
     ) -> bool {
@@ -101,10 +107,10 @@ impl State {
             .map_or(conditions.late_after(), |row| Duration::from_millis(row.values.late_after_ms));
         // A run that overruns a short period now and then is not what `late` asks to hear about.
         let is_late =
-            event == Event::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
-        let fallback = self.notify_url(skip.task, Event::Late).filter(|_| is_late);
+            event == NotifyEvent::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
+        let fallback = self.notify_url(skip.task, NotifyEvent::Late).filter(|_| is_late);
         let Some(url) = self.notify_url(skip.task, event).or(fallback) else { return false };
         let notice = Notice { event, url: url.into(), run, serial: skip.serial };
-        self.post(skip.task, &notice, changes)
+        self.post_notice(skip.task, &notice, changes)
     }
 }

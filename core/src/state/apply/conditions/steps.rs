@@ -17,22 +17,25 @@ use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::WORKER_LABEL;
-use crate::spec::steps::{self, Row, Work};
+use crate::spec::steps::{self, StepRow, StepTask};
 use crate::spec::task::defaults;
-use crate::spec::{AttemptOutcome, Conditions, Fate, Handed, Needs, Profile, StopWhy};
+use crate::spec::{
+    AttemptOutcome, Conditions, Profile, StopReason, UpstreamOutcome, UpstreamResult,
+    WorkerRequirements,
+};
 use crate::state::apply::Changes;
-use crate::state::rows::course::{Course, Part, Why};
+use crate::state::rows::run_conditions::{Dependency, FinishReason, RunConditions};
 use crate::state::{Applied, Close, Refusal, State};
 use crate::stored_text;
 
 /// What happens to a step once the steps before it have finished.
-enum Turn {
-    Begins(Box<Work>),
-    Ends(Handed, &'static str),
+enum StepAction {
+    Start(Box<StepTask>),
+    Finish(UpstreamResult, &'static str),
 }
 
 impl State {
-    pub(in crate::state::apply) fn begin(
+    pub(in crate::state::apply) fn begin_workflow(
         &mut self,
         target: RecordRef,
         workers: &[&str],
@@ -43,121 +46,139 @@ impl State {
         if profile.conditions().needs.broadcast == workers.is_empty() {
             return Err(Refusal::Stale);
         }
-        let spread: Vec<Profile> =
-            workers.iter().map(|worker| on_worker(profile, worker)).collect();
+        let profiles: Vec<Profile> =
+            workers.iter().map(|worker| broadcast_profile(profile, worker)).collect();
         let payload = Bytes::copy_from_slice(self.payload_of(slot));
         // Input that the API would have refused gives no steps, so the run fails.
         let parts = match workers {
             [] => steps::rows(&payload)
                 .unwrap_or_default()
                 .iter()
-                .map(|row| Part::named(row.name))
+                .map(|row| Dependency::named(row.name))
                 .collect(),
             _ if payload.len() > limits::BROADCAST_PAYLOAD_BYTES_MAX => Vec::new(),
-            _ => parts_of(workers),
+            _ => broadcast_steps(workers),
         };
         self.touch_run(slot);
         self.unlink(slot);
         let token = self.start_attempt(slot, InstanceId::SCHEDULER, changes);
-        self.stir(slot);
-        let first = self.courses.at(slot).map_or(0, |course| course.parts().len());
-        for (place, part) in (first..).zip(parts) {
-            self.set_part(slot, place, part);
+        self.alarm_now(slot);
+        let first = self.run_conditions.get(slot).map_or(0, |course| course.dependencies().len());
+        for (index, part) in (first..).zip(parts) {
+            self.set_dependency(slot, index, part);
         }
-        let priority = self.slab.at(slot).map_or(0, |run| run.priority);
-        for (place, profile) in (first..).zip(spread) {
-            let work = Work { priority, profile, payload: payload.clone(), taken_over: None };
-            self.begin_step((slot, place), token, &work, changes);
+        let priority = self.slab.get(slot).map_or(0, |run| run.priority);
+        for (index, profile) in (first..).zip(profiles) {
+            let work =
+                StepTask { priority, profile, payload: payload.clone(), reused_result: None };
+            self.begin_step((slot, index), token, &work, changes);
         }
         Ok(Applied::Opened { token, target })
     }
 
     /// Starts, skips or stops the steps of a run if its open attempt is a workflow, and closes the
     /// attempt after the last step. Upholds S36.
-    pub(super) fn conduct(&mut self, slot: u32, token: u64, changes: &mut Changes) {
+    pub(super) fn advance_workflow(&mut self, slot: u32, token: u64, changes: &mut Changes) {
         let own = self.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
-        let (Some(stop), Some(course)) = (own.map(|open| open.stop), self.courses.at(slot)) else {
+        let (Some(stop), Some(course)) = (own.map(|open| open.stop), self.run_conditions.get(slot))
+        else {
             return;
         };
         let first = course.upstreams().len();
-        for (step, turn) in turns(&self.rows_of(slot), course.steps(), stop.is_some()) {
-            match turn {
-                Turn::Begins(work) => {
+        for (step, action) in step_actions(&self.step_rows(slot), course.steps(), stop.is_some()) {
+            match action {
+                StepAction::Start(work) => {
                     self.begin_step((slot, first + step), Token(token), &work, changes)
                 }
-                Turn::Ends(end, reason) => self.end_part((slot, first + step), &end, reason),
+                StepAction::Finish(end, reason) => {
+                    self.resolve_dependency((slot, first + step), &end, reason)
+                }
             }
         }
         if let Some(why) = stop {
             self.stop_steps(slot, why, changes);
         }
-        if self.steps_of(slot).iter().all(|step| step.end.is_some()) {
-            self.conclude(slot, Token(token), stop, changes);
+        if self.steps_of(slot).iter().all(|step| step.outcome.is_some()) {
+            self.close_workflow(slot, Token(token), stop, changes);
         }
     }
 
     /// Whether a worker has started any step of this run.
-    pub(super) fn has_a_step_started(&self, slot: u32) -> bool {
-        self.steps_of(slot).iter().any(|step| match (step.task, &step.end) {
+    pub(super) fn has_started_step(&self, slot: u32) -> bool {
+        self.steps_of(slot).iter().any(|step| match (step.task, &step.outcome) {
             (None, _) => false,
             (Some(_), Some(end)) => end.execution.is_some(),
             (Some(task), None) => self.record(task).is_some_and(|task| task.attempts > 0),
         })
     }
 
-    fn steps_of(&self, slot: u32) -> &[Part] {
-        self.courses.at(slot).map_or(&[], Course::steps)
+    fn steps_of(&self, slot: u32) -> &[Dependency] {
+        self.run_conditions.get(slot).map_or(&[], RunConditions::steps)
     }
 
     fn begin_step(
         &mut self,
-        (slot, place): (u32, usize),
+        (slot, index): (u32, usize),
         token: Token,
-        work: &Work,
+        work: &StepTask,
         changes: &mut Changes,
     ) {
-        let Some(part) = self.courses.at(slot).and_then(|it| it.parts().get(place)).cloned() else {
+        let Some(part) =
+            self.run_conditions.get(slot).and_then(|it| it.dependencies().get(index)).cloned()
+        else {
             return;
         };
         let task = self.id_of(self.reference(slot)).unwrap_or_default();
         // Unlike the id, the name is the same in every run.
         let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
-        let made = match self.overflows(slot) {
+        let made = match self.is_at_hard_quota(slot) {
             true => Err(stored_text::NAMESPACE_FULL),
-            false => self.make_task((&id, &name), work, changes).or(Err(stored_text::CLUSTER_FULL)),
+            false => {
+                self.spawn_task((&id, &name), work, changes).or(Err(stored_text::CLUSTER_FULL))
+            }
         };
         match made {
-            Ok(made) => self.set_part(slot, place, Part { task: Some(made), ..part }),
+            Ok(made) => self.set_dependency(slot, index, Dependency { task: Some(made), ..part }),
             Err(why) => {
-                self.end_part((slot, place), &Handed::bare(Fate::Failed), why);
-                self.stir(slot);
+                self.resolve_dependency(
+                    (slot, index),
+                    &UpstreamResult::bare(UpstreamOutcome::Failed),
+                    why,
+                );
+                self.alarm_now(slot);
             }
         }
     }
 
-    fn stop_steps(&mut self, slot: u32, why: StopWhy, changes: &mut Changes) {
-        let why = if why == StopWhy::Terminated { why } else { StopWhy::Cancelled };
-        let untold = |step: &RecordRef| {
+    fn stop_steps(&mut self, slot: u32, why: StopReason, changes: &mut Changes) {
+        let why = if why == StopReason::Terminated { why } else { StopReason::Cancelled };
+        let needs_stop = |step: &RecordRef| {
             let open = self.record(*step).and_then(|step| self.attempts.open(step.last_token));
             open.is_none_or(|open| open.stop != Some(why))
         };
         let steps: Vec<_> =
-            self.steps_of(slot).iter().filter_map(Part::awaits).filter(untold).collect();
+            self.steps_of(slot).iter().filter_map(Dependency::awaits).filter(needs_stop).collect();
         for step in steps {
             self.stop(step.slot.0, step, why, changes);
         }
     }
 
     /// Closes a workflow's attempt, with the outcome of each step as its result.
-    fn conclude(&mut self, slot: u32, token: Token, stop: Option<StopWhy>, changes: &mut Changes) {
+    fn close_workflow(
+        &mut self,
+        slot: u32,
+        token: Token,
+        stop: Option<StopReason>,
+        changes: &mut Changes,
+    ) {
         let steps = self.steps_of(slot);
-        let bad = steps.iter().find(|step| !step.fate().is_some_and(Fate::is_good));
+        let bad = steps.iter().find(|step| !step.fate().is_some_and(UpstreamOutcome::is_success));
         let (outcome, error) = match (bad, stop) {
             (None, _) if steps.is_empty() => (AttemptOutcome::Failed, stored_text::NO_STEPS.into()),
             // As with any attempt, the real outcome counts if it came before the stop.
             (None, _) => (AttemptOutcome::Succeeded, String::new()),
-            (Some(_), Some(StopWhy::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
-            (Some(_), Some(StopWhy::Cancelled | StopWhy::Terminated)) => {
+            (Some(_), Some(StopReason::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
+            (Some(_), Some(StopReason::Cancelled | StopReason::Terminated)) => {
                 (AttemptOutcome::Cancelled, String::new())
             }
             (Some(step), None) => {
@@ -186,38 +207,51 @@ impl State {
 
 /// Decides in one pass which pending steps start or are skipped, because all their predecessors
 /// have finished. There is no countdown, so no predecessor can be counted twice (P18.3).
-fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> {
-    let mut fates: Vec<Option<Fate>> = steps.iter().map(Part::fate).collect();
-    let mut turns = Vec::new();
-    for (place, (row, step)) in rows.iter().zip(steps).enumerate() {
+fn step_actions(
+    rows: &[StepRow<'_>],
+    steps: &[Dependency],
+    stopped: bool,
+) -> Vec<(usize, StepAction)> {
+    let mut fates: Vec<Option<UpstreamOutcome>> = steps.iter().map(Dependency::fate).collect();
+    let mut actions = Vec::new();
+    for (index, (row, step)) in rows.iter().zip(steps).enumerate() {
         let before = row.after().map(|before| fates[before]);
         let needed = if Bug::StepWaitsForOneDependency.is_on() { 1 } else { usize::MAX };
         let waits = !stopped && before.clone().take(needed).any(|fate| fate.is_none());
-        if step.task.is_some() || step.end.is_some() || waits {
+        if step.task.is_some() || step.outcome.is_some() || waits {
             continue;
         }
-        let turn = match row.on_failure.judge(before.flatten()) {
+        let action = match row.on_failure.outcome_without_running(before.flatten()) {
             // Upholds S17: after a stop, not even a cleanup step starts.
-            _ if stopped => Turn::Ends(Handed::bare(Fate::Cancelled), ""),
-            Some(fate) => Turn::Ends(Handed::bare(fate), Why::of(fate).word()),
+            _ if stopped => {
+                StepAction::Finish(UpstreamResult::bare(UpstreamOutcome::Cancelled), "")
+            }
+            Some(fate) => {
+                StepAction::Finish(UpstreamResult::bare(fate), FinishReason::of(fate).code())
+            }
             None => match row.work() {
-                Ok(Work { taken_over: Some(end), .. }) => Turn::Ends(end, "taken_over"),
-                Ok(work) => Turn::Begins(Box::new(work)),
-                Err(_) => Turn::Ends(Handed::bare(Fate::Failed), stored_text::STEP_UNREADABLE),
+                Ok(StepTask { reused_result: Some(end), .. }) => {
+                    StepAction::Finish(end, "taken_over")
+                }
+                Ok(work) => StepAction::Start(Box::new(work)),
+                Err(_) => StepAction::Finish(
+                    UpstreamResult::bare(UpstreamOutcome::Failed),
+                    stored_text::STEP_UNREADABLE,
+                ),
             },
         };
-        if let Turn::Ends(end, _) = &turn {
-            fates[place] = Some(end.fate);
+        if let StepAction::Finish(end, _) = &action {
+            fates[index] = Some(end.outcome);
         }
-        turns.push((place, turn));
+        actions.push((index, action));
     }
-    turns
+    actions
 }
 
 /// The profile of a broadcast's step, which only this worker can run (P18.7).
-fn on_worker(task: &Profile, worker: &str) -> Profile {
+fn broadcast_profile(task: &Profile, worker: &str) -> Profile {
     let own = task.conditions();
-    let mut needs = Needs { broadcast: false, ..own.needs.clone() };
+    let mut needs = WorkerRequirements { broadcast: false, ..own.needs.clone() };
     needs.require.retain(|label| !label.starts_with(WORKER_LABEL));
     needs.require.push(format!("{WORKER_LABEL}{worker}").into());
     let conditions = Conditions {
@@ -231,12 +265,16 @@ fn on_worker(task: &Profile, worker: &str) -> Profile {
 }
 
 /// One step per worker, named after it with id-safe characters. Duplicate names get a number.
-fn parts_of(workers: &[&str]) -> Vec<Part> {
+fn broadcast_steps(workers: &[&str]) -> Vec<Dependency> {
     let mut taken = BTreeSet::new();
-    let part = |(place, worker): (usize, &&str)| {
+    let part = |(index, worker): (usize, &&str)| {
         let plain = |c: char| if c.is_ascii_alphanumeric() || ".-".contains(c) { c } else { '_' };
         let name: String = worker.chars().map(plain).take(limits::NAME_CHARS_MAX).collect();
-        Part::named(&if taken.insert(name.clone()) { name } else { format!("{name}:{place}") })
+        Dependency::named(&if taken.insert(name.clone()) {
+            name
+        } else {
+            format!("{name}:{index}")
+        })
     };
     workers.iter().enumerate().map(part).collect()
 }

@@ -6,7 +6,7 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::state::apply::Changes;
 use crate::state::rows::record::{Phase, flag};
-use crate::state::rows::schedules::Series;
+use crate::state::rows::schedules::RunSeries;
 use crate::state::view::{BackfillView, RunCause};
 use crate::state::{Applied, Backfill, Fire, Refusal, State};
 
@@ -19,76 +19,76 @@ impl State {
         backfill: &Backfill<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        if let Some(answer) = self.asked_before(backfill.key) {
+        if let Some(answer) = self.repeated_request(backfill.key) {
             return answer;
         }
-        let (slot, phase, flags) = self.named(backfill.target)?;
-        let recurs = |schedule: &&Series| schedule.recurrence.is_some();
-        let Some(schedule) = self.schedules.at(slot).filter(recurs) else {
+        let (slot, phase, flags) = self.locate(backfill.target)?;
+        let recurs = |schedule: &&RunSeries| schedule.recurrence.is_some();
+        let Some(schedule) = self.schedules.get(slot).filter(recurs) else {
             return Err(Refusal::Malformed);
         };
         if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
             return Err(Refusal::Terminal);
         }
-        if let Some(hand) = &backfill.hand {
-            if schedule.hand.is_some() {
+        if let Some(cursor) = &backfill.cursor {
+            if schedule.backfill.is_some() {
                 return Err(Refusal::Backfilling);
             }
             // Upholds S39: the range is in the past and ends before the schedule's next fire time.
-            let own = schedule.next_run_at.is_none_or(|next| hand.end <= next)
-                && hand.end <= self.meta.at.plus_micros(1)
-                && hand.next < hand.end;
-            if schedule.revision != backfill.revision || !own {
+            let is_in_range = schedule.next_run_at.is_none_or(|next| cursor.end <= next)
+                && cursor.end <= self.meta.at.plus_micros(1)
+                && cursor.next < cursor.end;
+            if schedule.revision != backfill.revision || !is_in_range {
                 return Err(Refusal::Stale);
             }
-            if hand.parallel == 0 || hand.parallel > limits::BACKFILL_PARALLEL_MAX {
+            if cursor.parallel == 0 || cursor.parallel > limits::BACKFILL_PARALLEL_MAX {
                 return Err(Refusal::Malformed);
             }
-            self.check_share_of(slot)?;
+            self.check_quota_of(slot)?;
         }
         self.touch(slot);
-        self.schedules.set_hand(slot, backfill.hand);
-        self.end_schedule_if_over(slot, changes);
+        self.schedules.set_backfill(slot, backfill.cursor);
+        self.finish_schedule_if_done(slot, changes);
         self.remember_request(backfill.key);
         Ok(Applied::Done)
     }
 
     /// Creates the run for the backfill cursor's fire time, and advances the cursor.
-    pub(in crate::state::apply) fn fire_again(
+    pub(in crate::state::apply) fn fire_backfill(
         &mut self,
         fire: &Fire<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let (slot, phase, _) = self.named(fire.target)?;
+        let (slot, phase, _) = self.locate(fire.target)?;
         if matches!(phase, Phase::Done(_)) {
             return Err(Refusal::Terminal);
         }
         if self.pause_of("").is_some() {
             return Err(Refusal::Paused);
         }
-        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
-        let Some(hand) = schedule.hand else { return Err(Refusal::Stale) };
-        let later = fire.next.is_none_or(|next| next > fire.fire_time && next < hand.end);
+        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
+        let Some(cursor) = schedule.backfill else { return Err(Refusal::Stale) };
+        let later = fire.next.is_none_or(|next| next > fire.fire_time && next < cursor.end);
         if schedule.revision != fire.revision
-            || hand.next != fire.fire_time
+            || cursor.next != fire.fire_time
             || !later
             || !schedule.may_backfill()
         {
             return Err(Refusal::Stale);
         }
-        self.check_room()?;
+        self.check_record_limit()?;
         self.touch(slot);
-        self.schedules.set_hand(slot, fire.next.map(|next| BackfillView { next, ..hand }));
+        self.schedules.set_backfill(slot, fire.next.map(|next| BackfillView { next, ..cursor }));
         let new = NewRun {
             cause: RunCause::Backfill,
-            beside: !Bug::BackfillCountsAsOverlap.is_on(),
+            concurrent: !Bug::BackfillCountsAsOverlap.is_on(),
             ..NewRun::scheduled(fire.fire_time, None)
         };
         self.new_run(fire.target, &new, fire.open, changes)
     }
 
     /// Removes the backfill cursor of a touched schedule.
-    pub(in crate::state::apply) fn drop_hand(&mut self, task: RecordRef) {
-        self.schedules.set_hand(task.slot.0, None);
+    pub(in crate::state::apply) fn stop_backfill(&mut self, task: RecordRef) {
+        self.schedules.set_backfill(task.slot.0, None);
     }
 }

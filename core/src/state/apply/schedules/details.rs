@@ -3,64 +3,68 @@
 
 use crate::id::RecordRef;
 use crate::rng::mix;
-use crate::spec::{Details, Recurrence, Rule};
+use crate::spec::{Recurrence, RecurrenceRule, ScheduleDetails};
 use crate::state::apply::Changes;
 use crate::state::rows::record::flag;
-use crate::state::rows::schedules::Series;
+use crate::state::rows::schedules::RunSeries;
 use crate::state::{State, digest};
 use crate::stored_text;
 use crate::time::Timestamp;
 
-impl Series {
-    pub(in crate::state) fn details(&self) -> Option<&Details> {
+impl RunSeries {
+    pub(in crate::state) fn details(&self) -> Option<&ScheduleDetails> {
         self.recurrence.as_ref().map(|recurrence| &recurrence.details)
     }
 
     /// Whether an edit to `new` resets the next fire time: it changes the fire times, or allows
     /// more runs after `max_runs` was reached.
-    pub(in crate::state) fn is_set_by(&self, new: &Recurrence) -> bool {
-        let more = new.details.max_runs.is_none_or(|most| self.counted < most);
-        let same = self.recurrence.as_ref().is_some_and(|held| held.same_clock(new));
+    pub(in crate::state) fn is_rescheduled_by(&self, new: &Recurrence) -> bool {
+        let more = new.details.max_runs.is_none_or(|max| self.counted < max);
+        let same = self.recurrence.as_ref().is_some_and(|stored| stored.same_fire_times(new));
         !same || more && self.is_used_up()
     }
 
     /// Whether the schedule has reached `max_runs`.
     fn is_used_up(&self) -> bool {
-        let most = self.details().and_then(|details| details.max_runs);
-        most.is_some_and(|most| self.counted >= most)
+        let max = self.details().and_then(|details| details.max_runs);
+        max.is_some_and(|max| self.counted >= max)
     }
 }
 
 impl State {
     /// Counts a fire time of a touched schedule, and returns the next fire time to store. `next` is
     /// the rule's next occurrence, and `runs` is false if the fire time was skipped.
-    pub(super) fn follow_up(
+    pub(super) fn advance_schedule(
         &mut self,
         slot: u32,
         next: Option<Timestamp>,
         runs: bool,
     ) -> Option<Timestamp> {
-        let schedule = self.schedules.at_mut(slot)?;
+        let schedule = self.schedules.get_mut(slot)?;
         let (counts, from_finish) =
             schedule.details().map_or((false, false), |it| (it.max_runs.is_some(), it.from_finish));
         schedule.counted += u32::from(runs && counts && !schedule.is_used_up());
-        let goes_on = !schedule.is_used_up();
-        schedule.rests = from_finish && goes_on;
-        next.filter(|_| goes_on && !from_finish)
+        let has_runs_left = !schedule.is_used_up();
+        schedule.awaits_run_end = from_finish && has_runs_left;
+        next.filter(|_| has_runs_left && !from_finish)
     }
 
     /// Sets the next fire time of a touched schedule whose period counts from the end of a run,
     /// once no such run is unfinished.
-    pub(in crate::state::apply) fn wind(&mut self, slot: u32) {
-        let stops = self.slab.at(slot).is_none_or(|task| task.has(flag::CANCEL));
-        let (at, serial) = (self.meta.at, self.slab.at(slot).map_or(0, |task| task.serial));
-        if !self.schedules.at(slot).is_some_and(|it| it.rests && it.is_at_rest()) {
+    pub(in crate::state::apply) fn start_period_after_run(&mut self, slot: u32) {
+        let stops = self.slab.get(slot).is_none_or(|task| task.has(flag::CANCEL));
+        let (at, serial) = (self.meta.at, self.slab.get(slot).map_or(0, |task| task.serial));
+        if !self
+            .schedules
+            .get(slot)
+            .is_some_and(|it| it.awaits_run_end && it.has_only_backfill_runs())
+        {
             return;
         }
-        let Some(schedule) = self.schedules.at_mut(slot) else { return };
-        schedule.rests = false;
+        let Some(schedule) = self.schedules.get_mut(slot) else { return };
+        schedule.awaits_run_end = false;
         let Some(recurrence) = &schedule.recurrence else { return };
-        let Rule::Every { period_ms, .. } = recurrence.rule else { return };
+        let RecurrenceRule::Every { period_ms, .. } = recurrence.rule else { return };
         let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
         let next = at.plus_micros(period);
         let over = stops || recurrence.details.ends_at.is_some_and(|end| next > end);
@@ -69,30 +73,31 @@ impl State {
 
     /// Sets the next fire time of a touched schedule after an edit or revival. If the period counts
     /// from the end of a run that is in progress, it is set only when that run finishes.
-    pub(in crate::state::apply) fn set_clock(&mut self, slot: u32, next: Option<Timestamp>) {
-        let serial = self.slab.at(slot).map_or(0, |task| task.serial);
-        let Some(schedule) = self.schedules.at(slot) else { return };
+    pub(in crate::state::apply) fn reset_next_fire(&mut self, slot: u32, next: Option<Timestamp>) {
+        let serial = self.slab.get(slot).map_or(0, |task| task.serial);
+        let Some(schedule) = self.schedules.get(slot) else { return };
         let from_finish = schedule.details().is_some_and(|details| details.from_finish);
-        let rests = from_finish && schedule.next_run_at.is_none() && !schedule.is_at_rest();
-        if let Some(schedule) = self.schedules.at_mut(slot) {
-            schedule.rests = rests;
+        let rests =
+            from_finish && schedule.next_run_at.is_none() && !schedule.has_only_backfill_runs();
+        if let Some(schedule) = self.schedules.get_mut(slot) {
+            schedule.awaits_run_end = rests;
         }
         self.schedules.set_next(slot, serial, next.filter(|_| !rests));
     }
 
     /// Updates a touched schedule after an edit of its details, which may reset its run count or
     /// lower `max_runs` to it.
-    pub(in crate::state::apply) fn take_details(&mut self, slot: u32) {
-        let serial = self.slab.at(slot).map_or(0, |task| task.serial);
-        let Some(schedule) = self.schedules.at_mut(slot) else { return };
+    pub(in crate::state::apply) fn apply_details(&mut self, slot: u32) {
+        let serial = self.slab.get(slot).map_or(0, |task| task.serial);
+        let Some(schedule) = self.schedules.get_mut(slot) else { return };
         let details = schedule.details().map(|it| (it.max_runs.is_some(), it.from_finish));
         let (counts, from_finish) = details.unwrap_or_default();
         if !counts {
             schedule.counted = 0;
         }
-        schedule.rests &= from_finish && schedule.next_run_at.is_none();
+        schedule.awaits_run_end &= from_finish && schedule.next_run_at.is_none();
         if schedule.is_used_up() {
-            schedule.rests = false;
+            schedule.awaits_run_end = false;
             self.schedules.set_next(slot, serial, None);
         }
     }
@@ -103,9 +108,9 @@ impl State {
         task: RecordRef,
         changes: &mut Changes,
     ) {
-        let Some(schedule) = self.schedules.at(task.slot.0) else { return };
-        let most = schedule.details().and_then(|details| details.pause_after_failures);
-        if !schedule.stands && most.is_some_and(|most| schedule.failures >= most) {
+        let Some(schedule) = self.schedules.get(task.slot.0) else { return };
+        let max = schedule.details().and_then(|details| details.pause_after_failures);
+        if !schedule.is_paused && max.is_some_and(|max| schedule.failures >= max) {
             let note = stored_text::failures_note(schedule.failures);
             // The pause is refused if the schedule has finished or is stopping.
             let _ = self.pause(task, &note, changes);
@@ -114,12 +119,12 @@ impl State {
 
     /// The time at which the run for a fire time is due. The jitter comes from a keyed hash, so
     /// every node computes the same time.
-    pub(in crate::state::apply) fn spread(
+    pub(in crate::state::apply) fn jittered_time(
         &self,
         task: RecordRef,
         fire_time: Timestamp,
     ) -> Timestamp {
-        let details = self.schedules.at(task.slot.0).and_then(Series::details);
+        let details = self.schedules.get(task.slot.0).and_then(RunSeries::details);
         let jitter = details.map_or(0, |details| details.jitter_ms).saturating_mul(1_000);
         if jitter == 0 {
             return fire_time;

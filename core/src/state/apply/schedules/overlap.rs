@@ -7,15 +7,15 @@ use crate::limits;
 use crate::spec::Overlap;
 use crate::state::State;
 use crate::state::apply::Changes;
-use crate::state::apply::admit::is_by_hand;
-use crate::state::rows::record::{Body, Record};
-use crate::state::rows::schedules::Series;
+use crate::state::apply::admit::is_manual_cause;
+use crate::state::rows::record::{PackedBody, Record};
+use crate::state::rows::schedules::RunSeries;
 use crate::state::view::TaskStatus;
 
 impl State {
     /// Whether the overlap policy skips a fire time that is due now.
-    pub(super) fn overlaps(&self, schedule: &Series, overlap: Overlap) -> bool {
-        let mut others = self.group(schedule);
+    pub(super) fn overlaps(&self, schedule: &RunSeries, overlap: Overlap) -> bool {
+        let mut others = self.exclusive_runs(schedule);
         match overlap {
             Overlap::Skip => others.next().is_some(),
             Overlap::BufferOne => others.any(|(_, run)| run.attempts == 0),
@@ -29,32 +29,32 @@ impl State {
 
     /// Whether an unfinished run costs the schedule a fire time if one comes now: either the new one is
     /// skipped, or it replaces an earlier one that waits for that run.
-    pub(in crate::state::apply) fn loses_fire_time(&self, schedule: &Series) -> bool {
+    pub(in crate::state::apply) fn loses_fire_time(&self, schedule: &RunSeries) -> bool {
         let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return false };
         let is_replaced =
-            |run: &Record| run.attempts == 0 && !is_by_hand(run.body.run_head().cause);
+            |run: &Record| run.attempts == 0 && !is_manual_cause(run.body.run_head().cause);
         self.overlaps(schedule, overlap)
             || schedule.live.len() >= limits::UNFINISHED_RUNS_MAX
             || overlap.replaces()
-                && self.group(schedule).next().is_some_and(|(_, run)| run.attempts > 0)
-                && self.group(schedule).any(|(_, run)| is_replaced(run))
+                && self.exclusive_runs(schedule).next().is_some_and(|(_, run)| run.attempts > 0)
+                && self.exclusive_runs(schedule).any(|(_, run)| is_replaced(run))
     }
 
     /// Applies a replacing overlap policy for the run in slot `new` of a touched task. Earlier runs
     /// are skipped if they have not started, and may be stopped if they have. A run that waits for
     /// a retry counts as started.
-    pub(super) fn make_way(&mut self, task: u32, new: u32, changes: &mut Changes) {
-        let Some(schedule) = self.schedules.at(task) else { return };
+    pub(super) fn displace_earlier_runs(&mut self, task: u32, new: u32, changes: &mut Changes) {
+        let Some(schedule) = self.schedules.get(task) else { return };
         let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return };
         if !overlap.replaces() {
             return;
         }
         // Go from newest to oldest, so that no run is admitted just before it is replaced.
-        let others = self.group(schedule).rev().filter(|(slot, _)| *slot != new);
+        let others = self.exclusive_runs(schedule).rev().filter(|(slot, _)| *slot != new);
         let others: Vec<_> = others.map(|(slot, run)| (slot, run.attempts > 0)).collect();
-        for (run, begun) in others {
-            match (begun, overlap.stops()) {
-                (false, _) => self.replace(run, changes),
+        for (run, has_started) in others {
+            match (has_started, overlap.stops()) {
+                (false, _) => self.skip_replaced_run(run, changes),
                 (true, Some(why)) => {
                     let named = self.reference(run);
                     self.stop(run, named, why, changes);
@@ -64,13 +64,14 @@ impl State {
         }
     }
 
-    fn replace(&mut self, slot: u32, changes: &mut Changes) {
-        let Some(record) = self.slab.at(slot) else { return };
+    fn skip_replaced_run(&mut self, slot: u32, changes: &mut Changes) {
+        let Some(record) = self.slab.get(slot) else { return };
         let head = record.body.run_head();
-        if is_by_hand(head.cause) {
+        if is_manual_cause(head.cause) {
             return;
         }
-        let body = Body::run(head.parent, head.number, (head.cause, head.retry_of), "replaced");
+        let body =
+            PackedBody::run(head.parent, head.number, (head.cause, head.retry_of), "replaced");
         self.touch_run(slot);
         self.unlink(slot);
         self.replace_body(slot, body);

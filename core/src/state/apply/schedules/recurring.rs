@@ -2,13 +2,13 @@
 
 use crate::id::{InstanceId, RecordRef, RunNumber};
 use crate::limits;
-use crate::member::SECOND;
+use crate::member::LEVEL_2;
 use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
-use crate::state::rows::record::{Body, Phase, Record, flag};
+use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::view::{RunCause, TaskStatus};
-use crate::state::{Applied, Fire, Refusal, Rerun, Reschedule, State, Wish};
+use crate::state::{Applied, Fire, Refusal, Rerun, RerunKind, Reschedule, State};
 use crate::stored_text;
 use crate::time::Timestamp;
 
@@ -19,16 +19,16 @@ pub(in crate::state::apply) struct NewRun<'a> {
     pub(in crate::state::apply) scheduled_for: Timestamp,
     pub(super) skip: Option<&'a str>,
     /// The run is exempt from the overlap policy: it neither waits for other runs nor blocks them.
-    pub(in crate::state::apply) beside: bool,
+    pub(in crate::state::apply) concurrent: bool,
     /// The payload that replaces the task's.
     pub(in crate::state::apply) payload: Option<&'a [u8]>,
     /// The encoded outcomes of archived upstream tasks.
-    pub(in crate::state::apply) recalled: &'a [u8],
+    pub(in crate::state::apply) archived_upstreams: &'a [u8],
 }
 
 impl<'a> NewRun<'a> {
     /// A run for a trigger or a manual retry.
-    pub(in crate::state::apply) fn by_hand(
+    pub(in crate::state::apply) fn manual(
         rerun: &Rerun<'a>,
         retry_of: Option<RunNumber>,
         at: Timestamp,
@@ -37,10 +37,10 @@ impl<'a> NewRun<'a> {
             Some(_) => RunCause::Retry,
             None => RunCause::Trigger,
         };
-        let Rerun { beside, recalled, original, .. } = *rerun;
+        let Rerun { concurrent, archived_upstreams, original, .. } = *rerun;
         let scheduled_for = original.map_or(at, |original| original.scheduled_for);
         let payload = rerun.own_payload();
-        Self { cause, retry_of, scheduled_for, skip: None, beside, payload, recalled }
+        Self { cause, retry_of, scheduled_for, skip: None, concurrent, payload, archived_upstreams }
     }
 
     /// A run for a fire time. With a reason in `skip`, it is recorded as skipped.
@@ -54,9 +54,9 @@ impl<'a> NewRun<'a> {
             retry_of: None,
             scheduled_for,
             skip,
-            beside: false,
+            concurrent: false,
             payload: None,
-            recalled: &[],
+            archived_upstreams: &[],
         }
     }
 }
@@ -67,14 +67,14 @@ impl State {
         fire: &Fire<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let (slot, phase, _) = self.named(fire.target)?;
-        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
+        let (slot, phase, _) = self.locate(fire.target)?;
+        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
         let Some(recurrence) = &schedule.recurrence else { return Err(Refusal::Malformed) };
         if matches!(phase, Phase::Done(_)) {
             return Err(Refusal::Terminal);
         }
         // Upholds S44: a pause may have been applied after this command was planned.
-        if schedule.stands || self.pause_of("").is_some() {
+        if schedule.is_paused || self.pause_of("").is_some() {
             return Err(Refusal::Paused);
         }
         // Upholds S15: a fire time fires once, and only while it is the schedule's next one (P6.3).
@@ -94,17 +94,17 @@ impl State {
             Some(skip_reason("overlap", fire.also_missed))
         } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
             Some(skip_reason(stored_text::TOO_MANY_RUNS, fire.also_missed))
-        } else if self.overflows(slot) {
+        } else if self.is_at_hard_quota(slot) {
             Some(skip_reason(stored_text::NAMESPACE_FULL, fire.also_missed))
         } else {
             None
         };
-        self.check_room()?;
+        self.check_record_limit()?;
         let skip = self.classify_skip(fire);
         self.touch(slot);
-        let next = self.follow_up(slot, fire.next, reason.is_none());
+        let next = self.advance_schedule(slot, fire.next, reason.is_none());
         self.schedules.set_next(slot, fire.target.serial.0, next);
-        if let Some(schedule) = self.schedules.at_mut(slot) {
+        if let Some(schedule) = self.schedules.get_mut(slot) {
             schedule.last_fire_time = Some(fire.fire_time);
         }
         let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
@@ -121,11 +121,11 @@ impl State {
         reschedule: &Reschedule,
     ) -> Result<Applied, Refusal> {
         let Reschedule { target, revision, from, to } = *reschedule;
-        if self.meta.level < SECOND {
+        if self.meta.level < LEVEL_2 {
             return Err(Refusal::Malformed);
         }
-        let (slot, ..) = self.named(target)?;
-        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
+        let (slot, ..) = self.locate(target)?;
+        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
         if schedule.revision != revision
             || schedule.next_run_at != Some(from)
             || Some(to) <= schedule.last_fire_time
@@ -144,17 +144,17 @@ impl State {
         rerun: &Rerun<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let (slot, phase, flags) = self.named(target)?;
-        let Rerun { wish, open, payload, .. } = *rerun;
+        let (slot, phase, flags) = self.locate(target)?;
+        let Rerun { kind, open, payload, .. } = *rerun;
         match phase {
             // The only run is unfinished, so there is nothing to retry.
-            Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. }
-                if wish != Wish::Trigger =>
+            Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
+                if kind != RerunKind::Trigger =>
             {
                 Err(Refusal::Running)
             }
             // The existing run uses the task's payload, which only an edit changes.
-            Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. }
+            Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
                 if payload.is_some() =>
             {
                 Err(Refusal::OwnPayload)
@@ -165,19 +165,19 @@ impl State {
                 if flags & flag::EXTRAS != 0 {
                     self.unpause(slot);
                 }
-                self.ask_for(slot);
+                self.exempt_from_debounce(slot);
                 self.unlink(slot);
                 let opened = self.admit(slot, open, changes);
                 Ok(Applied::Fired { run: Some(target), opened })
             }
-            Phase::Ready { .. } | Phase::Behind => {
-                self.ask_for(slot);
+            Phase::Ready { .. } | Phase::BehindKey => {
+                self.exempt_from_debounce(slot);
                 Ok(Applied::Fired { run: Some(target), opened: None })
             }
             Phase::Running => Err(Refusal::Running),
             Phase::Done(_) if flags & flag::RUN != 0 => Err(Refusal::Terminal),
             Phase::Done(_) if flags & flag::DELETED != 0 => Err(Refusal::NotFound),
-            Phase::Done(_) => self.run_again(slot, rerun, changes),
+            Phase::Done(_) => self.rerun_finished(slot, rerun, changes),
             Phase::Scheduled if flags & flag::CANCEL != 0 => Err(Refusal::Terminal),
             Phase::Scheduled => {
                 // A one-off task has at most one unfinished run, also when it is rerun.
@@ -185,14 +185,14 @@ impl State {
                     return self.trigger(only, rerun, changes);
                 }
                 let retry_of = self.retried_run(slot, rerun)?;
-                let unfinished = self.schedules.at(slot).map_or(0, |it| it.live.len());
+                let unfinished = self.schedules.get(slot).map_or(0, |it| it.live.len());
                 if unfinished >= limits::UNFINISHED_RUNS_MAX {
                     return Err(Refusal::Full);
                 }
-                self.check_room()?;
+                self.check_record_limit()?;
                 self.check_own_payload(slot, rerun.own_payload())?;
                 self.touch(slot);
-                let new = NewRun::by_hand(rerun, retry_of, self.meta.at);
+                let new = NewRun::manual(rerun, retry_of, self.meta.at);
                 self.new_run(target, &new, open, changes)
             }
         }
@@ -200,12 +200,12 @@ impl State {
 
     /// The unfinished run of a one-off task that was rerun.
     pub(in crate::state::apply) fn only_run(&self, slot: u32) -> Option<RecordRef> {
-        let schedule = self.schedules.at(slot).filter(|it| it.recurrence.is_none())?;
+        let schedule = self.schedules.get(slot).filter(|it| it.recurrence.is_none())?;
         schedule.live.values().next().map(|&run| self.reference(run))
     }
 
     /// Checks the limit on records in memory.
-    pub(in crate::state::apply) fn check_room(&self) -> Result<(), Refusal> {
+    pub(in crate::state::apply) fn check_record_limit(&self) -> Result<(), Refusal> {
         let full = self.slab.len() as u64 >= 2 * limits::LIVE_TASKS_MAX;
         if full { Err(Refusal::Full) } else { Ok(()) }
     }
@@ -219,18 +219,18 @@ impl State {
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         let parent = task.slot.0;
-        let Some(record) = self.slab.at(parent) else { return Err(Refusal::NotFound) };
+        let Some(record) = self.slab.get(parent) else { return Err(Refusal::NotFound) };
         let (profile, priority) = (record.profile, record.priority);
-        let Some(schedule) = self.schedules.at_mut(parent) else { return Err(Refusal::Malformed) };
+        let Some(schedule) = self.schedules.get_mut(parent) else { return Err(Refusal::Malformed) };
         schedule.runs = schedule.runs.saturating_add(1);
         let number = RunNumber(schedule.runs);
         let at = self.meta.at;
-        let body = Body::run(task, number, (new.cause, new.retry_of), new.skip.unwrap_or(""));
+        let body = PackedBody::run(task, number, (new.cause, new.retry_of), new.skip.unwrap_or(""));
         let is_manual = matches!(new.cause, RunCause::Trigger | RunCause::Retry);
-        let records = is_manual && self.meta.level >= SECOND;
+        let records = is_manual && self.meta.level >= LEVEL_2;
         // A table of steps is computed again for each retry.
         let own = new.payload.filter(|payload| !steps::is_table(payload)).unwrap_or_default();
-        let body = if records { body.recording(own) } else { body };
+        let body = if records { body.with_own_payload(own) } else { body };
         let slot = self.insert_record(Record {
             serial: 0,
             change: 0,
@@ -238,7 +238,7 @@ impl State {
             updated_at: at,
             scheduled_for: new.scheduled_for,
             last_token: 0,
-            body: if new.beside { body.beside() } else { body },
+            body: if new.concurrent { body.concurrent() } else { body },
             phase: Phase::Scheduled,
             profile,
             attempts: 0,
@@ -246,26 +246,29 @@ impl State {
             priority,
             flags: flag::RUN,
         })?;
-        if let Some(schedule) = self.schedules.at_mut(parent) {
+        if let Some(schedule) = self.schedules.get_mut(parent) {
             schedule.children += 1;
             schedule.add_live(number.0, slot, new.cause);
             if records {
                 schedule.recorded.insert(number.0, slot);
             }
         }
-        self.schedules.judge(parent);
+        self.schedules.reindex(parent);
         if new.skip.is_some() {
             self.finish(slot, TaskStatus::Skipped, changes);
             return Ok(Applied::Fired { run: None, opened: None });
         }
         if let Some(payload) = new.payload {
-            self.keep_own_payload(parent, number, payload);
+            self.retain_own_payload(parent, number, payload);
         }
         if !self.profiles.are_plain() && self.recurrence(task).is_none() {
-            self.come_after(slot, self.upstreams_again(profile, new.recalled));
+            self.hold_for_upstreams(
+                slot,
+                self.resolve_upstreams_for_rerun(profile, new.archived_upstreams),
+            );
         }
         let due = match new.cause {
-            RunCause::Schedule => self.spread(task, new.scheduled_for),
+            RunCause::Schedule => self.jittered_time(task, new.scheduled_for),
             RunCause::Submit | RunCause::Trigger | RunCause::Retry | RunCause::Backfill => at,
         };
         let opened = if due > at {
@@ -274,9 +277,9 @@ impl State {
         } else {
             self.admit(slot, open, changes)
         };
-        if !new.beside {
+        if !new.concurrent {
             // Do this only after the new run exists, or the schedule could finish for lack of runs.
-            self.make_way(parent, slot, changes);
+            self.displace_earlier_runs(parent, slot, changes);
         }
         Ok(Applied::Fired { run: Some(self.reference(slot)), opened })
     }

@@ -1,18 +1,18 @@
 //! Fire times and the creation of runs in the reference model.
 
-use super::{Entity, Model, Stand};
+use super::{ModelPhase, ModelRecord, ReferenceModel};
 use crate::id::InstanceId;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Fire, Refusal, Rerun};
 
-impl Model {
+impl ReferenceModel {
     pub(super) fn fire(&mut self, fire: &Fire<'_>) -> Result<Applied, Refusal> {
         let serial = self.find(fire.target)?;
-        let task = &self.entities[&serial];
+        let task = &self.records[&serial];
         if task.overlap.is_none() {
             return Err(Refusal::Malformed);
         }
-        if matches!(task.stand, Stand::Done(_)) {
+        if matches!(task.phase, ModelPhase::Done(_)) {
             return Err(Refusal::Terminal);
         }
         if task.paused || self.pauses.contains("") {
@@ -40,20 +40,20 @@ impl Model {
         let slot = self.lowest_slot();
         let task = self.at_mut(parent);
         task.runs += 1;
-        let child = Entity {
+        let child = ModelRecord {
             slot,
             parent: Some(parent),
             number: task.runs,
-            by_hand: rerun.is_some(),
-            beside: rerun.is_some_and(|rerun| rerun.beside),
+            is_manual: rerun.is_some(),
+            concurrent: rerun.is_some_and(|rerun| rerun.concurrent),
             own_payload: own.is_some(),
             payload: own.map_or_else(|| task.payload.clone(), Into::into),
             paused: false,
             overlap: None,
             next: None,
-            hand: None,
+            backfill: None,
             deleted: false,
-            nameless: false,
+            id_released: false,
             ..task.clone()
         };
         let serial = self.insert(child);
@@ -62,8 +62,8 @@ impl Model {
             return Applied::Fired { run: None, opened: None };
         }
         let opened = self.ready(serial, open);
-        if !self.entities[&serial].beside {
-            self.make_way(parent, serial);
+        if !self.records[&serial].concurrent {
+            self.displace_earlier_runs(parent, serial);
         }
         Applied::Fired { run: Some(self.reference(serial)), opened }
     }

@@ -1,23 +1,23 @@
 //! Triggers, retries and archived tasks in the reference model.
 
-use super::{Entity, Model, Stand};
+use super::{ModelPhase, ModelRecord, ReferenceModel};
 use crate::id::{RecordRef, RunNumber};
-use crate::state::{Applied, Past, Refusal, RequestId, Rerun, Wish};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, RequestId, Rerun, RerunKind};
 
-impl Entity {
+impl ModelRecord {
     /// Converts a finished one-off task into a task with child runs.
     fn become_task_of_runs(&mut self) {
-        let Stand::Done(status) = self.stand else { panic!("it has not ended: {self:?}") };
+        let ModelPhase::Done(status) = self.phase else { panic!("it has not ended: {self:?}") };
         self.runs = 1;
         self.last = Some((1, status, self.attempts));
         (self.attempts, self.failures) = (0, 0);
     }
 }
 
-impl Model {
+impl ReferenceModel {
     /// The number of a run within its task.
     pub(in crate::state::tests) fn run_number(&self, serial: u64) -> RunNumber {
-        RunNumber(self.entities[&serial].number)
+        RunNumber(self.records[&serial].number)
     }
 
     pub(super) fn rerun(
@@ -34,7 +34,7 @@ impl Model {
         key: Option<RequestId<'_>>,
         act: impl FnOnce(&mut Self) -> Result<Applied, Refusal>,
     ) -> Result<Applied, Refusal> {
-        if let Some(answer) = self.asked_before(key) {
+        if let Some(answer) = self.repeated_request(key) {
             return answer;
         }
         let answer = act(self)?;
@@ -42,31 +42,35 @@ impl Model {
         Ok(answer)
     }
 
-    fn asked_before(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
+    fn repeated_request(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
         let key = key?;
         let same = *self.requests.get(key.request)? == key.content;
         Some(if same { Ok(Applied::Repeated { live: None }) } else { Err(Refusal::RequestReused) })
     }
 
-    pub(super) fn again(&mut self, past: &Past<'_>, rerun: Rerun<'_>) -> Result<Applied, Refusal> {
-        if let Some(answer) = self.asked_before(rerun.key) {
+    pub(super) fn rerun_archived(
+        &mut self,
+        past: &ArchivedTaskRef<'_>,
+        rerun: Rerun<'_>,
+    ) -> Result<Applied, Refusal> {
+        if let Some(answer) = self.repeated_request(rerun.key) {
             return answer;
         }
-        let target = self.come_back(past, Some(rerun.wish))?;
+        let target = self.load_archived(past, Some(rerun.kind))?;
         self.rerun(target, rerun)
     }
 
-    pub(super) fn come_back(
+    pub(super) fn load_archived(
         &mut self,
-        past: &Past<'_>,
-        wish: Option<Wish>,
+        past: &ArchivedTaskRef<'_>,
+        wish: Option<RerunKind>,
     ) -> Result<RecordRef, Refusal> {
         let serial = past.serial.0;
         match self.named(past.id) {
             Some(held) if held != serial => return Err(Refusal::Stale),
             Some(_) => {}
             None => {
-                let Some((known, gone, entry)) = self.ended.get(past.id) else {
+                let Some((known, gone, entry)) = self.archived.get(past.id) else {
                     return Err(Refusal::Stale);
                 };
                 // A task that left memory in this entry did so after its row was read.
@@ -81,84 +85,90 @@ impl Model {
                 if back.runs == 0 && back.overlap.is_none() {
                     back.become_task_of_runs();
                 }
-                if let Some(Wish::Retry(run)) = wish
+                if let Some(RerunKind::Retry(run)) = wish
                     && (run.0 == 0 || run.0 > back.runs)
                 {
                     return Err(Refusal::NoSuchRun);
                 }
-                if wish == Some(Wish::RetryLatest) && back.runs == 0 {
+                if wish == Some(RerunKind::RetryLatest) && back.runs == 0 {
                     return Err(Refusal::NoSuchRun);
                 }
-                self.entities.insert(serial, back);
+                self.records.insert(serial, back);
             }
         }
         Ok(self.reference(serial))
     }
 
     fn trigger(&mut self, target: RecordRef, rerun: Rerun<'_>) -> Result<Applied, Refusal> {
-        let Rerun { wish, open, payload, .. } = rerun;
+        let Rerun { kind, open, payload, .. } = rerun;
         let serial = self.find(target)?;
-        let entity = &self.entities[&serial];
-        match entity.stand {
-            Stand::Waiting(_) | Stand::Held | Stand::Behind | Stand::Ready(_)
-                if wish != Wish::Trigger =>
+        let entity = &self.records[&serial];
+        match entity.phase {
+            ModelPhase::Waiting(_)
+            | ModelPhase::Held
+            | ModelPhase::BehindKey
+            | ModelPhase::Ready(_)
+                if kind != RerunKind::Trigger =>
             {
                 Err(Refusal::Running)
             }
-            Stand::Waiting(_) | Stand::Held | Stand::Behind | Stand::Ready(_)
+            ModelPhase::Waiting(_)
+            | ModelPhase::Held
+            | ModelPhase::BehindKey
+            | ModelPhase::Ready(_)
                 if payload.is_some() =>
             {
                 Err(Refusal::OwnPayload)
             }
-            Stand::Waiting(_) | Stand::Held => {
+            ModelPhase::Waiting(_) | ModelPhase::Held => {
                 let run = self.at_mut(serial);
-                (run.paused, run.row.asked) = (false, true);
+                (run.paused, run.burst.is_exempt) = (false, true);
                 let opened = self.ready(serial, open);
                 Ok(Applied::Fired { run: Some(target), opened })
             }
-            Stand::Ready(_) | Stand::Behind => {
-                self.at_mut(serial).row.asked = true;
+            ModelPhase::Ready(_) | ModelPhase::BehindKey => {
+                self.at_mut(serial).burst.is_exempt = true;
                 Ok(Applied::Fired { run: Some(target), opened: None })
             }
-            Stand::Running(_) => Err(Refusal::Running),
-            Stand::Done(_) if entity.parent.is_some() => Err(Refusal::Terminal),
-            Stand::Done(_) if entity.deleted => Err(Refusal::NotFound),
-            Stand::Done(_) => {
+            ModelPhase::Running(_) => Err(Refusal::Running),
+            ModelPhase::Done(_) if entity.parent.is_some() => Err(Refusal::Terminal),
+            ModelPhase::Done(_) if entity.deleted => Err(Refusal::NotFound),
+            ModelPhase::Done(_) => {
                 let own_run = entity.runs == 0 && entity.overlap.is_none();
-                self.check_wish(wish, serial, if own_run { 1 } else { entity.runs })?;
+                self.check_retry(kind, serial, if own_run { 1 } else { entity.runs })?;
                 if own_run {
                     self.at_mut(serial).become_task_of_runs();
                 }
                 self.split_first_run(serial);
                 let task = self.at_mut(serial);
-                (task.stand, task.cancel) = (Stand::Scheduled, false);
+                (task.phase, task.cancel) = (ModelPhase::Scheduled, false);
                 Ok(self.run(serial, Some(rerun), false, open))
             }
-            Stand::Scheduled if entity.cancel => Err(Refusal::Terminal),
-            Stand::Scheduled => {
+            ModelPhase::Scheduled if entity.cancel => Err(Refusal::Terminal),
+            ModelPhase::Scheduled => {
                 if entity.overlap.is_none()
                     && let Some(&only) = self.live_runs(serial).first()
                 {
                     return self.trigger(self.reference(only), rerun);
                 }
-                self.check_wish(wish, serial, entity.runs)?;
+                self.check_retry(kind, serial, entity.runs)?;
                 Ok(self.run(serial, Some(rerun), false, open))
             }
         }
     }
 
     /// Checks that the run to retry exists and has finished.
-    fn check_wish(&self, wish: Wish, serial: u64, runs: u32) -> Result<(), Refusal> {
+    fn check_retry(&self, wish: RerunKind, serial: u64, runs: u32) -> Result<(), Refusal> {
         let run = match wish {
-            Wish::Trigger => return Ok(()),
-            Wish::RetryLatest => runs,
-            Wish::Retry(run) => run.0,
+            RerunKind::Trigger => return Ok(()),
+            RerunKind::RetryLatest => runs,
+            RerunKind::Retry(run) => run.0,
         };
         if run == 0 || run > runs {
             return Err(Refusal::NoSuchRun);
         }
         let live = self.live_runs(serial);
-        if live.iter().any(|live| self.entities[live].number == run) {
+        if live.iter().any(|live| self.records[live].number == run) {
             return Err(Refusal::Running);
         }
         Ok(())
@@ -166,19 +176,19 @@ impl Model {
 
     /// Moves the first run of a one-off task to a child record.
     fn split_first_run(&mut self, serial: u64) {
-        let task = &self.entities[&serial];
+        let task = &self.records[&serial];
         let (true, 1, Some((1, status, attempts))) = (task.overlap.is_none(), task.runs, task.last)
         else {
             return;
         };
-        let child = Entity {
+        let child = ModelRecord {
             slot: self.lowest_slot(),
             parent: Some(serial),
             number: 1,
-            stand: Stand::Done(status),
+            phase: ModelPhase::Done(status),
             attempts,
             deleted: false,
-            nameless: false,
+            id_released: false,
             ..task.clone()
         };
         self.insert(child);

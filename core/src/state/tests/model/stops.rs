@@ -2,16 +2,16 @@
 
 use alloc::vec::Vec;
 
-use super::{BACKOFF, Model, Stand};
+use super::{BACKOFF, ModelPhase, ReferenceModel};
 use crate::id::{InstanceId, RecordRef, Token};
-use crate::spec::{AttemptOutcome, StopWhy};
+use crate::spec::{AttemptOutcome, StopReason};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Close, Refusal};
 
-impl Model {
+impl ReferenceModel {
     pub(super) fn close(&mut self, close: &Close<'_>) -> Result<Applied, Refusal> {
-        let Some(held) = self.open.remove(&close.token) else { return Err(Refusal::StaleToken) };
-        let serial = held.serial;
+        let Some(attempt) = self.open.remove(&close.token) else { return Err(Refusal::StaleToken) };
+        let serial = attempt.serial;
         let target = self.reference(serial);
         let at = self.at;
         let run = self.at_mut(serial);
@@ -35,7 +35,7 @@ impl Model {
                 match run.attempts - run.failures {
                     ..4 => drop(self.ready(serial, None)),
                     often => {
-                        run.stand = Stand::Waiting(
+                        run.phase = ModelPhase::Waiting(
                             at.plus_micros((1 << (often - 4).min(6)).min(60) * 1_000_000),
                         )
                     }
@@ -43,53 +43,57 @@ impl Model {
             }
             None => {
                 run.failures += 1;
-                run.stand = Stand::Waiting(at.plus_micros(BACKOFF));
+                run.phase = ModelPhase::Waiting(at.plus_micros(BACKOFF));
             }
         }
         if let Some(parent) = parent.filter(|_| retried) {
-            self.step_up(parent);
+            self.admit_next_run(parent);
         }
         Ok(Applied::Closed { target, token: close.token, retried })
     }
 
     pub(super) fn cancel(&mut self, target: RecordRef) -> Result<Applied, Refusal> {
         let serial = self.find(target)?;
-        if matches!(self.entities[&serial].stand, Stand::Done(_)) {
+        if matches!(self.records[&serial].phase, ModelPhase::Done(_)) {
             return Err(Refusal::Terminal);
         }
-        Ok(self.stop(serial, StopWhy::Cancelled))
+        Ok(self.stop(serial, StopReason::Cancelled))
     }
 
-    pub(super) fn stop(&mut self, serial: u64, why: StopWhy) -> Applied {
+    pub(super) fn stop(&mut self, serial: u64, why: StopReason) -> Applied {
         self.at_mut(serial).cancel = true;
-        match self.entities[&serial].stand {
-            Stand::Waiting(_) | Stand::Held | Stand::Behind | Stand::Ready(_) => {
+        match self.records[&serial].phase {
+            ModelPhase::Waiting(_)
+            | ModelPhase::Held
+            | ModelPhase::BehindKey
+            | ModelPhase::Ready(_) => {
                 self.finish(serial, TaskStatus::Cancelled);
                 Applied::Done
             }
-            Stand::Running(token) => {
-                let held = self.open.get_mut(&token).expect("it runs");
-                held.stop = held.stop.filter(|stop| *stop == StopWhy::Terminated).or(Some(why));
+            ModelPhase::Running(token) => {
+                let attempt = self.open.get_mut(&token).expect("it runs");
+                attempt.stop =
+                    attempt.stop.filter(|stop| *stop == StopReason::Terminated).or(Some(why));
                 Applied::Stopping { target: self.reference(serial), token }
             }
-            Stand::Scheduled => {
-                (self.at_mut(serial).next, self.at_mut(serial).hand) = (None, None);
+            ModelPhase::Scheduled => {
+                (self.at_mut(serial).next, self.at_mut(serial).backfill) = (None, None);
                 let runs = self.live_runs(serial);
                 let stopped: Vec<Applied> =
-                    runs.into_iter().map(|run| self.stop(run, StopWhy::Cancelled)).collect();
+                    runs.into_iter().map(|run| self.stop(run, StopReason::Cancelled)).collect();
                 self.end_task_if_over(serial);
                 let stopping = |answer: &Applied| matches!(answer, Applied::Stopping { .. });
                 stopped.into_iter().rfind(stopping).unwrap_or(Applied::Done)
             }
-            Stand::Done(_) => Applied::Done,
+            ModelPhase::Done(_) => Applied::Done,
         }
     }
 
     pub(super) fn time_out(&mut self, token: Token, target: RecordRef) -> Result<Applied, Refusal> {
         let serial = self.find(target).map_err(|_| Refusal::StaleToken)?;
         match self.open.get_mut(&token) {
-            Some(held) if held.serial == serial => {
-                held.stop = held.stop.or(Some(StopWhy::TimedOut));
+            Some(attempt) if attempt.serial == serial => {
+                attempt.stop = attempt.stop.or(Some(StopReason::TimedOut));
                 Ok(Applied::Stopping { target, token })
             }
             _ => Err(Refusal::StaleToken),
@@ -98,15 +102,15 @@ impl Model {
 
     pub(super) fn delete(&mut self, target: RecordRef, cancel: bool) -> Result<Applied, Refusal> {
         let serial = self.find(target)?;
-        let entity = &self.entities[&serial];
+        let entity = &self.records[&serial];
         if entity.parent.is_some() {
             return Err(Refusal::Malformed);
         }
-        let done = matches!(entity.stand, Stand::Done(_));
+        let done = matches!(entity.phase, ModelPhase::Done(_));
         if done && entity.deleted {
             return Err(Refusal::NotFound);
         }
-        let running = |serial: &u64| matches!(self.entities[serial].stand, Stand::Running(_));
+        let running = |serial: &u64| matches!(self.records[serial].phase, ModelPhase::Running(_));
         if !cancel && (running(&serial) || self.live_runs(serial).iter().any(running)) {
             return Err(Refusal::Running);
         }
@@ -114,14 +118,14 @@ impl Model {
         task.deleted = true;
         let gone = (task.id.clone(), task.first_spec.clone());
         self.deleted.insert(gone);
-        Ok(if done { Applied::Done } else { self.stop(serial, StopWhy::Cancelled) })
+        Ok(if done { Applied::Done } else { self.stop(serial, StopReason::Cancelled) })
     }
 
     pub(super) fn retire(&mut self, instance: InstanceId) -> Result<Applied, Refusal> {
         if !self.instances.contains_key(&instance) {
             return Err(Refusal::UnknownInstance);
         }
-        if self.open.values().any(|held| held.instance == instance) {
+        if self.open.values().any(|attempt| attempt.instance == instance) {
             return Err(Refusal::Running);
         }
         // The real state may or may not keep a retired instance. The test never retires one twice.

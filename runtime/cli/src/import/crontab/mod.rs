@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use self::line::Job;
 use super::report::{Entry, MISFIRE_NOTE, Report};
 use super::{schedule, shell};
-use crate::fail::Failure;
+use crate::failure::Failure;
 use crate::files::input;
 
 const HEADER: &str = "\

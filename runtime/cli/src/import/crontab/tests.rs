@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::files::{Source, read};
+use crate::files::{SourceFile, read};
 use crate::import::report::Imported;
 
 fn options() -> Options<'static> {
@@ -219,7 +219,7 @@ fn ids_of_an_earlier_import_are_kept() {
         + &task("manage-2", 2, "./manage purge")
         + &task("manage-3", 3, "./manage purge")
         + &task("gone", 4, "./gone");
-    let previous = read::tasks(&[Source { name: "old.yaml".to_owned(), text }]).expect("tasks");
+    let previous = read::tasks(&[SourceFile { name: "old.yaml".to_owned(), text }]).expect("tasks");
     let crontab = "0 0 * * * ./manage warm\n0 3 * * * ./manage purge\n0 2 * * * ./manage purge\n\
                    0 9 * * * ./manage send\n";
     let imported = Imported::new(import(crontab, &Options { previous: &previous, ..options() }));

@@ -16,7 +16,7 @@ use self::job::Job;
 use super::fields::{self, Fields};
 use super::names;
 use super::report::{self, Entry, MISFIRE_NOTE, Report};
-use crate::fail::Failure;
+use crate::failure::Failure;
 use crate::files::input;
 
 const HEADER: &str = "\

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::fields::{self, Fields};
 use super::report::{Entry, Report};
 use super::{names, schedule};
-use crate::fail::Failure;
+use crate::failure::Failure;
 use crate::files::input;
 
 const HEADER: &str = "\

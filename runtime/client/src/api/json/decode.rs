@@ -1,40 +1,40 @@
 //! Deserializes JSON, and rewrites serde's errors so that they name the field and a remedy.
 
-use dtask_core::spec::typos::edits;
+use dtask_core::spec::typos::edit_distance;
 use serde::de::DeserializeOwned;
 use tonic::Code;
 
-use crate::api::{Fault, Reason};
+use crate::api::{ApiError, Reason};
 
 /// Deserializes a JSON body. An error has the position of malformed JSON, the path of an invalid
 /// value, or the closest match for an unknown key.
-pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
+pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let mut from = serde_json::Deserializer::from_slice(body);
     let value = serde_path_to_error::deserialize(&mut from).map_err(|error| {
         let path = error.path().to_string();
-        fault(&path, error.inner())
+        decode_error(&path, error.inner())
     })?;
-    from.end().map_err(|error| fault(".", &error))?;
+    from.end().map_err(|error| decode_error(".", &error))?;
     Ok(value)
 }
 
-pub(super) fn fault(path: &str, error: &serde_json::Error) -> Fault {
+pub(super) fn decode_error(path: &str, error: &serde_json::Error) -> ApiError {
     let text = error.to_string();
     if !error.is_data() {
         let detail = format!("the request body is not valid JSON: {text}");
-        return Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail);
+        return ApiError::new(Code::InvalidArgument, Reason::JsonInvalid, detail);
     }
     let place = format!(" at line {} column {}", error.line(), error.column());
-    wrong(path, text.strip_suffix(&place).unwrap_or(&text))
+    field_error(path, text.strip_suffix(&place).unwrap_or(&text))
 }
 
 /// Converts serde's path and message into an error for that field. Query strings also use it.
-pub fn wrong(path: &str, detail: &str) -> Fault {
+pub fn field_error(path: &str, detail: &str) -> ApiError {
     let Some((key, known)) = unknown_key(detail) else {
         let field = if path == "." { "body" } else { path };
         let (detail, hint) =
-            wrong_kind(detail).unwrap_or_else(|| (detail.to_owned(), String::new()));
-        return Fault::invalid(field, detail, hint);
+            explain_wrong_type(detail).unwrap_or_else(|| (detail.to_owned(), String::new()));
+        return ApiError::invalid(field, detail, hint);
     };
     let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
     let field = match (parent, key) {
@@ -48,11 +48,11 @@ pub fn wrong(path: &str, detail: &str) -> Fault {
         None => format!("valid fields are {}", known.join(", ")),
     };
     let detail = if key.is_empty() { "empty field name" } else { "unknown field" };
-    Fault::invalid(&field, detail, hint)
+    ApiError::invalid(&field, detail, hint)
 }
 
 /// Rewrites serde's message about a value of the wrong type. Returns the new message and a hint.
-fn wrong_kind(detail: &str) -> Option<(String, String)> {
+fn explain_wrong_type(detail: &str) -> Option<(String, String)> {
     let kinds = ["invalid type: ", "invalid value: "];
     let (found, expected) =
         kinds.iter().find_map(|kind| detail.strip_prefix(kind))?.rsplit_once(", expected ")?;
@@ -90,7 +90,7 @@ pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     let word = word[..word.floor_char_boundary(100)].to_ascii_lowercase().replace('-', "_");
     known
         .iter()
-        .map(|near| (edits(&word, near), *near))
+        .map(|near| (edit_distance(&word, near), *near))
         .filter(|(distance, near)| *distance <= 1 + near.len() / 4 || related(&word, near))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, near)| near)

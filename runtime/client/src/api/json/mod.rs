@@ -8,21 +8,21 @@ use dtask_proto::v1;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use self::decode::fault;
-pub use self::decode::{nearest, read, wrong};
-use super::{Fault, fields};
+use self::decode::decode_error;
+pub use self::decode::{field_error, nearest, read};
+use super::{ApiError, fields};
 
 /// The task fields for which protobuf cannot tell an empty string from an absent one.
-const WORDS: [&str; 5] = ["type", "queue", "cron_expr", "timezone", "owner"];
+const NON_EMPTY_FIELDS: [&str; 5] = ["type", "queue", "cron_expr", "timezone", "owner"];
 
-/// Parses a task. An empty string in [`WORDS`] is an error: it is probably an unset template
+/// Parses a task. An empty string in [`NON_EMPTY_FIELDS`] is an error: it is probably an unset template
 /// variable, and treating it as absent would make a nightly task run at once.
-pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, Fault> {
+pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
     let task = read(body)?;
     let fields: BTreeMap<String, &RawValue> = read_raw(body)?;
-    for word in WORDS {
+    for word in NON_EMPTY_FIELDS {
         if fields.get(word).is_some_and(|value| value.get() == "\"\"") {
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 word,
                 "must not be empty",
                 "omit the field to use its default",
@@ -32,17 +32,17 @@ pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, Fault> {
     Ok(task)
 }
 
-fn read_raw(body: &[u8]) -> Result<BTreeMap<String, &RawValue>, Fault> {
-    serde_json::from_slice(body).map_err(|error| fault(".", &error))
+fn read_raw(body: &[u8]) -> Result<BTreeMap<String, &RawValue>, ApiError> {
+    serde_json::from_slice(body).map_err(|error| decode_error(".", &error))
 }
 
 /// Parses the body of a task update. Also returns the names of the fields that are null or empty,
 /// which are reset to their defaults.
-pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), Fault> {
-    let (given, mut reset) = apart(body)?;
+pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), ApiError> {
+    let (given, mut reset) = split_nulls(body)?;
     let task = read_task(&given)?;
     // A message cannot tell an empty list from an absent one.
-    let told = fields::given(&task)?;
+    let told = fields::of_spec(&task)?;
     let named = read_raw(&given)?.into_keys();
     reset.extend(named.filter(|name| name != "payload" && !told.contains_key(name)));
     Ok((task, reset))
@@ -50,23 +50,23 @@ pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), Fault> {
 
 /// Parses a body, and also returns the names of its null fields, which a message cannot tell from
 /// absent ones.
-pub fn read_partly<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Vec<String>), Fault> {
-    let (given, reset) = apart(body)?;
+pub fn read_with_nulls<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Vec<String>), ApiError> {
+    let (given, reset) = split_nulls(body)?;
     Ok((read(&given)?, reset))
 }
 
 /// Splits a JSON object into an object without its null fields, and the names of those fields.
-fn apart(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), Fault> {
+fn split_nulls(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), ApiError> {
     let fields: BTreeMap<String, Box<RawValue>> = read(body)?;
     let (reset, given): (BTreeMap<_, _>, BTreeMap<_, _>) =
         fields.into_iter().partition(|(_, value)| value.get() == "null");
     let given = serde_json::to_vec(&given)
-        .map_err(|error| Fault::internal(format!("cannot process the request body: {error}")))?;
+        .map_err(|error| ApiError::internal(format!("cannot process the request body: {error}")))?;
     Ok((given, reset.into_keys().collect()))
 }
 
 /// An error as `application/problem+json` (RFC 9457).
-pub fn problem(fault: &Fault, request_id: &str) -> serde_json::Value {
+pub fn problem(fault: &ApiError, request_id: &str) -> serde_json::Value {
     let v1::Error { code, reason, detail, errors, retry_after: _ } = &fault.0;
     serde_json::json!({
         "type": format!("urn:dtask:error:{}", reason.to_ascii_lowercase()),
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn problem_carries_status_code_and_reason() {
-        let json = problem(&Fault::not_found("task", "a"), "r1");
+        let json = problem(&ApiError::not_found("task", "a"), "r1");
         assert_eq!(json["status"], 404);
         assert_eq!(json["code"], "NOT_FOUND");
         assert_eq!(json["title"], "Not found");

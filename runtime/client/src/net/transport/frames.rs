@@ -22,7 +22,7 @@ pub(super) const RECEIPT_FRAME: &[u8] = &[0, 0, 0, RECEIPT, 0, 0, 0, 0, 0];
 
 /// The frames of interest that began in some bytes.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct FramesSeen {
     pub(super) ping: bool,
     pub(super) pong: bool,
     pub(super) receipt: bool,
@@ -30,7 +30,7 @@ pub(super) struct Seen {
 
 /// The position in a stream of frames. The default is the start of a server's stream.
 #[derive(Debug, Default)]
-pub(super) struct Frames {
+pub(super) struct FrameScanner {
     header: [u8; HEADER_BYTES],
     /// How much of `header` has been seen.
     filled: usize,
@@ -42,7 +42,7 @@ pub(super) struct Frames {
     in_header_block: bool,
 }
 
-impl Frames {
+impl FrameScanner {
     /// The start of a client's stream.
     pub(super) fn of_client() -> Self {
         Self { remaining: CLIENT_PREFACE_BYTES, ..Self::default() }
@@ -57,13 +57,17 @@ impl Frames {
     }
 
     /// Advances over `bytes`.
-    pub(super) fn scan(&mut self, bytes: &[u8]) -> Seen {
+    pub(super) fn scan(&mut self, bytes: &[u8]) -> FramesSeen {
         self.scan_vectored(&[IoSlice::new(bytes)], bytes.len())
     }
 
     /// Advances over the first `length` bytes of `slices`.
-    pub(super) fn scan_vectored(&mut self, slices: &[IoSlice<'_>], mut length: usize) -> Seen {
-        let mut seen = Seen::default();
+    pub(super) fn scan_vectored(
+        &mut self,
+        slices: &[IoSlice<'_>],
+        mut length: usize,
+    ) -> FramesSeen {
+        let mut seen = FramesSeen::default();
         for slice in slices {
             let mut bytes = &slice[..slice.len().min(length)];
             length -= bytes.len();
@@ -81,7 +85,7 @@ impl Frames {
         seen
     }
 
-    fn begin_frame(&mut self, seen: &mut Seen) {
+    fn begin_frame(&mut self, seen: &mut FramesSeen) {
         let [high, middle, low, kind, flags, ..] = self.header;
         self.remaining = u32::from_be_bytes([0, high, middle, low]) as usize;
         self.is_http2.get_or_insert(kind == SETTINGS);
@@ -134,8 +138,9 @@ mod tests {
         // The payload looks like a receipt and must not be taken for one.
         let bytes = [settings(), frame(0, 0, RECEIPT_FRAME), pong()].concat();
         for size in 1..=bytes.len() {
-            let mut frames = Frames::default();
-            let seen: Vec<Seen> = bytes.chunks(size).map(|chunk| frames.scan(chunk)).collect();
+            let mut frames = FrameScanner::default();
+            let seen: Vec<FramesSeen> =
+                bytes.chunks(size).map(|chunk| frames.scan(chunk)).collect();
             assert_eq!(seen.iter().filter(|it| it.pong).count(), 1, "chunks of {size}");
             assert!(seen.iter().all(|it| !it.receipt && !it.ping), "chunks of {size}");
             assert!(frames.is_between_frames() && frames.scan(RECEIPT_FRAME).receipt);
@@ -144,7 +149,7 @@ mod tests {
 
     #[test]
     fn only_the_written_part_of_a_vectored_write_counts() {
-        let (mut frames, settings, pong) = (Frames::default(), settings(), pong());
+        let (mut frames, settings, pong) = (FrameScanner::default(), settings(), pong());
         let slices = [IoSlice::new(&settings), IoSlice::new(&pong)];
         assert!(!frames.scan_vectored(&slices, settings.len() + 3).pong);
         assert!(!frames.is_between_frames());
@@ -153,14 +158,14 @@ mod tests {
 
     #[test]
     fn nothing_is_inserted_before_settings_in_a_header_block_or_into_http1() {
-        let mut frames = Frames::default();
+        let mut frames = FrameScanner::default();
         assert!(!frames.is_between_frames());
         frames.scan(&[settings(), frame(HEADERS, 0, b"ab")].concat());
         assert!(!frames.is_between_frames());
         frames.scan(&frame(CONTINUATION, END_HEADERS, b"c"));
         assert!(frames.is_between_frames());
 
-        let mut frames = Frames::default();
+        let mut frames = FrameScanner::default();
         frames.scan(b"HTTP/1.1 ");
         frames.scan(&vec![b' '; frames.remaining]);
         assert!(!frames.is_between_frames());

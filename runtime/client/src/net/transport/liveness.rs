@@ -12,8 +12,8 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use super::frames::Frames;
-use super::meter::Meter;
+use super::frames::FrameScanner;
+use super::meter::BulkMeter;
 use crate::net::activity::Activity;
 use crate::net::settings::{KEEP_ALIVE_AFTER, KEEP_ALIVE_WAIT, WINDOW_BYTES};
 
@@ -24,8 +24,8 @@ const AHEAD_BYTES_MAX: usize = 2 * WINDOW_BYTES as usize;
 pub(super) struct Monitored<S> {
     stream: S,
     activity: Activity,
-    incoming: (Frames, Meter),
-    outgoing: (Frames, Meter),
+    incoming: (FrameScanner, BulkMeter),
+    outgoing: (FrameScanner, BulkMeter),
     /// Bytes that were read during a blocked write, when h2 itself may not read.
     ahead: BytesMut,
     last_read: Instant,
@@ -41,8 +41,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Monitored<S> {
         Self {
             stream,
             activity,
-            incoming: (Frames::default(), Meter::new()),
-            outgoing: (Frames::of_client(), Meter::new()),
+            incoming: (FrameScanner::default(), BulkMeter::new()),
+            outgoing: (FrameScanner::of_client(), BulkMeter::new()),
             ahead: BytesMut::new(),
             last_read: Instant::now(),
             awaits_pong: false,

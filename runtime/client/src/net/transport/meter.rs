@@ -12,13 +12,13 @@ const REPORT_PERIOD: Duration = Duration::from_millis(250);
 
 /// Counts the bytes in one direction of a connection, in windows of 1 second.
 #[derive(Debug)]
-pub(super) struct Meter {
+pub(super) struct BulkMeter {
     window_end: Instant,
     bytes: usize,
     next_report: Instant,
 }
 
-impl Meter {
+impl BulkMeter {
     pub(super) fn new() -> Self {
         let now = Instant::now();
         Self { window_end: now, bytes: 0, next_report: now }
@@ -44,7 +44,7 @@ mod tests {
 
     /// The reports in 10 seconds, with `bytes` arriving every 50 ms.
     fn reports(bytes: usize) -> usize {
-        let (mut meter, start) = (Meter::new(), Instant::now());
+        let (mut meter, start) = (BulkMeter::new(), Instant::now());
         let times = (0..200).map(|step| start + Duration::from_millis(50) * step);
         times.filter(|&now| meter.count(now, bytes)).count()
     }

@@ -12,15 +12,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 use tonic::transport::server::Connected;
 
-use super::frames::{Frames, RECEIPT_FRAME};
-use super::meter::Meter;
+use super::frames::{FrameScanner, RECEIPT_FRAME};
+use super::meter::BulkMeter;
 
 /// An accepted connection that inserts receipts between the HTTP/2 frames written to it.
 #[derive(Debug)]
 pub struct Receipts<S> {
     stream: S,
-    written: Frames,
-    received: Meter,
+    written: FrameScanner,
+    received: BulkMeter,
     /// The rest of a receipt, which must precede any other write.
     unsent: &'static [u8],
 }
@@ -28,7 +28,7 @@ pub struct Receipts<S> {
 impl<S: AsyncWrite + Unpin> Receipts<S> {
     /// Wraps a connection on which nothing has been written.
     pub fn new(stream: S) -> Self {
-        Self { stream, written: Frames::default(), received: Meter::new(), unsent: &[] }
+        Self { stream, written: FrameScanner::default(), received: BulkMeter::new(), unsent: &[] }
     }
 
     fn poll_unsent(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -13,7 +13,7 @@ use crate::platform::posix::group_of;
 const PASSES_MAX: usize = 8;
 
 /// The state of a process, relative to the group being searched.
-enum Status {
+enum Membership {
     /// It is running in the group, with this program name.
     Running(String),
     /// It has exited, and it was or may have been in the group.
@@ -23,7 +23,7 @@ enum Status {
 
 /// Whether process `pid` is running in `group`.
 pub(in crate::platform) fn is_running(pid: i32, group: Pid) -> bool {
-    matches!(inspect(pid, group), Ok(Status::Running(_)))
+    matches!(inspect(pid, group), Ok(Membership::Running(_)))
 }
 
 /// Implements [`crate::platform::members::running`]. Returns the id and name of each process.
@@ -40,9 +40,9 @@ pub(in crate::platform) fn members(
             let pid = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
             let Some(pid) = pid.filter(|pid| seen.insert(*pid)) else { continue };
             match inspect(pid, group)? {
-                Status::Running(name) => members.push((pid, name)),
-                Status::Exited => incomplete = true,
-                Status::OtherGroup => {}
+                Membership::Running(name) => members.push((pid, name)),
+                Membership::Exited => incomplete = true,
+                Membership::OtherGroup => {}
             }
         }
         if !incomplete || !members.is_empty() {
@@ -52,23 +52,23 @@ pub(in crate::platform) fn members(
     Ok(members)
 }
 
-fn inspect(pid: i32, group: Pid) -> io::Result<Status> {
+fn inspect(pid: i32, group: Pid) -> io::Result<Membership> {
     // This is about ten times as fast as reading the `stat` file.
     match group_of(pid) {
-        None => return Ok(Status::Exited),
-        Some(found) if found != group.as_raw_nonzero().get() => return Ok(Status::OtherGroup),
+        None => return Ok(Membership::Exited),
+        Some(found) if found != group.as_raw_nonzero().get() => return Ok(Membership::OtherGroup),
         Some(_) => {}
     }
     let stat = match std::fs::read(format!("/proc/{pid}/stat")) {
         Ok(stat) => stat,
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::SRCH)) => {
-            return Ok(Status::Exited);
+            return Ok(Membership::Exited);
         }
         Err(error) => return Err(error),
     };
     Ok(match name_if_running(&String::from_utf8_lossy(&stat)) {
-        Some(name) => Status::Running(name.to_owned()),
-        None => Status::Exited,
+        Some(name) => Membership::Running(name.to_owned()),
+        None => Membership::Exited,
     })
 }
 

@@ -1,14 +1,14 @@
 //! Authenticates a request from its headers and checks its role, before any of its body is read.
 
-use dtask_client::api::{Fault, Reason, when};
-use dtask_core::pass::Role;
+use dtask_client::api::{ApiError, Reason, when};
+use dtask_core::grant::Role;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
 use tonic::Code;
 
 use super::Authenticator;
-use crate::edge::authz::{Permission, outside};
-use crate::edge::context::{CALLER_HEADER, Caller, Holder, Shown};
+use crate::edge::authz::{Permission, out_of_scope};
+use crate::edge::context::{CALLER_HEADER, Caller, Credential, Holder};
 use crate::edge::listener;
 
 /// The cookie in which the web UI keeps its access token. The prefix binds it to this host and to
@@ -21,48 +21,49 @@ impl Authenticator {
     /// request on a client's behalf.
     pub(crate) fn admit(
         &self,
-        (shows_key, passed_on): (bool, bool),
+        (is_node, forwarded): (bool, bool),
         needs: Permission,
         headers: &HeaderMap,
-    ) -> Result<Caller, Fault> {
-        if self.locks().is_none() {
-            return Ok(Caller::Anybody);
+    ) -> Result<Caller, ApiError> {
+        if self.tls().is_none() {
+            return Ok(Caller::Anonymous);
         }
-        let (least, everything) = match needs {
-            Permission::Node if shows_key => return Ok(Caller::Key),
+        let (required, unscoped) = match needs {
+            Permission::Node if is_node => return Ok(Caller::ClusterKey),
             Permission::Node => return Err(unauthenticated()),
-            Permission::Role(least) => (least, false),
-            Permission::Unscoped(least) => (least, true),
+            Permission::Role(required) => (required, false),
+            Permission::Unscoped(required) => (required, true),
         };
-        let hash = match who(shows_key, passed_on, headers).ok_or_else(unauthenticated)? {
-            Shown::Key => return Ok(Caller::Key),
-            Shown::Token(hash) => hash,
-        };
-        let found = self.holder(&hash).filter(|holder| holder.pass.is_valid(when::now()));
+        let hash =
+            match presented_credential(is_node, forwarded, headers).ok_or_else(unauthenticated)? {
+                Credential::ClusterKey => return Ok(Caller::ClusterKey),
+                Credential::Token(hash) => hash,
+            };
+        let found = self.holder(&hash).filter(|holder| holder.grant.is_valid(when::now()));
         // A node that has just started knows no tokens yet, so the client should try another node.
         let holder = found.ok_or_else(|| {
-            if self.has_learned() { unauthenticated() } else { Fault::no_leader() }
+            if self.has_loaded() { unauthenticated() } else { ApiError::no_leader() }
         })?;
-        if !holder.pass.role.includes(least) {
-            return Err(beyond(&holder, least));
+        if !holder.grant.role.permits(required) {
+            return Err(role_too_low(&holder, required));
         }
-        if everything && holder.pass.is_confined() {
-            return Err(outside(&holder, "this request needs a token without such limits"));
+        if unscoped && holder.grant.is_scoped() {
+            return Err(out_of_scope(&holder, "this request needs a token without such limits"));
         }
-        Ok(Caller::Holder(holder))
+        Ok(Caller::Token(holder))
     }
 
     /// Fails if the caller's access token has been revoked or has expired since it was admitted.
-    pub(crate) fn look_again(&self, caller: &Caller) -> Result<(), Fault> {
-        if self.still_admits(caller) { Ok(()) } else { Err(unauthenticated()) }
+    pub(crate) fn recheck(&self, caller: &Caller) -> Result<(), ApiError> {
+        if self.is_still_valid(caller) { Ok(()) } else { Err(unauthenticated()) }
     }
 
-    pub(crate) fn still_admits(&self, caller: &Caller) -> bool {
+    pub(crate) fn is_still_valid(&self, caller: &Caller) -> bool {
         match caller {
-            Caller::Anybody | Caller::Key => true,
-            Caller::Holder(known) => {
-                let now = known.asker.hash.and_then(|hash| self.holder(&hash));
-                now.is_some_and(|holder| holder.pass.is_valid(when::now()))
+            Caller::Anonymous | Caller::ClusterKey => true,
+            Caller::Token(known) => {
+                let now = known.principal.hash.and_then(|hash| self.holder(&hash));
+                now.is_some_and(|holder| holder.grant.is_valid(when::now()))
             }
         }
     }
@@ -70,14 +71,14 @@ impl Authenticator {
 
 /// The credential that a request presents. An access token takes precedence over the connection's
 /// certificate, so a client that sends one gets only its permissions.
-fn who(shows_key: bool, passed_on: bool, headers: &HeaderMap) -> Option<Shown> {
-    if shows_key && passed_on {
+fn presented_credential(is_node: bool, forwarded: bool, headers: &HeaderMap) -> Option<Credential> {
+    if is_node && forwarded {
         // Upholds P12.5: a forwarded request that names no caller does not get the node's own
         // permissions.
-        return headers.get(CALLER_HEADER).and_then(text).and_then(Shown::read);
+        return headers.get(CALLER_HEADER).and_then(text).and_then(Credential::parse);
     }
-    let bearer = headers.get(AUTHORIZATION).and_then(text).map(|said| {
-        let (kind, token) = said.split_once(' ').unwrap_or_default();
+    let bearer = headers.get(AUTHORIZATION).and_then(text).map(|value| {
+        let (kind, token) = value.split_once(' ').unwrap_or_default();
         if kind.eq_ignore_ascii_case("bearer") { token.trim() } else { "" }
     });
     let cookie = || {
@@ -86,8 +87,8 @@ fn who(shows_key: bool, passed_on: bool, headers: &HeaderMap) -> Option<Shown> {
         pairs.find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
     };
     match bearer.or_else(cookie) {
-        Some(token) => Some(Shown::Token(listener::sha256(token))),
-        None => shows_key.then_some(Shown::Key),
+        Some(token) => Some(Credential::Token(listener::sha256(token))),
+        None => is_node.then_some(Credential::ClusterKey),
     }
 }
 
@@ -96,8 +97,8 @@ fn text(value: &HeaderValue) -> Option<&str> {
 }
 
 /// The error for any bad credential. It does not reveal what was wrong with it.
-pub fn unauthenticated() -> Fault {
-    Fault::new(
+pub fn unauthenticated() -> ApiError {
+    ApiError::new(
         Code::Unauthenticated,
         Reason::Unauthenticated,
         "authentication required: the access token is missing, invalid, expired or revoked. Pass \
@@ -106,12 +107,12 @@ pub fn unauthenticated() -> Fault {
     )
 }
 
-fn beyond(Holder { asker, pass }: &Holder, least: Role) -> Fault {
-    let (name, has, needs) = (&asker.name, pass.role.name(), least.name());
+fn role_too_low(Holder { principal, grant }: &Holder, required: Role) -> ApiError {
+    let (name, has, needs) = (&principal.name, grant.role.name(), required.name());
     let detail = format!(
         "access token {name} has the {has} role, but this request requires the {needs} role"
     );
-    Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
+    ApiError::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 
 #[cfg(test)]
@@ -127,23 +128,23 @@ mod tests {
 
     #[test]
     fn token_takes_precedence_over_the_node_certificate() {
-        let holder = Some(Shown::Token(listener::sha256("t")));
-        for shows_key in [false, true] {
-            for said in [("authorization", "Bearer t"), ("authorization", "bearer  t")] {
-                assert_eq!(who(shows_key, false, &headers(&[said])), holder);
+        let holder = Some(Credential::Token(listener::sha256("t")));
+        for is_node in [false, true] {
+            for value in [("authorization", "Bearer t"), ("authorization", "bearer  t")] {
+                assert_eq!(presented_credential(is_node, false, &headers(&[value])), holder);
             }
         }
         let cookies = headers(&[("cookie", "theme=dark; __Host-dtask=t")]);
-        assert_eq!(who(false, false, &cookies), holder);
-        assert_eq!(who(true, false, &headers(&[])), Some(Shown::Key));
-        assert_eq!(who(false, false, &headers(&[])), None);
+        assert_eq!(presented_credential(false, false, &cookies), holder);
+        assert_eq!(presented_credential(true, false, &headers(&[])), Some(Credential::ClusterKey));
+        assert_eq!(presented_credential(false, false, &headers(&[])), None);
     }
 
     #[test]
     fn only_a_node_can_forward_and_it_must_name_the_caller() {
         let named = headers(&[("dtask-caller", "key")]);
-        assert_eq!(who(true, true, &named), Some(Shown::Key));
-        assert_eq!(who(true, true, &headers(&[])), None);
-        assert_eq!(who(false, true, &named), None);
+        assert_eq!(presented_credential(true, true, &named), Some(Credential::ClusterKey));
+        assert_eq!(presented_credential(true, true, &headers(&[])), None);
+        assert_eq!(presented_credential(false, true, &named), None);
     }
 }

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use dtask_client::ClientConfig;
-use dtask_core::pass::{Asker, Pass, Passes};
+use dtask_core::grant::{Principal, TokenGrant, TokenGrants};
 use tokio::sync::watch;
 
 pub use self::admit::{COOKIE, unauthenticated};
@@ -22,28 +22,28 @@ use super::listener::ServerTls;
 #[derive(Debug)]
 pub struct Authenticator {
     /// `None` on an unauthenticated cluster.
-    locks: Option<ServerTls>,
+    tls: Option<ServerTls>,
     /// The node's own credentials, for its connections to other nodes.
     client: ClientConfig,
-    known: RwLock<Known>,
+    known: RwLock<KnownTokens>,
     /// Signals that access tokens were created or revoked.
     changed: watch::Sender<()>,
 }
 
 /// The access tokens in the replicated state, as far as this node has applied it.
 #[derive(Debug, Default)]
-struct Known {
-    by_name: Passes,
+struct KnownTokens {
+    by_name: TokenGrants,
     by_hash: HashMap<[u8; 32], Arc<Holder>>,
     /// False until the node has loaded the tokens for the first time.
-    learned: bool,
+    loaded: bool,
 }
 
 impl Authenticator {
     /// The authenticator of an unauthenticated cluster, which admits everything.
     pub fn unauthenticated() -> Arc<Self> {
         Arc::new(Self {
-            locks: None,
+            tls: None,
             client: ClientConfig::default(),
             known: RwLock::default(),
             changed: watch::Sender::new(()),
@@ -51,36 +51,36 @@ impl Authenticator {
     }
 
     /// The authenticator of a secured cluster.
-    pub fn closed(locks: ServerTls, client: ClientConfig) -> Arc<Self> {
+    pub fn secured(tls: ServerTls, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
-        Arc::new(Self { locks: Some(locks), client, known, changed })
+        Arc::new(Self { tls: Some(tls), client, known, changed })
     }
 
     pub const fn client(&self) -> &ClientConfig {
         &self.client
     }
 
-    pub const fn locks(&self) -> Option<&ServerTls> {
-        self.locks.as_ref()
+    pub const fn tls(&self) -> Option<&ServerTls> {
+        self.tls.as_ref()
     }
 
     /// Replaces the set of valid access tokens.
-    pub(crate) fn learn(&self, passes: Passes) {
-        let holder = |name: &str, pass: &Pass| {
-            let asker = Arc::new(Asker { name: name.into(), hash: Some(pass.hash) });
-            (pass.hash, Arc::new(Holder { asker, pass: pass.clone() }))
+    pub(crate) fn set_grants(&self, grants: TokenGrants) {
+        let holder = |name: &str, grant: &TokenGrant| {
+            let principal = Arc::new(Principal { name: name.into(), hash: Some(grant.hash) });
+            (grant.hash, Arc::new(Holder { principal, grant: grant.clone() }))
         };
-        let known = Known {
-            by_hash: passes.iter().map(|(name, pass)| holder(name, pass)).collect(),
-            by_name: passes,
-            learned: true,
+        let known = KnownTokens {
+            by_hash: grants.iter().map(|(name, grant)| holder(name, grant)).collect(),
+            by_name: grants,
+            loaded: true,
         };
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
         self.changed.send_replace(());
     }
 
-    fn has_learned(&self) -> bool {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).learned
+    fn has_loaded(&self) -> bool {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).loaded
     }
 
     /// A receiver that is notified whenever the set of access tokens is replaced.
@@ -88,7 +88,7 @@ impl Authenticator {
         self.changed.subscribe()
     }
 
-    pub(crate) fn passes(&self) -> Passes {
+    pub(crate) fn grants(&self) -> TokenGrants {
         self.known.read().unwrap_or_else(PoisonError::into_inner).by_name.clone()
     }
 

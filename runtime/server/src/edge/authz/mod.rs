@@ -7,5 +7,5 @@ mod namespace;
 mod roles;
 mod scope;
 
-pub(crate) use roles::{Permission, needs};
-pub(super) use scope::outside;
+pub(crate) use roles::{Permission, required_permission};
+pub(super) use scope::out_of_scope;

@@ -3,45 +3,45 @@
 
 use std::sync::Arc;
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_client::credentials::config::NAMESPACE;
-use dtask_core::pass::Role;
-use dtask_core::spec::home::check_namespace;
+use dtask_core::grant::Role;
+use dtask_core::spec::qualify::check_namespace;
 use hyper::HeaderMap;
 
-use super::{Permission, outside};
-use crate::convert::spec::wrong_fields;
+use super::{Permission, out_of_scope};
+use crate::convert::spec::invalid_fields;
 use crate::edge::context::{Caller, RequestContext};
 
 impl RequestContext {
     /// The context of an authenticated request that was not forwarded. Fails if the header names an
     /// invalid namespace, or one that the caller or the request cannot use.
-    pub(crate) fn of(
+    pub(crate) fn with_namespace(
         caller: Caller,
         needs: Permission,
         headers: &HeaderMap,
-    ) -> Result<Self, Fault> {
-        let said = headers.get(NAMESPACE).filter(|said| !said.is_empty());
+    ) -> Result<Self, ApiError> {
+        let requested = headers.get(NAMESPACE).filter(|requested| !requested.is_empty());
         let mut namespace: Option<Arc<str>> =
-            said.map(|said| String::from_utf8_lossy(said.as_bytes()).into());
-        if let Some(said) = &namespace {
-            check_namespace("namespace", said).map_err(|wrong| wrong_fields(&[wrong]))?;
+            requested.map(|requested| String::from_utf8_lossy(requested.as_bytes()).into());
+        if let Some(requested) = &namespace {
+            check_namespace("namespace", requested).map_err(|wrong| invalid_fields(&[wrong]))?;
             // An operator who pauses the cluster from a namespace might think that only that
             // namespace pauses.
             if matches!(needs, Permission::Unscoped(Role::Metrics | Role::Read | Role::Operate)) {
                 let hint = "omit the namespace, or pass --namespace ''";
-                return Err(Fault::invalid(
+                return Err(ApiError::invalid(
                     "namespace",
                     "this request applies to the whole cluster, not to one namespace",
                     hint,
                 ));
             }
         }
-        if let Caller::Holder(holder) = &caller
-            && let Some(own) = holder.pass.namespace()
+        if let Caller::Token(holder) = &caller
+            && let Some(own) = holder.grant.namespace()
         {
-            if let Some(other) = namespace.filter(|said| **said != *own) {
-                return Err(outside(holder, &format!("it cannot access namespace {other}")));
+            if let Some(other) = namespace.filter(|requested| **requested != *own) {
+                return Err(out_of_scope(holder, &format!("it cannot access namespace {other}")));
             }
             namespace = (!own.is_empty()).then(|| own.into());
         }

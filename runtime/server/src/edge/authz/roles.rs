@@ -1,6 +1,6 @@
 //! The permission that each RPC requires. A new RPC does not compile until it is listed here.
 
-use dtask_core::pass::Role;
+use dtask_core::grant::Role;
 use dtask_proto::Rpc;
 
 /// What a caller needs in order to make a request.
@@ -15,7 +15,7 @@ pub(crate) enum Permission {
     Unscoped(Role),
 }
 
-pub(crate) const fn needs(rpc: Rpc) -> Permission {
+pub(crate) const fn required_permission(rpc: Rpc) -> Permission {
     match rpc {
         Rpc::AppendEntries | Rpc::Vote | Rpc::InstallSnapshot | Rpc::Join => Permission::Node,
         Rpc::Session => Permission::Role(Role::Worker),

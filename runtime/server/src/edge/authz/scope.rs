@@ -1,8 +1,8 @@
 //! Read checks for access tokens that are limited to some queues or task types (P12.4). Such a
 //! token can read a task in its scope, and lists that are filtered to its scope.
 
-use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::TaskFilter;
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::TaskFilter;
 use dtask_core::namespace;
 use dtask_core::state::view::TaskView;
 use tonic::Code;
@@ -12,38 +12,38 @@ use crate::edge::context::{Holder, RequestContext};
 impl RequestContext {
     /// The caller's access token, if it is limited to some queues or task types.
     pub(crate) fn scoped_token(&self) -> Option<&Holder> {
-        self.token().filter(|holder| holder.pass.is_confined())
+        self.token().filter(|holder| holder.grant.is_scoped())
     }
 
     /// Whether the caller may read tasks of this queue and type.
     pub(crate) fn may_see(&self, queue: &str, kind: &str) -> bool {
-        self.scoped_token().is_none_or(|holder| holder.pass.sees(queue, kind))
+        self.scoped_token().is_none_or(|holder| holder.grant.can_access(queue, kind))
     }
 
     /// Fails unless the caller may read this task and all its steps. Call it on the reply, because
     /// the task may have moved to another queue since the request arrived.
-    pub(crate) fn check_visible(&self, task: &TaskView) -> Result<(), Fault> {
+    pub(crate) fn check_visible(&self, task: &TaskView) -> Result<(), ApiError> {
         let Some(holder) = self.scoped_token() else { return Ok(()) };
-        let sees = |queue: &str, kind: &str| holder.pass.sees(queue, kind);
-        if dtask_core::spec::steps::each_class(&task.profile, &task.payload, sees) {
+        let sees = |queue: &str, kind: &str| holder.grant.can_access(queue, kind);
+        if dtask_core::spec::steps::all_classes(&task.profile, &task.payload, sees) {
             return Ok(());
         }
-        Err(outside(holder, "it cannot access this task"))
+        Err(out_of_scope(holder, "it cannot access this task"))
     }
 
     /// Whether a search by id prefix could match tasks outside the caller's scope.
     pub(crate) fn prefix_may_exceed_scope(&self) -> bool {
         self.scoped_token().is_some_and(|it| {
-            !it.pass.only_kinds().is_empty()
-                || self.all_queues().is_none_or(|all| !it.pass.covers_queue(&all))
+            !it.grant.scoped_kinds().is_empty()
+                || self.all_queues().is_none_or(|all| !it.grant.covers_queue(&all))
         })
     }
 
     /// Restricts a list to the caller's namespace and scope. If the token allows several queues or
     /// types, the filter must already name one of them.
-    pub(crate) fn restrict_filter(&self, filter: &mut TaskFilter) -> Result<(), Fault> {
+    pub(crate) fn restrict_filter(&self, filter: &mut TaskFilter) -> Result<(), ApiError> {
         let holder = self.scoped_token();
-        if filter.queue.is_none() && holder.is_none_or(|it| it.pass.queues.is_empty()) {
+        if filter.queue.is_none() && holder.is_none_or(|it| it.grant.queues.is_empty()) {
             filter.queue = self.all_queues().map(Into::into);
         }
         let Some(holder) = holder else { return Ok(()) };
@@ -56,12 +56,12 @@ impl RequestContext {
             }
             (None, _) => false,
         };
-        let named = filter.queue.as_ref().is_some_and(|it| holder.pass.covers_queue(it));
-        let queue = named || within(&mut filter.queue, &holder.pass.queues);
-        if within(&mut filter.kind, holder.pass.only_kinds()) && queue {
+        let named = filter.queue.as_ref().is_some_and(|it| holder.grant.covers_queue(it));
+        let queue = named || within(&mut filter.queue, &holder.grant.queues);
+        if within(&mut filter.kind, holder.grant.scoped_kinds()) && queue {
             return Ok(());
         }
-        Err(outside(holder, "filter the list by a queue and type that the token allows"))
+        Err(out_of_scope(holder, "filter the list by a queue and type that the token allows"))
     }
 
     /// Returns the queue filter for a list of all tasks' executions. Their rows have no task type,
@@ -69,11 +69,11 @@ impl RequestContext {
     pub(crate) fn restrict_executions(
         &self,
         queue: Option<Box<str>>,
-    ) -> Result<Option<Box<str>>, Fault> {
+    ) -> Result<Option<Box<str>>, ApiError> {
         let mut filter = TaskFilter { queue, ..TaskFilter::default() };
         self.restrict_filter(&mut filter)?;
         match (filter.kind, self.scoped_token()) {
-            (Some(_), Some(holder)) => Err(outside(
+            (Some(_), Some(holder)) => Err(out_of_scope(
                 holder,
                 "it is restricted to task types, so it can list only the executions of one task",
             )),
@@ -83,17 +83,17 @@ impl RequestContext {
 
     /// The pattern that matches every queue in the request's namespace.
     fn all_queues(&self) -> Option<String> {
-        self.namespace.as_ref().map(|home| namespace::whole(home, namespace::ALL))
+        self.namespace.as_ref().map(|namespace| namespace::qualify(namespace, namespace::WILDCARD))
     }
 }
 
 /// The error for a request outside a token's scope. It names the scope, followed by `why`.
-pub(in crate::edge) fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
+pub(in crate::edge) fn out_of_scope(Holder { principal, grant }: &Holder, why: &str) -> ApiError {
     let list = |what: &str, words: &[Box<str>]| {
         (!words.is_empty()).then(|| format!("{what} {}", words.join(", ")))
     };
-    let reach = [list("queue", &pass.queues), list("type", &pass.kinds)];
-    let reach = reach.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    let detail = format!("access token {} is limited to {reach}; {why}", asker.name);
-    Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
+    let scope = [list("queue", &grant.queues), list("type", &grant.kinds)];
+    let scope = scope.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    let detail = format!("access token {} is limited to {scope}; {why}", principal.name);
+    ApiError::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }

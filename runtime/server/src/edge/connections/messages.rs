@@ -3,41 +3,41 @@
 
 /// An incremental parser of gRPC length prefixes.
 #[derive(Debug, Default)]
-pub(super) struct Messages {
+pub(super) struct PrefixParser {
     /// The current prefix: a flag byte and a length. `head_len` bytes of it have arrived.
     head: [u8; 5],
-    has: usize,
+    head_len: usize,
     /// The bytes of the current message that have not arrived yet.
-    rest: usize,
+    remaining: usize,
     /// The full length of the current message.
     length: usize,
 }
 
 /// The message lengths found in one chunk of the body.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct MessageLengths {
     /// The length of the longest message that the chunk announces.
     pub(super) longest: usize,
     /// The total length of the messages that the chunk completes.
-    pub(super) whole: usize,
+    pub(super) completed: usize,
 }
 
-impl Messages {
-    pub(super) fn read(&mut self, mut bytes: &[u8]) -> Said {
-        let mut said = Said::default();
+impl PrefixParser {
+    pub(super) fn read(&mut self, mut bytes: &[u8]) -> MessageLengths {
+        let mut lengths = MessageLengths::default();
         loop {
-            let passed = self.rest.min(bytes.len());
-            self.rest -= passed;
-            if self.rest == 0 {
-                said.whole += std::mem::take(&mut self.length);
+            let passed = self.remaining.min(bytes.len());
+            self.remaining -= passed;
+            if self.remaining == 0 {
+                lengths.completed += std::mem::take(&mut self.length);
             }
-            let Some((&byte, more)) = bytes[passed..].split_first() else { return said };
-            (self.head[self.has], bytes) = (byte, more);
-            self.has = (self.has + 1) % self.head.len();
-            if let (0, [_, length @ ..]) = (self.has, self.head) {
+            let Some((&byte, more)) = bytes[passed..].split_first() else { return lengths };
+            (self.head[self.head_len], bytes) = (byte, more);
+            self.head_len = (self.head_len + 1) % self.head.len();
+            if let (0, [_, length @ ..]) = (self.head_len, self.head) {
                 self.length = u32::from_be_bytes(length) as usize;
-                self.rest = self.length;
-                said.longest = said.longest.max(self.length);
+                self.remaining = self.length;
+                lengths.longest = lengths.longest.max(self.length);
             }
         }
     }
@@ -53,10 +53,10 @@ mod tests {
             [&[0, 0, 0, 0, 0][..], &[0, 0, 0, 0, 6], &[0xff; 6], &[0, 0, 1, 0, 0], &[0xff; 9]]
                 .concat();
         for size in 1..=bytes.len() {
-            let mut messages = Messages::default();
-            let said: Vec<_> = bytes.chunks(size).map(|piece| messages.read(piece)).collect();
-            assert_eq!(said.iter().map(|it| it.longest).max(), Some(1 << 16), "by {size}");
-            assert_eq!(said.iter().map(|it| it.whole).sum::<usize>(), 6, "by {size}");
+            let mut messages = PrefixParser::default();
+            let lengths: Vec<_> = bytes.chunks(size).map(|piece| messages.read(piece)).collect();
+            assert_eq!(lengths.iter().map(|it| it.longest).max(), Some(1 << 16), "by {size}");
+            assert_eq!(lengths.iter().map(|it| it.completed).sum::<usize>(), 6, "by {size}");
         }
     }
 }

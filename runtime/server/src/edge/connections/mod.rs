@@ -4,28 +4,28 @@
 //! A node stops if it cannot open its next log file, so [`FILES_RESERVED`] file descriptors are
 //! never used for connections. At the limit, the connection that has been idle longest is evicted.
 //! A half-sent request counts as idle; peers and workers always have an open stream and never do.
-//! Clients may keep two thirds of the connections active, and then get [`Crowded`].
+//! Clients may keep two thirds of the connections active, and then get [`Overloaded`].
 //!
 //! Each access token also has a quota, so it cannot lock out the administrator who revokes it.
 
-mod calls;
-mod guarded;
+mod accept;
 mod messages;
-mod shares;
-mod strangers;
+mod quotas;
+mod request;
 #[cfg(test)]
 mod tests;
+mod unauthenticated;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::grant::Role;
 use dtask_core::limits::{
     CONNECTIONS_MAX, FILES_RESERVED, REQUESTS_BYTES_MAX, TOKEN_HELD_BYTES_MAX,
 };
-use dtask_core::pass::Role;
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
@@ -33,10 +33,10 @@ use tonic::Code;
 use crate::edge::authn::Authenticator;
 use crate::edge::authz::Permission;
 use crate::edge::context::{Caller, FORWARDED, RequestContext};
-use crate::edge::quota::{Share, Tab};
+use crate::edge::quota::{ConnectionQuota, TokenQuota};
 
-pub use calls::{Answered, Call, Kind, Received, Watch};
-pub use guarded::{accept, accept_admin, greet};
+pub use accept::{accept, accept_admin, handshake};
+pub use request::{AdmissionLayer, AdmittedRequest, RequestBody, RequestClass, ResponseBody};
 
 /// The fewest connections with which a node can serve its peers, a worker and a client.
 const CONNECTIONS_MIN: usize = 32;
@@ -46,68 +46,68 @@ const CONNECTIONS_RESERVED: usize = 4;
 /// Request bytes that administrators may use above the node's limit.
 const BYTES_RESERVED: usize = 1 << 20;
 /// The limit on one token's request bytes.
-const SHARE_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
+const TOKEN_REQUEST_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
 
 /// How long responses get to be sent before a revoked token's connection is closed.
-const LAST_WORDS: std::time::Duration = std::time::Duration::from_millis(100);
+const CLOSE_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
 /// The minimum interval between evictions for exceeded quotas.
-const SHED_EVERY: std::time::Duration = std::time::Duration::from_millis(10);
+const SHED_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 /// The interval between checks for expired tokens.
-const EXPIRY_LOOK: std::time::Duration = std::time::Duration::from_secs(1);
+const EXPIRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Tracks all connections and requests of one node, and enforces their limits.
 #[derive(Debug)]
-pub struct Room {
-    door: Arc<Authenticator>,
-    began: Instant,
+pub struct ConnectionLimiter {
+    authenticator: Arc<Authenticator>,
+    started: Instant,
     connections_max: usize,
-    guests: Mutex<Guests>,
-    strangers: strangers::Strangers,
+    registry: Mutex<ConnectionTable>,
+    unauthenticated: unauthenticated::RecentUnauthenticated,
     /// Notified when a connection closes or becomes idle.
-    left: Notify,
+    freed: Notify,
     /// Connections with an active client request.
-    callers: AtomicUsize,
+    active_clients: AtomicUsize,
     /// Bytes of requests that are being received or processed.
     bytes: AtomicUsize,
-    shares: shares::ByToken<Share>,
+    quotas: quotas::ByToken<TokenQuota>,
     /// Notified when a token exceeds its memory quota.
-    over: Arc<Notify>,
+    quota_exceeded: Arc<Notify>,
     /// Connections with any active request.
-    busy: AtomicUsize,
+    active: AtomicUsize,
     /// The next second, counted from `started`, in which a refusal may be logged.
-    tells_from: AtomicU64,
+    next_log_second: AtomicU64,
     /// Permits for the connections over which streams are proxied from the leader.
-    outgoing: Arc<Semaphore>,
+    proxy_permits: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
-struct Guests {
-    last: u64,
-    here: BTreeMap<u64, Arc<Guest>>,
+struct ConnectionTable {
+    last_id: u64,
+    connections: BTreeMap<u64, Arc<Connection>>,
 }
 
 /// The limiter's record of one connection.
 #[derive(Debug)]
-pub struct Guest {
-    room: Arc<Room>,
+pub struct Connection {
+    limiter: Arc<ConnectionLimiter>,
     /// Active requests: all of them, and those of clients.
-    calls: AtomicUsize,
-    asked: AtomicUsize,
+    active: AtomicUsize,
+    active_clients: AtomicUsize,
     /// When the last request ended, in milliseconds since the limiter started.
-    quiet_since: AtomicU64,
+    idle_since: AtomicU64,
     /// Once this is set, reads return end of file and writes fail.
-    leaves: AtomicBool,
-    reader: AtomicWaker,
+    evicted: AtomicBool,
+    waker: AtomicWaker,
     /// The client presented a node certificate, or connected through the admin socket.
-    shows_key: AtomicBool,
+    is_node: AtomicBool,
     /// The access tokens that have been used on this connection.
     callers: Mutex<Vec<Caller>>,
-    tabs: shares::ByToken<Tab>,
+    quotas: quotas::ByToken<ConnectionQuota>,
 }
 
 /// The limit that made the node refuse a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crowded {
+pub enum Overloaded {
     /// This many connections have active requests.
     Connections(usize),
     /// The node's limit on request bytes.
@@ -122,7 +122,7 @@ pub enum Crowded {
 
 /// The connection limit for each of `nodes` nodes in a process that may open `files` files. `None`
 /// if that is too few.
-pub fn connections(files: usize, nodes: usize) -> Option<usize> {
+pub fn connection_limit(files: usize, nodes: usize) -> Option<usize> {
     let files = (files / nodes.max(1)).saturating_sub(FILES_RESERVED);
     // The other 40% are for output that is proxied from the leader.
     let each = (files * 3 / 5).min(CONNECTIONS_MAX);
@@ -134,88 +134,88 @@ pub const fn files_min(nodes: usize) -> usize {
     nodes * (FILES_RESERVED + CONNECTIONS_MIN * 5 / 3 + 1)
 }
 
-impl Room {
-    pub fn new(connections_max: usize, door: Arc<Authenticator>) -> Arc<Self> {
+impl ConnectionLimiter {
+    pub fn new(connections_max: usize, authenticator: Arc<Authenticator>) -> Arc<Self> {
         Arc::new(Self {
-            door,
-            began: Instant::now(),
+            authenticator,
+            started: Instant::now(),
             connections_max,
-            guests: Mutex::default(),
-            strangers: Mutex::default(),
-            left: Notify::new(),
-            callers: AtomicUsize::new(0),
+            registry: Mutex::default(),
+            unauthenticated: Mutex::default(),
+            freed: Notify::new(),
+            active_clients: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
-            shares: Mutex::default(),
-            over: Arc::default(),
-            busy: AtomicUsize::new(0),
-            tells_from: AtomicU64::new(0),
-            outgoing: Arc::new(Semaphore::new(connections_max * 2 / 3)),
+            quotas: Mutex::default(),
+            quota_exceeded: Arc::default(),
+            active: AtomicUsize::new(0),
+            next_log_second: AtomicU64::new(0),
+            proxy_permits: Arc::new(Semaphore::new(connections_max * 2 / 3)),
         })
     }
 
-    pub(crate) const fn door(&self) -> &Arc<Authenticator> {
-        &self.door
+    pub(crate) const fn authenticator(&self) -> &Arc<Authenticator> {
+        &self.authenticator
     }
 
     /// Evicts the connections of tokens that are revoked, expired or over their quota. Runs until
     /// it is dropped.
-    pub(crate) async fn send_away(&self) {
+    pub(crate) async fn run_evictions(&self) {
         let shed = async {
             loop {
-                self.over.notified().await;
+                self.quota_exceeded.notified().await;
                 self.shed();
                 // `shed` scans all connections, so it is rate-limited.
-                tokio::time::sleep(SHED_EVERY).await;
+                tokio::time::sleep(SHED_INTERVAL).await;
             }
         };
-        tokio::join!(shed, self.turn_away());
+        tokio::join!(shed, self.evict_revoked());
     }
 
-    async fn turn_away(&self) {
-        let mut changes = self.door.changes();
+    async fn evict_revoked(&self) {
+        let mut changes = self.authenticator.changes();
         loop {
             // Let responses be sent first, so that a client that revokes its own token gets the
             // reply.
-            tokio::time::sleep(LAST_WORDS).await;
-            for guest in self.guests().here.values() {
-                let callers = guest.callers.lock().unwrap_or_else(PoisonError::into_inner);
-                if callers.iter().any(|caller| !self.door.still_admits(caller)) {
-                    guest.leave();
+            tokio::time::sleep(CLOSE_DELAY).await;
+            for connection in self.registry().connections.values() {
+                let callers = connection.callers.lock().unwrap_or_else(PoisonError::into_inner);
+                if callers.iter().any(|caller| !self.authenticator.is_still_valid(caller)) {
+                    connection.evict();
                 }
             }
-            self.tidy_shares();
-            let _or_some_expire = tokio::time::timeout(EXPIRY_LOOK, changes.changed()).await;
+            self.drop_unused_quotas();
+            let _or_some_expire = tokio::time::timeout(EXPIRY_INTERVAL, changes.changed()).await;
         }
     }
 
-    pub(crate) fn outgoing(&self) -> Arc<Semaphore> {
-        self.outgoing.clone()
+    pub(crate) fn proxy_permits(&self) -> Arc<Semaphore> {
+        self.proxy_permits.clone()
     }
 
     /// Registers a connection, and returns its id.
-    fn enter(self: &Arc<Self>) -> (u64, Arc<Guest>) {
-        let guest = Arc::new(Guest {
-            room: self.clone(),
-            calls: AtomicUsize::new(0),
-            asked: AtomicUsize::new(0),
-            quiet_since: AtomicU64::new(self.now()),
-            leaves: AtomicBool::new(false),
-            reader: AtomicWaker::new(),
-            shows_key: AtomicBool::new(false),
+    fn register(self: &Arc<Self>) -> (u64, Arc<Connection>) {
+        let connection = Arc::new(Connection {
+            limiter: self.clone(),
+            active: AtomicUsize::new(0),
+            active_clients: AtomicUsize::new(0),
+            idle_since: AtomicU64::new(self.now()),
+            evicted: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
+            is_node: AtomicBool::new(false),
             callers: Mutex::default(),
-            tabs: Mutex::default(),
+            quotas: Mutex::default(),
         });
-        let mut guests = self.guests();
-        guests.last += 1;
-        let number = guests.last;
-        guests.here.insert(number, guest.clone());
-        (number, guest)
+        let mut registry = self.registry();
+        registry.last_id += 1;
+        let id = registry.last_id;
+        registry.connections.insert(id, connection.clone());
+        (id, connection)
     }
 
     /// Waits until another connection fits, evicting the longest-idle one if necessary.
-    async fn make_room(&self) {
+    async fn wait_for_capacity(&self) {
         loop {
-            let left = self.left.notified();
+            let left = self.freed.notified();
             if !self.is_full() {
                 return;
             }
@@ -226,23 +226,23 @@ impl Room {
     /// Whether the limit is reached. If so, this evicts the longest-idle connection, unless an
     /// eviction is already in progress.
     fn is_full(&self) -> bool {
-        let guests = self.guests();
-        if guests.here.len() < self.connections_max {
+        let registry = self.registry();
+        if registry.connections.len() < self.connections_max {
             return false;
         }
-        let mut quietest: Option<(u64, &Arc<Guest>)> = None;
-        for guest in guests.here.values() {
-            if guest.leaves.load(Ordering::Relaxed) {
+        let mut idlest: Option<(u64, &Arc<Connection>)> = None;
+        for connection in registry.connections.values() {
+            if connection.evicted.load(Ordering::Relaxed) {
                 return true;
             }
-            let since = guest.quiet_since.load(Ordering::Relaxed);
-            let is_quiet = guest.calls.load(Ordering::Relaxed) == 0;
-            if is_quiet && quietest.is_none_or(|(other, _)| since < other) {
-                quietest = Some((since, guest));
+            let since = connection.idle_since.load(Ordering::Relaxed);
+            let is_idle = connection.active.load(Ordering::Relaxed) == 0;
+            if is_idle && idlest.is_none_or(|(other, _)| since < other) {
+                idlest = Some((since, connection));
             }
         }
-        match quietest {
-            Some((_, guest)) => guest.leave(),
+        match idlest {
+            Some((_, connection)) => connection.evict(),
             None => tracing::warn!(
                 connections = self.connections_max,
                 "connection limit reached and no connection is idle; raise the open file limit \
@@ -252,129 +252,129 @@ impl Room {
         true
     }
 
-    fn leave(&self, number: u64) {
-        self.guests().here.remove(&number);
-        self.left.notify_waiters();
+    fn unregister(&self, id: u64) {
+        self.registry().connections.remove(&id);
+        self.freed.notify_waiters();
     }
 
-    fn guests(&self) -> MutexGuard<'_, Guests> {
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+    fn registry(&self) -> MutexGuard<'_, ConnectionTable> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) const fn connections_max(&self) -> usize {
         self.connections_max
     }
 
-    fn callers_max(&self) -> usize {
+    fn clients_max(&self) -> usize {
         self.connections_max * 2 / 3
     }
 
     fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Counts `bytes` of a request against the node's and the token's limits.
-    fn weigh(&self, bytes: usize, context: &RequestContext) -> Result<(), Crowded> {
+    fn charge(&self, bytes: usize, context: &RequestContext) -> Result<(), Overloaded> {
         let add = |to: &AtomicUsize| to.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let (all, share) =
-            (add(&self.bytes), context.quota.as_ref().map(|tab| add(&tab.share.requests)));
-        let most =
-            REQUESTS_BYTES_MAX + if context.caller.administers() { BYTES_RESERVED } else { 0 };
-        if all <= most && share <= Some(SHARE_BYTES_MAX) {
+            (add(&self.bytes), context.quota.as_ref().map(|quota| add(&quota.token.request_bytes)));
+        let most = REQUESTS_BYTES_MAX + if context.caller.is_admin() { BYTES_RESERVED } else { 0 };
+        if all <= most && share <= Some(TOKEN_REQUEST_BYTES_MAX) {
             return Ok(());
         }
         self.release(bytes, context);
-        Err(if all <= most { Crowded::Share } else { Crowded::Bytes })
+        Err(if all <= most { Overloaded::Share } else { Overloaded::Bytes })
     }
 
     fn release(&self, bytes: usize, context: &RequestContext) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if let Some(tab) = &context.quota {
-            tab.share.requests.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(quota) = &context.quota {
+            quota.token.request_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
     /// Allows one log line per second, so that refused requests cannot fill the disk.
-    fn may_tell(&self) -> bool {
+    fn may_log(&self) -> bool {
         let second = self.now() / 1_000;
-        self.tells_from.fetch_max(second + 1, Ordering::Relaxed) <= second
+        self.next_log_second.fetch_max(second + 1, Ordering::Relaxed) <= second
     }
 }
 
-impl Guest {
+impl Connection {
     /// Counts a request as active. Clients can be refused, and so can workers that use an access
     /// token.
-    fn work(&self, is_caller: bool, caller: &Caller) -> Result<(), Crowded> {
-        let (room, administers) = (&self.room, caller.administers());
-        let busy = room.busy.load(Ordering::Relaxed);
-        let is_lesser = matches!(caller, Caller::Holder(_)) && !administers;
-        let is_further = self.calls.load(Ordering::Relaxed) == 0;
-        if is_lesser && is_further && busy + CONNECTIONS_RESERVED >= room.connections_max {
-            return Err(Crowded::Connections(busy));
+    fn activate(&self, is_client: bool, caller: &Caller) -> Result<(), Overloaded> {
+        let (limiter, administers) = (&self.limiter, caller.is_admin());
+        let busy = limiter.active.load(Ordering::Relaxed);
+        let is_non_admin = matches!(caller, Caller::Token(_)) && !administers;
+        let was_idle = self.active.load(Ordering::Relaxed) == 0;
+        if is_non_admin && was_idle && busy + CONNECTIONS_RESERVED >= limiter.connections_max {
+            return Err(Overloaded::Connections(busy));
         }
-        if is_caller && self.asked.fetch_add(1, Ordering::Relaxed) == 0 {
-            let callers = room.callers.fetch_add(1, Ordering::Relaxed);
-            if callers >= room.callers_max() + if administers { CONNECTIONS_RESERVED } else { 0 } {
-                self.rest_of_caller();
-                return Err(Crowded::Connections(callers));
+        if is_client && self.active_clients.fetch_add(1, Ordering::Relaxed) == 0 {
+            let callers = limiter.active_clients.fetch_add(1, Ordering::Relaxed);
+            if callers >= limiter.clients_max() + if administers { CONNECTIONS_RESERVED } else { 0 }
+            {
+                self.deactivate_client();
+                return Err(Overloaded::Connections(callers));
             }
         }
-        if self.calls.fetch_add(1, Ordering::Relaxed) == 0 {
-            room.busy.fetch_add(1, Ordering::Relaxed);
+        if self.active.fetch_add(1, Ordering::Relaxed) == 0 {
+            limiter.active.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Counts an active request as finished.
-    fn rest(&self, is_caller: bool) {
-        if is_caller {
-            self.rest_of_caller();
+    fn deactivate(&self, is_client: bool) {
+        if is_client {
+            self.deactivate_client();
         }
-        self.quiet_since.store(self.room.now(), Ordering::Relaxed);
-        if self.calls.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.room.busy.fetch_sub(1, Ordering::Relaxed);
+        self.idle_since.store(self.limiter.now(), Ordering::Relaxed);
+        if self.active.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.limiter.active.fetch_sub(1, Ordering::Relaxed);
             // A waiting accept can now evict this connection.
-            self.room.left.notify_waiters();
+            self.limiter.freed.notify_waiters();
         }
     }
 
-    fn rest_of_caller(&self) {
-        if self.asked.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.room.callers.fetch_sub(1, Ordering::Relaxed);
+    fn deactivate_client(&self) {
+        if self.active_clients.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.limiter.active_clients.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     /// Authenticates and authorizes a request on this connection, and returns its context.
     pub(crate) fn admit<B>(
         &self,
-        needs: Permission,
+        permission: Permission,
         request: &hyper::Request<B>,
-    ) -> Result<RequestContext, Fault> {
+    ) -> Result<RequestContext, ApiError> {
         let (headers, method, path) = (request.headers(), request.method(), request.uri().path());
         let path = &path[..path.floor_char_boundary(200)];
-        let shows_key = self.shows_key.load(Ordering::Relaxed);
+        let shows_key = self.is_node.load(Ordering::Relaxed);
         // Only a node can forward requests, so the header is ignored for other clients.
-        let passed_on = shows_key && headers.contains_key(FORWARDED);
-        let caller = self.room.door.admit((shows_key, passed_on), needs, headers);
-        let context = caller.and_then(|caller| match passed_on {
+        let forwarded = shows_key && headers.contains_key(FORWARDED);
+        let caller = self.limiter.authenticator.admit((shows_key, forwarded), permission, headers);
+        let context = caller.and_then(|caller| match forwarded {
             true => Ok(RequestContext::new(caller)),
-            false => RequestContext::of(caller, needs, headers),
+            false => RequestContext::with_namespace(caller, permission, headers),
         });
         let mut context = context.inspect_err(|fault| {
             // The CLI asks for the settings with every submit, also with a restricted token.
             let is_routine = fault.code() == tonic::Code::PermissionDenied
                 && path == "/dtask.v1.ClusterService/GetSettings";
-            if !is_routine && self.room.may_tell() {
+            if !is_routine && self.limiter.may_log() {
                 tracing::warn!(%method, path, why = fault.0.detail, "request denied");
             }
         })?;
-        context.quota = self.tab(&context.caller);
+        context.quota = self.quota(&context.caller);
         let caller = &context.caller;
-        let grave = matches!(needs, Permission::Unscoped(Role::Operate | Role::Admin));
-        if let Some(actor) = caller.name().filter(|_| grave && !passed_on) {
+        let is_privileged = matches!(permission, Permission::Unscoped(Role::Operate | Role::Admin));
+        if let Some(actor) = caller.name().filter(|_| is_privileged && !forwarded) {
             tracing::info!(actor, %method, path, "cluster-wide request authorized");
         }
-        if matches!(caller, Caller::Holder(_)) && !passed_on {
+        if matches!(caller, Caller::Token(_)) && !forwarded {
             let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
             if !callers.contains(caller) {
                 callers.push(caller.clone());
@@ -383,34 +383,34 @@ impl Guest {
         Ok(context)
     }
 
-    fn leave(&self) {
-        self.leaves.store(true, Ordering::Release);
-        self.reader.wake();
+    fn evict(&self) {
+        self.evicted.store(true, Ordering::Release);
+        self.waker.wake();
     }
 }
 
-impl From<Crowded> for Fault {
-    fn from(crowded: Crowded) -> Self {
+impl From<Overloaded> for ApiError {
+    fn from(crowded: Overloaded) -> Self {
         let detail = match crowded {
-            Crowded::Connections(count) => format!(
+            Overloaded::Connections(count) => format!(
                 "this node has reached its limit of {count} client connections with requests in \
                  progress; retry later, or use another node"
             ),
-            Crowded::Share => format!(
+            Overloaded::Share => format!(
                 "this access token has reached its quota of {} MiB for requests in progress; retry \
                  later",
-                SHARE_BYTES_MAX >> 20
+                TOKEN_REQUEST_BYTES_MAX >> 20
             ),
-            Crowded::Held => format!(
+            Overloaded::Held => format!(
                 "requests in progress and unread responses use nearly all of this access token's \
                  {} MiB memory quota; retry later, or give each client its own token",
                 TOKEN_HELD_BYTES_MAX >> 20
             ),
-            Crowded::Streams(count) => format!(
+            Overloaded::Streams(count) => format!(
                 "this access token has reached its quota of {count} log and event streams on this \
                  node; use another node, or give each client its own token"
             ),
-            Crowded::Bytes => format!(
+            Overloaded::Bytes => format!(
                 "this node has reached its limit of {} MiB for requests in progress; retry later",
                 REQUESTS_BYTES_MAX >> 20
             ),

@@ -1,47 +1,64 @@
 //! Tests of the connection limiter without sockets.
 
-use dtask_core::pass::Pass;
+use dtask_core::grant::TokenGrant;
 
 use super::*;
-use crate::edge::quota::Weight;
+use crate::edge::quota::MemoryCharge;
 
 fn holder(name: &str, role: Role) -> Caller {
-    let (door, (kinds, queues, made_at, until)) =
+    let (door, (kinds, queues, created_at, expires_at)) =
         (Authenticator::unauthenticated(), Default::default());
-    let pass = Pass { hash: [1; 32], role, kinds, queues, inside: false, made_at, until };
-    door.learn([(name.into(), pass)].into());
-    Caller::Holder(door.holder(&[1; 32]).expect("the token was just added"))
+    let pass = TokenGrant {
+        hash: [1; 32],
+        role,
+        kinds,
+        queues,
+        namespaced: false,
+        created_at,
+        expires_at,
+    };
+    door.set_grants([(name.into(), pass)].into());
+    Caller::Token(door.holder(&[1; 32]).expect("the token was just added"))
 }
 
-fn context(guest: &Guest, caller: &Caller) -> RequestContext {
-    RequestContext { quota: guest.tab(caller), ..RequestContext::new(caller.clone()) }
+fn context(connection: &Connection, caller: &Caller) -> RequestContext {
+    RequestContext { quota: connection.quota(caller), ..RequestContext::new(caller.clone()) }
 }
 
 #[test]
 fn token_over_quota_loses_only_its_own_largest_connections() {
-    let room = Room::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
+    let limiter = ConnectionLimiter::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Read));
     let hold = |tenths: usize, caller| {
-        let guest = room.enter().1;
-        (Weight::on(guest.tab(caller).as_ref(), TOKEN_HELD_BYTES_MAX / 10 * tenths), guest)
+        let connection = limiter.register().1;
+        (
+            MemoryCharge::new(
+                connection.quota(caller).as_ref(),
+                TOKEN_HELD_BYTES_MAX / 10 * tenths,
+            ),
+            connection,
+        )
     };
     let held = [hold(1, &thief), hold(6, &thief), hold(5, &thief), hold(9, &other)];
     // The second pass finds the same connection already being evicted.
     for _ in 0..2 {
-        room.shed();
-        let leave = held.each_ref().map(|(_, guest)| guest.leaves.load(Ordering::Relaxed));
+        limiter.shed();
+        let leave =
+            held.each_ref().map(|(_, connection)| connection.evicted.load(Ordering::Relaxed));
         assert_eq!(leave, [false, true, false, false]);
     }
 }
 
 #[test]
 fn token_streams_are_limited_until_one_ends() {
-    let room = Room::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
+    let limiter = ConnectionLimiter::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Read));
-    let guest = room.enter().1;
-    let follow = |caller| Call::new(guest.clone(), Kind::Stream, context(&guest, caller));
+    let connection = limiter.register().1;
+    let follow = |caller| {
+        AdmittedRequest::new(connection.clone(), RequestClass::Stream, context(&connection, caller))
+    };
     let mut streams: Vec<_> = std::iter::from_fn(|| follow(&thief).ok()).take(99).collect();
-    assert_eq!(streams.len(), room.callers_max() / 2);
+    assert_eq!(streams.len(), limiter.clients_max() / 2);
     assert!(follow(&other).is_ok());
     streams.pop();
     assert!(follow(&thief).is_ok());
@@ -49,25 +66,26 @@ fn token_streams_are_limited_until_one_ends() {
 
 #[test]
 fn one_token_cannot_starve_others_or_an_administrator() {
-    let room = Room::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
+    let limiter = ConnectionLimiter::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Worker));
     let admin = holder("ops", Role::Admin);
-    let weigh = |bytes, caller| room.weigh(bytes, &context(&room.enter().1, caller));
-    assert_eq!(weigh(SHARE_BYTES_MAX, &thief), Ok(()));
-    assert_eq!(weigh(1, &thief), Err(Crowded::Share));
-    assert_eq!(weigh(SHARE_BYTES_MAX, &other), Ok(()));
+    let weigh = |bytes, caller| limiter.charge(bytes, &context(&limiter.register().1, caller));
+    assert_eq!(weigh(TOKEN_REQUEST_BYTES_MAX, &thief), Ok(()));
+    assert_eq!(weigh(1, &thief), Err(Overloaded::Share));
+    assert_eq!(weigh(TOKEN_REQUEST_BYTES_MAX, &other), Ok(()));
     assert_eq!(weigh(100, &admin), Ok(()));
-    let held = (0..CONNECTIONS_MIN).filter(|_| room.enter().1.work(false, &thief).is_ok());
+    let held =
+        (0..CONNECTIONS_MIN).filter(|_| limiter.register().1.activate(false, &thief).is_ok());
     assert_eq!(held.count(), CONNECTIONS_MIN - CONNECTIONS_RESERVED);
-    assert_eq!(room.enter().1.work(true, &admin), Ok(()));
+    assert_eq!(limiter.register().1.activate(true, &admin), Ok(()));
 }
 
 #[tokio::test]
 async fn waiting_accept_evicts_a_connection_that_becomes_idle() {
-    let room = Room::new(1, Authenticator::unauthenticated());
-    let (number, guest) = room.enter();
-    guest.work(false, &Caller::Anybody).expect("peers and workers are never too many");
-    let next = room.make_room();
+    let limiter = ConnectionLimiter::new(1, Authenticator::unauthenticated());
+    let (number, connection) = limiter.register();
+    connection.activate(false, &Caller::Anonymous).expect("peers and workers are never too many");
+    let next = limiter.wait_for_capacity();
     tokio::pin!(next);
     for leaves in [false, true] {
         tokio::select! {
@@ -75,11 +93,11 @@ async fn waiting_accept_evicts_a_connection_that_becomes_idle() {
             () = &mut next => panic!("the only connection slot is in use"),
             () = std::future::ready(()) => {}
         }
-        assert_eq!(guest.leaves.load(Ordering::Relaxed), leaves);
+        assert_eq!(connection.evicted.load(Ordering::Relaxed), leaves);
         if !leaves {
-            guest.rest(false);
+            connection.deactivate(false);
         }
     }
-    room.leave(number);
+    limiter.unregister(number);
     next.await;
 }

@@ -17,15 +17,15 @@ const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A request body that is read to its end in the background when it is dropped.
 #[derive(Debug)]
-pub(super) struct Rest(Option<Incoming>);
+pub(super) struct DrainOnDrop(Option<Incoming>);
 
-impl Rest {
+impl DrainOnDrop {
     pub(super) const fn new(body: Incoming) -> Self {
         Self(Some(body))
     }
 }
 
-impl Body for Rest {
+impl Body for DrainOnDrop {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -48,7 +48,7 @@ impl Body for Rest {
     }
 }
 
-impl Drop for Rest {
+impl Drop for DrainOnDrop {
     fn drop(&mut self) {
         let is_short = |body: &Incoming| body.size_hint().upper().is_some_and(|it| it <= BYTES_MAX);
         let body = self.0.take().filter(|body| !body.is_end_stream() && is_short(body));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse as _;
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_client::net::Receipts;
 use futures_util::{StreamExt as _, stream};
 use tokio::net::{TcpListener, UnixListener};
@@ -18,10 +18,10 @@ use tower::layer::util::{Identity, Stack};
 
 use super::{Socket, health};
 use crate::edge::authn::unauthenticated;
-use crate::edge::connections::{self, Call, Watch};
+use crate::edge::connections::{self, AdmissionLayer, AdmittedRequest};
 use crate::edge::context::RequestContext;
 
-type GrpcRouter = Router<Stack<Watch, Identity>>;
+type GrpcRouter = Router<Stack<AdmissionLayer, Identity>>;
 
 /// An empty router that admits each request before a service sees it. A client that does not speak
 /// gRPC is referred to `http_address`.
@@ -40,7 +40,7 @@ pub(crate) fn grpc_router<F: Future<Output = String> + Send + 'static>(
     };
     let routes = tonic::service::Routes::from(axum::Router::new().fallback(fallback));
     // `Watch` sends every HTTP/1 request to the fallback, because any web page can send one.
-    server.layer(Watch).accept_http1(true).add_routes(routes)
+    server.layer(AdmissionLayer).accept_http1(true).add_routes(routes)
 }
 
 /// Serves `router`, health checks and reflection on the port and on the admin socket.
@@ -59,12 +59,12 @@ pub(crate) async fn serve_grpc<F: Future<Output = bool>>(
     };
     // Many clients, including grpcio, still use v1alpha.
     let (reflection, reflection_alpha) = (describe().build_v1()?, describe().build_v1alpha()?);
-    let (listener, limiter) = (TcpListener::from_std(socket.listener)?, socket.room);
+    let (listener, limiter) = (TcpListener::from_std(socket.listener)?, socket.limiter);
     let accepted = stream::unfold((listener, limiter.clone()), |(listener, limiter)| async move {
         Some((connections::accept(&listener, &limiter).await, (listener, limiter)))
     });
     // Handshakes run concurrently, so that a silent client delays no other.
-    let clients = accepted.map(connections::greet).buffer_unordered(limiter.connections_max());
+    let clients = accepted.map(connections::handshake).buffer_unordered(limiter.connections_max());
     let admin = socket.admin.map(UnixListener::from_std).transpose()?;
     let admins = stream::unfold((admin, limiter.clone()), |(admin, limiter)| async move {
         let stream = connections::accept_admin(admin.as_ref()?, &limiter).await;
@@ -80,20 +80,20 @@ pub(crate) async fn serve_grpc<F: Future<Output = bool>>(
         .serve_with_incoming(incoming);
     tokio::select! {
         served = served => Ok(served?),
-        () = limiter.send_away() => Ok(()),
-        never = health::follow(&reporter, is_ready) => match never {},
+        () = limiter.run_evictions() => Ok(()),
+        never = health::report_changes(&reporter, is_ready) => match never {},
     }
 }
 
 /// The context that `request` was admitted with. Fails if it bypassed admission.
-pub(crate) fn grpc_context<T>(request: &Request<T>) -> Result<RequestContext, Fault> {
-    let call = request.extensions().get::<Arc<Call>>().ok_or_else(unauthenticated)?;
+pub(crate) fn grpc_context<T>(request: &Request<T>) -> Result<RequestContext, ApiError> {
+    let call = request.extensions().get::<Arc<AdmittedRequest>>().ok_or_else(unauthenticated)?;
     Ok(call.context().clone())
 }
 
 /// Returns a function that releases bytes of a streaming request from the node's limit, for use once
 /// they have been processed.
 pub(crate) fn request_releaser<T>(request: &Request<T>) -> impl Fn(usize) + Clone + use<T> {
-    let call = request.extensions().get::<Arc<Call>>().cloned();
+    let call = request.extensions().get::<Arc<AdmittedRequest>>().cloned();
     move |bytes| call.iter().for_each(|call| call.release(bytes))
 }

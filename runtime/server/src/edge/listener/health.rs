@@ -37,7 +37,7 @@ pub(super) async fn report(reporter: &HealthReporter, ready: bool) {
 }
 
 /// Reports each change of readiness until it is dropped. The node starts as not ready.
-pub(super) async fn follow<F: Future<Output = bool>>(
+pub(super) async fn report_changes<F: Future<Output = bool>>(
     reporter: &HealthReporter,
     is_ready: impl Fn() -> F,
 ) -> Infallible {

@@ -9,8 +9,8 @@ use axum::extract::Request;
 use axum::http::header::ACCEPT_ENCODING;
 use axum::middleware::Next;
 use axum::response::Response;
-use dtask_client::api::Fault;
-use dtask_core::limits::HEADERS_MAX;
+use dtask_client::api::ApiError;
+use dtask_core::limits::HEADERS_TIMEOUT;
 use dtask_proto::Rpc;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -20,9 +20,11 @@ use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate as _};
 
 use super::Socket;
-use super::drain::Rest;
+use super::drain::DrainOnDrop;
 use crate::edge::authz::Permission;
-use crate::edge::connections::{self, Answered, Call, Guest, Kind, Received};
+use crate::edge::connections::{
+    self, AdmittedRequest, Connection, RequestBody, RequestClass, ResponseBody,
+};
 use crate::edge::context::RequestContext;
 
 /// The interval between pings on an idle HTTP/2 connection.
@@ -44,8 +46,8 @@ pub(crate) async fn admit_http(
     route: Option<(Permission, Option<Rpc>)>,
     mut request: Request,
     next: Next,
-) -> Result<Response, Fault> {
-    let Some(connection) = request.extensions().get::<Arc<Guest>>().cloned() else {
+) -> Result<Response, ApiError> {
+    let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else {
         // Only tests call the router without a connection.
         request.extensions_mut().insert(RequestContext::anonymous());
         return Ok(next.run(request).await);
@@ -53,24 +55,25 @@ pub(crate) async fn admit_http(
     // Public routes are served even under overload, and do not protect their connection.
     let Some((needs, rpc)) = route else { return Ok(next.run(request).await) };
     let context = connection.admit(needs, &request)?;
-    let kind = match rpc.map(Kind::from) {
-        Some(Kind::Stream) => Kind::Stream,
+    let kind = match rpc.map(RequestClass::from) {
+        Some(RequestClass::Stream) => RequestClass::Stream,
         // Each route limits the size of its own body.
-        _ if request.uri().path().starts_with("/v1/") => Kind::Laden,
-        _ => Kind::Machine,
+        _ if request.uri().path().starts_with("/v1/") => RequestClass::Payload,
+        _ => RequestClass::Internal,
     };
-    let call = Call::new(connection, kind, context.clone())?;
-    let compressed = kind != Kind::Stream && request.headers().contains_key(ACCEPT_ENCODING);
+    let call = AdmittedRequest::new(connection, kind, context.clone())?;
+    let compressed =
+        kind != RequestClass::Stream && request.headers().contains_key(ACCEPT_ENCODING);
     let overhead = if compressed { COMPRESSOR_BYTES } else { 0 };
     if request.body().is_end_stream() {
-        call.work()?;
+        call.activate()?;
     }
     request.extensions_mut().insert(context);
-    let request = request.map(|body| Body::new(Received::new(body, call.clone())));
+    let request = request.map(|body| Body::new(RequestBody::new(body, call.clone())));
     let response = next.run(request).await;
-    match call.refused().or_else(|| call.work().err()) {
+    match call.refused().or_else(|| call.activate().err()) {
         Some(overloaded) => Err(overloaded.into()),
-        None => Ok(response.map(|body| Body::new(Answered::new(body, call, overhead)))),
+        None => Ok(response.map(|body| Body::new(ResponseBody::new(body, call, overhead)))),
     }
 }
 
@@ -83,28 +86,28 @@ pub(crate) async fn serve_http(
 ) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(socket.listener)?;
     let mut server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-    server.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
+    server.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_TIMEOUT);
     server.http2().timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE);
     loop {
         let stream = tokio::select! {
             biased;
             _or_dropped = shutdown.wait_for(|stop| *stop) => return Ok(()),
-            stream = connections::accept(&listener, &socket.room) => stream,
+            stream = connections::accept(&listener, &socket.limiter) => stream,
         };
         let (router, server) = (router.clone(), server.clone());
         tokio::spawn(async move {
-            let Some(stream) = connections::greet(stream).await else { return };
-            let connection = stream.guest().clone();
+            let Some(stream) = connections::handshake(stream).await else { return };
+            let connection = stream.connection().clone();
             let service =
                 hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
                     // A load balancer may keep its connection: over HTTP/1 it has only one probe in
                     // flight at a time.
                     let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
                     if !is_probe || request.version() >= hyper::Version::HTTP_2 {
-                        connection.knocks();
+                        connection.count_unauthenticated();
                     }
                     request.extensions_mut().insert(connection.clone());
-                    router.clone().oneshot(request.map(|body| Body::new(Rest::new(body))))
+                    router.clone().oneshot(request.map(|body| Body::new(DrainOnDrop::new(body))))
                 });
             if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
                 tracing::debug!(%error, "HTTP connection failed");

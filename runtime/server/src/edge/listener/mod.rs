@@ -9,13 +9,13 @@ mod http;
 
 use std::sync::Arc;
 
-pub(crate) use dtask_client::credentials::token::{fresh_token, sha256};
+pub(crate) use dtask_client::credentials::token::{generate_token, sha256};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::grpc::{grpc_context, grpc_router, request_releaser, serve_grpc};
 pub(crate) use self::http::{admit_http, compress, serve_http};
 use super::authn::Authenticator;
-use super::connections::Room;
+use super::connections::ConnectionLimiter;
 pub(super) use super::tls::ServerTls;
 
 /// One port of a node. It is bound early, so that a port in use is reported before anything starts.
@@ -25,15 +25,15 @@ pub struct Socket {
     /// The admin socket. Only the gRPC port of a secured node has one.
     pub admin: Option<std::os::unix::net::UnixListener>,
     /// The connection limiter, which all ports of a node share.
-    pub room: Arc<Room>,
+    pub limiter: Arc<ConnectionLimiter>,
 }
 
 /// The authenticator of the node that owns `socket`.
 pub fn authenticator(socket: &Socket) -> Arc<Authenticator> {
-    socket.room.door().clone()
+    socket.limiter.authenticator().clone()
 }
 
 /// Permits for the connections that the node opens to proxy streams from the leader.
 pub fn proxy_permits(socket: &Socket) -> Arc<Semaphore> {
-    socket.room.outgoing()
+    socket.limiter.proxy_permits()
 }

@@ -8,8 +8,8 @@ mod tests;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dtask_client::credentials::proof::{Papers, judge, names_a_node};
-use dtask_client::credentials::shown::{Shown, read_pair};
+use dtask_client::credentials::node::{Credentials, client_verifier, is_node_certificate};
+use dtask_client::credentials::resolver::{CertResolver, read_pair};
 use dtask_client::credentials::tls::NODE;
 use dtask_client::credentials::tls::{VERSIONS, provider};
 use dtask_client::credentials::trust::clock;
@@ -24,63 +24,73 @@ use tokio_rustls::server::TlsStream;
 /// a node certificate, and `public` for browsers and other clients.
 #[derive(Debug)]
 pub struct ServerTls {
-    inner: Arc<ServerConfig>,
-    outer: Arc<ServerConfig>,
+    internal: Arc<ServerConfig>,
+    public: Arc<ServerConfig>,
     /// The CA certificates as PEM, for access files.
     authorities: String,
     /// The certificates that the operator must renew, each with the option that names its file.
-    watched: Vec<(&'static str, Arc<Shown>)>,
+    renewable: Vec<(&'static str, Arc<CertResolver>)>,
 }
 
 /// Describes the certificate for browsers and other third-party clients.
 #[derive(Debug, Default)]
-pub struct Outer {
+pub struct PublicCertConfig {
     /// The host names and IP addresses under which clients reach the node.
     pub names: Vec<String>,
     /// The files of the operator's own certificate chain and its private key.
-    pub own: Option<(PathBuf, PathBuf)>,
+    pub cert_files: Option<(PathBuf, PathBuf)>,
 }
 
 impl ServerTls {
     /// # Errors
     ///
     /// A message that says which key or certificate cannot be used.
-    pub fn new(papers: Papers, Outer { names, own }: Outer) -> Result<Self, String> {
+    pub fn new(
+        credentials: Credentials,
+        PublicCertConfig { names, cert_files }: PublicCertConfig,
+    ) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("cannot configure TLS: {error}");
-        let Papers { authorities, inner, keys } = papers;
-        let mut watched = Vec::from_iter(keys.is_none().then(|| ("--node-cert", inner.clone())));
-        let shown = match (own, keys) {
+        let Credentials { ca_certificates, certificate, keys } = credentials;
+        let mut renewable =
+            Vec::from_iter(keys.is_none().then(|| ("--node-cert", certificate.clone())));
+        let resolver = match (cert_files, keys) {
             (Some((chain, key)), _) => {
-                let shown = Shown::of_files(move || read_pair(&chain, &key))?;
-                watched.push(("--tls-cert", shown.clone()));
-                shown
+                let resolver = CertResolver::from_files(move || read_pair(&chain, &key))?;
+                renewable.push(("--tls-cert", resolver.clone()));
+                resolver
             }
-            (None, Some(keys)) => Shown::derived(move || keys.outer(&names))?,
-            (None, None) => inner.clone(),
+            (None, Some(keys)) => CertResolver::derived(move || keys.public_certificate(&names))?,
+            (None, None) => certificate.clone(),
         };
-        let judge = judge(&authorities)?;
-        let mut inner = ServerConfig::builder_with_details(provider(), clock(&authorities)?)
-            .with_protocol_versions(VERSIONS)
-            .map_err(|error| wrong(&error))?
-            .with_client_cert_verifier(judge)
-            .with_cert_resolver(inner);
-        inner.alpn_protocols = vec![b"h2".to_vec()];
+        let judge = client_verifier(&ca_certificates)?;
+        let mut certificate =
+            ServerConfig::builder_with_details(provider(), clock(&ca_certificates)?)
+                .with_protocol_versions(VERSIONS)
+                .map_err(|error| wrong(&error))?
+                .with_client_cert_verifier(judge)
+                .with_cert_resolver(certificate);
+        certificate.alpn_protocols = vec![b"h2".to_vec()];
         // A session ticket would stay valid after the cluster key is rotated.
-        inner.session_storage = Arc::new(NoServerSessionStorage {});
-        inner.send_tls13_tickets = 0;
+        certificate.session_storage = Arc::new(NoServerSessionStorage {});
+        certificate.send_tls13_tickets = 0;
         let mut outer = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(VERSIONS)
             .map_err(|error| wrong(&error))?
             .with_no_client_auth()
-            .with_cert_resolver(shown);
+            .with_cert_resolver(resolver);
         outer.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Self { inner: Arc::new(inner), outer: Arc::new(outer), authorities, watched })
+        Ok(Self {
+            internal: Arc::new(certificate),
+            public: Arc::new(outer),
+            authorities: ca_certificates,
+            renewable,
+        })
     }
 
     /// One warning for each certificate that expires soon or could not be reloaded.
     pub fn troubles(&self) -> impl Iterator<Item = String> {
-        self.watched.iter().filter_map(|(option, shown)| {
-            Some(format!("the {option} certificate {}", shown.trouble()?))
+        self.renewable.iter().filter_map(|(option, resolver)| {
+            Some(format!("the {option} certificate {}", resolver.trouble()?))
         })
     }
 
@@ -91,30 +101,30 @@ impl ServerTls {
 
     /// Waits for this thread's handshake permit. A thread computes one handshake at a time and runs
     /// its other tasks in between (P11.5). Do not wait for the network while holding the permit.
-    pub(crate) async fn turn() -> OwnedMutexGuard<()> {
-        thread_local!(static TURNS: Arc<Mutex<()>> = Arc::default());
-        TURNS.with(Arc::clone).lock_owned().await
+    pub(crate) async fn handshake_permit() -> OwnedMutexGuard<()> {
+        thread_local!(static PERMIT: Arc<Mutex<()>> = Arc::default());
+        PERMIT.with(Arc::clone).lock_owned().await
     }
 
     /// Performs the TLS handshake. The flag is true if the client presented a node certificate.
-    pub(crate) async fn open<S>(&self, stream: S) -> std::io::Result<(TlsStream<S>, bool)>
+    pub(crate) async fn accept<S>(&self, stream: S) -> std::io::Result<(TlsStream<S>, bool)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         // Only DTask's own programs are asked for a certificate, because a browser would show a
         // dialog.
-        let ours = start.client_hello().server_name() == Some(NODE);
-        let config = if ours { &self.inner } else { &self.outer };
+        let is_internal = start.client_hello().server_name() == Some(NODE);
+        let config = if is_internal { &self.internal } else { &self.public };
         let stream = {
-            let _turn = Self::turn().await;
+            let _turn = Self::handshake_permit().await;
             tokio::task::yield_now().await;
             // This does the key exchange and the signature synchronously.
             start.into_stream(config.clone())
         };
         let stream = stream.await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let shows_key = chain.first().is_some_and(names_a_node);
-        Ok((stream, shows_key))
+        let is_node = chain.first().is_some_and(is_node_certificate);
+        Ok((stream, is_node))
     }
 }

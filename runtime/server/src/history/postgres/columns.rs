@@ -15,7 +15,7 @@ use sqlx::{
 };
 
 use crate::history::rows::Columns;
-use crate::history::sql::Value;
+use crate::history::sql::SqlValue;
 
 /// PostgreSQL counts microseconds from 2000-01-01, we count them from 1970-01-01.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
@@ -29,9 +29,9 @@ const TIMESTAMPTZ_ARRAY: Oid = Oid(1185);
 /// A timestamp as `timestamptz`. Earlier values are clamped to the minimum, and none exceeds the
 /// maximum.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment(pub(super) Timestamp);
+pub(super) struct PgTimestamp(pub(super) Timestamp);
 
-impl Type<Postgres> for Moment {
+impl Type<Postgres> for PgTimestamp {
     fn type_info() -> PgTypeInfo {
         PgTypeInfo::with_oid(TIMESTAMPTZ)
     }
@@ -41,13 +41,13 @@ impl Type<Postgres> for Moment {
     }
 }
 
-impl PgHasArrayType for Moment {
+impl PgHasArrayType for PgTimestamp {
     fn array_type_info() -> PgTypeInfo {
         PgTypeInfo::with_oid(TIMESTAMPTZ_ARRAY)
     }
 }
 
-impl Encode<'_, Postgres> for Moment {
+impl Encode<'_, Postgres> for PgTimestamp {
     fn encode_by_ref(&self, buffer: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
         let micros = self.0.as_micros().saturating_sub(EPOCH_MICROS).max(FIRST_MICROS);
         buffer.extend_from_slice(&micros.to_be_bytes());
@@ -55,7 +55,7 @@ impl Encode<'_, Postgres> for Moment {
     }
 }
 
-impl Decode<'_, Postgres> for Moment {
+impl Decode<'_, Postgres> for PgTimestamp {
     fn decode(value: PgValueRef<'_>) -> Result<Self, BoxDynError> {
         match value.format() {
             PgValueFormat::Binary => {
@@ -104,19 +104,19 @@ impl Columns for PgRow {
     }
 
     fn time(&self, column: &str) -> Result<Option<Timestamp>> {
-        let moment: Option<Moment> = self.try_get(column)?;
-        Ok(moment.map(|moment| moment.0))
+        let timestamp: Option<PgTimestamp> = self.try_get(column)?;
+        Ok(timestamp.map(|timestamp| timestamp.0))
     }
 }
 
 /// The parameters of a statement.
-pub(super) fn arguments(values: Vec<Value>) -> Result<PgArguments> {
+pub(super) fn arguments(values: Vec<SqlValue>) -> Result<PgArguments> {
     let mut arguments = PgArguments::default();
     for value in values {
         match value {
-            Value::Text(text) => arguments.add(storable((&*text).into())),
-            Value::Number(number) => arguments.add(number),
-            Value::Time(at) => arguments.add(Moment(at)),
+            SqlValue::Text(text) => arguments.add(storable((&*text).into())),
+            SqlValue::Number(number) => arguments.add(number),
+            SqlValue::Time(at) => arguments.add(PgTimestamp(at)),
         }
         .map_err(Error::Encode)?;
     }

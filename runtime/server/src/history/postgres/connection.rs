@@ -9,23 +9,23 @@ use sqlx::postgres::{PgArguments, PgConnection, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection as _, Error, Executor as _, Postgres, Result};
 
-use super::relay::Relay;
+use super::relay::SocketRelay;
 
 /// A statement with parameters.
 type Statement<'q> = Query<'q, Postgres, PgArguments>;
 
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct PgSession {
     inner: PgConnection,
-    relay: Relay,
+    relay: SocketRelay,
     /// Statements may stay prepared on the server.
     pub(super) keeps_statements: bool,
     /// The statements that start each transaction.
     pub(super) settings: String,
 }
 
-impl Connection {
-    pub(super) const fn new(inner: PgConnection, relay: Relay) -> Self {
+impl PgSession {
+    pub(super) const fn new(inner: PgConnection, relay: SocketRelay) -> Self {
         Self { inner, relay, keeps_statements: false, settings: String::new() }
     }
 
@@ -97,7 +97,10 @@ pub(super) fn limits(timeout: Duration) -> String {
 }
 
 /// The result of `work`, or an error after `max`.
-pub(super) async fn in_time<T>(max: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) async fn with_timeout<T>(
+    max: Duration,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     tokio::time::timeout(max, work).await.unwrap_or_else(|_| {
         let detail = format!("no response within {} s", max.as_secs());
         Err(Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, detail)))

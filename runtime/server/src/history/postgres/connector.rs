@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, anyhow};
 use futures_util::future::BoxFuture;
 use sqlx::Row as _;
 
-use super::connection::Connection;
-use super::login::{self, Greeting, Refusal};
+use super::connection::PgSession;
+use super::login::{self, Greeting, LoginRefusal};
 use super::relay;
-use super::settings::{Login, Server, Target};
+use super::settings::{Login, Server, SessionTarget};
 use super::tls::Mode;
 use super::transport::{Address, Transport};
 use super::url::PostgresUrl;
@@ -19,14 +19,14 @@ const PROBE: &str = "SELECT pg_backend_pid(), pg_is_in_recovery(), \
 
 /// What a connection is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum ConnectionPurpose {
     Read,
     Write,
 }
 
 /// What a server can do at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Status {
+enum ServerStatus {
     Writable,
     /// A primary with `default_transaction_read_only = on`.
     ReadOnly,
@@ -35,7 +35,7 @@ enum Status {
 
 /// How well a server suits a purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fit {
+enum Suitability {
     Good,
     /// It is used if no other server is good.
     Fallback,
@@ -46,13 +46,13 @@ enum Fit {
 #[derive(Debug)]
 pub(crate) struct Connector {
     url: PostgresUrl,
-    purpose: Purpose,
+    purpose: ConnectionPurpose,
     /// The last good server is tried first, so that a silent one delays only one connection.
     preferred: AtomicUsize,
 }
 
 impl Connector {
-    pub(crate) const fn new(url: PostgresUrl, purpose: Purpose) -> Self {
+    pub(crate) const fn new(url: PostgresUrl, purpose: ConnectionPurpose) -> Self {
         Self { url, purpose, preferred: AtomicUsize::new(0) }
     }
 
@@ -65,11 +65,11 @@ impl Connector {
     ///
     /// # Errors
     /// No server is usable. The message gives the reason for each.
-    pub(crate) fn connect(&self) -> BoxFuture<'_, sqlx::Result<Connection>> {
+    pub(crate) fn connect(&self) -> BoxFuture<'_, sqlx::Result<PgSession>> {
         Box::pin(self.search())
     }
 
-    async fn search(&self) -> sqlx::Result<Connection> {
+    async fn search(&self) -> sqlx::Result<PgSession> {
         let servers = &self.url.settings.servers;
         let first = self.preferred.load(Ordering::Relaxed);
         let (mut fallback, mut reasons) = (None, Vec::new());
@@ -79,20 +79,20 @@ impl Connector {
                 let label = if servers.len() > 1 { format!("{server}: ") } else { String::new() };
                 reasons.push(format!("{label}{error:#}"));
             };
-            let addresses = self.in_time(Address::resolve(server)).await;
+            let addresses = self.with_timeout(Address::resolve(server)).await;
             for address in addresses.map_err(&mut note).unwrap_or_default() {
-                match self.in_time(self.probe(server, &address)).await {
+                match self.with_timeout(self.probe(server, &address)).await {
                     Err(error) => note(error),
                     Ok((connection, status)) => match self.fit(status) {
-                        Fit::Good => {
+                        Suitability::Good => {
                             self.preferred.store(index, Ordering::Relaxed);
                             return Ok(connection);
                         }
-                        Fit::Fallback => fallback = fallback.or(Some(connection)),
-                        Fit::Unusable if status == Status::Standby => {
+                        Suitability::Fallback => fallback = fallback.or(Some(connection)),
+                        Suitability::Unusable if status == ServerStatus::Standby => {
                             note(anyhow!("the server is a read-only standby"));
                         }
-                        Fit::Unusable => note(anyhow!(
+                        Suitability::Unusable => note(anyhow!(
                             "the database is read-only (default_transaction_read_only is on)"
                         )),
                     },
@@ -103,37 +103,43 @@ impl Connector {
         fallback.ok_or_else(|| sqlx::Error::InvalidArgument(reasons.join("; ")))
     }
 
-    fn fit(&self, status: Status) -> Fit {
-        use Status::{ReadOnly, Standby, Writable};
+    fn fit(&self, status: ServerStatus) -> Suitability {
+        use ServerStatus::{ReadOnly, Standby, Writable};
         match (self.purpose, self.url.settings.target, status) {
-            (Purpose::Read, Target::PreferStandby, Standby) => Fit::Good,
-            (Purpose::Read, Target::PreferStandby, Writable | ReadOnly) => Fit::Fallback,
-            (_, _, Writable) | (Purpose::Read, Target::Primary, ReadOnly) => Fit::Good,
-            (Purpose::Read, Target::Any, ReadOnly | Standby) => Fit::Fallback,
-            (Purpose::Read, Target::Primary, Standby)
-            | (Purpose::Read, Target::ReadWrite, ReadOnly | Standby)
-            | (Purpose::Write, _, ReadOnly | Standby) => Fit::Unusable,
+            (ConnectionPurpose::Read, SessionTarget::PreferStandby, Standby) => Suitability::Good,
+            (ConnectionPurpose::Read, SessionTarget::PreferStandby, Writable | ReadOnly) => {
+                Suitability::Fallback
+            }
+            (_, _, Writable) | (ConnectionPurpose::Read, SessionTarget::Primary, ReadOnly) => {
+                Suitability::Good
+            }
+            (ConnectionPurpose::Read, SessionTarget::Any, ReadOnly | Standby) => {
+                Suitability::Fallback
+            }
+            (ConnectionPurpose::Read, SessionTarget::Primary, Standby)
+            | (ConnectionPurpose::Read, SessionTarget::ReadWrite, ReadOnly | Standby)
+            | (ConnectionPurpose::Write, _, ReadOnly | Standby) => Suitability::Unusable,
         }
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+    async fn with_timeout<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let max = self.url.settings.connect_timeout;
         let outcome = tokio::time::timeout(max, work).await;
         outcome.map_err(|_| anyhow!("no response within {} s", max.as_secs()))?
     }
 
-    async fn probe(&self, server: &Server, address: &Address) -> Result<(Connection, Status)> {
+    async fn probe(&self, server: &Server, address: &Address) -> Result<(PgSession, ServerStatus)> {
         let (transport, greeting) = self.log_in(server, address).await?;
         let kept = self.url.settings.statements_kept;
         let (inner, relay) = relay::hand_over(transport.stream, &greeting.messages, kept).await?;
-        let mut connection = Connection::new(inner, relay);
+        let mut connection = PgSession::new(inner, relay);
         let row = connection.rows(PROBE).await?.pop().context("the server returned no row")?;
         let has_pooler = greeting.process_id != Some(row.try_get(0)?);
         connection.keeps_statements = !has_pooler && kept > 0;
         let status = match (row.try_get(1)?, row.try_get(2)?) {
-            (true, _) => Status::Standby,
-            (false, true) => Status::ReadOnly,
-            (false, false) => Status::Writable,
+            (true, _) => ServerStatus::Standby,
+            (false, true) => ServerStatus::ReadOnly,
+            (false, false) => ServerStatus::Writable,
         };
         Ok((connection, status))
     }
@@ -142,7 +148,7 @@ impl Connector {
     async fn log_in(&self, server: &Server, address: &Address) -> Result<(Transport, Greeting)> {
         let logins = &self.url.settings.logins;
         match (self.negotiate(server, address, &logins[0]).await, logins.get(1)) {
-            (Err(error), Some(former)) if error.is::<Refusal>() => {
+            (Err(error), Some(former)) if error.is::<LoginRefusal>() => {
                 self.negotiate(server, address, former).await.map_err(|_| error)
             }
             (outcome, _) => outcome,
@@ -166,7 +172,7 @@ impl Connector {
         };
         let had_tls = first.certificate.is_some();
         let has_choice = mode == if had_tls { Mode::Prefer } else { Mode::Allow };
-        if !(has_choice && error.downcast_ref().is_some_and(Refusal::is_by_rule)) {
+        if !(has_choice && error.downcast_ref().is_some_and(LoginRefusal::is_by_rule)) {
             return Err(error);
         }
         let mut second = Transport::open(address, &server.host, tls, !had_tls).await?;

@@ -5,13 +5,13 @@
 
 use sqlx::{Error, Result, Row as _};
 
-use super::connection::Connection;
+use super::connection::PgSession;
 
 const REMEDY: &str = "CREATE DATABASE name TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C'";
 
 /// Refuses a new database whose encoding cannot hold all text. For a database that is already in
 /// use, returns a warning instead.
-pub(super) async fn check(connection: &mut Connection) -> Result<Option<String>> {
+pub(super) async fn check(connection: &mut PgSession) -> Result<Option<String>> {
     let sql = "SELECT current_setting('server_encoding'), to_regclass('dtask_cursor') IS NOT NULL";
     let row = connection.one(sql).await?;
     let (encoding, has_tables): (String, bool) = (row.try_get(0)?, row.try_get(1)?);

@@ -9,7 +9,7 @@ use postgres_protocol::authentication::sasl::{
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::settings::{Login, Server, Settings};
+use super::settings::{Login, PgSettings, Server};
 use super::transport::Transport;
 use super::{certificate, files};
 
@@ -32,14 +32,14 @@ const SASL_FINAL: u32 = 12;
 /// The server refused the login.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct Refusal {
+pub(super) struct LoginRefusal {
     sqlstate: String,
     message: String,
     /// The server had already asked for a password.
     is_after_challenge: bool,
 }
 
-impl Refusal {
+impl LoginRefusal {
     /// Whether the server refused before it checked a password, as for a rule in `pg_hba.conf`.
     pub(super) fn is_by_rule(&self) -> bool {
         // PgBouncer reports every refusal as a protocol violation, including that TLS is required.
@@ -57,10 +57,10 @@ pub(super) struct Greeting {
 /// Starts a session.
 ///
 /// # Errors
-/// A [`Refusal`], a network error, or an authentication method that the URL does not allow.
+/// A [`LoginRefusal`], a network error, or an authentication method that the URL does not allow.
 pub(super) async fn log_in(
     transport: &mut Transport,
-    settings: &Settings,
+    settings: &PgSettings,
     server: &Server,
     login: &Login,
 ) -> Result<Greeting> {
@@ -107,7 +107,7 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     async fn authenticate(
         &mut self,
-        settings: &Settings,
+        settings: &PgSettings,
         server: &Server,
         login: &Login,
     ) -> Result<()> {
@@ -201,7 +201,7 @@ impl Exchange<'_> {
             match tag {
                 NOTICE => {}
                 ERROR => {
-                    bail!(Refusal {
+                    bail!(LoginRefusal {
                         sqlstate: field(&body, b'C'),
                         message: field(&body, b'M'),
                         is_after_challenge: self.is_challenged
@@ -219,7 +219,7 @@ fn field(body: &[u8], code: u8) -> String {
     String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
 }
 
-fn password(settings: &Settings, server: &Server, login: &Login) -> Result<String> {
+fn password(settings: &PgSettings, server: &Server, login: &Login) -> Result<String> {
     if let Some(password) = &login.password {
         return Ok(password.clone());
     }

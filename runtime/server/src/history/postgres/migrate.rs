@@ -11,7 +11,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Error, Result, Row as _};
 
 use super::columns::sqlstate;
-use super::connection::{Connection, in_time};
+use super::connection::{PgSession, with_timeout};
 use crate::history::migrations::POSTGRES;
 
 const OWN_TABLE: &str = "dtask_migrations";
@@ -27,21 +27,21 @@ const DUPLICATE_TABLE: &str = "42P07";
 
 /// Applies the missing migrations, each in a transaction. Those of a newer release are left alone.
 /// `statement_max` limits the check for missing ones.
-pub(super) async fn run(connection: &mut Connection, statement_max: Duration) -> Result<()> {
+pub(super) async fn run(connection: &mut PgSession, statement_max: Duration) -> Result<()> {
     let check = async {
         connection.begin().await?;
         let next = next(connection).await?;
         connection.run("ROLLBACK").await?;
         Ok(next.is_some())
     };
-    if in_time(statement_max, check).await? {
-        while in_time(MIGRATION_MAX, apply_next(connection)).await? {}
+    if with_timeout(statement_max, check).await? {
+        while with_timeout(MIGRATION_MAX, apply_next(connection)).await? {}
     }
     Ok(())
 }
 
 /// Returns false if no migration is missing.
-async fn apply_next(connection: &mut Connection) -> Result<bool> {
+async fn apply_next(connection: &mut PgSession) -> Result<bool> {
     connection.begin().await?;
     // A deposed leader may be migrating too.
     let database = row(connection, "SELECT current_database()::text").await?;
@@ -74,7 +74,7 @@ async fn apply_next(connection: &mut Connection) -> Result<bool> {
 
 /// The first missing migration, and the table that records DTask's migrations if there is one.
 async fn next(
-    connection: &mut Connection,
+    connection: &mut PgSession,
 ) -> Result<Option<(Option<&'static str>, &'static Migration)>> {
     let is_same = |(version, checksum): &(i64, Vec<u8>), migration: &Migration| {
         *version == migration.version && *checksum == *migration.checksum
@@ -106,7 +106,7 @@ async fn next(
 
 /// The versions and checksums in a table, or `None` if it does not exist. sqlx's table may also be
 /// unreadable if it belongs to another program.
-async fn applied(connection: &mut Connection, table: &str) -> Result<Option<Vec<(i64, Vec<u8>)>>> {
+async fn applied(connection: &mut PgSession, table: &str) -> Result<Option<Vec<(i64, Vec<u8>)>>> {
     // `to_regclass` has a cache that misses a table created while this transaction waited for the lock.
     let check = format!(
         "SELECT bool_or(has_table_privilege(oid, 'SELECT')) FROM pg_class \
@@ -122,7 +122,7 @@ async fn applied(connection: &mut Connection, table: &str) -> Result<Option<Vec<
     rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect::<Result<_>>().map(Some)
 }
 
-async fn row(connection: &mut Connection, sql: &str) -> Result<PgRow> {
+async fn row(connection: &mut PgSession, sql: &str) -> Result<PgRow> {
     connection.rows(sql).await?.pop().ok_or(Error::RowNotFound)
 }
 

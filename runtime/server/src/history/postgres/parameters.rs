@@ -60,12 +60,12 @@ const SECRET: [&str; 3] = ["password", "sslpassword", "sslkey"];
 /// The effective parameters.
 #[derive(Default)]
 pub(super) struct Parameters {
-    values: BTreeMap<&'static str, Value>,
+    values: BTreeMap<&'static str, ParameterValue>,
     /// Messages for the log about parameters that have no effect.
     pub(super) warnings: Vec<String>,
 }
 
-struct Value {
+struct ParameterValue {
     text: String,
     /// See [`Parameter::form_value`].
     form_text: String,
@@ -97,7 +97,7 @@ impl Parameters {
             if let Some(text) = variable.and_then(environment).filter(|text| !text.is_empty())
                 && !(name == "hostaddr" && has_host)
             {
-                let value = Value { form_text: text.clone(), text, variable };
+                let value = ParameterValue { form_text: text.clone(), text, variable };
                 parameters.values.entry(name).or_insert(value);
             }
         }
@@ -148,7 +148,7 @@ impl Parameters {
     }
 
     fn set(&mut self, name: &'static str, text: String, form_text: String) {
-        self.values.insert(name, Value { text, form_text, variable: None });
+        self.values.insert(name, ParameterValue { text, form_text, variable: None });
     }
 
     fn add_options(&mut self, more: &str) {
@@ -177,7 +177,9 @@ impl Parameters {
     /// # Errors
     /// It has another value.
     pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
-        let Some(Value { text, variable, .. }) = self.values.get(name) else { return Ok(None) };
+        let Some(ParameterValue { text, variable, .. }) = self.values.get(name) else {
+            return Ok(None);
+        };
         if let Some((_, choice)) = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text))
         {
             return Ok(Some(*choice));

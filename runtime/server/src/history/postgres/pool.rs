@@ -8,8 +8,8 @@ use sqlx::{AssertSqlSafe, Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-use super::connection::{Connection, in_time, limits};
-use super::connector::{Connector, Purpose};
+use super::connection::{PgSession, limits, with_timeout};
+use super::connector::{ConnectionPurpose, Connector};
 use super::settings::CONNECT_TIMEOUT;
 use super::url::PostgresUrl;
 
@@ -21,24 +21,24 @@ const KEPT_MAX: Duration = Duration::from_secs(60);
 /// How long a query waits for a connection.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the server may take for one query.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Pool {
     connector: Connector,
     permits: Arc<Semaphore>,
-    idle: Mutex<Vec<Kept>>,
+    idle: Mutex<Vec<PooledConnection>>,
 }
 
 #[derive(Debug)]
-struct Kept {
-    connection: Connection,
+struct PooledConnection {
+    connection: PgSession,
     expires: Instant,
 }
 
 /// A connection with an open transaction. Dropping it closes the connection.
-struct Lease {
-    kept: Kept,
+struct PoolLease {
+    pooled: PooledConnection,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -46,7 +46,7 @@ impl Pool {
     /// Must be called on the runtime that will run the queries.
     pub(super) fn new(url: PostgresUrl) -> Arc<Self> {
         let pool = Arc::new(Self {
-            connector: Connector::new(url, Purpose::Read),
+            connector: Connector::new(url, ConnectionPurpose::Read),
             permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             idle: Mutex::default(),
         });
@@ -64,21 +64,21 @@ impl Pool {
         sql: String,
         arguments: PgArguments,
     ) -> Result<Vec<PgRow>> {
-        let mut lease = in_time(ACQUIRE_TIMEOUT, self.acquire()).await?;
+        let mut lease = with_timeout(ACQUIRE_TIMEOUT, self.acquire()).await?;
         let query = sqlx::query_with(AssertSqlSafe(sql), arguments);
-        let rows = in_time(ANSWER_MAX, lease.kept.connection.fetch(query)).await;
+        let rows = with_timeout(QUERY_TIMEOUT, lease.pooled.connection.fetch(query)).await;
         if matches!(rows, Ok(_) | Err(Error::Database(_))) {
             tokio::spawn(self.clone().release(lease));
         }
         rows
     }
 
-    async fn acquire(self: &Arc<Self>) -> Result<Lease> {
+    async fn acquire(self: &Arc<Self>) -> Result<PoolLease> {
         let permit = self.permits.clone().acquire_owned().await.map_err(|_| Error::PoolClosed)?;
         let (pool, (sender, receiver)) = (self.clone(), oneshot::channel());
         // Connecting can take longer than a query waits. The next query then gets the connection.
         tokio::spawn(async move {
-            let lease = pool.begin().await.map(|kept| Lease { kept, _permit: permit });
+            let lease = pool.begin().await.map(|pooled| PoolLease { pooled, _permit: permit });
             if let Err(Ok(unused)) = sender.send(lease) {
                 pool.release(unused).await;
             }
@@ -87,11 +87,11 @@ impl Pool {
     }
 
     /// Starts a transaction on an idle connection, or else on a new one.
-    async fn begin(&self) -> Result<Kept> {
+    async fn begin(&self) -> Result<PooledConnection> {
         let idle = self.idle().pop();
-        if let Some(mut kept) = idle {
-            if in_time(ACQUIRE_TIMEOUT, kept.connection.begin()).await.is_ok() {
-                return Ok(kept);
+        if let Some(mut pooled) = idle {
+            if with_timeout(ACQUIRE_TIMEOUT, pooled.connection.begin()).await.is_ok() {
+                return Ok(pooled);
             }
             // The others probably lead to the same failed server.
             self.idle().clear();
@@ -100,24 +100,24 @@ impl Pool {
         // Each query is planned for its own values, because the best index depends on them.
         connection.settings = format!(
             "SET TRANSACTION READ ONLY; SET LOCAL plan_cache_mode = force_custom_plan; {}",
-            limits(ANSWER_MAX)
+            limits(QUERY_TIMEOUT)
         );
-        in_time(ANSWER_MAX, connection.begin()).await?;
-        Ok(Kept { connection, expires: Instant::now() + KEPT_MAX })
+        with_timeout(QUERY_TIMEOUT, connection.begin()).await?;
+        Ok(PooledConnection { connection, expires: Instant::now() + KEPT_MAX })
     }
 
-    async fn release(self: Arc<Self>, Lease { mut kept, _permit }: Lease) {
-        if in_time(ANSWER_MAX, kept.connection.run("END")).await.is_err() {
+    async fn release(self: Arc<Self>, PoolLease { mut pooled, _permit }: PoolLease) {
+        if with_timeout(QUERY_TIMEOUT, pooled.connection.run("END")).await.is_err() {
             return;
         }
-        if kept.expires > Instant::now() {
-            self.idle().push(kept);
+        if pooled.expires > Instant::now() {
+            self.idle().push(pooled);
         } else {
-            close(kept).await;
+            close(pooled).await;
         }
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Kept>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<PooledConnection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -127,15 +127,15 @@ async fn close_expired(pool: Weak<Pool>) {
         tokio::time::sleep(KEPT_MAX / 4).await;
         let Some(pool) = pool.upgrade() else { return };
         let now = Instant::now();
-        let expired: Vec<_> = pool.idle().extract_if(.., |kept| kept.expires <= now).collect();
-        for kept in expired {
-            close(kept).await;
+        let expired: Vec<_> = pool.idle().extract_if(.., |pooled| pooled.expires <= now).collect();
+        for pooled in expired {
+            close(pooled).await;
         }
     }
 }
 
-async fn close(kept: Kept) {
-    if let Err(error) = in_time(CONNECT_TIMEOUT, kept.connection.close()).await {
+async fn close(pooled: PooledConnection) {
+    if let Err(error) = with_timeout(CONNECT_TIMEOUT, pooled.connection.close()).await {
         tracing::debug!(%error, "a connection to the history database was not closed cleanly");
     }
 }

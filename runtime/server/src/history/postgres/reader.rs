@@ -9,21 +9,23 @@ use sqlx::{Error, Row as _};
 use super::columns::{arguments, sqlstate};
 use super::pool::Pool;
 use super::url::PostgresUrl;
-use crate::history::reader::{Answer, Reader, Source};
+use crate::history::reader::{HistoryReader, QueryResult, ReadBackend};
 use crate::history::rows::Columns;
-use crate::history::spans::Words;
+use crate::history::spans::FilterStrategy;
 use crate::history::sql::Sql;
 use crate::history::{overviews, queries};
-use crate::ports::{BadRunQuery, ExecutionQuery, HistoryAway, HourQuery, RunQuery, TaskQuery};
+use crate::ports::{
+    BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery,
+};
 
 /// The SQLSTATE `untranslatable_character`.
 const UNTRANSLATABLE: &str = "22P05";
 
-pub type PostgresReader = Reader<Questions>;
+pub type PostgresReader = HistoryReader<PostgresBackend>;
 
 /// The connection pool of a [`PostgresReader`].
 #[derive(Clone, Debug)]
-pub struct Questions {
+pub struct PostgresBackend {
     pool: Arc<Pool>,
 }
 
@@ -33,13 +35,13 @@ impl PostgresReader {
         for warning in url.warnings() {
             tracing::warn!("{warning}");
         }
-        Self::of(|| Questions { pool: Pool::new(url) })
+        Self::of(|| PostgresBackend { pool: Pool::new(url) })
     }
 }
 
 /// An API query whose plan [`PostgresReader::explain`] can show.
 #[derive(Clone, Debug)]
-pub enum Page {
+pub enum ExplainQuery {
     Task(Box<str>),
     Tasks(TaskQuery),
     /// Tasks by a prefix of their id or name.
@@ -52,35 +54,41 @@ pub enum Page {
     Execution(Token),
     /// When an execution was opened: one step of a binary search by time.
     Opened(Token),
-    Hours(HourQuery),
+    Hours(StatsQuery),
 }
 
 impl PostgresReader {
     /// Returns the lines of `EXPLAIN (ANALYZE, BUFFERS)` for a query.
-    pub async fn explain(&self, page: Page) -> Result<Vec<String>, HistoryAway> {
-        let mut question = match page {
-            Page::Task(id) => queries::task(&id),
-            Page::Tasks(query) => queries::task_page(&query, Questions::WORDS),
-            Page::Found(prefix) => queries::found(&prefix, None, 51, Questions::WORDS),
-            Page::Runs(query) => queries::runs(query),
-            Page::LatestRuns(task_ids, latest) => overviews::latest_runs(&task_ids, latest),
-            Page::BadRuns(query) => overviews::bad_runs(&query),
-            Page::Executions(query) => queries::execution_page(&query, Questions::WORDS),
-            Page::Execution(token) => queries::execution(token),
-            Page::Opened(token) => queries::opened(token),
-            Page::Hours(query) => overviews::hours(&query, true),
+    pub async fn explain(&self, page: ExplainQuery) -> Result<Vec<String>, HistoryUnavailable> {
+        let mut statement = match page {
+            ExplainQuery::Task(id) => queries::task(&id),
+            ExplainQuery::Tasks(query) => {
+                queries::task_page(&query, PostgresBackend::FILTER_STRATEGY)
+            }
+            ExplainQuery::Found(prefix) => {
+                queries::search_by_prefix(&prefix, None, 51, PostgresBackend::FILTER_STRATEGY)
+            }
+            ExplainQuery::Runs(query) => queries::runs(query),
+            ExplainQuery::LatestRuns(task_ids, latest) => overviews::latest_runs(&task_ids, latest),
+            ExplainQuery::BadRuns(query) => overviews::bad_runs(&query),
+            ExplainQuery::Executions(query) => {
+                queries::execution_page(&query, PostgresBackend::FILTER_STRATEGY)
+            }
+            ExplainQuery::Execution(token) => queries::execution(token),
+            ExplainQuery::Opened(token) => queries::opened(token),
+            ExplainQuery::Hours(query) => overviews::hours(&query, true),
         };
-        question.text.insert_str(0, "EXPLAIN (ANALYZE, BUFFERS) ");
+        statement.text.insert_str(0, "EXPLAIN (ANALYZE, BUFFERS) ");
         let line = |row: &dyn Columns| Ok(row.text("QUERY PLAN")?.unwrap_or_default().to_owned());
-        self.all(question, line).await
+        self.all(statement, line).await
     }
 }
 
-impl Source for Questions {
-    const WORDS: Words = Words::InIndexes;
+impl ReadBackend for PostgresBackend {
+    const FILTER_STRATEGY: FilterStrategy = FilterStrategy::Indexes;
 
-    async fn ask(&self, question: Sql) -> Answer {
-        let Sql { text, values } = question;
+    async fn query(&self, statement: Sql) -> QueryResult {
+        let Sql { text, values } = statement;
         match self.pool.fetch(text, arguments(values)?).await {
             Ok(rows) => Ok(rows.into_iter().map(|row| Box::new(row) as _).collect()),
             // No row can match a text that the database's encoding cannot hold.
@@ -94,7 +102,7 @@ impl Source for Questions {
         rows.first().ok_or(Error::RowNotFound)?.try_get(0)
     }
 
-    fn say(&self, error: &Error) -> String {
+    fn describe_error(&self, error: &Error) -> String {
         self.pool.url().hide(&error.to_string())
     }
 }

@@ -16,7 +16,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use super::transport::Stream;
+use super::transport::ByteStream;
 
 /// The buffer for each direction.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -26,16 +26,16 @@ const AUTHENTICATION_OK: [u8; 9] = [b'R', 0, 0, 0, 8, 0, 0, 0, 0];
 
 /// The copying task. Dropping it closes the connection, even if the server has stopped reading.
 #[derive(Debug)]
-pub(super) struct Relay(JoinHandle<()>);
+pub(super) struct SocketRelay(JoinHandle<()>);
 
-impl Relay {
+impl SocketRelay {
     /// Waits until both sides have closed the connection.
     pub(super) async fn finish(mut self) {
         let _or_cancelled = (&mut self.0).await;
     }
 }
 
-impl Drop for Relay {
+impl Drop for SocketRelay {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -43,12 +43,12 @@ impl Drop for Relay {
 
 /// Connects sqlx to `server`, which has sent `greeting` after authentication.
 pub(super) async fn hand_over(
-    mut server: Box<dyn Stream>,
+    mut server: Box<dyn ByteStream>,
     greeting: &[u8],
     statements_kept: usize,
-) -> Result<(PgConnection, Relay)> {
+) -> Result<(PgConnection, SocketRelay)> {
     // An abstract socket needs no writable directory, but only Linux has them.
-    let directory = Directory::new(!dtask_client::platform::is_portable())?;
+    let directory = SocketDirectory::new(!dtask_client::platform::is_portable())?;
     let (connection, mut client) = pair(&directory, greeting, statements_kept).await?;
     let task = tokio::spawn(async move {
         let copy =
@@ -57,12 +57,12 @@ pub(super) async fn hand_over(
             tracing::debug!(%error, "a connection to the history database failed");
         }
     });
-    Ok((connection, Relay(task)))
+    Ok((connection, SocketRelay(task)))
 }
 
 /// A sqlx connection that has received `greeting`, and the other end of its socket.
 async fn pair(
-    directory: &Directory,
+    directory: &SocketDirectory,
     greeting: &[u8],
     statements_kept: usize,
 ) -> Result<(PgConnection, UnixStream)> {
@@ -92,12 +92,12 @@ async fn accept(listener: UnixListener, secret: &str, greeting: &[u8]) -> Result
 }
 
 /// Where the socket is: a prefix in the abstract namespace, or a private temporary directory.
-struct Directory {
+struct SocketDirectory {
     path: PathBuf,
     is_abstract: bool,
 }
 
-impl Directory {
+impl SocketDirectory {
     fn new(is_abstract: bool) -> Result<Self> {
         let name = format!("dtask-{:016x}", Uuid::new_v4().as_u64_pair().1);
         if is_abstract {
@@ -110,7 +110,7 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for SocketDirectory {
     fn drop(&mut self) {
         if !self.is_abstract
             && let Err(error) = std::fs::remove_dir_all(&self.path)
@@ -128,7 +128,7 @@ mod tests {
 
     #[tokio::test]
     async fn socket_in_a_directory_works_and_is_removed() {
-        let directory = Directory::new(false).expect("a directory");
+        let directory = SocketDirectory::new(false).expect("a directory");
         pair(&directory, &READY, 0).await.expect("sqlx connects");
         let path = directory.path.clone();
         drop(directory);
@@ -137,7 +137,7 @@ mod tests {
 
     #[tokio::test]
     async fn client_without_the_secret_gets_nothing() {
-        let directory = Directory::new(false).expect("a directory");
+        let directory = SocketDirectory::new(false).expect("a directory");
         let path = directory.path.join("socket");
         let listener = UnixListener::bind(&path).expect("a socket");
         let mut client = UnixStream::connect(&path).await.expect("connected");

@@ -26,9 +26,9 @@ const SOCKET_DIRECTORIES: [&str; 3] = ["/var/run/postgresql", "/private/tmp", "/
 const STATEMENTS_KEPT: usize = 100;
 
 /// Everything that is needed to connect. It holds passwords, so it does not implement `Debug`.
-pub(super) struct Settings {
+pub(super) struct PgSettings {
     pub(super) servers: Vec<Server>,
-    pub(super) target: Target,
+    pub(super) target: SessionTarget,
     /// The limit for each address of each server.
     pub(super) connect_timeout: Duration,
     pub(super) tls: Tls,
@@ -62,7 +62,7 @@ pub(super) struct Login {
 
 /// `target_session_attrs`, without the values that exclude every server that accepts writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum SessionTarget {
     Any,
     ReadWrite,
     Primary,
@@ -83,16 +83,16 @@ impl fmt::Display for Server {
     }
 }
 
-impl Settings {
+impl PgSettings {
     /// # Errors
     /// A value is invalid or unsupported. The message contains no secret.
     pub(super) fn new(parameters: &Parameters, environment: Environment<'_>) -> Result<Self> {
         let home = environment("HOME").map(PathBuf::from);
         let targets = [
-            ("any", Target::Any),
-            ("read-write", Target::ReadWrite),
-            ("primary", Target::Primary),
-            ("prefer-standby", Target::PreferStandby),
+            ("any", SessionTarget::Any),
+            ("read-write", SessionTarget::ReadWrite),
+            ("primary", SessionTarget::Primary),
+            ("prefer-standby", SessionTarget::PreferStandby),
         ];
         let optional = [("disable", false), ("prefer", false), ("require", true)];
         parameters.choice("gssencmode", &optional[..2])?;
@@ -106,7 +106,9 @@ impl Settings {
         let password_file = parameters.path("passfile").map(PathBuf::from);
         Ok(Self {
             servers: servers(parameters)?,
-            target: parameters.choice("target_session_attrs", &targets)?.unwrap_or(Target::Any),
+            target: parameters
+                .choice("target_session_attrs", &targets)?
+                .unwrap_or(SessionTarget::Any),
             connect_timeout: seconds.map_or(CONNECT_TIMEOUT, |it| Duration::from_secs(it.into())),
             tls: Tls::new(parameters, home.as_deref())?,
             logins,

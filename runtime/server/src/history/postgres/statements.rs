@@ -5,18 +5,20 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 use sqlx::postgres::PgArguments;
 use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
 
-use super::columns::{Moment, storable};
-use super::connection::Connection;
+use super::columns::{PgTimestamp, storable};
+use super::connection::PgSession;
 use crate::history::changes::KEPT;
 use crate::history::rejected::IS_REJECTED_ROW;
 use crate::history::sql::signed;
-use crate::history::tables::{self, ACTS, ATTEMPTS, Kind, RUNS, TASKS, Table, Values};
-use crate::ports::Changes;
+use crate::history::tables::{
+    self, ATTEMPTS, AUDIT, BindRow, ColumnType, RUNS, TASKS, TableSchema,
+};
+use crate::ports::ChangeEvents;
 
 /// The most rows in one statement.
 const ROWS_MAX: usize = 1_000;
@@ -27,16 +29,16 @@ const BYTES_MAX: usize = 16 << 20;
 static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| statement(&TASKS));
 static UPSERT_RUNS: LazyLock<String> = LazyLock::new(|| statement(&RUNS));
 static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS));
-static INSERT_ACTS: LazyLock<String> = LazyLock::new(|| statement(&ACTS));
+static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT));
 
-fn statement(table: &Table) -> String {
+fn statement(table: &TableSchema) -> String {
     let arrays = table.columns.iter().enumerate().map(|(index, column)| {
         let array = match column.kind {
-            Kind::Text => "text[]",
-            Kind::Number => "bigint[]",
-            Kind::Flag => "boolean[]",
-            Kind::Bytes => "bytea[]",
-            Kind::Time => "timestamptz[]",
+            ColumnType::Text => "text[]",
+            ColumnType::Number => "bigint[]",
+            ColumnType::Flag => "boolean[]",
+            ColumnType::Bytes => "bytea[]",
+            ColumnType::Time => "timestamptz[]",
         };
         format!("${}::{array}", index + 1)
     });
@@ -45,7 +47,7 @@ fn statement(table: &Table) -> String {
 }
 
 /// Records a gap. Its counts are the cumulative ones minus those of earlier gaps.
-pub(super) async fn gap(db: &mut Connection, gap: &HistoryGap) -> Result<()> {
+pub(super) async fn gap(db: &mut PgSession, gap: &HistoryGap) -> Result<()> {
     let statement = sqlx::query(AssertSqlSafe(format!(
         "INSERT INTO dtask_gaps (first, last, tasks, runs, executions) \
          SELECT $1::bigint, $2::bigint, \
@@ -65,7 +67,7 @@ pub(super) async fn gap(db: &mut Connection, gap: &HistoryGap) -> Result<()> {
 }
 
 /// Stores a transaction's events, and deletes the oldest ones.
-pub(super) async fn changes(db: &mut Connection, changes: &Changes) -> Result<()> {
+pub(super) async fn changes(db: &mut PgSession, changes: &ChangeEvents) -> Result<()> {
     let statement = sqlx::query(
         "WITH old AS (DELETE FROM dtask_changes WHERE last <= $4) \
          INSERT INTO dtask_changes (first, last, events) VALUES ($1, $2, $3) \
@@ -78,7 +80,7 @@ pub(super) async fn changes(db: &mut Connection, changes: &Changes) -> Result<()
     db.execute(statement).await.map(drop)
 }
 
-pub(super) async fn tasks(db: &mut Connection, rows: &[TaskRow]) -> Result<()> {
+pub(super) async fn tasks(db: &mut PgSession, rows: &[TaskRow]) -> Result<()> {
     // An upsert can touch each row only once, but a batch can hold two incarnations of an id.
     let mut newest: HashMap<&str, usize> = HashMap::with_capacity(rows.len());
     let age = |row: &TaskRow| (row.view.serial, row.number);
@@ -94,29 +96,29 @@ pub(super) async fn tasks(db: &mut Connection, rows: &[TaskRow]) -> Result<()> {
     upsert(db, &TASKS, &UPSERT_TASKS, kept, |row, task| tables::task(row, task, false)).await
 }
 
-pub(super) async fn runs(db: &mut Connection, rows: &[RunRow]) -> Result<()> {
+pub(super) async fn runs(db: &mut PgSession, rows: &[RunRow]) -> Result<()> {
     upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), tables::run).await
 }
 
-pub(super) async fn attempts(db: &mut Connection, rows: &[AttemptRow]) -> Result<()> {
+pub(super) async fn attempts(db: &mut PgSession, rows: &[AttemptRow]) -> Result<()> {
     upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), tables::attempt).await
 }
 
 /// Inserts audit entries, skipping those that exist.
-pub(super) async fn acts(db: &mut Connection, rows: &[ActRow]) -> Result<()> {
-    upsert(db, &ACTS, &INSERT_ACTS, rows.iter(), tables::act).await
+pub(super) async fn audit_entries(db: &mut PgSession, rows: &[AuditRow]) -> Result<()> {
+    upsert(db, &AUDIT, &INSERT_AUDIT, rows.iter(), tables::audit_entry).await
 }
 
 async fn upsert<'r, R: 'r>(
-    db: &mut Connection,
-    table: &Table,
+    db: &mut PgSession,
+    table: &TableSchema,
     sql: &'static str,
     rows: impl Iterator<Item = &'r R>,
-    bind: fn(&mut Rows<'r>, &'r R),
+    bind: fn(&mut ColumnArrays<'r>, &'r R),
 ) -> Result<()> {
     let mut rows = rows.peekable();
     while rows.peek().is_some() {
-        let mut statement = Rows::of(table);
+        let mut statement = ColumnArrays::of(table);
         while !statement.is_full()
             && let Some(row) = rows.next()
         {
@@ -129,30 +131,30 @@ async fn upsert<'r, R: 'r>(
 }
 
 /// The values of one statement, as one array per column.
-struct Rows<'r> {
-    columns: Vec<Column<'r>>,
+struct ColumnArrays<'r> {
+    columns: Vec<ColumnArray<'r>>,
     /// The column that is bound next.
     next: usize,
     rows: usize,
     bytes: usize,
 }
 
-enum Column<'r> {
+enum ColumnArray<'r> {
     Text(Vec<Option<Cow<'r, str>>>),
     Number(Vec<Option<i64>>),
     Flag(Vec<bool>),
     Bytes(Vec<Option<&'r [u8]>>),
-    Time(Vec<Option<Moment>>),
+    Time(Vec<Option<PgTimestamp>>),
 }
 
-impl<'r> Rows<'r> {
-    fn of(table: &Table) -> Self {
+impl<'r> ColumnArrays<'r> {
+    fn of(table: &TableSchema) -> Self {
         let columns = table.columns.iter().map(|column| match column.kind {
-            Kind::Text => Column::Text(Vec::new()),
-            Kind::Number => Column::Number(Vec::new()),
-            Kind::Flag => Column::Flag(Vec::new()),
-            Kind::Bytes => Column::Bytes(Vec::new()),
-            Kind::Time => Column::Time(Vec::new()),
+            ColumnType::Text => ColumnArray::Text(Vec::new()),
+            ColumnType::Number => ColumnArray::Number(Vec::new()),
+            ColumnType::Flag => ColumnArray::Flag(Vec::new()),
+            ColumnType::Bytes => ColumnArray::Bytes(Vec::new()),
+            ColumnType::Time => ColumnArray::Time(Vec::new()),
         });
         Self { columns: columns.collect(), next: 0, rows: 0, bytes: 0 }
     }
@@ -170,43 +172,43 @@ impl<'r> Rows<'r> {
         let mut arguments = PgArguments::default();
         for column in self.columns {
             match column {
-                Column::Text(values) => arguments.add(values),
-                Column::Number(values) => arguments.add(values),
-                Column::Flag(values) => arguments.add(values),
-                Column::Bytes(values) => arguments.add(values),
-                Column::Time(values) => arguments.add(values),
+                ColumnArray::Text(values) => arguments.add(values),
+                ColumnArray::Number(values) => arguments.add(values),
+                ColumnArray::Flag(values) => arguments.add(values),
+                ColumnArray::Bytes(values) => arguments.add(values),
+                ColumnArray::Time(values) => arguments.add(values),
             }
             .map_err(Error::Encode)?;
         }
         Ok(arguments)
     }
 
-    fn column(&mut self) -> &mut Column<'r> {
+    fn column(&mut self) -> &mut ColumnArray<'r> {
         self.next += 1;
         &mut self.columns[self.next - 1]
     }
 
     fn any_text(&mut self, value: Cow<'r, str>) -> &mut Self {
         match self.column() {
-            Column::Text(values) => values.push(Some(storable(value))),
+            ColumnArray::Text(values) => values.push(Some(storable(value))),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
     }
 }
 
-impl<'r> Values<'r> for Rows<'r> {
+impl<'r> BindRow<'r> for ColumnArrays<'r> {
     fn text(&mut self, value: &'r str) -> &mut Self {
         self.any_text(value.into())
     }
 
-    fn made_text(&mut self, value: String) -> &mut Self {
+    fn owned_text(&mut self, value: String) -> &mut Self {
         self.any_text(value.into())
     }
 
     fn signed(&mut self, value: i64) -> &mut Self {
         match self.column() {
-            Column::Number(values) => values.push(Some(value)),
+            ColumnArray::Number(values) => values.push(Some(value)),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
@@ -214,7 +216,7 @@ impl<'r> Values<'r> for Rows<'r> {
 
     fn flag(&mut self, value: bool) -> &mut Self {
         match self.column() {
-            Column::Flag(values) => values.push(value),
+            ColumnArray::Flag(values) => values.push(value),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
@@ -223,7 +225,7 @@ impl<'r> Values<'r> for Rows<'r> {
     fn bytes(&mut self, value: &'r [u8]) -> &mut Self {
         self.bytes += value.len();
         match self.column() {
-            Column::Bytes(values) => values.push(Some(value)),
+            ColumnArray::Bytes(values) => values.push(Some(value)),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
@@ -231,7 +233,7 @@ impl<'r> Values<'r> for Rows<'r> {
 
     fn time(&mut self, at: Timestamp) -> &mut Self {
         match self.column() {
-            Column::Time(values) => values.push(Some(Moment(at))),
+            ColumnArray::Time(values) => values.push(Some(PgTimestamp(at))),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
@@ -240,11 +242,11 @@ impl<'r> Values<'r> for Rows<'r> {
     fn nulls(&mut self, count: usize) -> &mut Self {
         for _ in 0..count {
             match self.column() {
-                Column::Text(values) => values.push(None),
-                Column::Number(values) => values.push(None),
-                Column::Time(values) => values.push(None),
-                Column::Bytes(values) => values.push(None),
-                Column::Flag(_) => unreachable!("a flag is never NULL"),
+                ColumnArray::Text(values) => values.push(None),
+                ColumnArray::Number(values) => values.push(None),
+                ColumnArray::Time(values) => values.push(None),
+                ColumnArray::Bytes(values) => values.push(None),
+                ColumnArray::Flag(_) => unreachable!("a flag is never NULL"),
             }
         }
         self

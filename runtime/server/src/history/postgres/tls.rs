@@ -49,15 +49,15 @@ pub(super) struct Tls {
     versions: Vec<&'static SupportedProtocolVersion>,
     sends_server_name: bool,
     trusts_system: bool,
-    root: Source,
-    revocations: Source,
-    certificate: Source,
-    key: Source,
+    root: PemSource,
+    revocations: PemSource,
+    certificate: PemSource,
+    key: PemSource,
     key_password: Option<String>,
 }
 
 /// Where PEM text comes from.
-enum Source {
+enum PemSource {
     None,
     /// A file in `~/.postgresql`, which need not exist.
     Default(PathBuf),
@@ -65,7 +65,7 @@ enum Source {
     Inline(String),
 }
 
-impl Source {
+impl PemSource {
     fn read(&self) -> Result<Option<Vec<u8>>> {
         match self {
             Self::None => Ok(None),
@@ -103,10 +103,10 @@ impl Tls {
     /// A value is invalid, or two values contradict each other.
     pub(super) fn new(parameters: &Parameters, home: Option<&Path>) -> Result<Self> {
         let source = |name, file: &str| match (parameters.path(name), home) {
-            (Some(text), _) if text.contains("-----BEGIN") => Source::Inline(text.to_owned()),
-            (Some(path), _) => Source::File(path.into()),
-            (None, Some(home)) => Source::Default(home.join(".postgresql").join(file)),
-            (None, None) => Source::None,
+            (Some(text), _) if text.contains("-----BEGIN") => PemSource::Inline(text.to_owned()),
+            (Some(path), _) => PemSource::File(path.into()),
+            (None, Some(home)) => PemSource::Default(home.join(".postgresql").join(file)),
+            (None, None) => PemSource::None,
         };
         let trusts_system = parameters.get("sslrootcert") == Some("system");
         let default_mode = if trusts_system { Mode::VerifyFull } else { Mode::Prefer };
@@ -140,7 +140,7 @@ impl Tls {
             root: source("sslrootcert", "root.crt"),
             revocations: source("sslcrl", "root.crl"),
             certificate: match certificate {
-                Some(false) => Source::None,
+                Some(false) => PemSource::None,
                 Some(true) | None => source("sslcert", "postgresql.crt"),
             },
             key: source("sslkey", "postgresql.key"),
@@ -150,7 +150,7 @@ impl Tls {
 
     /// A message for the log if `sslrootcert` is given but has no effect.
     pub(super) fn warning(&self) -> Option<String> {
-        let is_given = matches!(self.root, Source::File(_) | Source::Inline(_));
+        let is_given = matches!(self.root, PemSource::File(_) | PemSource::Inline(_));
         (is_given && !self.may_verify()).then(|| {
             "sslrootcert in the history URL has no effect and the server's certificate is not \
              checked; use sslmode=verify-full and a file that exists"

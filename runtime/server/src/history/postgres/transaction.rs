@@ -7,11 +7,11 @@ use dtask_core::state::outbox::HistoryBatch;
 use sqlx::{AssertSqlSafe, Error, Result};
 
 use super::columns::{arguments, sqlstate};
-use super::connection::{Connection, in_time};
-use super::{hours, statements};
+use super::connection::{PgSession, with_timeout};
+use super::{statements, stats};
 use crate::history::changes;
 use crate::history::claim::cluster_text;
-use crate::history::rejected::{self, Rejected, Transaction};
+use crate::history::rejected::{self, BisectTransaction, RejectedRow};
 use crate::history::sql::{Sql, signed};
 
 /// The SQLSTATE classes "data exception", "integrity constraint violation" and "program limit
@@ -25,7 +25,7 @@ pub(super) fn is_data_error(error: &Error) -> bool {
 
 /// Stores all rows or none. Returns false if the cursor was not at `after`.
 /// After an error, the transaction may still be open.
-pub(super) async fn store_all(db: &mut Connection, batch: &HistoryBatch) -> Result<bool> {
+pub(super) async fn store_all(db: &mut PgSession, batch: &HistoryBatch) -> Result<bool> {
     db.begin().await?;
     if !move_cursor(db, batch).await? {
         db.run("ROLLBACK").await?;
@@ -41,26 +41,26 @@ pub(super) async fn store_all(db: &mut Connection, batch: &HistoryBatch) -> Resu
 /// not at `after`. `max` limits each step: the search for thousands of rejected rows takes
 /// thousands of round trips, and a limit on the total would fail it on every retry.
 pub(super) async fn store_accepted(
-    db: &mut Connection,
+    db: &mut PgSession,
     batch: &HistoryBatch,
     max: Duration,
-) -> Result<Option<Vec<Rejected>>> {
-    in_time(max, db.begin()).await?;
-    if !in_time(max, move_cursor(db, batch)).await? {
-        in_time(max, db.run("ROLLBACK")).await?;
+) -> Result<Option<Vec<RejectedRow>>> {
+    with_timeout(max, db.begin()).await?;
+    if !with_timeout(max, move_cursor(db, batch)).await? {
+        with_timeout(max, db.run("ROLLBACK")).await?;
         return Ok(None);
     }
     // A deferred constraint would fail the commit instead of its row.
-    in_time(max, db.run("SET CONSTRAINTS ALL IMMEDIATE")).await?;
-    let mut search = Search { connection: &mut *db, max };
+    with_timeout(max, db.run("SET CONSTRAINTS ALL IMMEDIATE")).await?;
+    let mut search = Bisection { connection: &mut *db, max };
     let rejected = rejected::store_accepted(&mut search, batch, when::now()).await?;
-    in_time(max, write_events(db, batch)).await?;
-    in_time(max, db.run("COMMIT")).await?;
+    with_timeout(max, write_events(db, batch)).await?;
+    with_timeout(max, db.run("COMMIT")).await?;
     Ok(Some(rejected))
 }
 
 /// Moves the cursor and records the batch's gap. Returns false if the cursor was not at `after`.
-async fn move_cursor(db: &mut Connection, batch: &HistoryBatch) -> Result<bool> {
+async fn move_cursor(db: &mut PgSession, batch: &HistoryBatch) -> Result<bool> {
     // P9.2: the compare-and-set is the first statement. A second writer waits here for the
     // first one's row lock, and then finds the cursor moved.
     let update = sqlx::query(
@@ -80,15 +80,15 @@ async fn move_cursor(db: &mut Connection, batch: &HistoryBatch) -> Result<bool> 
     Ok(true)
 }
 
-async fn write_rows(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
+async fn write_rows(db: &mut PgSession, batch: &HistoryBatch) -> Result<()> {
     statements::tasks(db, &batch.tasks).await?;
     statements::runs(db, &batch.runs).await?;
     statements::attempts(db, &batch.attempts).await?;
-    statements::acts(db, &batch.acts).await?;
-    hours::raise(db, batch).await
+    statements::audit_entries(db, &batch.audit_entries).await?;
+    stats::add_batch(db, batch).await
 }
 
-async fn write_events(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
+async fn write_events(db: &mut PgSession, batch: &HistoryBatch) -> Result<()> {
     match changes::of(batch) {
         Some(changes) => statements::changes(db, &changes).await,
         None => Ok(()),
@@ -96,12 +96,12 @@ async fn write_events(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
 }
 
 /// A transaction that searches for rejected rows, with a time limit for each step.
-struct Search<'c> {
-    connection: &'c mut Connection,
+struct Bisection<'c> {
+    connection: &'c mut PgSession,
     max: Duration,
 }
 
-impl Transaction for Search<'_> {
+impl BisectTransaction for Bisection<'_> {
     type Error = Error;
 
     async fn try_rows(&mut self, part: &HistoryBatch) -> Result<Option<String>> {
@@ -118,11 +118,11 @@ impl Transaction for Search<'_> {
                 Err(error) => Err(error),
             }
         };
-        in_time(self.max, step).await
+        with_timeout(self.max, step).await
     }
 
     async fn run(&mut self, statement: Sql) -> Result<()> {
         let query = sqlx::query_with(AssertSqlSafe(statement.text), arguments(statement.values)?);
-        in_time(self.max, self.connection.execute_once(query)).await.map(drop)
+        with_timeout(self.max, self.connection.execute_once(query)).await.map(drop)
     }
 }

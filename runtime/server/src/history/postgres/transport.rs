@@ -16,9 +16,9 @@ use super::settings::Server;
 use super::tls::{ALPN, Mode, Tls};
 
 /// A byte stream of any kind.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 /// One address of a server.
 pub(super) enum Address {
@@ -41,13 +41,13 @@ impl Address {
 
 /// A stream on which a session can start.
 pub(super) struct Transport {
-    pub(super) stream: Box<dyn Stream>,
+    pub(super) stream: Box<dyn ByteStream>,
     /// The server's certificate, if the stream is encrypted.
     pub(super) certificate: Option<CertificateDer<'static>>,
 }
 
 impl Transport {
-    fn plain(stream: impl Stream + 'static) -> Self {
+    fn plain(stream: impl ByteStream + 'static) -> Self {
         Self { stream: Box::new(stream), certificate: None }
     }
 

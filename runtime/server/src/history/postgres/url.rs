@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 
 use super::files::Environment;
 use super::parameters::{self, Parameters};
-use super::settings::Settings;
+use super::settings::PgSettings;
 use super::syntax;
 
 /// The placeholder for a password.
@@ -25,7 +25,7 @@ pub struct UrlError(String);
 /// A parsed PostgreSQL URL. Its password never appears in `Debug`, `Display` or an error.
 #[derive(Clone)]
 pub struct PostgresUrl {
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<PgSettings>,
     shown: Box<str>,
     /// The passwords, both decoded and as written in the URL.
     secrets: Vec<Box<str>>,
@@ -35,7 +35,7 @@ pub struct PostgresUrl {
 
 impl PostgresUrl {
     /// Whether `text` has a PostgreSQL URL scheme.
-    pub fn is_one(text: &str) -> bool {
+    pub fn has_scheme(text: &str) -> bool {
         text.starts_with("postgres://") || text.starts_with("postgresql://")
     }
 
@@ -56,13 +56,13 @@ impl PostgresUrl {
     /// The URL is malformed, or has a setting that cannot be applied.
     pub fn parse(text: &str, environment: Environment<'_>) -> Result<Self, UrlError> {
         let (shown, mut secrets) = redact(text);
-        let Some((_, rest)) = text.split_once("://").filter(|_| Self::is_one(text)) else {
+        let Some((_, rest)) = text.split_once("://").filter(|_| Self::has_scheme(text)) else {
             return Err(UrlError("expected postgres://USER@HOST:PORT/DATABASE".to_owned()));
         };
         let invalid = |error: anyhow::Error| UrlError(hide(&format!("{error:#}"), &secrets));
         let parameters = syntax::split(rest.trim_end()).map_err(invalid)?;
         let parameters = Parameters::collect(parameters, environment).map_err(invalid)?;
-        let settings = Settings::new(&parameters, environment).map_err(invalid)?;
+        let settings = PgSettings::new(&parameters, environment).map_err(invalid)?;
         let mut warnings = parameters.warnings;
         warnings.extend(settings.tls.warning());
         // Also hide the percent-decoded form.

@@ -9,19 +9,19 @@ use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 use sqlx::{Error, Result, Row as _};
 
-use super::columns::Moment;
-use super::connection::{Connection, in_time, limits};
-use super::connector::{Connector, Purpose};
+use super::columns::PgTimestamp;
+use super::connection::{PgSession, limits, with_timeout};
+use super::connector::{ConnectionPurpose, Connector};
 use super::settings::CONNECT_TIMEOUT;
 use super::url::PostgresUrl;
 use super::{encoding, migrate, transaction};
 use crate::history::DefaultSweep;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
-use crate::history::default_sweep::{self, Paged};
-use crate::history::rejected::{self, Rejected};
+use crate::history::default_sweep::{self, PagedSweep};
+use crate::history::rejected::{self, RejectedRow};
 use crate::history::sql::signed;
-use crate::history::sweep::{self, Swept};
-use crate::history::writer::{Cursor, WriteError, Writer};
+use crate::history::sweep::{self, SweepBackend};
+use crate::history::writer::{CursorPosition, HistoryWriter, WriteError};
 
 /// Server-side timeout for one statement and for one lock wait.
 const STATEMENT_MAX: Duration = Duration::from_secs(20);
@@ -31,9 +31,9 @@ const STATEMENT_MAX: Duration = Duration::from_secs(20);
 pub struct PostgresWriter {
     connector: Connector,
     statement_max: Duration,
-    connection: Option<Connection>,
+    connection: Option<PgSession>,
     /// The retention sweep's position between slices.
-    swept: i64,
+    sweep_position: i64,
     rejected_at: Option<Timestamp>,
     /// The warning about the database's encoding has been logged.
     warned: bool,
@@ -42,7 +42,7 @@ pub struct PostgresWriter {
 /// The single row of `dtask_cursor`.
 struct CursorRow {
     cluster: String,
-    cursor: Cursor,
+    cursor: CursorPosition,
 }
 
 impl PostgresWriter {
@@ -50,10 +50,10 @@ impl PostgresWriter {
     /// tables.
     pub const fn new(url: PostgresUrl) -> Self {
         Self {
-            connector: Connector::new(url, Purpose::Write),
+            connector: Connector::new(url, ConnectionPurpose::Write),
             statement_max: STATEMENT_MAX,
             connection: None,
-            swept: 0,
+            sweep_position: 0,
             rejected_at: None,
             warned: false,
         }
@@ -62,23 +62,26 @@ impl PostgresWriter {
     /// Sets the statement timeout, which applies from the next `open`. The transaction timeout is
     /// 1.5 times as long.
     #[must_use]
-    pub fn patience(mut self, max: Duration) -> Self {
+    pub fn with_statement_timeout(mut self, max: Duration) -> Self {
         self.statement_max = max;
         self
     }
 
     /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
     pub(in crate::history) async fn execute(&self, sql: String) -> Result<bool, WriteError> {
-        let mut connection = self.connect().await.map_err(|error| self.away(&error))?;
+        let mut connection = self.connect().await.map_err(|error| self.unavailable(&error))?;
         let done = connection.run(connection.alone(&sql));
-        Ok(in_time(self.statement_max, done).await.map_err(|error| self.away(&error))? > 0)
+        Ok(with_timeout(self.statement_max, done)
+            .await
+            .map_err(|error| self.unavailable(&error))?
+            > 0)
     }
 
     fn transaction_max(&self) -> Duration {
         self.statement_max * 3 / 2
     }
 
-    async fn connect(&self) -> Result<Connection> {
+    async fn connect(&self) -> Result<PgSession> {
         let mut connection = self.connector.connect().await?;
         // P9.4: a batch reported as stored must survive a power failure, regardless of the server's
         // default.
@@ -89,15 +92,16 @@ impl PostgresWriter {
         Ok(connection)
     }
 
-    async fn claim(&mut self, cluster: ClusterId) -> Result<(Connection, Option<CursorRow>)> {
+    async fn claim(&mut self, cluster: ClusterId) -> Result<(PgSession, Option<CursorRow>)> {
         let mut connection = self.connect().await?;
-        if let Some(warning) = in_time(self.statement_max, encoding::check(&mut connection)).await?
+        if let Some(warning) =
+            with_timeout(self.statement_max, encoding::check(&mut connection)).await?
             && !std::mem::replace(&mut self.warned, true)
         {
             tracing::warn!("{warning}");
         }
         migrate::run(&mut connection, self.statement_max).await?;
-        let claim = in_time(self.statement_max, async {
+        let claim = with_timeout(self.statement_max, async {
             // Two leaders of one cluster may race here. The first insert wins.
             let insert = format!(
                 "INSERT INTO dtask_cursor (one, cluster_id, epoch, through) \
@@ -109,28 +113,28 @@ impl PostgresWriter {
             read_claim(&mut connection).await
         });
         let claim = claim.await?;
-        let latest = in_time(self.statement_max, async {
+        let latest = with_timeout(self.statement_max, async {
             connection.begin().await?;
             let rows = connection.fetch(sqlx::query(rejected::LATEST)).await?;
             connection.run("END").await?;
             rows.first().map(|row| row.try_get(0)).transpose()
         });
-        self.rejected_at = latest.await?.map(|Moment(at)| at);
+        self.rejected_at = latest.await?.map(|PgTimestamp(at)| at);
         Ok((connection, claim))
     }
 
     /// Stores a batch and returns the rows that the database rejected. `None`: the cursor was not at
     /// `after`, and nothing was written.
-    async fn attempt(
+    async fn try_store(
         &self,
-        connection: &mut Connection,
+        connection: &mut PgSession,
         batch: &HistoryBatch,
-    ) -> Result<Option<Vec<Rejected>>> {
+    ) -> Result<Option<Vec<RejectedRow>>> {
         // A frozen server does not enforce its own timeouts, so the client has one too.
         let max = self.transaction_max();
-        match in_time(max, transaction::store_all(connection, batch)).await {
+        match with_timeout(max, transaction::store_all(connection, batch)).await {
             Err(error) if transaction::is_data_error(&error) => {
-                in_time(max, connection.run("ROLLBACK")).await?;
+                with_timeout(max, connection.run("ROLLBACK")).await?;
                 transaction::store_accepted(connection, batch, max).await
             }
             stored => Ok(stored?.then(Vec::new)),
@@ -148,37 +152,39 @@ impl PostgresWriter {
     async fn resolve(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.connect().await.map_err(|error| self.away(&error))?,
+            None => self.connect().await.map_err(|error| self.unavailable(&error))?,
         };
-        let claim = in_time(self.statement_max, read_claim(&mut connection)).await;
-        let Some(CursorRow { cluster, cursor }) = claim.map_err(|error| self.away(&error))? else {
-            return Err(self.away_because("the row in table dtask_cursor is missing"));
+        let claim = with_timeout(self.statement_max, read_claim(&mut connection)).await;
+        let Some(CursorRow { cluster, cursor }) =
+            claim.map_err(|error| self.unavailable(&error))?
+        else {
+            return Err(self.unavailable_because("the row in table dtask_cursor is missing"));
         };
         check_cluster(&cluster, cursor.epoch, batch.cluster)?;
         if cursor.epoch != batch.epoch {
             return Err(WriteError::ForeignEpoch { found: cursor.epoch, wanted: batch.epoch });
         }
         if cursor.through < batch.through {
-            return Err(WriteError::Moved { found: cursor.through, after: batch.after });
+            return Err(WriteError::CursorMoved { found: cursor.through, after: batch.after });
         }
         self.connection = Some(connection);
         Ok(cursor.through)
     }
 
-    fn away(&self, error: &Error) -> WriteError {
-        self.away_because(&error.to_string())
+    fn unavailable(&self, error: &Error) -> WriteError {
+        self.unavailable_because(&error.to_string())
     }
 
-    fn away_because(&self, why: &str) -> WriteError {
+    fn unavailable_because(&self, why: &str) -> WriteError {
         let url = self.connector.url();
-        WriteError::Away(format!("{url}: {}", url.hide(why)))
+        WriteError::Unavailable(format!("{url}: {}", url.hide(why)))
     }
 }
 
-impl Swept for Connection {
+impl SweepBackend for PgSession {
     const RETAIN: &'static str = "(more::jsonb #>> '{conditions,retain}')::bigint";
 
-    fn moment(at: Timestamp) -> String {
+    fn time_literal(at: Timestamp) -> String {
         format!("'{at}'::timestamptz")
     }
 
@@ -191,7 +197,7 @@ impl Swept for Connection {
     }
 }
 
-impl Paged for Connection {
+impl PagedSweep for PgSession {
     const CREATOR: &'static str = "split_part(tasks.id, '~', 1)";
 
     fn literal(text: &str) -> String {
@@ -203,12 +209,13 @@ impl Paged for Connection {
     }
 }
 
-impl Writer for PostgresWriter {
-    async fn open(&mut self, cluster: ClusterId) -> Result<Cursor, WriteError> {
+impl HistoryWriter for PostgresWriter {
+    async fn open(&mut self, cluster: ClusterId) -> Result<CursorPosition, WriteError> {
         self.connection = None;
-        let (connection, claim) = self.claim(cluster).await.map_err(|error| self.away(&error))?;
+        let (connection, claim) =
+            self.claim(cluster).await.map_err(|error| self.unavailable(&error))?;
         let Some(claim) = claim else {
-            return Err(self.away_because("the row in table dtask_cursor is missing"));
+            return Err(self.unavailable_because("the row in table dtask_cursor is missing"));
         };
         check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
         self.connection = Some(connection);
@@ -217,9 +224,9 @@ impl Writer for PostgresWriter {
 
     async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let Some(mut connection) = self.connection.take() else {
-            return Err(self.away_because("no connection is open"));
+            return Err(self.unavailable_because("no connection is open"));
         };
-        match self.attempt(&mut connection, batch).await {
+        match self.try_store(&mut connection, batch).await {
             Ok(Some(rejected)) => {
                 if !rejected.is_empty() {
                     rejected::log(&rejected);
@@ -237,12 +244,12 @@ impl Writer for PostgresWriter {
                 // P9.3: a batch that rewrites rows does not advance the cursor, so the cursor
                 // cannot show whether it committed. Retrying it is safe.
                 if batch.after == batch.through {
-                    return Err(self.away(&error));
+                    return Err(self.unavailable(&error));
                 }
                 match self.resolve(batch).await {
                     Ok(through) => Ok(through),
-                    Err(WriteError::Moved { found, after }) if found == after => {
-                        Err(self.away(&error))
+                    Err(WriteError::CursorMoved { found, after }) if found == after => {
+                        Err(self.unavailable(&error))
                     }
                     Err(other) => Err(other),
                 }
@@ -250,27 +257,28 @@ impl Writer for PostgresWriter {
         }
     }
 
-    async fn look(&mut self) -> Result<(), WriteError> {
+    async fn ping(&mut self) -> Result<(), WriteError> {
         let Some(mut connection) = self.connection.take() else {
-            return Err(self.away_because("no connection is open"));
+            return Err(self.unavailable_because("no connection is open"));
         };
-        match in_time(self.statement_max, read_claim(&mut connection)).await {
+        match with_timeout(self.statement_max, read_claim(&mut connection)).await {
             Ok(Some(_)) => {
                 self.connection = Some(connection);
                 Ok(())
             }
-            Ok(None) => Err(self.away_because("the row in table dtask_cursor is missing")),
-            Err(error) => Err(self.away(&error)),
+            Ok(None) => Err(self.unavailable_because("the row in table dtask_cursor is missing")),
+            Err(error) => Err(self.unavailable(&error)),
         }
     }
 
     async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
         let Some(mut connection) = self.connection.take() else { return Ok(false) };
-        let most = self.transaction_max();
-        let slice = async { Ok(sweep::slice(&mut connection, now, &mut self.swept).await) };
-        let swept = in_time(most, slice).await.map_err(|error| self.away(&error))?;
+        let timeout = self.transaction_max();
+        let slice =
+            async { Ok(sweep::slice(&mut connection, now, &mut self.sweep_position).await) };
+        let swept = with_timeout(timeout, slice).await.map_err(|error| self.unavailable(&error))?;
         self.connection = Some(connection);
-        swept.map_err(WriteError::Away)
+        swept.map_err(WriteError::Unavailable)
     }
 
     async fn sweep_default(
@@ -279,11 +287,11 @@ impl Writer for PostgresWriter {
         pass: &mut DefaultSweep,
     ) -> Result<bool, WriteError> {
         let Some(mut connection) = self.connection.take() else { return Ok(false) };
-        let most = self.transaction_max();
+        let timeout = self.transaction_max();
         let slice = async { Ok(default_sweep::slice(&mut connection, now, pass).await) };
-        let swept = in_time(most, slice).await.map_err(|error| self.away(&error))?;
+        let swept = with_timeout(timeout, slice).await.map_err(|error| self.unavailable(&error))?;
         self.connection = Some(connection);
-        swept.map_err(WriteError::Away)
+        swept.map_err(WriteError::Unavailable)
     }
 
     fn rejected_at(&self) -> Option<Timestamp> {
@@ -292,20 +300,20 @@ impl Writer for PostgresWriter {
 
     async fn close(&mut self) {
         if let Some(connection) = self.connection.take()
-            && let Err(error) = in_time(CONNECT_TIMEOUT, connection.close()).await
+            && let Err(error) = with_timeout(CONNECT_TIMEOUT, connection.close()).await
         {
             tracing::debug!(
-                error = %self.away(&error),
+                error = %self.unavailable(&error),
                 "the history database was not closed cleanly"
             );
         }
     }
 }
 
-async fn read_claim(connection: &mut Connection) -> Result<Option<CursorRow>> {
+async fn read_claim(connection: &mut PgSession) -> Result<Option<CursorRow>> {
     let sql = "SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1";
     let Some(row) = connection.first(sql).await? else { return Ok(None) };
     let number = |column| row.try_get(column).map(i64::unsigned_abs);
-    let cursor = Cursor { epoch: number(1)?, through: number(2)? };
+    let cursor = CursorPosition { epoch: number(1)?, through: number(2)? };
     Ok(Some(CursorRow { cluster: row.try_get(0)?, cursor }))
 }

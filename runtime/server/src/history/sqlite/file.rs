@@ -23,15 +23,15 @@ impl FileId {
 
 /// The identities of a connection's database file and WAL.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Files {
+pub(super) struct OpenFiles {
     database: Option<FileId>,
-    log: Option<FileId>,
+    wal: Option<FileId>,
 }
 
-impl Files {
+impl OpenFiles {
     /// Identifies the files at `path`. The caller must have them open.
     pub(super) fn at(path: &Path) -> Self {
-        Self { database: FileId::at(path), log: FileId::at(&beside(path, "-wal")) }
+        Self { database: FileId::at(path), wal: FileId::at(&with_suffix(path, "-wal")) }
     }
 
     /// Whether the database is still the one at `path`.
@@ -40,8 +40,10 @@ impl Files {
     }
 
     /// Whether this database was removed or replaced while its WAL is still next to `path`.
-    fn left_a_log(&self, path: &Path) -> bool {
-        !self.are_at(path) && self.log.is_some() && self.log == FileId::at(&beside(path, "-wal"))
+    fn left_stale_wal(&self, path: &Path) -> bool {
+        !self.are_at(path)
+            && self.wal.is_some()
+            && self.wal == FileId::at(&with_suffix(path, "-wal"))
     }
 }
 
@@ -50,27 +52,27 @@ impl Files {
 ///
 /// A stale leader may do this concurrently, so the directory is locked. The second caller finds the
 /// new file and leaves its WAL alone.
-pub(super) fn prepare(path: &Path, before: Option<Files>) -> io::Result<()> {
+pub(super) fn prepare(path: &Path, before: Option<OpenFiles>) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = File::open(folder.unwrap_or(Path::new(".")))?;
     folder.lock()?;
-    let there = path.try_exists()?;
-    if !there || before.is_some_and(|files| files.left_a_log(path)) {
-        for end in ["-wal", "-shm"] {
-            match fs::remove_file(beside(path, end)) {
+    let exists = path.try_exists()?;
+    if !exists || before.is_some_and(|files| files.left_stale_wal(path)) {
+        for suffix in ["-wal", "-shm"] {
+            match fs::remove_file(with_suffix(path, suffix)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
             }
         }
     }
-    if !there {
+    if !exists {
         File::create_new(path)?;
     }
     Ok(())
 }
 
-fn beside(path: &Path, end: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(end);
+    name.push(suffix);
     name.into()
 }

@@ -2,12 +2,12 @@
 //! file, and only the leader writes.
 
 mod file;
-mod hours;
 mod query;
 mod reader;
 mod row;
 mod spans;
 mod statements;
+mod stats;
 mod writer;
 
 use std::path::Path;
@@ -44,7 +44,7 @@ fn options(path: &Path) -> SqliteConnectOptions {
 
 /// Options for creating and migrating the database. The page size and journal mode persist in the
 /// file.
-fn table_options(path: &Path) -> SqliteConnectOptions {
+fn migration_options(path: &Path) -> SqliteConnectOptions {
     options(path)
         .page_size(PAGE_BYTES)
         .journal_mode(SqliteJournalMode::Wal)

@@ -10,9 +10,9 @@ use rusqlite::{Connection, OpenFlags};
 use sqlx::Error;
 
 use super::BUSY_TIMEOUT;
-use crate::history::reader::Table;
+use crate::history::reader::RowSet;
 use crate::history::rows::Columns;
-use crate::history::sql::{Sql, Value};
+use crate::history::sql::{Sql, SqlValue};
 
 /// Prepared statements kept for each connection. Each combination of filters is a statement.
 const STATEMENTS_MAX: usize = 100;
@@ -27,7 +27,7 @@ pub(super) fn connect(path: &Path) -> rusqlite::Result<Connection> {
 }
 
 /// Returns all rows of a query. It blocks the calling thread.
-pub(super) fn run(connection: &Connection, query: &Sql) -> rusqlite::Result<Table> {
+pub(super) fn run(connection: &Connection, query: &Sql) -> rusqlite::Result<RowSet> {
     let mut statement = connection.prepare_cached(&query.text)?;
     for (value, number) in query.values.iter().zip(1..) {
         // To SQLite, `$2` is a name and not a position.
@@ -36,15 +36,15 @@ pub(super) fn run(connection: &Connection, query: &Sql) -> rusqlite::Result<Tabl
             return Err(rusqlite::Error::InvalidParameterName(name));
         };
         match value {
-            Value::Text(text) => statement.raw_bind_parameter(index, &**text),
-            Value::Number(number) => statement.raw_bind_parameter(index, number),
-            Value::Time(at) => statement.raw_bind_parameter(index, at.as_micros()),
+            SqlValue::Text(text) => statement.raw_bind_parameter(index, &**text),
+            SqlValue::Number(number) => statement.raw_bind_parameter(index, number),
+            SqlValue::Time(at) => statement.raw_bind_parameter(index, at.as_micros()),
         }?;
     }
     let count = statement.column_count();
     let names = statement.column_names().into_iter().map(Box::from).zip(0..);
     let names: Arc<HashMap<Box<str>, usize>> = Arc::new(names.collect());
-    let (mut rows, mut table) = (statement.raw_query(), Table::new());
+    let (mut rows, mut table) = (statement.raw_query(), RowSet::new());
     while let Some(row) = rows.next()? {
         let cells = (0..count).map(|index| row.get_ref(index).map(Cell::from));
         let cells = cells.collect::<rusqlite::Result<_>>()?;

@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 use super::file::FileId;
 use super::query;
 use crate::history::queries;
-use crate::history::reader::{Answer, Reader, Source, Tables};
-use crate::history::spans::Words;
+use crate::history::reader::{HistoryReader, QueryResult, QueryResults, ReadBackend};
+use crate::history::spans::FilterStrategy;
 use crate::history::sql::Sql;
 
 /// The maximum number of connections, and so of concurrent queries. Further queries wait.
@@ -21,20 +21,20 @@ const CONNECTIONS_MAX: usize = 4;
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A history reader for one SQLite file.
-pub type SqliteReader = Reader<Questions>;
+pub type SqliteReader = HistoryReader<SqliteBackend>;
 
 /// The reader's connection pool. The pool of sqlx is not used, because it makes 3 round trips to a
 /// connection's thread for each query.
 #[derive(Clone, Debug)]
-pub struct Questions {
+pub struct SqliteBackend {
     path: Arc<Path>,
     permits: Arc<Semaphore>,
-    idle: Arc<Mutex<Vec<Idle>>>,
+    idle: Arc<Mutex<Vec<IdleConnection>>>,
 }
 
 /// An unused connection, and the file that was at the path just before it was opened.
 #[derive(Debug)]
-struct Idle {
+struct IdleConnection {
     file: Option<FileId>,
     connection: Connection,
 }
@@ -47,11 +47,11 @@ impl SqliteReader {
     /// Fails if the reader's thread cannot be spawned.
     pub fn new(path: &Path) -> io::Result<Self> {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        Self::of(|| Questions { path: path.into(), permits, idle: Arc::default() })
+        Self::of(|| SqliteBackend { path: path.into(), permits, idle: Arc::default() })
     }
 }
 
-impl Questions {
+impl SqliteBackend {
     /// Calls `read` with a connection, on a thread that may block.
     async fn read<T: Send + 'static>(
         &self,
@@ -73,7 +73,7 @@ impl Questions {
     }
 
     /// A connection to the file that is at the path now. SQLite would keep reading a deleted file.
-    fn take(&self) -> rusqlite::Result<Idle> {
+    fn take(&self) -> rusqlite::Result<IdleConnection> {
         let file = FileId::at(&self.path);
         let mut idle = self.idle();
         idle.retain(|it| it.file == file);
@@ -81,23 +81,23 @@ impl Questions {
         drop(idle);
         match reused {
             Some(reused) => Ok(reused),
-            None => Ok(Idle { file, connection: query::connect(&self.path)? }),
+            None => Ok(IdleConnection { file, connection: query::connect(&self.path)? }),
         }
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<IdleConnection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Source for Questions {
-    const WORDS: Words = Words::InSpans;
+impl ReadBackend for SqliteBackend {
+    const FILTER_STRATEGY: FilterStrategy = FilterStrategy::Spans;
 
-    async fn ask(&self, question: Sql) -> Answer {
-        self.read(move |connection| query::run(connection, &question)).await
+    async fn query(&self, query: Sql) -> QueryResult {
+        self.read(move |connection| query::run(connection, &query)).await
     }
 
-    async fn ask_each(&self, queries: Vec<Sql>) -> Tables {
+    async fn query_each(&self, queries: Vec<Sql>) -> QueryResults {
         self.read(move |connection| queries.iter().map(|it| query::run(connection, it)).collect())
             .await
     }
@@ -109,14 +109,14 @@ impl Source for Questions {
         .await
     }
 
-    fn say(&self, error: &Error) -> String {
+    fn describe_error(&self, error: &Error) -> String {
         if let Error::Io(cause) = error { cause.to_string() } else { error.to_string() }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dtask_core::ask::TaskFilter;
+    use dtask_core::api::TaskFilter;
     use dtask_core::id::{RunNumber, Token};
     use dtask_core::spec::AttemptOutcome;
     use dtask_core::state::view::TaskStatus;
@@ -126,8 +126,8 @@ mod tests {
 
     use super::*;
     use crate::history::overviews::{bad_runs, latest_runs};
-    use crate::history::queries::{execution_page, found, latest_execution, task_page};
-    use crate::ports::{BadRunQuery, ExecutionQuery, Found, Occasion, TaskQuery};
+    use crate::history::queries::{execution_page, latest_execution, search_by_prefix, task_page};
+    use crate::ports::{BadRunQuery, ExecutionQuery, RunPosition, SearchPosition, TaskQuery};
 
     /// Returns SQLite's query plan, one step per line.
     async fn plan(db: &mut SqliteConnection, query: Sql) -> String {
@@ -159,8 +159,8 @@ mod tests {
             assert!(place(large) > place("finished_at"), "{table}: {columns:?}");
         }
         for page in [
-            task_page(&TaskQuery::default(), Words::InSpans),
-            execution_page(&ExecutionQuery::default(), Words::InSpans),
+            task_page(&TaskQuery::default(), FilterStrategy::Spans),
+            execution_page(&ExecutionQuery::default(), FilterStrategy::Spans),
         ] {
             for large in ["payload", "output", "log_tail"] {
                 assert!(!page.text.contains(large), "{}", page.text);
@@ -202,7 +202,7 @@ mod tests {
             for newest_first in [false, true] {
                 let after = Some((Timestamp::default(), "x".into()));
                 let query = TaskQuery { filter: filter.clone(), newest_first, after, limit: 51 };
-                let plan = plan(&mut db, task_page(&query, Words::InSpans)).await;
+                let plan = plan(&mut db, task_page(&query, FilterStrategy::Spans)).await;
                 assert!(plan.contains(index), "{index} is not used:\n{plan}");
                 assert!(!plan.contains("SCAN tasks"), "{plan}");
                 let spans = "SEARCH spans USING PRIMARY KEY (list=? AND word=? AND span";
@@ -219,9 +219,12 @@ mod tests {
     #[tokio::test]
     async fn prefix_search_uses_indexes() {
         let mut db = empty().await;
-        let after = Found { word: "x7".into(), created_at: Timestamp::default(), id: "x7".into() };
+        let after =
+            SearchPosition { text: "x7".into(), created_at: Timestamp::default(), id: "x7".into() };
         for after in [None, Some(&after)] {
-            let plan = plan(&mut db, found("x", after, 51, Questions::WORDS)).await;
+            let plan =
+                plan(&mut db, search_by_prefix("x", after, 51, SqliteBackend::FILTER_STRATEGY))
+                    .await;
             for index in
                 ["sqlite_autoindex_tasks_1 (id>? AND id<?)", "tasks_by_name (name>? AND name<?)"]
             {
@@ -234,7 +237,7 @@ mod tests {
     #[tokio::test]
     async fn run_lists_need_no_sort() {
         let mut db = empty().await;
-        let occasion = Occasion {
+        let occasion = RunPosition {
             scheduled_for: Timestamp::default(),
             task_id: "x".into(),
             incarnation: 1,
@@ -284,7 +287,7 @@ mod tests {
         assert!(latest.starts_with(index), "from the index's end: {latest}");
         assert!(!latest.contains("TEMP B-TREE"), "{latest}");
         for (query, index) in queries {
-            let plan = plan(&mut db, execution_page(&query, Words::InSpans)).await;
+            let plan = plan(&mut db, execution_page(&query, FilterStrategy::Spans)).await;
             assert!(plan.contains(index), "{index} is not used:\n{plan}");
             assert!(!plan.contains("SCAN"), "{plan}");
             assert!(!plan.contains("TEMP B-TREE"), "rows come in order:\n{plan}");

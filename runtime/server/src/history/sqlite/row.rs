@@ -4,23 +4,23 @@
 use dtask_core::time::Timestamp;
 use rusqlite::{CachedStatement, Connection, ToSql};
 
-use crate::history::tables::Values;
+use crate::history::tables::BindRow;
 
 /// Longer values are always rebound, because comparing them costs as much as copying.
-const REMEMBERED_MAX: usize = 64;
+const CACHED_BYTES_MAX: usize = 64;
 
 /// A prepared statement whose parameters are bound in column order.
-pub(super) struct Row<'db> {
+pub(super) struct RowBinder<'db> {
     statement: CachedStatement<'db>,
     /// The value currently bound to each parameter.
-    held: Vec<Held>,
+    bound: Vec<BoundValue>,
     /// The number of values given for the current row.
     values: usize,
     failed: Option<rusqlite::Error>,
 }
 
 /// A parameter's value, which persists until it is rebound.
-enum Held {
+enum BoundValue {
     /// Not bound yet, or not cached.
     Unknown,
     Null,
@@ -29,18 +29,18 @@ enum Held {
     Bytes(Vec<u8>),
 }
 
-impl<'db> Row<'db> {
+impl<'db> RowBinder<'db> {
     pub(super) fn new(db: &'db Connection, sql: &str) -> rusqlite::Result<Self> {
-        Ok(Self { statement: db.prepare_cached(sql)?, held: Vec::new(), values: 0, failed: None })
+        Ok(Self { statement: db.prepare_cached(sql)?, bound: Vec::new(), values: 0, failed: None })
     }
 
     /// Advances to the next parameter and returns its cached value.
-    fn next(&mut self) -> &mut Held {
+    fn next(&mut self) -> &mut BoundValue {
         self.values += 1;
-        if self.held.len() < self.values {
-            self.held.push(Held::Unknown);
+        if self.bound.len() < self.values {
+            self.bound.push(BoundValue::Unknown);
         }
-        &mut self.held[self.values - 1]
+        &mut self.bound[self.values - 1]
     }
 
     fn bind(&mut self, value: impl ToSql) -> &mut Self {
@@ -60,26 +60,26 @@ impl<'db> Row<'db> {
     }
 }
 
-impl Values<'_> for Row<'_> {
-    fn own_text(&mut self, value: &str) -> &mut Self {
-        *self.next() = Held::Unknown;
+impl BindRow<'_> for RowBinder<'_> {
+    fn unique_text(&mut self, value: &str) -> &mut Self {
+        *self.next() = BoundValue::Unknown;
         self.bind(value)
     }
 
     fn text(&mut self, value: &str) -> &mut Self {
         match self.next() {
-            Held::Text(held) if held == value => return self,
-            Held::Text(held) if value.len() <= REMEMBERED_MAX => {
+            BoundValue::Text(held) if held == value => return self,
+            BoundValue::Text(held) if value.len() <= CACHED_BYTES_MAX => {
                 held.clear();
                 held.push_str(value);
             }
-            held if value.len() <= REMEMBERED_MAX => *held = Held::Text(value.into()),
-            held => *held = Held::Unknown,
+            held if value.len() <= CACHED_BYTES_MAX => *held = BoundValue::Text(value.into()),
+            held => *held = BoundValue::Unknown,
         }
         self.bind(value)
     }
 
-    fn made_text(&mut self, value: String) -> &mut Self {
+    fn owned_text(&mut self, value: String) -> &mut Self {
         self.text(&value)
     }
 
@@ -89,21 +89,21 @@ impl Values<'_> for Row<'_> {
 
     fn bytes(&mut self, value: &[u8]) -> &mut Self {
         match self.next() {
-            Held::Bytes(held) if held == value => return self,
-            Held::Bytes(held) if value.len() <= REMEMBERED_MAX => {
+            BoundValue::Bytes(held) if held == value => return self,
+            BoundValue::Bytes(held) if value.len() <= CACHED_BYTES_MAX => {
                 held.clear();
                 held.extend_from_slice(value);
             }
-            held if value.len() <= REMEMBERED_MAX => *held = Held::Bytes(value.into()),
-            held => *held = Held::Unknown,
+            held if value.len() <= CACHED_BYTES_MAX => *held = BoundValue::Bytes(value.into()),
+            held => *held = BoundValue::Unknown,
         }
         self.bind(value)
     }
 
     fn signed(&mut self, value: i64) -> &mut Self {
         match self.next() {
-            Held::Number(held) if *held == value => return self,
-            held => *held = Held::Number(value),
+            BoundValue::Number(held) if *held == value => return self,
+            held => *held = BoundValue::Number(value),
         }
         self.bind(value)
     }
@@ -115,9 +115,9 @@ impl Values<'_> for Row<'_> {
     fn nulls(&mut self, count: usize) -> &mut Self {
         for _ in 0..count {
             match self.next() {
-                Held::Null => {}
+                BoundValue::Null => {}
                 held => {
-                    *held = Held::Null;
+                    *held = BoundValue::Null;
                     self.bind(None::<i64>);
                 }
             }

@@ -3,24 +3,26 @@
 
 use std::sync::LazyLock;
 
-use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRow};
 use rusqlite::Connection;
 
-use super::row::Row;
+use super::row::RowBinder;
 use crate::history::changes::KEPT;
 use crate::history::rejected::IS_REJECTED_ROW;
 use crate::history::sql::signed;
-use crate::history::tables::{self, ACTS, ATTEMPTS, Column, RUNS, TASKS, Table, Values as _};
-use crate::ports::Changes;
+use crate::history::tables::{
+    self, ATTEMPTS, AUDIT, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema,
+};
+use crate::ports::ChangeEvents;
 
 static UPSERT_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |_| true));
 static UPSERT_PLAIN_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |it| !it.rare));
 static UPSERT_RUN: LazyLock<String> = LazyLock::new(|| statement(&RUNS, |_| true));
 static UPSERT_ATTEMPT: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS, |_| true));
-static INSERT_ACT: LazyLock<String> = LazyLock::new(|| statement(&ACTS, |_| true));
+static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT, |_| true));
 
 /// Builds an upsert that binds only the `given` columns. The others are NULL in `excluded`.
-fn statement(table: &Table, given: fn(&Column) -> bool) -> String {
+fn statement(table: &TableSchema, given: fn(&ColumnSchema) -> bool) -> String {
     let places: Vec<_> = table.columns.iter().filter(|it| given(it)).map(|_| "?").collect();
     let (name, columns, places) = (table.name, table.names(given), places.join(", "));
     format!("INSERT INTO {name} ({columns}) VALUES ({places}) {}", table.on_conflict())
@@ -34,14 +36,14 @@ pub(super) fn gap(db: &Connection, gap: &HistoryGap) -> rusqlite::Result<()> {
          max(?4 - ifnull(sum(runs), 0), 0), max(?5 - ifnull(sum(executions), 0), 0) \
          FROM dtask_gaps WHERE first < ?1 AND NOT {IS_REJECTED_ROW}"
     );
-    let mut row = Row::new(db, &sql)?;
+    let mut row = RowBinder::new(db, &sql)?;
     row.number(gap.from).number(gap.to);
     row.number(gap.dropped.tasks).number(gap.dropped.runs).number(gap.dropped.attempts);
     row.store()
 }
 
 /// Records a transaction's change events and deletes the oldest ones.
-pub(super) fn changes(db: &Connection, changes: &Changes) -> rusqlite::Result<()> {
+pub(super) fn changes(db: &Connection, changes: &ChangeEvents) -> rusqlite::Result<()> {
     let (first, last) = (signed(changes.first), signed(changes.last));
     db.prepare_cached(
         "INSERT OR REPLACE INTO dtask_changes (first, last, events) VALUES (?1, ?2, ?3)",
@@ -53,8 +55,8 @@ pub(super) fn changes(db: &Connection, changes: &Changes) -> rusqlite::Result<()
 }
 
 pub(super) fn tasks(db: &Connection, rows: &[TaskRow]) -> rusqlite::Result<()> {
-    let mut plain = Row::new(db, &UPSERT_PLAIN_TASK)?;
-    let mut any = Row::new(db, &UPSERT_TASK)?;
+    let mut plain = RowBinder::new(db, &UPSERT_PLAIN_TASK)?;
+    let mut any = RowBinder::new(db, &UPSERT_TASK)?;
     for task in rows {
         let is_plain = tables::is_plain(task);
         let row = if is_plain { &mut plain } else { &mut any };
@@ -69,11 +71,11 @@ pub(super) fn runs(db: &Connection, rows: &[RunRow]) -> rusqlite::Result<()> {
 }
 
 /// Inserts audit entries, ignoring duplicates.
-pub(super) fn acts(db: &Connection, rows: &[ActRow]) -> rusqlite::Result<()> {
+pub(super) fn audit_entries(db: &Connection, rows: &[AuditRow]) -> rusqlite::Result<()> {
     if rows.is_empty() {
         return Ok(());
     }
-    upsert(db, &INSERT_ACT, rows, tables::act)
+    upsert(db, &INSERT_AUDIT, rows, tables::audit_entry)
 }
 
 pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result<()> {
@@ -84,9 +86,9 @@ fn upsert<'r, 'db, R>(
     db: &'db Connection,
     sql: &str,
     rows: &'r [R],
-    bind: fn(&mut Row<'db>, &'r R),
+    bind: fn(&mut RowBinder<'db>, &'r R),
 ) -> rusqlite::Result<()> {
-    let mut row = Row::new(db, sql)?;
+    let mut row = RowBinder::new(db, sql)?;
     for each in rows {
         bind(&mut row, each);
         row.store()?;

@@ -12,17 +12,17 @@ use rusqlite::types::Value as Parameter;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params, params_from_iter};
 use sqlx::{ConnectOptions as _, Connection as _};
 
-use super::file::{Files, prepare};
-use super::{connect, hours, spans, statements, table_options};
+use super::file::{OpenFiles, prepare};
+use super::{connect, migration_options, spans, statements, stats};
 use crate::history::DefaultSweep;
 use crate::history::changes;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
-use crate::history::default_sweep::{self, Paged};
+use crate::history::default_sweep::{self, PagedSweep};
 use crate::history::migrations;
-use crate::history::rejected::{self, Rejected, Transaction};
-use crate::history::sql::{Sql, Value, signed};
-use crate::history::sweep::{self, Swept};
-use crate::history::writer::{Cursor, WriteError, Writer};
+use crate::history::rejected::{self, BisectTransaction, RejectedRow};
+use crate::history::sql::{Sql, SqlValue, signed};
+use crate::history::sweep::{self, SweepBackend};
+use crate::history::writer::{CursorPosition, HistoryWriter, WriteError};
 
 /// Writes history into one SQLite file.
 ///
@@ -32,46 +32,46 @@ use crate::history::writer::{Cursor, WriteError, Writer};
 #[derive(Debug)]
 pub struct SqliteWriter {
     path: PathBuf,
-    open: Option<Open>,
+    open: Option<OpenDatabase>,
     /// The retention sweep's position between slices.
-    swept: i64,
+    sweep_position: i64,
     rejected_at: Option<Timestamp>,
 }
 
 /// A connection, and the files that it has open.
 #[derive(Debug)]
-struct Open {
+struct OpenDatabase {
     connection: Connection,
-    files: Files,
+    files: OpenFiles,
 }
 
 /// The single row of `dtask_cursor`.
 struct CursorRow {
     cluster: String,
-    cursor: Cursor,
+    cursor: CursorPosition,
 }
 
 impl SqliteWriter {
     /// Creates a writer without opening the file. The first leader to open it creates it.
     pub const fn new(path: PathBuf) -> Self {
-        Self { path, open: None, swept: 0, rejected_at: None }
+        Self { path, open: None, sweep_position: 0, rejected_at: None }
     }
 
     /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
     pub(in crate::history) fn execute(&self, sql: &str) -> Result<bool, WriteError> {
-        Ok(self.connect()?.connection.execute(sql, []).map_err(away)? > 0)
+        Ok(self.connect()?.connection.execute(sql, []).map_err(unavailable)? > 0)
     }
 
     /// Stores a batch in one transaction and returns the rows that the database rejected. `None`: the
     /// cursor was not at `after`, and nothing was written.
-    async fn attempt(
+    async fn try_store(
         connection: &mut Connection,
         batch: &HistoryBatch,
-    ) -> rusqlite::Result<Option<Vec<Rejected>>> {
+    ) -> rusqlite::Result<Option<Vec<RejectedRow>>> {
         if !Self::begin(connection, batch)? {
             return Ok(None);
         }
-        fetch(batch);
+        prefetch(batch);
         let rejected = match write_rows(connection, batch) {
             Ok(()) => Vec::new(),
             Err(error) if is_data_error(&error) => {
@@ -124,37 +124,37 @@ impl SqliteWriter {
             Some(open) => open,
             None => self.connect()?,
         };
-        let claim = read_claim(&open.connection).map_err(away)?;
+        let claim = read_claim(&open.connection).map_err(unavailable)?;
         let Some(CursorRow { cluster, cursor }) = claim else {
-            return Err(WriteError::Away("the row in table dtask_cursor is missing".into()));
+            return Err(WriteError::Unavailable("the row in table dtask_cursor is missing".into()));
         };
         check_cluster(&cluster, cursor.epoch, batch.cluster)?;
         if cursor.epoch != batch.epoch {
             return Err(WriteError::ForeignEpoch { found: cursor.epoch, wanted: batch.epoch });
         }
         if cursor.through < batch.through {
-            return Err(WriteError::Moved { found: cursor.through, after: batch.after });
+            return Err(WriteError::CursorMoved { found: cursor.through, after: batch.after });
         }
         self.open = Some(open);
         Ok(cursor.through)
     }
 
     /// Opens a connection, and fails if the database file was replaced meanwhile.
-    fn connect(&self) -> Result<Open, WriteError> {
-        let files = Files::at(&self.path);
-        let connection = connect(&self.path).map_err(away)?;
+    fn connect(&self) -> Result<OpenDatabase, WriteError> {
+        let files = OpenFiles::at(&self.path);
+        let connection = connect(&self.path).map_err(unavailable)?;
         // The first read also opens the WAL.
-        read_claim(&connection).map_err(away)?;
+        read_claim(&connection).map_err(unavailable)?;
         if !files.are_at(&self.path) {
-            return Err(gone(&self.path));
+            return Err(file_replaced(&self.path));
         }
-        Ok(Open { connection, files: Files::at(&self.path) })
+        Ok(OpenDatabase { connection, files: OpenFiles::at(&self.path) })
     }
 
     /// Fails if the open file was deleted or replaced, because writes to it are lost.
-    fn in_place(&self) -> Result<(), WriteError> {
+    fn check_file(&self) -> Result<(), WriteError> {
         match &self.open {
-            Some(open) if !open.files.are_at(&self.path) => Err(gone(&self.path)),
+            Some(open) if !open.files.are_at(&self.path) => Err(file_replaced(&self.path)),
             Some(_) | None => Ok(()),
         }
     }
@@ -164,9 +164,9 @@ fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result
     statements::tasks(connection, &batch.tasks)?;
     statements::runs(connection, &batch.runs)?;
     statements::attempts(connection, &batch.attempts)?;
-    statements::acts(connection, &batch.acts)?;
-    hours::raise(connection, batch)?;
-    spans::of(connection, batch)
+    statements::audit_entries(connection, &batch.audit_entries)?;
+    stats::add_batch(connection, batch)?;
+    spans::index_batch(connection, batch)
 }
 
 /// Whether a row's data caused the error, so that the row fails on every retry.
@@ -174,14 +174,14 @@ fn is_data_error(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::ConstraintViolation | ErrorCode::TooBig))
 }
 
-impl Transaction for Connection {
+impl BisectTransaction for Connection {
     type Error = rusqlite::Error;
 
     async fn try_rows(&mut self, part: &HistoryBatch) -> rusqlite::Result<Option<String>> {
         self.execute_batch("SAVEPOINT part")?;
         match write_rows(self, part) {
             Ok(()) => self.execute_batch("RELEASE part").map(|()| None),
-            // `RAISE(ROLLBACK)` in a trigger ends the whole transaction.
+            // `UPSERT_STATS(ROLLBACK)` in a trigger ends the whole transaction.
             Err(error) if is_data_error(&error) && !self.is_autocommit() => {
                 self.execute_batch("ROLLBACK TO part; RELEASE part")?;
                 Ok(Some(error.to_string()))
@@ -192,18 +192,18 @@ impl Transaction for Connection {
 
     async fn run(&mut self, statement: Sql) -> rusqlite::Result<()> {
         let parameters = statement.values.into_iter().map(|value| match value {
-            Value::Text(text) => Parameter::Text(text.into()),
-            Value::Number(number) => Parameter::Integer(number),
-            Value::Time(at) => Parameter::Integer(at.as_micros()),
+            SqlValue::Text(text) => Parameter::Text(text.into()),
+            SqlValue::Number(number) => Parameter::Integer(number),
+            SqlValue::Time(at) => Parameter::Integer(at.as_micros()),
         });
         self.execute(&statement.text, params_from_iter(parameters)).map(drop)
     }
 }
 
-impl Swept for Connection {
+impl SweepBackend for Connection {
     const RETAIN: &'static str = "json_extract(more, '$.conditions.retain')";
 
-    fn moment(at: Timestamp) -> String {
+    fn time_literal(at: Timestamp) -> String {
         at.as_micros().to_string()
     }
 
@@ -216,7 +216,7 @@ impl Swept for Connection {
     }
 }
 
-impl Paged for Connection {
+impl PagedSweep for Connection {
     const CREATOR: &'static str = "substr(tasks.id, 1, instr(tasks.id, '~') - 1)";
 
     fn literal(text: &str) -> String {
@@ -228,12 +228,12 @@ impl Paged for Connection {
     }
 }
 
-impl Writer for SqliteWriter {
-    async fn open(&mut self, cluster: ClusterId) -> Result<Cursor, WriteError> {
+impl HistoryWriter for SqliteWriter {
+    async fn open(&mut self, cluster: ClusterId) -> Result<CursorPosition, WriteError> {
         let before = self.open.take().map(|open| open.files);
         prepare(&self.path, before)
-            .map_err(|error| away(format!("{}: {error}", self.path.display())))?;
-        if !is_current(&self.path) {
+            .map_err(|error| unavailable(format!("{}: {error}", self.path.display())))?;
+        if !is_migrated(&self.path) {
             migrate(&self.path).await?;
         }
         let open = self.connect()?;
@@ -244,34 +244,34 @@ impl Writer for SqliteWriter {
                  ON CONFLICT (one) DO NOTHING",
                 params![cluster_text(cluster), signed(fresh_epoch())],
             )
-            .map_err(away)?;
-        let Some(claim) = read_claim(&open.connection).map_err(away)? else {
-            return Err(WriteError::Away("the row in table dtask_cursor is missing".into()));
+            .map_err(unavailable)?;
+        let Some(claim) = read_claim(&open.connection).map_err(unavailable)? else {
+            return Err(WriteError::Unavailable("the row in table dtask_cursor is missing".into()));
         };
         check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
         let latest = open.connection.query_row(rejected::LATEST, [], |row| row.get(0));
-        self.rejected_at = latest.optional().map_err(away)?.map(Timestamp::from_micros);
+        self.rejected_at = latest.optional().map_err(unavailable)?.map(Timestamp::from_micros);
         self.open = Some(open);
         Ok(claim.cursor)
     }
 
     async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let Some(mut open) = self.open.take() else {
-            return Err(WriteError::Away("no connection is open".into()));
+            return Err(WriteError::Unavailable("no connection is open".into()));
         };
-        match Self::attempt(&mut open.connection, batch).await {
+        match Self::try_store(&mut open.connection, batch).await {
             Ok(Some(rejected)) => {
                 if !rejected.is_empty() {
                     rejected::log(&rejected);
                     self.rejected_at = Some(when::now());
                 }
                 self.open = Some(open);
-                self.in_place()?;
+                self.check_file()?;
                 Ok(batch.through)
             }
             Ok(None) => {
                 self.open = Some(open);
-                self.in_place()?;
+                self.check_file()?;
                 self.resolve(batch)
             }
             // The commit may have succeeded despite the error, so read the cursor on a new
@@ -281,24 +281,28 @@ impl Writer for SqliteWriter {
                 // P9.3: a batch that rewrites rows does not advance the cursor, so the cursor
                 // cannot show whether it committed. Retrying it is safe.
                 if batch.after == batch.through {
-                    return Err(away(error));
+                    return Err(unavailable(error));
                 }
                 match self.resolve(batch) {
                     Ok(through) => Ok(through),
-                    Err(WriteError::Moved { found, after }) if found == after => Err(away(error)),
+                    Err(WriteError::CursorMoved { found, after }) if found == after => {
+                        Err(unavailable(error))
+                    }
                     Err(other) => Err(other),
                 }
             }
         }
     }
 
-    async fn look(&mut self) -> Result<(), WriteError> {
-        self.in_place()
+    async fn ping(&mut self) -> Result<(), WriteError> {
+        self.check_file()
     }
 
     async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
-        sweep::slice(&mut open.connection, now, &mut self.swept).await.map_err(WriteError::Away)
+        sweep::slice(&mut open.connection, now, &mut self.sweep_position)
+            .await
+            .map_err(WriteError::Unavailable)
     }
 
     async fn sweep_default(
@@ -307,7 +311,7 @@ impl Writer for SqliteWriter {
         pass: &mut DefaultSweep,
     ) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
-        default_sweep::slice(&mut open.connection, now, pass).await.map_err(WriteError::Away)
+        default_sweep::slice(&mut open.connection, now, pass).await.map_err(WriteError::Unavailable)
     }
 
     fn rejected_at(&self) -> Option<Timestamp> {
@@ -325,7 +329,7 @@ impl Writer for SqliteWriter {
 
 /// Loads the rows' strings into this CPU's cache, since another core wrote them. Touching them
 /// together overlaps the cache misses, which SQLite would take one at a time.
-fn fetch(batch: &HistoryBatch) {
+fn prefetch(batch: &HistoryBatch) {
     let ends = |text: &[u8]| black_box((text.first().copied(), text.last().copied()));
     for row in &batch.tasks {
         ends(row.view.id.as_bytes());
@@ -340,7 +344,7 @@ fn fetch(batch: &HistoryBatch) {
 }
 
 /// Whether the schema is that of this release or a newer one. Migrations only add to it.
-fn is_current(path: &Path) -> bool {
+fn is_migrated(path: &Path) -> bool {
     let done = connect(path).and_then(|connection| {
         let sql = "SELECT count(*) FROM _sqlx_migrations WHERE success";
         connection.query_row(sql, [], |row| row.get::<_, i64>(0))
@@ -351,32 +355,33 @@ fn is_current(path: &Path) -> bool {
 
 /// Creates or upgrades the tables.
 async fn migrate(path: &Path) -> Result<(), WriteError> {
-    let mut connection = table_options(path).connect().await.map_err(away)?;
+    let mut connection = migration_options(path).connect().await.map_err(unavailable)?;
     migrations::SQLITE
         // `run` has a bound that a `Send` future cannot satisfy (rust-lang/rust#100013).
         .run_direct(None, &mut connection, false)
         .await
         .map_err(|error| {
-            WriteError::Away(format!("cannot create or migrate the tables: {error}"))
+            WriteError::Unavailable(format!("cannot create or migrate the tables: {error}"))
         })?;
-    connection.close().await.map_err(away)
+    connection.close().await.map_err(unavailable)
 }
 
 fn read_claim(connection: &Connection) -> rusqlite::Result<Option<CursorRow>> {
     connection
         .query_row("SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1", [], |row| {
             let (epoch, through): (i64, i64) = (row.get(1)?, row.get(2)?);
-            let cursor = Cursor { epoch: epoch.unsigned_abs(), through: through.unsigned_abs() };
+            let cursor =
+                CursorPosition { epoch: epoch.unsigned_abs(), through: through.unsigned_abs() };
             Ok(CursorRow { cluster: row.get(0)?, cursor })
         })
         .optional()
 }
 
-fn gone(path: &Path) -> WriteError {
+fn file_replaced(path: &Path) -> WriteError {
     let path = path.display();
-    WriteError::Away(format!("{path} was deleted or replaced; reopening it"))
+    WriteError::Unavailable(format!("{path} was deleted or replaced; reopening it"))
 }
 
-fn away(error: impl std::fmt::Display) -> WriteError {
-    WriteError::Away(error.to_string())
+fn unavailable(error: impl std::fmt::Display) -> WriteError {
+    WriteError::Unavailable(error.to_string())
 }

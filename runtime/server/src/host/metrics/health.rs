@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::{Reading, signed};
+use super::{GaugeValues, signed};
 
 /// A gauge with one label, whose series are replaced at each scrape.
 pub(super) type Labeled = Family<[(&'static str, String); 1], Gauge>;
@@ -42,7 +42,7 @@ pub(super) struct Health {
 
 impl Health {
     /// Sets every gauge for a scrape.
-    pub(super) fn set(&self, reading: &Reading) {
+    pub(super) fn set(&self, reading: &GaugeValues) {
         self.has_leader.set(reading.has_leader.into());
         self.history_full.set(reading.history_full.into());
         self.memory_full.set(crate::host::memory::shortage().is_some().into());

@@ -27,7 +27,7 @@ const LARGE_BYTES: usize = 16 << 10;
 const SLOWEST_BYTES_PER_SECOND: f64 = 32_000.0;
 
 /// The state of one follower's log stream.
-pub(super) struct Backlog {
+pub(super) struct LogStreamState {
     activity: Activity,
     next_copy: Instant,
     last_large: Option<LargeAppend>,
@@ -43,7 +43,7 @@ struct LargeAppend {
     repeat_at: Instant,
 }
 
-impl Backlog {
+impl LogStreamState {
     pub(super) fn new(activity: Activity) -> Self {
         Self { activity, next_copy: Instant::now(), last_large: None }
     }
@@ -102,8 +102,8 @@ mod tests {
     #[test]
     fn append_is_not_repeated_while_it_can_still_be_in_transit() {
         let (activity, start) = (Activity::default(), Instant::now());
-        let mut backlog = Backlog::new(activity.clone());
-        let passes = |backlog: &mut Backlog, seconds, index| {
+        let mut backlog = LogStreamState::new(activity.clone());
+        let passes = |backlog: &mut LogStreamState, seconds, index| {
             let entries = vec![LogEntry { data: vec![0; 320_000].into(), ..LogEntry::default() }];
             let mut messages =
                 vec![RaftMessage { kind: APPEND, index, entries, ..RaftMessage::default() }];
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn heartbeats_are_copied_only_while_the_stream_is_busy() {
         let activity = Activity::default();
-        let (mut backlog, now) = (Backlog::new(activity.clone()), Instant::now());
+        let (mut backlog, now) = (LogStreamState::new(activity.clone()), Instant::now());
         let mut messages = vec![RaftMessage { kind: HEARTBEAT, ..RaftMessage::default() }];
         assert_eq!(backlog.relieve(now, &mut messages), None);
         activity.record();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtask_client::net::{Channel, ClientConfig};
-use dtask_core::consensus::{Body, Envelope, SnapshotPiece};
+use dtask_core::consensus::{Envelope, EnvelopeBody, SnapshotChunk};
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::wire::peer;
@@ -25,7 +25,7 @@ const STALL_MAX: Duration = Duration::from_secs(600);
 
 /// Returns the channel if the expected node responds on it. The address may belong to another node,
 /// which would silently drop the snapshot.
-async fn is_at(node: NodeId, channel: Channel) -> Result<Channel, Status> {
+async fn verify_peer(node: NodeId, channel: Channel) -> Result<Channel, Status> {
     let mut there = ClusterServiceClient::new(channel.clone());
     match there.get_cluster(v1::GetClusterRequest {}).await?.into_inner().node_id {
         id if id == node.0 => Ok(channel),
@@ -45,7 +45,7 @@ pub(super) async fn transfer(
     let mut channel = Err(Status::unavailable("the peer's address is unknown"));
     for address in addresses.list() {
         channel = match client.connect(&address).await {
-            Ok(channel) => is_at(head.to, channel).await,
+            Ok(channel) => verify_peer(head.to, channel).await,
             Err(error) => Err(error),
         };
         if channel.is_ok() {
@@ -65,7 +65,7 @@ pub(super) async fn transfer(
             (file_back, next) = read_piece(file).await?;
             let last = next.is_empty();
             let size = data.len() as u64;
-            let body = Body::Snapshot(SnapshotPiece { index, term, offset, data, last });
+            let body = EnvelopeBody::Snapshot(SnapshotChunk { index, term, offset, data, last });
             let envelope = Envelope { body, ..head.clone_head() };
             let sent = timeout(STALL_MAX, pieces.send(peer::encode_envelope(envelope))).await;
             if sent.map_err(|_| stalled())?.is_err() || last {
@@ -93,22 +93,24 @@ fn stalled() -> Status {
 }
 
 /// A snapshot file and the piece that was just read from it.
-pub(in crate::host) type Read = (Box<dyn SnapshotRead>, bytes::Bytes);
+pub(in crate::host) type FileAndPiece = (Box<dyn SnapshotRead>, bytes::Bytes);
 
-pub(in crate::host) async fn read_piece(file: Box<dyn SnapshotRead>) -> Result<Read, Status> {
-    let (file, piece) = off_the_loop(file).await?;
+pub(in crate::host) async fn read_piece(
+    file: Box<dyn SnapshotRead>,
+) -> Result<FileAndPiece, Status> {
+    let (file, piece) = read_in_background(file).await?;
     let failed = |error| Status::internal(format!("cannot read the snapshot file: {error}"));
     Ok((file, piece.map_err(failed)?))
 }
 
 /// A snapshot file and the result of reading a piece from it.
-type Tried = (Box<dyn SnapshotRead>, std::io::Result<bytes::Bytes>);
+type ReadResult = (Box<dyn SnapshotRead>, std::io::Result<bytes::Bytes>);
 
 /// Reads on another thread: a cold file would stall every connection of the node (P10.1).
 #[cfg(not(madsim))]
-async fn off_the_loop(mut file: Box<dyn SnapshotRead>) -> Result<Tried, Status> {
+async fn read_in_background(mut file: Box<dyn SnapshotRead>) -> Result<ReadResult, Status> {
     let read = move || {
-        let piece = file.next(limits::SNAPSHOT_PIECE_BYTES);
+        let piece = file.next(limits::SNAPSHOT_CHUNK_BYTES);
         (file, piece)
     };
     let joined = tokio::task::spawn_blocking(read).await;
@@ -117,7 +119,7 @@ async fn off_the_loop(mut file: Box<dyn SnapshotRead>) -> Result<Tried, Status> 
 
 /// The simulator has no other thread, and its disk never blocks one.
 #[cfg(madsim)]
-async fn off_the_loop(mut file: Box<dyn SnapshotRead>) -> Result<Tried, Status> {
-    let piece = file.next(limits::SNAPSHOT_PIECE_BYTES);
+async fn read_in_background(mut file: Box<dyn SnapshotRead>) -> Result<ReadResult, Status> {
+    let piece = file.next(limits::SNAPSHOT_CHUNK_BYTES);
     Ok((file, piece))
 }

@@ -3,11 +3,11 @@
 use dtask_core::limits;
 use dtask_proto::v1;
 
-use super::nodes::{Nodes, answered, submit, submit_all, task};
+use super::nodes::{TestCluster, submit, submit_all, task, with_retries};
 
 #[tokio::test]
 async fn every_node_takes_submits_and_answers_reads() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     for at in 0..3 {
         let mut client = cluster.tasks(at).await;
         let accepted = submit(&mut client, task(&format!("from-{at}"), "noop")).await;
@@ -16,7 +16,7 @@ async fn every_node_takes_submits_and_answers_reads() {
     for at in 0..3 {
         let mut client = cluster.tasks(at).await;
         let look = v1::GetTaskRequest { id: "from-1".to_owned(), stale: false };
-        let got = answered(async || client.get_task(look.clone()).await).await;
+        let got = with_retries(async || client.get_task(look.clone()).await).await;
         assert_eq!(got.expect("any node reads").r#type, "noop");
         let again = submit(&mut client, task("from-0", "noop")).await;
         assert!(!again.created, "the same id and spec was accepted before");
@@ -24,7 +24,7 @@ async fn every_node_takes_submits_and_answers_reads() {
             task: Some(Box::new(task("from-0", "other"))),
             ..Default::default()
         };
-        let conflict = answered(async || client.submit_task(request.clone()).await).await;
+        let conflict = with_retries(async || client.submit_task(request.clone()).await).await;
         let conflict = conflict.expect_err("another spec");
         assert_eq!(conflict.code(), tonic::Code::AlreadyExists);
     }
@@ -33,7 +33,7 @@ async fn every_node_takes_submits_and_answers_reads() {
 
 #[tokio::test]
 async fn request_id_creates_one_task_across_nodes() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let keyed = |task, request_id: &str| v1::SubmitTaskRequest {
         task: Some(Box::new(task)),
         request_id: request_id.to_owned(),
@@ -43,7 +43,7 @@ async fn request_id_creates_one_task_across_nodes() {
     for at in 0..3 {
         let mut client = cluster.tasks(at).await;
         let mut ask = async |request: v1::SubmitTaskRequest| {
-            answered(async || client.submit_task(request.clone()).await).await
+            with_retries(async || client.submit_task(request.clone()).await).await
         };
         let accepted = ask(keyed(task("", "noop"), "order-17")).await.expect("it is legal");
         assert_eq!(accepted.id, "order-17");
@@ -55,7 +55,8 @@ async fn request_id_creates_one_task_across_nodes() {
             [keyed(task("", "other"), "order-17"), keyed(task("own-2", "noop"), "order-18")]
         {
             let refused = ask(other).await.expect_err("another request");
-            let fault = dtask_client::api::Fault::from_status(&refused).expect("a node's own word");
+            let fault =
+                dtask_client::api::ApiError::from_status(&refused).expect("a node's own word");
             assert_eq!(refused.code(), tonic::Code::AlreadyExists);
             assert_eq!(fault.0.reason, "IDEMPOTENCY_KEY_REUSED");
         }
@@ -65,24 +66,24 @@ async fn request_id_creates_one_task_across_nodes() {
 
 #[tokio::test]
 async fn every_node_says_why_a_task_waits() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     submit(&mut cluster.tasks(cluster.leader().await).await, task("lonely", "resize")).await;
     for at in 0..3 {
         let mut client = cluster.tasks(at).await;
         let look = v1::GetTaskRequest { id: "lonely".to_owned(), stale: false };
         // There is no reason during an election.
         let why = cluster.until("a node knows why", async || {
-            let status = answered(async || client.get_status(look.clone()).await).await;
+            let status = with_retries(async || client.get_status(look.clone()).await).await;
             status.expect("it exists").wait
         });
         let why = why.await;
         assert_eq!(why.code(), v1::WaitCode::NoWorkerForType, "node {}: {why:?}", at + 1);
         assert_eq!(why.message, "no connected worker handles type resize in queue default");
-        let task = answered(async || client.get_task(look.clone()).await).await;
+        let task = with_retries(async || client.get_task(look.clone()).await).await;
         assert_eq!(task.expect("it exists").wait.as_ref(), Some(&why));
         let listed = cluster.until("a list says why", async || {
             let all = v1::ListTasksRequest { view: v1::View::Brief.into(), ..Default::default() };
-            let page = answered(async || client.list_tasks(all.clone()).await).await;
+            let page = with_retries(async || client.list_tasks(all.clone()).await).await;
             page.expect("any node lists").tasks.pop()?.wait
         });
         assert_eq!(listed.await, v1::Wait { position: None, ..why });
@@ -92,14 +93,14 @@ async fn every_node_says_why_a_task_waits() {
 
 #[tokio::test]
 async fn worker_runs_a_task_and_any_node_shows_it() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let follower = (cluster.leader().await + 1) % 3;
     let mut client = cluster.tasks(follower).await;
     submit(&mut client, task("greet", "hello")).await;
     let wait =
         v1::WaitTaskRequest { id: "greet".to_owned(), timeout: Some(60_000), ..Default::default() };
-    let done = answered(async || client.wait_task(wait.clone()).await).await.expect("it ends");
+    let done = with_retries(async || client.wait_task(wait.clone()).await).await.expect("it ends");
     assert!(done.done);
     let ended = done.task.expect("with the task");
     assert_eq!(ended.status(), v1::TaskStatus::Succeeded);
@@ -107,7 +108,7 @@ async fn worker_runs_a_task_and_any_node_shows_it() {
         task_id: "greet".to_owned(),
         ..v1::ListExecutionsRequest::default()
     };
-    let list = answered(async || client.list_executions(list.clone()).await).await;
+    let list = with_retries(async || client.list_executions(list.clone()).await).await;
     let list = list.expect("a follower lists");
     let [execution] = &list.executions[..] else { panic!("{list:?}") };
     assert_eq!((execution.worker_id.as_str(), execution.attempt), ("w1", 1));
@@ -125,7 +126,7 @@ async fn worker_runs_a_task_and_any_node_shows_it() {
 
 #[tokio::test]
 async fn cluster_survives_losing_its_leader_which_then_catches_up() {
-    let mut cluster = Nodes::start(3, None);
+    let mut cluster = TestCluster::start(3, None);
     let leader = cluster.leader().await;
     submit(&mut cluster.tasks(leader).await, task("before", "noop")).await;
     cluster.stop(leader).await;
@@ -144,7 +145,7 @@ async fn cluster_survives_losing_its_leader_which_then_catches_up() {
 /// P3.6: the advertised addresses are known even for nodes that have never led.
 #[tokio::test]
 async fn every_node_is_shown_with_both_its_addresses() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     for at in 0..3 {
         cluster
             .until("every address is agreed", async || {
@@ -165,7 +166,7 @@ async fn every_node_is_shown_with_both_its_addresses() {
 /// written and read back after a restart.
 #[tokio::test]
 async fn largest_task_and_largest_batches_reach_every_node_and_outlive_a_restart() {
-    let mut cluster = Nodes::start(3, None);
+    let mut cluster = TestCluster::start(3, None);
     let follower = (cluster.leader().await + 1) % 3;
     let mut client = cluster.tasks(follower).await;
     let heavy = |id: &str, bytes: usize| v1::TaskSpec {
@@ -195,7 +196,7 @@ async fn largest_task_and_largest_batches_reach_every_node_and_outlive_a_restart
 
 #[tokio::test]
 async fn node_behind_the_log_catches_up_by_snapshot() {
-    let mut cluster = Nodes::start(3, Some(32 << 10));
+    let mut cluster = TestCluster::start(3, Some(32 << 10));
     let leader = cluster.leader().await;
     let absent = (leader + 1) % 3;
     submit(&mut cluster.tasks(leader).await, task("first", "noop")).await;

@@ -1,16 +1,16 @@
 //! Tests of updating and pausing tasks, queues and the cluster, over HTTP and gRPC.
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1;
 use dtask_proto::v1::queue_service_client::QueueServiceClient;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, answered, submit, task};
-use super::surface::{Said, call};
+use super::http::{HttpReply, call};
+use super::nodes::{TestCluster, submit, task, with_retries};
 
 const TASK: &str = "/v1/tasks/report";
 
-async fn nightly(cluster: &Nodes) {
+async fn nightly(cluster: &TestCluster) {
     cluster.leader().await;
     let spec = json!({"id": "report", "type": "noop", "cron_expr": "30 2 * * *",
                       "timezone": "Europe/Paris", "payload": {"pages": 3}, "misfire": "skip"});
@@ -19,13 +19,13 @@ async fn nightly(cluster: &Nodes) {
 }
 
 #[track_caller]
-fn refused(said: &Said, status: u16, reason: &str) {
+fn refused(said: &HttpReply, status: u16, reason: &str) {
     assert_eq!((said.status, &said.body["reason"]), (status, &json!(reason)), "{}", said.text);
 }
 
 #[tokio::test]
 async fn patch_changes_only_its_fields_and_null_restores_a_default() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     nightly(&cluster).await;
     let look = call(&cluster, 0, &format!("GET {TASK}"), "", "").await;
     assert!(look.head.contains(".1\"\r\n"), "{}", look.head);
@@ -52,7 +52,7 @@ async fn patch_changes_only_its_fields_and_null_restores_a_default() {
 
 #[tokio::test]
 async fn put_replaces_the_spec_and_creates_no_task() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     nightly(&cluster).await;
     let whole = json!({"type": "noop", "every": "1h"}).to_string();
     let put = call(&cluster, 0, &format!("PUT {TASK}"), "", &whole).await;
@@ -77,7 +77,7 @@ async fn put_replaces_the_spec_and_creates_no_task() {
 
 #[tokio::test]
 async fn started_or_finished_task_cannot_be_updated() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -107,7 +107,7 @@ async fn started_or_finished_task_cannot_be_updated() {
 
 #[tokio::test]
 async fn task_is_paused_with_a_note_and_resumed() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     nightly(&cluster).await;
     let pause = format!("POST {TASK}/pause");
     let paused = call(&cluster, 0, &pause, "", r#"{"note":"holidays"}"#).await;
@@ -130,13 +130,13 @@ async fn task_is_paused_with_a_note_and_resumed() {
 /// The requests go to a follower, which forwards them.
 #[tokio::test]
 async fn paused_queue_or_cluster_starts_nothing_until_resumed() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let follower = (cluster.leader().await + 1) % 3;
     let mut client = cluster.tasks(follower).await;
     let mut queues = QueueServiceClient::new(cluster.channel(follower).await);
     let pause = v1::PauseQueueRequest { name: "mail".into(), note: "the relay is down".into() };
-    let paused = answered(async || queues.pause_queue(pause.clone()).await).await;
+    let paused = with_retries(async || queues.pause_queue(pause.clone()).await).await;
     assert!(paused.expect("it is legal").paused.is_some());
     submit(&mut client, v1::TaskSpec { queue: "mail".into(), ..task("a", "noop") }).await;
     let look = call(&cluster, follower, "GET /v1/tasks/a", "", "").await;
@@ -147,7 +147,7 @@ async fn paused_queue_or_cluster_starts_nothing_until_resumed() {
     assert_eq!(mail["paused"]["note"], json!("the relay is down"));
 
     let nameless = queues.pause_queue(v1::PauseQueueRequest::default()).await;
-    let fault = Fault::from_status(&nameless.expect_err("that would be the cluster"));
+    let fault = ApiError::from_status(&nameless.expect_err("that would be the cluster"));
     assert_eq!(fault.map(|fault| fault.0.errors[0].field.clone()).as_deref(), Some("name"));
 
     let line = "POST /v1/cluster/pause";
@@ -168,7 +168,7 @@ async fn paused_queue_or_cluster_starts_nothing_until_resumed() {
 
 #[tokio::test]
 async fn queue_limits_are_set_enforced_and_lifted() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let limit = "POST /v1/queues/mail/limit";
@@ -206,7 +206,7 @@ async fn queue_limits_are_set_enforced_and_lifted() {
 /// An update that loses a race is merged again, so all of them apply.
 #[tokio::test]
 async fn concurrent_updates_all_apply() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     nightly(&cluster).await;
     let edits = [r#"{"priority":7}"#, r#"{"max_retries":9}"#, r#"{"timeout":"5m"}"#];
     let patch = format!("PATCH {TASK}");
@@ -224,7 +224,7 @@ async fn concurrent_updates_all_apply() {
 
 #[tokio::test]
 async fn input_that_would_be_ignored_is_refused() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     nightly(&cluster).await;
     let condition = "If-Match: \"1.77\"\r\n";
     for line in [format!("DELETE {TASK}"), format!("POST {TASK}/pause")] {
@@ -241,7 +241,7 @@ async fn input_that_would_be_ignored_is_refused() {
 
 #[tokio::test]
 async fn deleted_schedule_is_not_found_while_history_still_has_its_row() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     nightly(&cluster).await;
     let stored = async || (cluster.view(0).await.history_lag == 0).then_some(());
     cluster.until("the schedule is stored", stored).await;

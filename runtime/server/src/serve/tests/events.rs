@@ -4,11 +4,11 @@ use dtask_proto::v1::{self, TaskStatus};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-use super::nodes::{Nodes, submit, task};
+use super::nodes::{TestCluster, submit, task};
 
 /// Reads a node's server-sent events up to the first for which `last` is true.
 async fn follow(
-    cluster: &Nodes,
+    cluster: &TestCluster,
     at: usize,
     head: &str,
     last: impl Fn(&v1::Event) -> bool,
@@ -32,7 +32,7 @@ async fn follow(
 
 #[tokio::test]
 async fn event_stream_resumes_at_another_node() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let leader = cluster.leader().await;
     let mut client = cluster.tasks(leader).await;
@@ -56,7 +56,7 @@ async fn event_stream_resumes_at_another_node() {
 
 #[tokio::test]
 async fn grpc_streams_the_same_events() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(cluster.leader().await).await;
     submit(&mut client, task("a", "noop")).await;

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::nodes::Nodes;
-use super::surface::call;
+use super::http::call;
+use super::nodes::TestCluster;
 
 #[tokio::test]
 async fn list_and_counts_agree_on_a_late_start_and_an_excluded_day() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     for schedule in [
         json!({"type": "noop", "cron_expr": "0 * * * *", "starts_at": "2090-12-25T12:00:00Z"}),

@@ -8,9 +8,9 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-use super::nodes::Nodes;
+use super::nodes::TestCluster;
 
-async fn reflect(cluster: &Nodes, request: MessageRequest) -> MessageResponse {
+async fn reflect(cluster: &TestCluster, request: MessageRequest) -> MessageResponse {
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(request) };
     let mut client = ServerReflectionClient::new(cluster.channel(0).await);
     let responses = client.server_reflection_info(futures_util::stream::iter([request])).await;
@@ -19,7 +19,7 @@ async fn reflect(cluster: &Nodes, request: MessageRequest) -> MessageResponse {
 }
 
 /// Waits until the first node reports `status` for itself and for every service of the API.
-async fn until_all_report(cluster: &Nodes, status: ServingStatus) {
+async fn until_all_report(cluster: &TestCluster, status: ServingStatus) {
     let listed = reflect(cluster, MessageRequest::ListServices(String::new())).await;
     let MessageResponse::ListServicesResponse(list) = listed else { panic!("{listed:?}") };
     let mut names: Vec<String> = list.service.into_iter().map(|service| service.name).collect();
@@ -41,7 +41,7 @@ async fn until_all_report(cluster: &Nodes, status: ServingStatus) {
 
 #[tokio::test]
 async fn health_of_every_service_follows_the_quorum() {
-    let mut cluster = Nodes::start(2, None);
+    let mut cluster = TestCluster::start(2, None);
     until_all_report(&cluster, ServingStatus::Serving).await;
     cluster.stop(1).await;
     until_all_report(&cluster, ServingStatus::NotServing).await;
@@ -52,7 +52,7 @@ async fn health_of_every_service_follows_the_quorum() {
 
 #[tokio::test]
 async fn reflection_describes_health_and_error_details() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let details = ["google.rpc.ErrorInfo", "google.rpc.BadRequest", "google.rpc.RetryInfo"];
     for symbol in details.into_iter().chain(["grpc.health.v1.Health"]) {
         let found =

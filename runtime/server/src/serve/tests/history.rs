@@ -4,29 +4,29 @@ use dtask_proto::v1;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, submit, task};
-use super::surface::{Said, call};
+use super::http::{HttpReply, call};
+use super::nodes::{TestCluster, submit, task};
 
 /// Makes every write fail with an error that is not a data error, as a full disk does.
 const STOP_WRITES: &str =
     "CREATE TRIGGER stop BEFORE UPDATE ON dtask_cursor BEGIN SELECT abs(-9223372036854775808); END";
 
-async fn get(cluster: &Nodes, path: &str) -> Said {
+async fn get(cluster: &TestCluster, path: &str) -> HttpReply {
     call(cluster, 0, &format!("GET {path}"), "", "").await
 }
 
-async fn run(cluster: &Nodes, spec: v1::TaskSpec) {
+async fn run(cluster: &TestCluster, spec: v1::TaskSpec) {
     let id = submit(&mut cluster.tasks(0).await, spec).await.id;
     get(cluster, &format!("/v1/tasks/{id}/wait?timeout=60s")).await;
 }
 
-async fn all_stored(cluster: &Nodes) {
+async fn all_stored(cluster: &TestCluster) {
     let is_stored = async || (cluster.view(0).await.history_lag == 0).then_some(());
     cluster.until("history has every change", is_stored).await;
 }
 
 /// The ids on all pages of a list of tasks, and whether the last page is partial.
-async fn listed(cluster: &Nodes, query: &str) -> (Vec<String>, Value) {
+async fn listed(cluster: &TestCluster, query: &str) -> (Vec<String>, Value) {
     let (mut ids, mut token) = (Vec::new(), String::new());
     loop {
         let page = get(cluster, &format!("/v1/tasks?{query}&page_token={token}")).await;
@@ -40,7 +40,7 @@ async fn listed(cluster: &Nodes, query: &str) -> (Vec<String>, Value) {
 }
 
 /// Sends the requests concurrently and expects each to be refused for `reason`.
-async fn all_refused(cluster: &Nodes, lines: &[&str], reason: &str) {
+async fn all_refused(cluster: &TestCluster, lines: &[&str], reason: &str) {
     let responses = join_all(lines.iter().map(|line| call(cluster, 0, line, "", ""))).await;
     for (line, response) in lines.iter().zip(responses) {
         assert_eq!(response.body["reason"], reason, "{line}: {}", response.text);
@@ -63,7 +63,7 @@ const READS_OF_B: [&str; 11] = [
 
 #[tokio::test]
 async fn database_below_what_has_left_memory_is_unavailable_and_lists_show_live_tasks() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     run(&cluster, task("b", "hello")).await;
     submit(&mut cluster.tasks(0).await, task("live", "nobody")).await;
@@ -93,7 +93,7 @@ async fn database_below_what_has_left_memory_is_unavailable_and_lists_show_live_
 
 #[tokio::test]
 async fn lists_merge_live_tasks_with_the_rows_of_a_database_that_cannot_be_written() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     run(&cluster, task("t1", "hello")).await;
     submit(&mut cluster.tasks(0).await, task("t2", "nobody")).await;
@@ -127,7 +127,7 @@ async fn lists_merge_live_tasks_with_the_rows_of_a_database_that_cannot_be_writt
 
 #[tokio::test]
 async fn rejected_rows_are_reported_and_never_read_as_missing_or_outdated() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     run(&cluster, task("a", "hello")).await;
     all_stored(&cluster).await;

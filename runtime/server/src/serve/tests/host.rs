@@ -5,30 +5,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_client::clock::SystemClock;
-use dtask_core::ask::{Mutation, Reply, Request};
+use dtask_core::api::{Mutation, Reply, Request};
 use dtask_core::effect::Effect;
 use dtask_core::id::NodeId;
 use dtask_core::log::Persist;
-use dtask_core::machine::{Deadline, Machine, Outbox, When};
+use dtask_core::machine::{Deadline, Machine, Outbox, WakeTime};
 use dtask_core::node::Input;
 use dtask_core::time::{Instant, Now};
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
 
 use crate::history::none::NoHistory;
+use crate::host::event_loop::{HostParts, StopReason, run};
 use crate::host::inbox::{NodeHandle, inbox};
 use crate::host::peers::Peers;
 use crate::host::status::NodeStatus;
-use crate::host::turns::{Ended, HostParts, run};
 use crate::ports::{Disk, SnapshotRead};
 
 /// The timeout for anything that should happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fake node. It replies to a barrier once its `Persist` is durable, halts on a cancel, makes the
 /// disk fail on a delete, and ignores everything else.
 #[derive(Default)]
-struct Scribe {
+struct RecordingNode {
     fed: Arc<Mutex<Vec<Input>>>,
     asked: Vec<dtask_core::id::Ticket>,
     persists: u64,
@@ -36,27 +36,27 @@ struct Scribe {
     busy: bool,
 }
 
-impl Machine for Scribe {
+impl Machine for RecordingNode {
     type Input = Input;
     type Effect = Effect;
 
     fn step(&mut self, _: Now, input: Input, out: &mut Outbox<Effect>) {
         match &input {
-            Input::Ask { ticket, request: Request::Barrier, .. } => {
+            Input::Request { ticket, request: Request::Barrier, .. } => {
                 self.asked.push(*ticket);
                 self.persists += 1;
                 out.push(Effect::Persist(persist(self.persists)));
             }
-            Input::Ask { request: Request::Mutate(Mutation::Cancel { .. }), .. } => {
+            Input::Request { request: Request::Mutate(Mutation::Cancel { .. }), .. } => {
                 out.push(Effect::Halt { reason: "it was told to".to_owned() });
             }
-            Input::Ask { request: Request::Mutate(Mutation::Delete { .. }), .. } => {
+            Input::Request { request: Request::Mutate(Mutation::Delete { .. }), .. } => {
                 out.push(Effect::Persist(persist(FATAL)));
             }
             Input::Persisted { n } => {
                 for ticket in self.asked.drain(..) {
                     let reply = Reply::Applied { index: *n, changes: 0 };
-                    out.push(Effect::Answer { ticket, reply });
+                    out.push(Effect::Reply { ticket, reply });
                 }
             }
             _ => {}
@@ -67,7 +67,7 @@ impl Machine for Scribe {
     }
 
     fn next_deadline(&self) -> Option<Deadline> {
-        let at = When::Mono(Instant::from_micros(0));
+        let at = WakeTime::Mono(Instant::from_micros(0));
         self.busy.then_some(Deadline { at, why: "a long walk" })
     }
 
@@ -81,7 +81,7 @@ impl Machine for Scribe {
 }
 
 fn persist(n: u64) -> Persist {
-    Persist { n, hard_state: Default::default(), entries: Vec::new(), fact: None }
+    Persist { n, hard_state: Default::default(), entries: Vec::new(), metadata: None }
 }
 
 /// The number of the `Persist` at which the disk fails.
@@ -111,18 +111,18 @@ impl Disk for QuickDisk {
     }
 }
 
-struct Running {
+struct RunningHost {
     node: NodeHandle,
     fed: Arc<Mutex<Vec<Input>>>,
     stop: watch::Sender<bool>,
-    ended: tokio::task::JoinHandle<Ended>,
+    ended: tokio::task::JoinHandle<StopReason>,
 }
 
-fn start() -> Running {
-    start_with(Scribe::default())
+fn start() -> RunningHost {
+    start_with(RecordingNode::default())
 }
 
-fn start_with(scribe: Scribe) -> Running {
+fn start_with(scribe: RecordingNode) -> RunningHost {
     let (node, inbox) = inbox();
     let (durable, durable_seen) = watch::channel(0);
     let (stop, shutdown) = watch::channel(false);
@@ -138,115 +138,115 @@ fn start_with(scribe: Scribe) -> Running {
         status: Arc::new(NodeStatus::new(NodeId(1))),
         shutdown,
     }));
-    Running { node, fed, stop, ended }
+    RunningHost { node, fed, stop, ended }
 }
 
 #[tokio::test]
 async fn reply_is_sent_after_its_write_is_durable() {
     let running = start();
-    let reply = running.node.ask(Request::Barrier).await;
+    let reply = running.node.request(Request::Barrier).await;
     assert_eq!(reply, Ok(Reply::Applied { index: 1, changes: 0 }));
     let fed = running.fed.lock().expect("no test panics while it holds this");
-    assert!(matches!(fed[..], [Input::Ask { .. }, Input::Persisted { n: 1 }]), "{fed:?}");
+    assert!(matches!(fed[..], [Input::Request { .. }, Input::Persisted { n: 1 }]), "{fed:?}");
 }
 
 #[tokio::test]
 async fn dropped_request_is_abandoned() {
     let running = start();
-    let ask = running.node.ask(Request::Workers);
+    let ask = running.node.request(Request::Workers);
     assert!(tokio::time::timeout(Duration::from_millis(20), ask).await.is_err());
     // The reply proves that all earlier inputs have been processed.
-    running.node.ask(Request::Barrier).await.expect("the host runs");
+    running.node.request(Request::Barrier).await.expect("the host runs");
     let fed = running.fed.lock().expect("no test panics while it holds this");
-    let Input::Ask { ticket, .. } = fed[0] else { panic!("{fed:?}") };
+    let Input::Request { ticket, .. } = fed[0] else { panic!("{fed:?}") };
     assert_eq!(fed[1], Input::Abandon { ticket });
 }
 
 /// Fills the inbox. This does not yield, so the host cannot drain it meanwhile.
 fn fill(node: &NodeHandle) {
-    let tell = || tokio::task::unconstrained(node.tell(Input::PeerUnreachable { to: NodeId(9) }));
+    let tell = || tokio::task::unconstrained(node.send(Input::PeerUnreachable { to: NodeId(9) }));
     while tell().now_or_never().is_some() {}
 }
 
 #[tokio::test]
 async fn request_dropped_while_the_inbox_is_full_is_abandoned() {
     let running = start();
-    let mut ask = Box::pin(running.node.ask(Request::Workers));
+    let mut ask = Box::pin(running.node.request(Request::Workers));
     tokio::select! {
         biased;
         answer = &mut ask => panic!("{answer:?}"),
         // The reply proves that the earlier request has been processed.
-        barrier = running.node.ask(Request::Barrier) => barrier.expect("the host runs"),
+        barrier = running.node.request(Request::Barrier) => barrier.expect("the host runs"),
     };
     fill(&running.node);
     drop(ask);
-    running.node.ask(Request::Barrier).await.expect("the host runs");
+    running.node.request(Request::Barrier).await.expect("the host runs");
     let fed = running.fed.lock().expect("no test panics while it holds this");
-    let Input::Ask { ticket, .. } = fed[0] else { panic!("{:?}", fed[0]) };
+    let Input::Request { ticket, .. } = fed[0] else { panic!("{:?}", fed[0]) };
     assert!(fed.contains(&Input::Abandon { ticket }));
 }
 
 #[tokio::test]
 async fn request_dropped_while_queued_is_not_delivered() {
     let running = start();
-    let mut ask = Box::pin(running.node.ask(Request::Workers));
+    let mut ask = Box::pin(running.node.request(Request::Workers));
     assert!((&mut ask).now_or_never().is_none());
     fill(&running.node);
     drop(ask);
-    running.node.ask(Request::Barrier).await.expect("the host runs");
+    running.node.request(Request::Barrier).await.expect("the host runs");
     let fed = running.fed.lock().expect("no test panics while it holds this");
-    let put = |input: &Input| matches!(input, Input::Ask { request: Request::Workers, .. });
+    let put = |input: &Input| matches!(input, Input::Request { request: Request::Workers, .. });
     assert!(!fed.iter().any(put));
 }
 
 #[tokio::test]
 async fn halt_ends_the_loop_with_its_reason() {
     let running = start();
-    let question = Request::Mutate(Mutation::Cancel {
+    let request = Request::Mutate(Mutation::Cancel {
         id: "a".into(),
         run: None,
         request: None,
         retry: false,
     });
-    assert!(running.node.ask(question).await.is_err());
+    assert!(running.node.request(request).await.is_err());
     let ended = running.ended.await.expect("the host does not panic");
-    assert_eq!(ended, Ended::Halted("it was told to".to_owned()));
+    assert_eq!(ended, StopReason::Halted("it was told to".to_owned()));
 }
 
 #[tokio::test]
 async fn shutdown_reaches_the_node_and_ends_the_loop() {
     let running = start();
-    running.node.ask(Request::Barrier).await.expect("the host runs");
+    running.node.request(Request::Barrier).await.expect("the host runs");
     running.stop.send_replace(true);
     let ended = running.ended.await.expect("the host does not panic");
-    assert_eq!(ended, Ended::ShutDown);
+    assert_eq!(ended, StopReason::ShutDown);
     let fed = running.fed.lock().expect("no test panics while it holds this");
     assert_eq!(fed.last(), Some(&Input::Shutdown));
 }
 
 #[tokio::test]
 async fn busy_loop_notices_shutdown() {
-    let running = start_with(Scribe { busy: true, ..Scribe::default() });
-    running.node.ask(Request::Barrier).await.expect("the host runs");
+    let running = start_with(RecordingNode { busy: true, ..RecordingNode::default() });
+    running.node.request(Request::Barrier).await.expect("the host runs");
     running.stop.send_replace(true);
-    let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("it is heard");
-    assert_eq!(ended.expect("the host does not panic"), Ended::ShutDown);
+    let ended = tokio::time::timeout(TIMEOUT, running.ended).await.expect("it is heard");
+    assert_eq!(ended.expect("the host does not panic"), StopReason::ShutDown);
 }
 
 #[tokio::test]
 async fn busy_loop_notices_a_failed_disk() {
-    let running = start_with(Scribe { busy: true, ..Scribe::default() });
+    let running = start_with(RecordingNode { busy: true, ..RecordingNode::default() });
     // The disk fails on this request's write.
-    let question = Request::Mutate(Mutation::Delete { id: "a".into(), cancel: false, past: None });
-    drop(running.node.ask(question).await);
-    let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("it is seen");
-    assert_eq!(ended.expect("the host does not panic"), Ended::DiskFailed);
+    let request = Request::Mutate(Mutation::Delete { id: "a".into(), cancel: false, past: None });
+    drop(running.node.request(request).await);
+    let ended = tokio::time::timeout(TIMEOUT, running.ended).await.expect("it is seen");
+    assert_eq!(ended.expect("the host does not panic"), StopReason::DiskFailed);
 }
 
 #[tokio::test]
 async fn sessions_frames_end_when_the_worker_has_gone() {
     let running = start();
     let (session, frames) = running.node.open_session(None).await.expect("the host runs");
-    running.node.tell(Input::WorkerGone { session }).await.expect("the host runs");
+    running.node.send(Input::WorkerDisconnected { session }).await.expect("the host runs");
     assert_eq!(frames.recv().await, None);
 }

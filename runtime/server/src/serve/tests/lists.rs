@@ -6,7 +6,7 @@ use dtask_client::net::Channel;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 
-use super::nodes::{Nodes, submit, task};
+use super::nodes::{TestCluster, submit, task};
 
 const TASKS: usize = 12;
 const PAYLOAD: usize = 900 << 10;
@@ -31,7 +31,7 @@ async fn pages(
 
 #[tokio::test]
 async fn large_tasks_are_listed_briefly_or_in_pages_that_end_early() {
-    let mut cluster = Nodes::start(1, None);
+    let mut cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
     for number in 0..TASKS {
@@ -51,7 +51,7 @@ async fn large_tasks_are_listed_briefly_or_in_pages_that_end_early() {
 
     // Repeat without a usable history database.
     cluster.stop(0).await;
-    cluster.spoil_history();
+    cluster.corrupt_history();
     cluster.restart(0);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;

@@ -1,22 +1,22 @@
 //! Tests of whole clusters in one process over loopback, and of the host's event loop.
 
+mod bulk;
 mod cluster;
 mod dev;
 mod edits;
 mod events;
-mod finding;
 mod fires;
 mod health;
 mod history;
 mod host;
+mod http;
 mod lists;
-mod many;
 mod nodes;
 mod overview;
 mod reruns;
 mod retries;
 mod schedules;
+mod search;
 mod standards;
 mod streams;
-mod surface;
 mod workers;

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use dtask_client::ClientConfig;
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_client::net::Channel;
 use dtask_core::id::NodeId;
 use dtask_proto::v1;
@@ -17,21 +17,21 @@ use tonic::Code;
 
 use crate::serve::config::{HistoryChoice, Listen, ServeConfig};
 use crate::serve::node;
-use crate::serve::node::Running;
+use crate::serve::node::RunningNode;
 
 /// The timeout for anything that should happen, even on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct Nodes {
+pub(super) struct TestCluster {
     folder: tempfile::TempDir,
     addresses: Vec<(SocketAddr, SocketAddr)>,
-    nodes: Vec<Option<Running>>,
+    nodes: Vec<Option<RunningNode>>,
     snapshot_log_bytes_min: Option<u64>,
     /// `--max-level` of the nodes that start from now on.
     pub(super) max_level: Option<u32>,
 }
 
-impl Nodes {
+impl TestCluster {
     /// Starts a cluster of `count` nodes.
     pub(super) fn start(count: usize, snapshot_log_bytes_min: Option<u64>) -> Self {
         Self::start_held(count, snapshot_log_bytes_min, None)
@@ -73,7 +73,7 @@ impl Nodes {
             history: HistoryChoice::Sqlite(self.folder.path().join("history.db")),
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
             max_level: self.max_level,
-            proof: None,
+            credentials: None,
             own_certificate: None,
             insecure: false,
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
@@ -95,7 +95,7 @@ impl Nodes {
     }
 
     /// Makes the history file unreadable. No node may be running.
-    pub(super) fn spoil_history(&self) {
+    pub(super) fn corrupt_history(&self) {
         for end in ["-wal", "-shm"] {
             // These are already gone if the last node closed the database cleanly.
             let _or_not_there =
@@ -108,7 +108,7 @@ impl Nodes {
     pub(super) fn change_history(&self, statement: &str) {
         let database = rusqlite::Connection::open(self.folder.path().join("history.db"));
         let database = database.expect("it is there");
-        database.busy_timeout(PATIENCE).expect("it waits for the nodes");
+        database.busy_timeout(TIMEOUT).expect("it waits for the nodes");
         database.execute(statement, []).expect("it is legal");
     }
 
@@ -182,7 +182,7 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, asking).await.unwrap_or_else(|_| panic!("never: {what}"))
+        tokio::time::timeout(TIMEOUT, asking).await.unwrap_or_else(|_| panic!("never: {what}"))
     }
 
     /// Starts a worker that stops when the returned sender is dropped. Its task types are:
@@ -256,7 +256,7 @@ pub(super) async fn submit(
         retry: true,
         ..v1::SubmitTaskRequest::default()
     };
-    let accepted = answered(async || client.submit_task(request.clone()).await).await;
+    let accepted = with_retries(async || client.submit_task(request.clone()).await).await;
     accepted.expect("it is legal")
 }
 
@@ -268,12 +268,12 @@ pub(super) async fn submit_all(
     let tasks = tasks.into_iter().collect();
     let request =
         v1::SubmitTasksRequest { tasks, retry: true, ..v1::SubmitTasksRequest::default() };
-    let taken = answered(async || {
+    let taken = with_retries(async || {
         let answer = client.submit_tasks(request.clone()).await?.into_inner();
         let results =
             answer.results.into_iter().map(|result| match (result.accepted, result.error) {
                 (Some(accepted), _) => Ok(accepted),
-                (None, error) => Err(Fault(error.expect("accepted or refused")).into_status()),
+                (None, error) => Err(ApiError(error.expect("accepted or refused")).into_status()),
             });
         results.collect::<Result<Vec<_>, _>>().map(tonic::Response::new)
     });
@@ -281,7 +281,7 @@ pub(super) async fn submit_all(
 }
 
 /// Retries a request through leader changes, as a client would (P3.6). Any other error is returned.
-pub(super) async fn answered<T>(
+pub(super) async fn with_retries<T>(
     mut ask: impl AsyncFnMut() -> Result<tonic::Response<T>, tonic::Status>,
 ) -> Result<T, tonic::Status> {
     let asking = async {
@@ -290,8 +290,8 @@ pub(super) async fn answered<T>(
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
-            let passing = match Fault::from_status(&status) {
-                Some(Fault(error)) => {
+            let is_transient = match ApiError::from_status(&status) {
+                Some(ApiError(error)) => {
                     ["NO_LEADER", "OUTCOME_UNKNOWN", "UNAVAILABLE"].contains(&&*error.reason)
                         && error.retry_after.is_some()
                 }
@@ -300,11 +300,11 @@ pub(super) async fn answered<T>(
                     [Code::Unavailable, Code::Unknown, Code::Cancelled].contains(&status.code())
                 }
             };
-            if !passing {
+            if !is_transient {
                 return Err(status);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.expect("a leader answers")
+    tokio::time::timeout(TIMEOUT, asking).await.expect("a leader answers")
 }

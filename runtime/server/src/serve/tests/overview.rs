@@ -4,8 +4,8 @@
 use dtask_proto::v1;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, submit, task};
-use super::surface::call;
+use super::http::call;
+use super::nodes::{TestCluster, submit, task};
 
 /// One field of each row.
 fn column(rows: &Value, name: &str) -> Vec<String> {
@@ -15,7 +15,7 @@ fn column(rows: &Value, name: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn fire_times_of_all_tasks_are_listed_in_their_own_time_zones() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
     // The night before a future switch to daylight saving time.
@@ -74,7 +74,7 @@ async fn fire_times_of_all_tasks_are_listed_in_their_own_time_zones() {
 
 #[tokio::test]
 async fn an_expression_is_explained_or_refused_by_the_name_of_its_field() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let ask = async |query: &str| call(&cluster, 0, &format!("GET /v1/cron?{query}"), "", "").await;
     let said = ask("expr=30+2+*+*+*&timezone=Europe/Paris&from=2026-10-24T00:00:00Z&count=3").await;
     assert_eq!(said.body["explanation"], "At 02:30.", "{}", said.text);
@@ -95,7 +95,7 @@ async fn an_expression_is_explained_or_refused_by_the_name_of_its_field() {
 
 #[tokio::test]
 async fn latest_and_unsuccessful_runs_are_listed() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -141,7 +141,7 @@ async fn latest_and_unsuccessful_runs_are_listed() {
 
 #[tokio::test]
 async fn troubles_name_the_tasks_and_what_to_do_on_every_node() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -171,7 +171,7 @@ async fn troubles_name_the_tasks_and_what_to_do_on_every_node() {
 
 #[tokio::test]
 async fn failures_are_grouped_by_error_and_counted_by_hour() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;

@@ -1,17 +1,17 @@
 //! Tests of triggering, retrying and deleting tasks that have finished and left memory (P8.5).
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_client::net::Channel;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tonic::Code;
 
-use super::nodes::{Nodes, answered, submit, task};
+use super::nodes::{TestCluster, submit, task, with_retries};
 
 type Tasks = TaskServiceClient<Channel>;
 
 /// Waits until history has every change, so that finished tasks have left memory.
-pub(super) async fn stored(cluster: &Nodes) {
+pub(super) async fn stored(cluster: &TestCluster) {
     cluster
         .until("history comes level", async || {
             (cluster.view(0).await.history_lag == 0).then_some(())
@@ -19,10 +19,10 @@ pub(super) async fn stored(cluster: &Nodes) {
         .await;
 }
 
-pub(super) async fn ended(cluster: &Nodes, client: &mut Tasks, id: &str) -> v1::Task {
+pub(super) async fn ended(cluster: &TestCluster, client: &mut Tasks, id: &str) -> v1::Task {
     let wait =
         v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(60_000), ..Default::default() };
-    let waited = answered(async || client.wait_task(wait.clone()).await).await;
+    let waited = with_retries(async || client.wait_task(wait.clone()).await).await;
     let waited = waited.expect("it is known");
     assert!(waited.done, "{waited:?}");
     stored(cluster).await;
@@ -35,12 +35,12 @@ pub(super) fn retry(id: &str, run: Option<u32>, request_id: &str) -> v1::RetryTa
 }
 
 pub(super) fn reason(status: &tonic::Status) -> String {
-    Fault::from_status(status).map_or_else(String::new, |fault| fault.0.reason)
+    ApiError::from_status(status).map_or_else(String::new, |fault| fault.0.reason)
 }
 
 #[tokio::test]
 async fn archived_task_is_retried_triggered_and_deleted() {
-    let mut cluster = Nodes::start(1, None);
+    let mut cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(0).await;
     submit(&mut client, task("a", "noop")).await;
@@ -90,7 +90,7 @@ async fn archived_task_is_retried_triggered_and_deleted() {
 /// P8.3: a request id keeps its meaning whatever happens to its task.
 #[tokio::test]
 async fn request_id_is_recognised_when_its_task_is_in_memory_no_more() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
     let cancel = |id: &str, request_id: &str| v1::CancelTaskRequest {
@@ -132,13 +132,13 @@ async fn request_id_is_recognised_when_its_task_is_in_memory_no_more() {
 
 #[tokio::test]
 async fn unreadable_database_gives_unavailable_instead_of_not_found() {
-    let mut cluster = Nodes::start(1, None);
+    let mut cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(0).await;
     submit(&mut client, task("a", "noop")).await;
     ended(&cluster, &mut client, "a").await;
     cluster.stop(0).await;
-    cluster.spoil_history();
+    cluster.corrupt_history();
     cluster.restart(0);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -159,14 +159,14 @@ async fn unreadable_database_gives_unavailable_instead_of_not_found() {
 
 #[tokio::test]
 async fn follower_forwards_a_retry() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let leader = cluster.leader().await;
     let mut client = cluster.tasks(leader).await;
     submit(&mut client, task("a", "noop")).await;
     ended(&cluster, &mut client, "a").await;
     let mut other = cluster.tasks((leader + 1) % 3).await;
-    let again = answered(async || other.retry_task(retry("a", None, "r1")).await).await;
+    let again = with_retries(async || other.retry_task(retry("a", None, "r1")).await).await;
     assert_eq!(again.expect("it runs").runs_count, 2);
     cluster.stop_all().await;
 }

@@ -1,11 +1,11 @@
 //! Manual retries that keep their run's inputs, revived schedules, and both while the feature level is held.
 
 use dtask_client::net::Channel;
-use dtask_core::member::{FIRST, SECOND};
+use dtask_core::member::{LEVEL_1, LEVEL_2};
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 
-use super::nodes::{Nodes, answered, submit, task};
+use super::nodes::{TestCluster, submit, task, with_retries};
 use super::reruns::{ended, reason, retry, stored};
 
 type Tasks = TaskServiceClient<Channel>;
@@ -23,14 +23,14 @@ fn yearly(id: &str) -> v1::TaskSpec {
     }
 }
 
-async fn at_level(cluster: &Nodes, level: u32) -> Tasks {
+async fn at_level(cluster: &TestCluster, level: u32) -> Tasks {
     cluster.leader().await;
     cluster.until("the level", async || (cluster.view(0).await.level == level).then_some(())).await;
     cluster.tasks(0).await
 }
 
 /// Waits until `run` has ended and left memory; returns its fire time and result.
-async fn result(cluster: &Nodes, client: &mut Tasks, id: &str, run: u32) -> (i64, String) {
+async fn result(cluster: &TestCluster, client: &mut Tasks, id: &str, run: u32) -> (i64, String) {
     let get = v1::GetTaskRequest { id: id.into(), stale: false };
     let exists = async || {
         let task = client.get_task(get.clone()).await.expect("it exists").into_inner();
@@ -75,9 +75,9 @@ fn resume(id: &str) -> v1::ResumeTaskRequest {
 
 #[tokio::test]
 async fn retry_keeps_the_fire_time_and_own_payload_or_is_refused() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, SECOND).await;
+    let mut client = at_level(&cluster, LEVEL_2).await;
     submit(&mut client, yearly("refund")).await;
     backfill_2020(&mut client, "refund").await;
     let first = result(&cluster, &mut client, "refund", 1).await;
@@ -111,9 +111,9 @@ async fn retry_keeps_the_fire_time_and_own_payload_or_is_refused() {
 
 #[tokio::test]
 async fn steps_get_the_fire_time_and_zone_of_their_run() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, SECOND).await;
+    let mut client = at_level(&cluster, LEVEL_2).await;
     let step = v1::Step { name: "load".into(), r#type: "clock".into(), ..Default::default() };
     let spec = v1::TaskSpec {
         r#type: String::new(),
@@ -139,9 +139,9 @@ async fn steps_get_the_fire_time_and_zone_of_their_run() {
 
 #[tokio::test]
 async fn retry_does_not_mistake_a_skipped_run_for_the_failed_one() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, SECOND).await;
+    let mut client = at_level(&cluster, LEVEL_2).await;
     let slow = v1::TaskSpec {
         every: Some(1_000),
         timeout: Some(3_500),
@@ -160,9 +160,9 @@ async fn retry_does_not_mistake_a_skipped_run_for_the_failed_one() {
 
 #[tokio::test]
 async fn cancelled_schedule_is_revived_with_its_history() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, SECOND).await;
+    let mut client = at_level(&cluster, LEVEL_2).await;
     let accepted = submit(&mut client, yearly("report")).await;
     backfill_2020(&mut client, "report").await;
     let first = result(&cluster, &mut client, "report", 1).await;
@@ -188,9 +188,9 @@ async fn cancelled_schedule_is_revived_with_its_history() {
 
 #[tokio::test]
 async fn held_level_refuses_new_features_until_it_is_released() {
-    let mut cluster = Nodes::start_held(1, None, Some(FIRST));
+    let mut cluster = TestCluster::start_held(1, None, Some(LEVEL_1));
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, FIRST).await;
+    let mut client = at_level(&cluster, LEVEL_1).await;
     submit(&mut client, yearly("report")).await;
     backfill_2020(&mut client, "report").await;
     let first = result(&cluster, &mut client, "report", 1).await;
@@ -205,13 +205,13 @@ async fn held_level_refuses_new_features_until_it_is_released() {
     submit(&mut client, task("once", "noop")).await;
     ended(&cluster, &mut client, "once").await;
     client.retry_task(retry("once", None, "")).await.expect("it needs nothing new");
-    assert_eq!(cluster.view(0).await.level, FIRST);
+    assert_eq!(cluster.view(0).await.level, LEVEL_1);
 
     cluster.stop(0).await;
     cluster.max_level = None;
     cluster.restart(0);
-    let mut client = at_level(&cluster, SECOND).await;
-    answered(async || client.resume_task(resume("report")).await).await.expect("level 2");
+    let mut client = at_level(&cluster, LEVEL_2).await;
+    with_retries(async || client.resume_task(resume("report")).await).await.expect("level 2");
     let refused = client.retry_task(retry("report", Some(2), "")).await.expect_err("not on record");
     assert_eq!(reason(&refused), "RUN_INPUT_UNKNOWN");
     client.retry_task(retry("report", Some(1), "")).await.expect("level 2");
@@ -219,8 +219,8 @@ async fn held_level_refuses_new_features_until_it_is_released() {
 
     // A hold that comes too late is harmless.
     cluster.stop(0).await;
-    cluster.max_level = Some(FIRST);
+    cluster.max_level = Some(LEVEL_1);
     cluster.restart(0);
-    submit(&mut at_level(&cluster, SECOND).await, task("later", "noop")).await;
+    submit(&mut at_level(&cluster, LEVEL_2).await, task("later", "noop")).await;
     cluster.stop_all().await;
 }

@@ -5,8 +5,8 @@ use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use serde_json::json;
 
-use super::nodes::{Nodes, answered, submit, task};
-use super::surface::call;
+use super::http::call;
+use super::nodes::{TestCluster, submit, task, with_retries};
 
 type Tasks = TaskServiceClient<Channel>;
 
@@ -21,7 +21,7 @@ async fn run(client: &mut Tasks, id: &str) -> v1::Task {
 async fn ended(client: &mut Tasks, id: &str) -> v1::Task {
     let wait =
         v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(60_000), ..Default::default() };
-    let waited = answered(async || client.wait_task(wait.clone()).await).await;
+    let waited = with_retries(async || client.wait_task(wait.clone()).await).await;
     waited.expect("it is known").task.expect("a task")
 }
 
@@ -35,7 +35,7 @@ fn ids(tasks: &[v1::Task]) -> Vec<&str> {
 
 #[tokio::test]
 async fn schedule_that_fails_is_found_with_its_last_run() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -86,7 +86,7 @@ async fn schedule_that_fails_is_found_with_its_last_run() {
 
 #[tokio::test]
 async fn runs_come_newest_first_in_pages_and_one_by_its_number() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -138,7 +138,7 @@ async fn runs_come_newest_first_in_pages_and_one_by_its_number() {
 
 #[tokio::test]
 async fn running_attempt_says_since_when() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -160,7 +160,7 @@ async fn running_attempt_says_since_when() {
 
 #[tokio::test]
 async fn manual_run_waits_for_the_previous_one_unless_overlap_is_allowed() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -191,7 +191,7 @@ async fn manual_run_waits_for_the_previous_one_unless_overlap_is_allowed() {
 
 #[tokio::test]
 async fn backfill_runs_past_fire_times() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -234,7 +234,7 @@ async fn backfill_runs_past_fire_times() {
 
 #[tokio::test]
 async fn oversized_backfill_is_refused() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
     let minutes = v1::TaskSpec { cron_expr: "* * * * *".to_owned(), ..task("a", "noop") };

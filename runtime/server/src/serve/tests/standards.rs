@@ -4,12 +4,12 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
 
-use super::nodes::Nodes;
-use super::surface::call;
+use super::http::call;
+use super::nodes::TestCluster;
 
 type Events = Lines<BufReader<TcpStream>>;
 
-async fn open(cluster: &Nodes, path: &str, headers: &str) -> Events {
+async fn open(cluster: &TestCluster, path: &str, headers: &str) -> Events {
     let mut stream = TcpStream::connect(cluster.http(0)).await.expect("the node listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.expect("the request is sent");
@@ -31,7 +31,7 @@ async fn field(events: &mut Events, start: &str) -> String {
 
 #[tokio::test]
 async fn event_stream_is_unbuffered_and_can_be_resumed_before_its_first_event() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut events = open(&cluster, "/v1/events", "").await;
     assert_eq!(field(&mut events, "x-accel-buffering: ").await, "no");
@@ -45,7 +45,7 @@ async fn event_stream_is_unbuffered_and_can_be_resumed_before_its_first_event() 
 
 #[tokio::test]
 async fn log_stream_starts_before_the_first_output_and_still_ends() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     call(&cluster, 0, "POST /v1/tasks", "", r#"{"id":"a","type":"noop"}"#).await;
     let mut log = open(&cluster, "/v1/tasks/a/logs", "Accept: text/event-stream\r\n").await;
@@ -57,7 +57,7 @@ async fn log_stream_starts_before_the_first_output_and_still_ends() {
 
 #[tokio::test]
 async fn conditional_requests_follow_rfc_9110() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let task = |name: &str| json!({"id": "a", "type": "noop", "name": name}).to_string();
     call(&cluster, 0, "POST /v1/tasks", "If-None-Match: *\r\n", &task("first")).await;
@@ -85,7 +85,7 @@ async fn conditional_requests_follow_rfc_9110() {
 
 #[tokio::test]
 async fn refusals_name_the_allowed_methods_and_encodings() {
-    let cluster = Nodes::start(1, None);
+    let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     for (line, allow) in [("POST /v1/tasks/a", "allow: get,head,"), ("PUT /v1/cron", "allow: get")]
     {

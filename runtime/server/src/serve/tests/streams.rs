@@ -3,7 +3,7 @@
 use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 
-use super::nodes::{Nodes, answered, submit, task};
+use super::nodes::{TestCluster, submit, task, with_retries};
 
 const BATCHES: usize = 48;
 
@@ -26,7 +26,7 @@ fn batch(stream: usize, number: usize) -> v1::SubmitTasksRequest {
 
 #[tokio::test]
 async fn batches_of_a_stream_are_accepted_in_order_at_the_leader_and_at_followers() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let mut streams = 0..;
     for node in 0..3 {
         let mut client = cluster.tasks(node).await;
@@ -57,7 +57,7 @@ async fn batches_of_a_stream_are_accepted_in_order_at_the_leader_and_at_follower
             view: v1::View::Brief.into(),
             ..Default::default()
         };
-        let tasks = answered(async || client.list_tasks(list.clone()).await).await;
+        let tasks = with_retries(async || client.list_tasks(list.clone()).await).await;
         let mut tasks = tasks.expect("a page").tasks;
         // Incarnations are numbered in the order in which tasks are created.
         tasks.sort_by_key(|task| task.incarnation);

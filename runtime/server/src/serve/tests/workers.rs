@@ -2,12 +2,12 @@
 
 use dtask_proto::v1;
 
-use super::nodes::{Nodes, submit, task};
-use super::surface::call;
+use super::http::call;
+use super::nodes::{TestCluster, submit, task};
 
 #[tokio::test]
 async fn drained_worker_gets_nothing_new_finishes_and_ends() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
@@ -41,7 +41,7 @@ async fn drained_worker_gets_nothing_new_finishes_and_ends() {
 
 #[tokio::test]
 async fn every_node_tells_the_progress_of_an_attempt_while_it_runs() {
-    let cluster = Nodes::start(3, None);
+    let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(cluster.leader().await).await;
     submit(&mut client, task("long", "stays")).await;

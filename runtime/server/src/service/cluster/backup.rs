@@ -1,45 +1,46 @@
 //! Streams a backup of everything that was committed before the request.
 
 use bytes::Bytes;
-use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request};
 
 use crate::convert::rejected;
-use crate::host::inbox::Pieces;
-use crate::service::{Api, odd};
+use crate::host::inbox::ReplyStream;
+use crate::service::{Api, unexpected_reply};
 
 /// The pieces of a backup file, in order.
-pub struct BackupReader(Option<Pieces>);
+pub struct BackupReader(Option<ReplyStream>);
 
 impl Api {
     /// Starts a backup of this node's state, once the node has caught up with the leader.
-    pub async fn backup(&self) -> Result<BackupReader, Fault> {
-        let mut pieces = self.node.follow(Request::Backup, self.context.quota.clone()).await?;
+    pub async fn backup(&self) -> Result<BackupReader, ApiError> {
+        let mut pieces =
+            self.node.request_stream(Request::Backup, self.context.quota.clone()).await?;
         match pieces.next().await {
             Some(Reply::Rejected(why)) => Err(rejected(why)),
             Some(first) => {
-                self.still_welcome()?;
+                self.recheck_token()?;
                 pieces.put_back(first);
                 Ok(BackupReader(Some(pieces)))
             }
-            None => Err(Fault::stopping()),
+            None => Err(ApiError::stopping()),
         }
     }
 }
 
 impl BackupReader {
     /// The next piece, or `None` when the file is complete.
-    pub async fn next(&mut self) -> Option<Result<Bytes, Fault>> {
+    pub async fn next(&mut self) -> Option<Result<Bytes, ApiError>> {
         let reply = self.0.as_mut()?.next().await;
         let piece = match reply {
-            Some(Reply::Copy { end: true, .. }) => {
+            Some(Reply::BackupChunk { end: true, .. }) => {
                 self.0 = None;
                 return None;
             }
-            Some(Reply::Copy { data, end: false }) => return Some(Ok(data)),
+            Some(Reply::BackupChunk { data, end: false }) => return Some(Ok(data)),
             Some(Reply::Rejected(why)) => Err(rejected(why)),
-            Some(reply) => Err(odd(&reply)),
-            None => Err(Fault::stopping()),
+            Some(reply) => Err(unexpected_reply(&reply)),
+            None => Err(ApiError::stopping()),
         };
         self.0 = None;
         Some(piece)

@@ -2,9 +2,9 @@
 //! backups.
 
 pub(super) mod backup;
+mod capacity;
 mod members;
 mod queues;
-mod served;
 mod settings;
 mod tokens;
 mod workers;

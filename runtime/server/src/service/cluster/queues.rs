@@ -1,29 +1,29 @@
 //! Lists, pauses and limits queues, and pauses the whole cluster. None of this changes a task.
 
-use dtask_client::api::Fault;
-use dtask_core::ask::{Mutation, Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Mutation, Reply, Request};
 use dtask_core::namespace;
 use dtask_core::spec::draft::check_name;
-use dtask_core::state::Missed;
+use dtask_core::state::MissedFires;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::queue_service_client::QueueServiceClient;
 
-use super::served::with_workers;
+use super::capacity::with_workers;
 use crate::convert::edit::check_note;
-use crate::convert::limits::limits;
-use crate::convert::spec::wrong_fields;
+use crate::convert::limits::parse_limits;
+use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::service::writes::edit::missed;
-use crate::service::{Api, No, odd};
+use crate::service::writes::edit::missed_policy;
+use crate::service::{Api, NotServed, unexpected_reply};
 
 impl Api {
     /// Lists the queues that are paused or limited, or have ready or running runs.
     pub async fn queues(
         &self,
         request: v1::ListQueuesRequest,
-    ) -> Result<v1::ListQueuesResponse, Fault> {
-        match self.ask_here(Request::Queues { stale: request.stale }).await? {
+    ) -> Result<v1::ListQueuesResponse, ApiError> {
+        match self.ask_local(Request::Queues { stale: request.stale }).await? {
             Reply::Queues(queues) => {
                 // The entry with the empty name is the cluster's own pause state.
                 let queues = queues.into_iter().filter(|queue| !queue.name.is_empty());
@@ -35,7 +35,7 @@ impl Api {
                 });
                 Ok(v1::ListQueuesResponse { queues: queues.collect() })
             }
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 
@@ -43,122 +43,127 @@ impl Api {
     pub async fn pause_queue(
         &self,
         mut request: v1::PauseQueueRequest,
-    ) -> Result<v1::Queue, Fault> {
+    ) -> Result<v1::Queue, ApiError> {
         self.qualify(&mut [&mut request.name]);
         let paused = self.set_queue(&request.name, Some(&request.note)).await;
         let forward = |channel| async move {
-            QueueServiceClient::new(channel).pause_queue(self.signed(request)).await
+            QueueServiceClient::new(channel).pause_queue(self.forwarded_request(request)).await
         };
-        self.or_leader_over(paused, forward).await
+        self.or_forward_over(paused, forward).await
     }
 
     pub async fn resume_queue(
         &self,
         mut request: v1::ResumeQueueRequest,
-    ) -> Result<v1::Queue, Fault> {
+    ) -> Result<v1::Queue, ApiError> {
         self.qualify(&mut [&mut request.name]);
         let resumed = self.set_queue(&request.name, None).await;
         let forward = |channel| async move {
-            QueueServiceClient::new(channel).resume_queue(self.signed(request)).await
+            QueueServiceClient::new(channel).resume_queue(self.forwarded_request(request)).await
         };
-        self.or_leader_over(resumed, forward).await
+        self.or_forward_over(resumed, forward).await
     }
 
     /// Sets a queue's concurrency and rate limits.
     pub async fn limit_queue(
         &self,
         mut request: v1::LimitQueueRequest,
-    ) -> Result<v1::Queue, Fault> {
+    ) -> Result<v1::Queue, ApiError> {
         self.qualify(&mut [&mut request.name]);
         let limited = self.set_limit(&request).await;
         let forward = |channel| async move {
-            QueueServiceClient::new(channel).limit_queue(self.signed(request)).await
+            QueueServiceClient::new(channel).limit_queue(self.forwarded_request(request)).await
         };
-        self.or_leader_over(limited, forward).await
+        self.or_forward_over(limited, forward).await
     }
 
     /// Stops all runs from starting and all schedules from firing.
     pub async fn pause_cluster(
         &self,
         request: v1::PauseClusterRequest,
-    ) -> Result<v1::Cluster, Fault> {
-        let paused = self.cluster_after(self.set_valve("", Some(&request.note)).await).await;
+    ) -> Result<v1::Cluster, ApiError> {
+        let paused = self.cluster_after(self.set_pause("", Some(&request.note)).await).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).pause_cluster(self.signed(request)).await
+            ClusterServiceClient::new(channel).pause_cluster(self.forwarded_request(request)).await
         };
-        self.shown_here(self.or_leader_over(paused, forward).await).await
+        self.local_cluster_after(self.or_forward_over(paused, forward).await).await
     }
 
     pub async fn resume_cluster(
         &self,
         request: v1::ResumeClusterRequest,
-    ) -> Result<v1::Cluster, Fault> {
-        let resumed = match missed(request.missed, Missed::Run)? {
-            Missed::Run => self.set_valve("", None).await,
-            Missed::Skip => self.ask_about_queue(Request::Mutate(Mutation::SkipAhead)).await,
+    ) -> Result<v1::Cluster, ApiError> {
+        let resumed = match missed_policy(request.missed, MissedFires::Run)? {
+            MissedFires::Run => self.set_pause("", None).await,
+            MissedFires::Skip => self.change_queue(Request::Mutate(Mutation::SkipAhead)).await,
         };
         let resumed = self.cluster_after(resumed).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).resume_cluster(self.signed(request)).await
+            ClusterServiceClient::new(channel).resume_cluster(self.forwarded_request(request)).await
         };
-        self.shown_here(self.or_leader_over(resumed, forward).await).await
+        self.local_cluster_after(self.or_forward_over(resumed, forward).await).await
     }
 
     /// Replaces the leader's response with this node's view once it has applied the change, so that
     /// the client's next read here sees it too.
-    pub(super) async fn shown_here(
+    pub(super) async fn local_cluster_after(
         &self,
-        done: Result<v1::Cluster, Fault>,
-    ) -> Result<v1::Cluster, Fault> {
-        let told = done?;
-        match self.put(Request::Barrier).await {
+        done: Result<v1::Cluster, ApiError>,
+    ) -> Result<v1::Cluster, ApiError> {
+        let from_leader = done?;
+        match self.ask(Request::Barrier).await {
             Ok(_) => self.cluster().await,
-            Err(_) => Ok(told),
+            Err(_) => Ok(from_leader),
         }
     }
 
-    async fn set_queue(&self, name: &str, pause: Option<&str>) -> Result<v1::Queue, No> {
+    async fn set_queue(&self, name: &str, pause: Option<&str>) -> Result<v1::Queue, NotServed> {
         check_queue(name)?;
-        self.set_valve(name, pause).await
+        self.set_pause(name, pause).await
     }
 
-    async fn set_limit(&self, asked: &v1::LimitQueueRequest) -> Result<v1::Queue, No> {
+    async fn set_limit(&self, asked: &v1::LimitQueueRequest) -> Result<v1::Queue, NotServed> {
         check_queue(&asked.name)?;
-        let (queue, new) = (asked.name.as_str().into(), limits(asked)?);
-        self.ask_about_queue(Request::Mutate(Mutation::Limit { queue, new })).await
+        let (queue, new) = (asked.name.as_str().into(), parse_limits(asked)?);
+        self.change_queue(Request::Mutate(Mutation::SetQueueLimits { queue, new })).await
     }
 
-    async fn cluster_after(&self, valve: Result<v1::Queue, No>) -> Result<v1::Cluster, No> {
-        valve?;
+    async fn cluster_after(
+        &self,
+        changed: Result<v1::Queue, NotServed>,
+    ) -> Result<v1::Cluster, NotServed> {
+        changed?;
         Ok(self.cluster().await?)
     }
 
     /// Pauses a queue, or resumes it if `pause` is `None`. The empty name means the whole cluster.
-    async fn set_valve(&self, queue: &str, pause: Option<&str>) -> Result<v1::Queue, No> {
+    async fn set_pause(&self, queue: &str, pause: Option<&str>) -> Result<v1::Queue, NotServed> {
         check_note(pause.unwrap_or_default())?;
-        let question =
-            Request::Mutate(Mutation::Valve { queue: queue.into(), pause: pause.map(Into::into) });
-        self.ask_about_queue(question).await
+        let request = Request::Mutate(Mutation::SetQueuePause {
+            queue: queue.into(),
+            pause: pause.map(Into::into),
+        });
+        self.change_queue(request).await
     }
 
-    async fn ask_about_queue(&self, question: Request) -> Result<v1::Queue, No> {
-        match self.put(question).await? {
+    async fn change_queue(&self, request: Request) -> Result<v1::Queue, NotServed> {
+        match self.ask(request).await? {
             Reply::Queues(mut queues) if queues.len() == 1 => Ok(views::queue(queues.remove(0))),
-            reply => Err(odd(&reply).into()),
+            reply => Err(unexpected_reply(&reply).into()),
         }
     }
 }
 
-fn check_queue(name: &str) -> Result<(), Fault> {
+fn check_queue(name: &str) -> Result<(), ApiError> {
     if name.is_empty() {
-        return Err(Fault::invalid("name", "must not be empty", "specify a queue name"));
+        return Err(ApiError::invalid("name", "must not be empty", "specify a queue name"));
     }
-    if namespace::stem(name).is_some() {
-        return Err(Fault::invalid(
+    if namespace::wildcard_prefix(name).is_some() {
+        return Err(ApiError::invalid(
             "name",
             "refers to a whole namespace, not to a queue",
             "specify a single queue",
         ));
     }
-    check_name("name", name).map_err(|wrong| wrong_fields(&[wrong]))
+    check_name("name", name).map_err(|wrong| invalid_fields(&[wrong]))
 }

@@ -1,22 +1,22 @@
 //! Reads and updates the cluster-wide settings.
 
-use dtask_client::api::Fault;
-use dtask_core::ask::{Mutation, Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Mutation, Reply, Request};
 use dtask_core::spec::SettingsDraft;
 use dtask_core::state::SettingsRow;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 
-use crate::convert::spec::wrong_fields;
-use crate::service::{Api, No, odd};
+use crate::convert::spec::invalid_fields;
+use crate::service::{Api, NotServed, unexpected_reply};
 
 impl Api {
     /// Returns the settings.
-    pub async fn settings(&self) -> Result<v1::Settings, Fault> {
-        match self.ask_here(Request::Settings { stale: false }).await? {
+    pub async fn settings(&self) -> Result<v1::Settings, ApiError> {
+        match self.ask_local(Request::Settings { stale: false }).await? {
             Reply::Settings(row) => Ok(view(&row)),
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 
@@ -24,7 +24,7 @@ impl Api {
     pub async fn update_settings(
         &self,
         request: v1::UpdateSettingsRequest,
-    ) -> Result<v1::Settings, Fault> {
+    ) -> Result<v1::Settings, ApiError> {
         let draft = SettingsDraft {
             notify: request.notify.iter().map(|(event, url)| (&**event, &**url)).collect(),
             late_after_ms: request.late_after,
@@ -34,20 +34,22 @@ impl Api {
             retain_existing: request.retain_existing,
             reset: &request.reset,
         };
-        let update = draft.check().map_err(|wrong| wrong_fields(&[wrong]))?;
+        let update = draft.check().map_err(|wrong| invalid_fields(&[wrong]))?;
         let updated = self
             .ask_for_settings(Request::Mutate(Mutation::UpdateSettings(Box::new(update))))
             .await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).update_settings(self.signed(request)).await
+            ClusterServiceClient::new(channel)
+                .update_settings(self.forwarded_request(request))
+                .await
         };
-        self.or_leader_over(updated, forward).await
+        self.or_forward_over(updated, forward).await
     }
 
-    async fn ask_for_settings(&self, request: Request) -> Result<v1::Settings, No> {
-        match self.put(request).await? {
+    async fn ask_for_settings(&self, request: Request) -> Result<v1::Settings, NotServed> {
+        match self.ask(request).await? {
             Reply::Settings(row) => Ok(view(&row)),
-            reply => Err(odd(&reply).into()),
+            reply => Err(unexpected_reply(&reply).into()),
         }
     }
 }

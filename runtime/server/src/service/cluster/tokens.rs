@@ -1,110 +1,113 @@
 //! Creates, lists and revokes access tokens. The cluster replicates only each token's hash and
 //! permissions (P12.1).
 
-use dtask_client::api::{Fault, Reason, when};
-use dtask_core::ask::{Mutation, Reply, Request};
-use dtask_core::pass::{Pass, Role};
+use dtask_client::api::{ApiError, Reason, when};
+use dtask_core::api::{Mutation, Reply, Request};
+use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::spec::draft::check_name;
-use dtask_core::spec::home::check_namespace;
+use dtask_core::spec::qualify::check_namespace;
 use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
 use dtask_proto::v1;
 use dtask_proto::v1::access_service_client::AccessServiceClient;
 use tonic::Code;
 
-use crate::convert::spec::wrong_fields;
+use crate::convert::spec::invalid_fields;
 use crate::edge::listener;
-use crate::service::{Api, No, odd};
+use crate::service::{Api, NotServed, unexpected_reply};
 
 impl Api {
     /// Creates an access token. This response is the only place where its secret appears.
     pub async fn create_token(
         &self,
         mut request: v1::CreateTokenRequest,
-    ) -> Result<v1::CreateTokenResponse, Fault> {
+    ) -> Result<v1::CreateTokenResponse, ApiError> {
         if request.queues.is_empty() && self.context.namespace.is_some() {
-            request.queues.push(namespace::ALL.into());
+            request.queues.push(namespace::WILDCARD.into());
         }
         self.qualify(&mut Vec::from_iter(&mut request.queues));
         let made = self.make_token(&request).await;
         let forward = |channel| async move {
-            AccessServiceClient::new(channel).create_token(self.signed(request)).await
+            AccessServiceClient::new(channel).create_token(self.forwarded_request(request)).await
         };
-        self.or_leader_over(made, forward).await
+        self.or_forward_over(made, forward).await
     }
 
     async fn make_token(
         &self,
         request: &v1::CreateTokenRequest,
-    ) -> Result<v1::CreateTokenResponse, No> {
-        let Some(locks) = self.status.door().locks() else { return Err(stands_open().into()) };
-        let secret = listener::fresh_token().ok_or_else(|| {
-            Fault::internal("cannot generate a token: the random number generator failed")
+    ) -> Result<v1::CreateTokenResponse, NotServed> {
+        let Some(tls) = self.status.authenticator().tls() else { return Err(not_secured().into()) };
+        let secret = listener::generate_token().ok_or_else(|| {
+            ApiError::internal("cannot generate a token: the random number generator failed")
         })?;
-        let pass = Pass { hash: listener::sha256(&secret), ..asked_for(request)? };
+        let grant = TokenGrant { hash: listener::sha256(&secret), ..requested_grant(request)? };
         let name = &request.name;
-        let question = Request::Mutate(Mutation::Pass {
+        let mutation = Request::Mutate(Mutation::SetTokenGrant {
             name: (**name).into(),
-            pass: Some(Box::new(pass.clone())),
+            pass: Some(Box::new(grant.clone())),
         });
-        match self.put(question).await.map_err(named_before)? {
+        match self.ask(mutation).await.map_err(name_conflict)? {
             Reply::Applied { .. } => {}
-            reply => return Err(odd(&reply).into()),
+            reply => return Err(unexpected_reply(&reply).into()),
         }
         let nodes = self.cluster().await?.nodes.into_iter().map(|node| node.grpc);
         Ok(v1::CreateTokenResponse {
-            token: Some(view(name, &pass)),
+            token: Some(view(name, &grant)),
             secret,
-            authority: locks.authorities().to_owned(),
+            authority: tls.authorities().to_owned(),
             servers: nodes.filter(|at| !at.is_empty()).collect(),
         })
     }
 
     /// Lists all access tokens, sorted by name.
-    pub async fn tokens(&self) -> Result<v1::ListTokensResponse, Fault> {
-        self.applied().await?;
-        let passes = self.status.door().passes();
-        let tokens = passes.iter().map(|(name, pass)| view(name, pass)).collect();
+    pub async fn tokens(&self) -> Result<v1::ListTokensResponse, ApiError> {
+        self.read_barrier().await?;
+        let grants = self.status.authenticator().grants();
+        let tokens = grants.iter().map(|(name, grant)| view(name, grant)).collect();
         Ok(v1::ListTokensResponse { tokens })
     }
 
     pub async fn revoke_token(
         &self,
         request: v1::RevokeTokenRequest,
-    ) -> Result<v1::AccessToken, Fault> {
-        let gone = self.take_back(&request.name).await;
+    ) -> Result<v1::AccessToken, ApiError> {
+        let revoked = self.revoke(&request.name).await;
         let forward = |channel| async move {
-            AccessServiceClient::new(channel).revoke_token(self.signed(request)).await
+            AccessServiceClient::new(channel).revoke_token(self.forwarded_request(request)).await
         };
-        self.or_leader_over(gone, forward).await
+        self.or_forward_over(revoked, forward).await
     }
 
-    async fn take_back(&self, name: &str) -> Result<v1::AccessToken, No> {
-        self.applied().await?;
-        let passes = self.status.door().passes();
-        let Some(pass) = passes.get(name) else {
+    async fn revoke(&self, name: &str) -> Result<v1::AccessToken, NotServed> {
+        self.read_barrier().await?;
+        let grants = self.status.authenticator().grants();
+        let Some(grant) = grants.get(name) else {
             let detail = format!("access token {name:?} not found");
-            return Err(Fault::new(Code::NotFound, Reason::NotFound, detail).into());
+            return Err(ApiError::new(Code::NotFound, Reason::NotFound, detail).into());
         };
-        match self.put(Request::Mutate(Mutation::Pass { name: name.into(), pass: None })).await? {
-            Reply::Applied { .. } => Ok(view(name, pass)),
-            reply => Err(odd(&reply).into()),
+        match self
+            .ask(Request::Mutate(Mutation::SetTokenGrant { name: name.into(), pass: None }))
+            .await?
+        {
+            Reply::Applied { .. } => Ok(view(name, grant)),
+            reply => Err(unexpected_reply(&reply).into()),
         }
     }
 }
 
 /// Validates the requested permissions, and returns them as a grant without a hash.
-fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
+fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiError> {
     let check = |field, word: &str| {
         if word.is_empty() {
-            return Err(Fault::invalid(field, "must not be empty", "specify a name"));
+            return Err(ApiError::invalid(field, "must not be empty", "specify a name"));
         }
-        check_name(field, word).map_err(|wrong| wrong_fields(&[wrong]))
+        check_name(field, word).map_err(|wrong| invalid_fields(&[wrong]))
     };
     check("name", &request.name)?;
     if request.name == "key" {
         let hint = "choose another name";
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "name",
             "the name `key` is reserved for clients that use the cluster key",
             hint,
@@ -117,7 +120,7 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     let words = request.types.len() + request.queues.len();
     if words > 0 && matches!(role, Role::Admin | Role::Metrics) {
         let hint = "omit types, queues and namespace, or choose another role";
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "types",
             format!(
                 "a token with the {} role cannot be limited to types, queues or a namespace",
@@ -126,43 +129,43 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
             hint,
         ));
     }
-    if words > limits::PASS_WORDS_MAX {
-        let most = limits::PASS_WORDS_MAX;
+    if words > limits::GRANT_SCOPE_MAX {
+        let most = limits::GRANT_SCOPE_MAX;
         let hint = "split them across several tokens";
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "types",
             format!("the token lists {words} types and queues, but the limit is {most}"),
             hint,
         ));
     }
-    let until = request.expires_at.map(Timestamp::from_micros);
-    if until.is_some_and(|until| until <= when::now()) {
+    let expires_at = request.expires_at.map(Timestamp::from_micros);
+    if expires_at.is_some_and(|expires_at| expires_at <= when::now()) {
         let hint = "use a future time, or omit it for a token that never expires";
-        return Err(Fault::invalid("expires_at", "is in the past", hint));
+        return Err(ApiError::invalid("expires_at", "is in the past", hint));
     }
     let words = |words: &[String]| words.iter().map(|word| word.as_str().into()).collect();
-    Ok(Pass {
+    Ok(TokenGrant {
         hash: [0; 32],
         role,
         kinds: words(&request.types),
         queues: words(&request.queues),
-        inside: request.queues.iter().any(|queue| queue.contains('/')),
-        made_at: when::now(),
-        until,
+        namespaced: request.queues.iter().any(|queue| queue.contains('/')),
+        created_at: when::now(),
+        expires_at,
     })
 }
 
 /// Checks that a token's queues all lie in one namespace, which becomes the token's.
-fn check_queues(queues: &[String]) -> Result<(), Fault> {
+fn check_queues(queues: &[String]) -> Result<(), ApiError> {
     let home = queues.first().map_or("", |queue| namespace::of(queue));
     if !home.is_empty() {
-        check_namespace("queues", home).map_err(|wrong| wrong_fields(&[wrong]))?;
+        check_namespace("queues", home).map_err(|wrong| invalid_fields(&[wrong]))?;
     }
     for queue in queues {
-        let own = namespace::short(home, queue);
+        let own = namespace::local_name(home, queue);
         if namespace::of(queue) != home || own.contains('/') {
             let hint = "create a separate token for each namespace";
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 "queues",
                 format!(
                     "{queue} is in another namespace; a token's queues must share one namespace"
@@ -170,9 +173,9 @@ fn check_queues(queues: &[String]) -> Result<(), Fault> {
                 hint,
             ));
         }
-        if own.contains(['*', ',']) && namespace::stem(queue).is_none() {
+        if own.contains(['*', ',']) && namespace::wildcard_prefix(queue).is_none() {
             let hint = "list each queue separately, or list none to allow all queues";
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 "queues",
                 format!(
                     "{queue} contains `*` or `,`, but queue patterns and lists are not supported"
@@ -184,7 +187,7 @@ fn check_queues(queues: &[String]) -> Result<(), Fault> {
     Ok(())
 }
 
-fn role(asked: v1::AccessRole) -> Result<Role, Fault> {
+fn role(asked: v1::AccessRole) -> Result<Role, ApiError> {
     Ok(match asked {
         v1::AccessRole::Read => Role::Read,
         v1::AccessRole::Submit => Role::Submit,
@@ -194,13 +197,13 @@ fn role(asked: v1::AccessRole) -> Result<Role, Fault> {
         v1::AccessRole::Metrics => Role::Metrics,
         v1::AccessRole::Unspecified => {
             let hint = "use read, submit, operate, admin, worker or metrics";
-            return Err(Fault::invalid("role", "is required", hint));
+            return Err(ApiError::invalid("role", "is required", hint));
         }
     })
 }
 
-fn view(name: &str, pass: &Pass) -> v1::AccessToken {
-    let role = match pass.role {
+fn view(name: &str, grant: &TokenGrant) -> v1::AccessToken {
+    let role = match grant.role {
         Role::Read => v1::AccessRole::Read,
         Role::Submit => v1::AccessRole::Submit,
         Role::Operate => v1::AccessRole::Operate,
@@ -212,26 +215,26 @@ fn view(name: &str, pass: &Pass) -> v1::AccessToken {
     v1::AccessToken {
         name: name.to_owned(),
         role: role.into(),
-        types: words(&pass.kinds),
-        queues: words(&pass.queues),
-        created_at: pass.made_at.as_micros(),
-        expires_at: pass.until.map(Timestamp::as_micros),
+        types: words(&grant.kinds),
+        queues: words(&grant.queues),
+        created_at: grant.created_at.as_micros(),
+        expires_at: grant.expires_at.map(Timestamp::as_micros),
     }
 }
 
 /// Rewords an id conflict, whose message assumes that the id is a task's.
-fn named_before(no: No) -> No {
+fn name_conflict(no: NotServed) -> NotServed {
     match no {
-        No::Refused(Fault(error)) if error.reason == Reason::IdConflict.word() => {
+        NotServed::Refused(ApiError(error)) if error.reason == Reason::IdConflict.word() => {
             let hint = "revoke the existing token first, or choose another name";
-            Fault::invalid("name", "an access token with this name already exists", hint).into()
+            ApiError::invalid("name", "an access token with this name already exists", hint).into()
         }
         other => other,
     }
 }
 
-fn stands_open() -> Fault {
+fn not_secured() -> ApiError {
     let detail = "access tokens require a secured cluster, but this cluster has no authentication; \
                   start its nodes with --cluster-key FILE";
-    Fault::new(Code::FailedPrecondition, Reason::NoClusterKey, detail)
+    ApiError::new(Code::FailedPrecondition, Reason::NoClusterKey, detail)
 }

@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_client::net::Channel;
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use tokio::time::{Instant, sleep};
 
 use crate::convert::views;
-use crate::service::forward::Kind;
-use crate::service::{Api, No, odd};
+use crate::service::forward::ForwardKind;
+use crate::service::{Api, NotServed, unexpected_reply};
 
 /// How long a worker gets to acknowledge a drain: several round trips and an election.
-const HEARD_MAX: Duration = Duration::from_secs(10);
+const ACK_MAX: Duration = Duration::from_secs(10);
 /// The interval between checks for that acknowledgement, about one round trip.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Api {
     /// Lists the workers that the leader knows.
-    pub async fn workers(&self) -> Result<v1::ListWorkersResponse, Fault> {
+    pub async fn workers(&self) -> Result<v1::ListWorkersResponse, ApiError> {
         self.list_workers(self.context.forwarded).await
     }
 
@@ -29,19 +29,21 @@ impl Api {
     pub(super) async fn list_workers(
         &self,
         forwarded: bool,
-    ) -> Result<v1::ListWorkersResponse, Fault> {
-        match self.put_as(forwarded, Request::Workers).await {
+    ) -> Result<v1::ListWorkersResponse, ApiError> {
+        match self.ask_as(forwarded, Request::Workers).await {
             Ok(Reply::Workers(workers)) => {
                 let workers = workers.into_iter().map(views::worker).collect();
                 Ok(v1::ListWorkersResponse { workers })
             }
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(address)) => {
+            Ok(reply) => Err(unexpected_reply(&reply)),
+            Err(NotServed::Refused(fault)) => Err(fault),
+            Err(NotServed::Forward(address)) => {
                 let list = |channel| async move {
-                    client(channel).list_workers(self.signed(v1::ListWorkersRequest {})).await
+                    client(channel)
+                        .list_workers(self.forwarded_request(v1::ListWorkersRequest {}))
+                        .await
                 };
-                let mut list = self.leaders.call_over(&address, Kind::Read, list).await?;
+                let mut list = self.leaders.call_over(&address, ForwardKind::Read, list).await?;
                 // A leader of an earlier release does not report the slots.
                 for worker in &mut list.workers {
                     worker.used_slots = worker.used_slots.max(worker.running);
@@ -56,34 +58,35 @@ impl Api {
     pub async fn drain_worker(
         &self,
         request: v1::DrainWorkerRequest,
-    ) -> Result<v1::ListWorkersResponse, Fault> {
-        let told = self.dismiss(&request.name).await;
-        let forward =
-            |channel| async move { client(channel).drain_worker(self.signed(request)).await };
-        self.or_leader_over(told, forward).await
+    ) -> Result<v1::ListWorkersResponse, ApiError> {
+        let drained = self.drain(&request.name).await;
+        let forward = |channel| async move {
+            client(channel).drain_worker(self.forwarded_request(request)).await
+        };
+        self.or_forward_over(drained, forward).await
     }
 
-    async fn dismiss(&self, name: &str) -> Result<v1::ListWorkersResponse, No> {
+    async fn drain(&self, name: &str) -> Result<v1::ListWorkersResponse, NotServed> {
         let (begun, mut seen) = (Instant::now(), Vec::new());
         loop {
-            let workers = match self.put(Request::Dismiss { worker: name.into() }).await? {
+            let workers = match self.ask(Request::Dismiss { worker: name.into() }).await? {
                 Reply::Workers(workers) => workers,
-                reply => return Err(odd(&reply).into()),
+                reply => return Err(unexpected_reply(&reply).into()),
             };
             if workers.is_empty() && seen.is_empty() {
-                return Err(Fault::not_found("connected worker", name).into());
+                return Err(ApiError::not_found("connected worker", name).into());
             }
-            let heard = workers.iter().all(|worker| worker.draining);
+            let acknowledged = workers.iter().all(|worker| worker.draining);
             if !workers.is_empty() {
                 seen = workers.into_iter().map(views::worker).collect();
             } else {
                 // Idle workers have already exited.
                 seen.iter_mut().for_each(|worker: &mut v1::Worker| worker.draining = true);
             }
-            if heard || begun.elapsed() > HEARD_MAX {
+            if acknowledged || begun.elapsed() > ACK_MAX {
                 return Ok(v1::ListWorkersResponse { workers: seen });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

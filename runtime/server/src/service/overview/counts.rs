@@ -7,51 +7,53 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use dtask_client::api::{Fault, when};
-use dtask_core::spec::cron::Calendars;
-use dtask_core::spec::details::Day;
-use dtask_core::spec::{DstFold, DstGap, Rule};
+use dtask_client::api::{ApiError, when};
+use dtask_core::spec::cron::CronUnion;
+use dtask_core::spec::details::ExcludedDate;
+use dtask_core::spec::{DstFold, DstGap, RecurrenceRule};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::fires::Ahead;
+use super::fires::UpcomingTasks;
 use crate::service::Api;
 
 /// In milliseconds.
 const MINUTE: i64 = 60_000;
 /// The most intervals in one response: a week of minutes.
-const STRETCHES_MAX: i64 = 10_080;
+const INTERVALS_MAX: i64 = 10_080;
 /// The most tasks that one request examines.
-const LOOK_MAX: usize = 100_000;
+const TASKS_MAX: usize = 100_000;
 /// The most cron fire times that one request computes, about 1 s of work.
 const FIRES_MAX: usize = 300_000;
 /// Fire times that are computed between two yields. They take well under 1 ms, which matters
 /// because this thread may send Raft heartbeats.
-const TURN: usize = 64;
-const HOLDS: Duration = Duration::from_secs(60);
+const YIELD_EVERY: usize = 64;
+const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// The latest response, with its intervals and the time at which it was computed.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Kept(Mutex<Option<(Stretches, Instant, v1::CountFiresResponse)>>);
+pub(in crate::service) struct CountsCache(
+    Mutex<Option<(Intervals, Instant, v1::CountFiresResponse)>>,
+);
 
 /// Consecutive time intervals of equal length, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stretches {
+struct Intervals {
     from: i64,
     step: i64,
     len: usize,
 }
 
-impl Stretches {
+impl Intervals {
     fn end(self) -> i64 {
         self.from.saturating_add(self.step.saturating_mul(self.len as i64))
     }
 
     /// The index of the interval that contains `at`.
-    fn of(self, at: i64) -> Option<usize> {
+    fn index_of(self, at: i64) -> Option<usize> {
         let place = usize::try_from(at.checked_sub(self.from)?.div_euclid(self.step)).ok()?;
         (place < self.len).then_some(place)
     }
@@ -61,51 +63,52 @@ impl Api {
     pub async fn count_fires(
         &self,
         request: v1::CountFiresRequest,
-    ) -> Result<v1::CountFiresResponse, Fault> {
+    ) -> Result<v1::CountFiresResponse, ApiError> {
         let stretches = stretches(&request)?;
-        let kept = |kept: &Kept| {
+        let kept = |kept: &CountsCache| {
             let kept = kept.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let kept = kept.as_ref().filter(|(of, at, _)| *of == stretches && at.elapsed() < HOLDS);
-            kept.map(|(.., answer)| answer.clone())
+            let kept =
+                kept.as_ref().filter(|(of, at, _)| *of == stretches && at.elapsed() < CACHE_TTL);
+            kept.map(|(.., response)| response.clone())
         };
-        if let Some(answer) = kept(&self.counts) {
-            return Ok(answer);
+        if let Some(response) = kept(&self.counts) {
+            return Ok(response);
         }
-        let _survey = self.turns.survey().await;
-        let mut counts = Counts::new(stretches);
-        let mut ahead = Ahead { api: self, stale: request.stale, place: None, looked: 0 };
+        let _permit = self.pacer.scan_permit().await;
+        let mut counts = FireCounter::new(stretches);
+        let mut ahead = UpcomingTasks { api: self, stale: request.stale, cursor: None, fetched: 0 };
         loop {
             let (tasks, capped) = ahead.fetch(1_000).await?;
             tasks.into_iter().for_each(|task| counts.add(task));
             counts.partial |= capped;
             // Tasks arrive in the order of their next fire time, so those after the end add
             // nothing.
-            let more = ahead.place.is_some_and(|(at, _)| at.as_micros() < stretches.end());
+            let more = ahead.cursor.is_some_and(|(at, _)| at.as_micros() < stretches.end());
             if !more {
                 break;
             }
-            if ahead.looked >= LOOK_MAX {
+            if ahead.fetched >= TASKS_MAX {
                 counts.partial = true;
                 break;
             }
         }
-        counts.go_through().await;
-        let answer = v1::CountFiresResponse {
+        counts.expand().await;
+        let response = v1::CountFiresResponse {
             step: stretches.step / 1_000,
             from: stretches.from,
             counts: counts.counts,
             partial: counts.partial,
         };
         *self.counts.0.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((stretches, Instant::now(), answer.clone()));
-        Ok(answer)
+            Some((stretches, Instant::now(), response.clone()));
+        Ok(response)
     }
 }
 
-fn stretches(request: &v1::CountFiresRequest) -> Result<Stretches, Fault> {
+fn stretches(request: &v1::CountFiresRequest) -> Result<Intervals, ApiError> {
     let step = request.step.unwrap_or(MINUTE);
     if step < MINUTE {
-        return Err(Fault::invalid("step", "is too short", "use at least 1m"));
+        return Err(ApiError::invalid("step", "is too short", "use at least 1m"));
     }
     let step = step.saturating_mul(1_000);
     let from = request.from.unwrap_or_else(|| when::now().as_micros());
@@ -113,54 +116,55 @@ fn stretches(request: &v1::CountFiresRequest) -> Result<Stretches, Fault> {
     let to = request.to.unwrap_or_else(|| from.saturating_add(24 * 60 * MINUTE * 1_000));
     let len = to.saturating_sub(from).max(0).div_euclid(step)
         + i64::from(to.saturating_sub(from).max(0) % step > 0);
-    if len > STRETCHES_MAX {
+    if len > INTERVALS_MAX {
         let detail = format!("divides the time range into {len} intervals, which is too many");
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "step",
             detail,
-            format!("use a longer step or a shorter range; the limit is {STRETCHES_MAX} intervals"),
+            format!("use a longer step or a shorter range; the limit is {INTERVALS_MAX} intervals"),
         ));
     }
-    Ok(Stretches { from, step, len: len as usize })
+    Ok(Intervals { from, step, len: len as usize })
 }
 
 /// Everything that determines a cron schedule's fire times: expression, time zone, daylight saving
 /// policies, excluded days, next fire time and end.
-type Dates = (Box<str>, Box<str>, DstGap, DstFold, Vec<Day>, Timestamp, Option<Timestamp>);
+type CronRule =
+    (Box<str>, Box<str>, DstGap, DstFold, Vec<ExcludedDate>, Timestamp, Option<Timestamp>);
 /// An interval schedule's next fire time, period and end, in microseconds.
-type Beats = (i64, i64, i64);
+type IntervalRule = (i64, i64, i64);
 
 /// Accumulates the number of fire times in each interval.
-struct Counts {
-    stretches: Stretches,
+struct FireCounter {
+    intervals: Intervals,
     counts: Vec<u64>,
     /// The number of schedules with each cron rule.
-    calendars: BTreeMap<Dates, u64>,
+    calendars: BTreeMap<CronRule, u64>,
     /// The number of schedules with each interval rule.
-    periods: BTreeMap<Beats, u64>,
+    periods: BTreeMap<IntervalRule, u64>,
     partial: bool,
 }
 
-impl Counts {
-    fn new(stretches: Stretches) -> Self {
-        let counts = vec![0; stretches.len];
+impl FireCounter {
+    fn new(intervals: Intervals) -> Self {
+        let counts = vec![0; intervals.len];
         let (calendars, periods) = (BTreeMap::new(), BTreeMap::new());
-        Self { stretches, counts, calendars, periods, partial: false }
+        Self { intervals, counts, calendars, periods, partial: false }
     }
 
     fn add(&mut self, task: TaskView) {
         let Some(next) = task.next_run_at.filter(|_| task.paused.is_none()) else { return };
         match task.recurrence.map(|recurrence| (recurrence.rule, recurrence.details)) {
             // Later fire times depend on when the next run finishes.
-            Some((Rule::Every { .. }, details)) if details.from_finish => {
+            Some((RecurrenceRule::Every { .. }, details)) if details.from_finish => {
                 self.count(next.as_micros(), 1);
             }
-            Some((Rule::Every { period_ms, .. }, details)) => {
+            Some((RecurrenceRule::Every { period_ms, .. }, details)) => {
                 let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
                 let last = details.ends_at.map_or(i64::MAX, Timestamp::as_micros);
                 *self.periods.entry((next.as_micros(), period.max(1), last)).or_default() += 1;
             }
-            Some((Rule::Cron { expr, zone, gap, fold }, details)) => {
+            Some((RecurrenceRule::Cron { expr, zone, gap, fold }, details)) => {
                 let dates = (expr, zone, gap, fold, details.except, next, details.ends_at);
                 *self.calendars.entry(dates).or_default() += 1;
             }
@@ -169,15 +173,15 @@ impl Counts {
     }
 
     fn count(&mut self, at: i64, times: u64) {
-        if let Some(place) = self.stretches.of(at) {
+        if let Some(place) = self.intervals.index_of(at) {
             self.counts[place] += times;
         }
     }
 
     /// Adds `next` and each later fire time up to `last`. If the period is shorter than an
     /// interval, it counts per interval instead of per fire time.
-    fn every(&mut self, (next, period, last): Beats, times: u64) {
-        let Stretches { from, step, len } = self.stretches;
+    fn add_periodic(&mut self, (next, period, last): IntervalRule, times: u64) {
+        let Intervals { from, step, len } = self.intervals;
         // The number of fire times before `at`.
         let before = |at: i64| {
             let at = at.min(last.saturating_add(1));
@@ -185,7 +189,7 @@ impl Counts {
         };
         if period >= step {
             let mut at = next.saturating_add(before(from).saturating_mul(period));
-            while at < self.stretches.end() && at <= last {
+            while at < self.intervals.end() && at <= last {
                 self.count(at, times);
                 at = at.saturating_add(period);
             }
@@ -200,23 +204,23 @@ impl Counts {
     }
 
     /// Expands all collected rules into counts.
-    async fn go_through(&mut self) {
-        for (beats, times) in std::mem::take(&mut self.periods) {
-            self.every(beats, times);
+    async fn expand(&mut self) {
+        for (rule, times) in std::mem::take(&mut self.periods) {
+            self.add_periodic(rule, times);
             yield_now().await;
         }
-        let (from, end) = (Timestamp::from_micros(self.stretches.from), self.stretches.end());
+        let (from, end) = (Timestamp::from_micros(self.intervals.from), self.intervals.end());
         let mut left = FIRES_MAX;
         let calendars = std::mem::take(&mut self.calendars);
         for ((expr, zone, gap, fold, except, next, last), times) in calendars {
             yield_now().await;
             // A rule that this version cannot parse does not fire on this node either.
-            let Ok(calendars) = Calendars::parse(&expr, &zone, gap, fold) else { continue };
+            let Ok(calendars) = CronUnion::parse(&expr, &zone, gap, fold) else { continue };
             let counts =
                 |at: &Timestamp| at.as_micros() < end && last.is_none_or(|last| *at <= last);
             let mut after = from.max(next).plus_micros(-1);
             loop {
-                let at = calendars.next_but(after, &except);
+                let at = calendars.next_except(after, &except);
                 // Each excluded day that was passed cost a lookup too.
                 let days = |at: Timestamp| (at.since(after).as_secs() / 86_400) as usize;
                 let passed = at.map_or(usize::MAX, days).min(except.len());
@@ -228,7 +232,7 @@ impl Counts {
                 left = rest;
                 let Some(at) = at.filter(counts) else { break };
                 self.count(at.as_micros(), times);
-                if left.is_multiple_of(TURN) || !except.is_empty() {
+                if left.is_multiple_of(YIELD_EVERY) || !except.is_empty() {
                     yield_now().await;
                 }
                 after = at;
@@ -246,10 +250,10 @@ mod tests {
     #[test]
     fn short_and_long_periods_are_counted_alike() {
         let second = 1_000_000;
-        let stretches = Stretches { from: 600 * second, step: 60 * second, len: 5 };
+        let stretches = Intervals { from: 600 * second, step: 60 * second, len: 5 };
         for (next, period) in [(613, 7), (0, 60), (599, 60), (601, 90), (700, 61), (10, 1_000)] {
-            let mut counts = Counts::new(stretches);
-            counts.every((next * second, period * second, i64::MAX), 1);
+            let mut counts = FireCounter::new(stretches);
+            counts.add_periodic((next * second, period * second, i64::MAX), 1);
             let mut expected = vec![0; 5];
             for at in (next..900).step_by(period as usize).filter(|at| *at >= 600) {
                 expected[(at as usize - 600) / 60] += 1;
@@ -261,18 +265,18 @@ mod tests {
     /// gRPC runs on the node's thread, where a 1 s stall would cost a leader its term.
     #[test]
     fn expanding_one_schedule_yields_regularly() {
-        let stretches = Stretches { from: 0, step: 60_000_000, len: 60 };
-        let mut counts = Counts::new(stretches);
+        let stretches = Intervals { from: 0, step: 60_000_000, len: 60 };
+        let mut counts = FireCounter::new(stretches);
         let (expr, zone) = ("* * * * * *".into(), "UTC".into());
         let (gap, fold, next) = (DstGap::Auto, DstFold::Auto, Timestamp::default());
         counts.calendars.insert((expr, zone, gap, fold, Vec::new(), next, None), 2);
         let mut turns = 0;
-        let mut work = Box::pin(counts.go_through());
+        let mut work = Box::pin(counts.expand());
         while work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             turns += 1;
         }
         drop(work);
-        assert!(turns >= 3_600 / TURN, "{turns} turns");
+        assert!(turns >= 3_600 / YIELD_EVERY, "{turns} turns");
         assert_eq!(counts.counts, [120; 60]);
     }
 

@@ -1,7 +1,7 @@
 //! The time at which a schedule's next success is due. One alert rule on this time fits schedules
 //! of every period.
 
-use dtask_core::spec::schedule::{Clock, Clockwork};
+use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 
@@ -12,11 +12,11 @@ pub(super) fn success_due(task: &TaskView) -> Option<Timestamp> {
     let Some(run) = task.last_run.as_ref().filter(|run| run.status != TaskStatus::Succeeded) else {
         return task.next_run_at;
     };
-    let clockwork = Clockwork::new(&recurrence.rule).ok()?;
-    let clock = Clock::new(&clockwork, &recurrence.details);
+    let clockwork = ParsedRule::new(&recurrence.rule).ok()?;
+    let clock = FireTimes::new(&clockwork, &recurrence.details);
     match (task.last_success_at, &clockwork) {
         (None, _) => clock.first(task.created_at),
-        (Some(success), Clockwork::Every { period, .. }) if recurrence.details.from_finish => {
+        (Some(success), ParsedRule::Every { period, .. }) if recurrence.details.from_finish => {
             Some(success.plus_micros(*period))
         }
         (Some(success), _) => {
@@ -28,7 +28,7 @@ pub(super) fn success_due(task: &TaskView) -> Option<Timestamp> {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use dtask_core::id::RunNumber;
-    use dtask_core::spec::Draft;
+    use dtask_core::spec::TaskDraft;
     use dtask_core::state::view::{RunCause, RunView};
 
     use super::*;
@@ -39,7 +39,8 @@ mod tests {
 
     /// The due time of an hourly schedule whose latest run fired at 9:00.
     fn due(last_run: Option<TaskStatus>, last_success_at: Option<Timestamp>) -> Option<Timestamp> {
-        let draft = Draft { id: "a", kind: "a", cron: Some("0 * * * *"), ..Draft::default() };
+        let draft =
+            TaskDraft { id: "a", kind: "a", cron: Some("0 * * * *"), ..TaskDraft::default() };
         let dtask_core::spec::Schedule::Recurring(recurrence) =
             draft.check().expect("valid").schedule
         else {

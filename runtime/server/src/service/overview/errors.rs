@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::Fault;
-use dtask_core::ask::pattern;
+use dtask_client::api::ApiError;
+use dtask_core::api::pattern;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::convert::why;
+use crate::convert::outcome;
 use crate::ports::ExecutionQuery;
 use crate::service::Api;
-use crate::service::reads::search::{Found, Span, within};
+use crate::service::reads::search::{OpenedRange, SearchResult, search_attempts};
 
 /// The most failed attempts that one request examines.
-const LOOK_MAX: usize = 1_000;
+const ATTEMPTS_MAX: usize = 1_000;
 /// The most tasks, types, queues or workers that a group names.
 const NAMED_MAX: usize = 20;
 const FAILED: [AttemptOutcome; 3] =
@@ -25,13 +25,13 @@ impl Api {
     pub async fn errors(
         &self,
         request: v1::ListErrorsRequest,
-    ) -> Result<v1::ListErrorsResponse, Fault> {
-        let (history, mut partial) = self.readable(request.stale).await?;
+    ) -> Result<v1::ListErrorsResponse, ApiError> {
+        let (history, mut partial) = self.synced_history(request.stale).await?;
         let Some(history) = history else {
             return if partial {
                 Ok(v1::ListErrorsResponse { partial, ..Default::default() })
             } else {
-                Err(Fault::no_history())
+                Err(ApiError::no_history())
             };
         };
         let given = |text: &str| (!text.is_empty()).then(|| text.into());
@@ -41,15 +41,15 @@ impl Api {
             kind: given(&request.r#type),
             worker: given(&request.worker),
             newest_first: true,
-            limit: LOOK_MAX as u32 + 1,
+            limit: ATTEMPTS_MAX as u32 + 1,
             ..ExecutionQuery::default()
         };
-        let moment = |micros: Option<i64>| micros.map(Timestamp::from_micros);
-        let span = Span { from: moment(request.from), to: moment(request.to) };
-        let Found { mut rows, stopped_at } =
-            self.rows(within(history, &query, span).await, &mut partial);
-        let more = rows.len() > LOOK_MAX || stopped_at.is_some();
-        rows.truncate(LOOK_MAX);
+        let time = |micros: Option<i64>| micros.map(Timestamp::from_micros);
+        let span = OpenedRange { from: time(request.from), to: time(request.to) };
+        let SearchResult { mut rows, stopped_at } =
+            self.rows_or_partial(search_attempts(history, &query, span).await, &mut partial);
+        let more = rows.len() > ATTEMPTS_MAX || stopped_at.is_some();
+        rows.truncate(ATTEMPTS_MAX);
         let looked_at = rows.len() as u32;
         let ids = rows.iter().map(|row| &*row.task_id).collect();
         let labels = self.labels(history, ids, &mut partial).await;
@@ -62,7 +62,7 @@ impl Api {
 fn groups(failures: impl Iterator<Item = v1::Execution>) -> Vec<v1::ErrorGroup> {
     let mut groups: BTreeMap<String, v1::ErrorGroup> = BTreeMap::new();
     for failure in failures {
-        let message = why(&failure);
+        let message = failure_text(&failure);
         let error = match message.lines().find(|line| !line.trim().is_empty()) {
             Some(line) => line.trim(),
             None if failure.status() == v1::ExecutionStatus::Lost => "the worker was lost",

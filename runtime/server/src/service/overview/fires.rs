@@ -9,30 +9,31 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use dtask_client::api::{Fault, when};
-use dtask_core::ask::{Moment, Reply, Request, TaskFilter};
+use dtask_client::api::{ApiError, when};
+use dtask_core::api::{DuePosition, Reply, Request, TaskFilter};
 use dtask_core::id::Serial;
 use dtask_core::spec::cron::{
-    Calendar, EXCLUDED_MAX, Mark, Marked, MarkedFire, Reading, check, end_of_excluded, explain,
+    AnnotatedFire, AnnotatedFires, CronSchedule, DstEffect, EXCLUDED_MAX, LocalTime, check,
+    end_of_excluded, explain,
 };
-use dtask_core::spec::details::{Day, Details};
+use dtask_core::spec::details::{ExcludedDate, ScheduleDetails};
 use dtask_core::spec::schedule;
-use dtask_core::spec::schedule::Clockwork;
+use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::spec::zone::UTC;
-use dtask_core::spec::{DstFold, DstGap, FieldError, Rule};
+use dtask_core::spec::{DstFold, DstGap, FieldError, RecurrenceRule};
 use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::convert::spec::{clocks, wrong_fields};
-use crate::edge::pacing::Turns;
-use crate::service::page::Place;
-use crate::service::{Api, odd, page};
+use crate::convert::spec::{dst_policies, invalid_fields};
+use crate::edge::pacing::Pacer;
+use crate::service::page::PagePosition;
+use crate::service::{Api, page, unexpected_reply};
 
 /// The most task ids in one request.
 const TASKS_MAX: usize = 100;
 /// The most schedules that one request examines. Beyond that the response is partial.
-const LOOK_MAX: usize = 20_000;
+const SCHEDULES_MAX: usize = 20_000;
 /// Tasks that are fetched from the node at a time.
 const STEP: u32 = 1_000;
 /// How many fire times `ExplainCron` returns by default.
@@ -43,73 +44,77 @@ impl Api {
     pub async fn fires(
         &self,
         mut request: v1::ListFiresRequest,
-    ) -> Result<v1::ListFiresResponse, Fault> {
+    ) -> Result<v1::ListFiresResponse, ApiError> {
         let limit = page::size(request.page_size)? as usize;
         let token = std::mem::take(&mut request.page_token);
         let (from, to) = (request.from.take(), request.to.take());
         request.page_size = None;
         let fingerprint = page::fingerprint(&request);
-        let after = match Place::read(&token, fingerprint)? {
-            Some(Place::Moment(moment)) => Some(moment),
+        let after = match PagePosition::read(&token, fingerprint)? {
+            Some(PagePosition::NextRun(time)) => Some(time),
             Some(_) | None => None,
         };
         let from = from.map(Timestamp::from_micros).max(after.map(|(at, _)| at));
         let to = to.map(Timestamp::from_micros);
-        let _survey = self.turns.survey().await;
-        let mut coming = Coming { from, ..Coming::default() };
-        let mut ahead = Ahead { api: self, stale: request.stale, place: None, looked: 0 };
+        let _permit = self.pacer.scan_permit().await;
+        let mut queue = FireQueue { from, ..FireQueue::default() };
+        let mut ahead = UpcomingTasks { api: self, stale: request.stale, cursor: None, fetched: 0 };
         let mut more = request.task_id.is_empty();
         if !more {
             let named = self.live_tasks(&request.task_id, request.stale).await?;
-            coming.add_all(named, &self.turns).await;
+            queue.add_all(named, &self.pacer).await;
         }
-        let mut answer = v1::ListFiresResponse::default();
+        let mut response = v1::ListFiresResponse::default();
         let mut last = None;
         loop {
             // Tasks that are not fetched yet come after the cursor, so fetch until the earliest
             // known time is not after it.
-            while more && coming.begins_behind(ahead.place) {
-                if ahead.looked >= LOOK_MAX {
-                    (more, answer.partial) = (false, true);
+            while more && queue.starts_after(ahead.cursor) {
+                if ahead.fetched >= SCHEDULES_MAX {
+                    (more, response.partial) = (false, true);
                     break;
                 }
                 let (tasks, capped) = ahead.fetch(limit).await?;
-                answer.partial |= capped;
-                coming.add_all(tasks, &self.turns).await;
-                more = ahead.place.is_some_and(|(at, _)| to.is_none_or(|to| at < to));
+                response.partial |= capped;
+                queue.add_all(tasks, &self.pacer).await;
+                more = ahead.cursor.is_some_and(|(at, _)| to.is_none_or(|to| at < to));
             }
-            if let Some((_, (_, Clock::Calendar(..)))) = coming.tasks.first_key_value() {
-                self.turns.wait().await;
+            if let Some((_, (_, FireSource::Calendar(..)))) = queue.tasks.first_key_value() {
+                self.pacer.wait().await;
             }
-            let Some((moment, fire)) = coming.next() else { break };
-            if to.is_some_and(|to| moment.0 >= to) {
+            let Some((time, fire)) = queue.next() else { break };
+            if to.is_some_and(|to| time.0 >= to) {
                 break;
             }
-            if after.is_some_and(|after| moment <= after) {
+            if after.is_some_and(|after| time <= after) {
                 continue;
             }
-            if answer.fires.len() == limit {
-                let place = last.map(|last| Place::Moment(last).token(fingerprint));
-                answer.next_page_token = place.unwrap_or_default();
+            if response.fires.len() == limit {
+                let place = last.map(|last| PagePosition::NextRun(last).token(fingerprint));
+                response.next_page_token = place.unwrap_or_default();
                 break;
             }
-            answer.fires.push(fire);
-            last = Some(moment);
+            response.fires.push(fire);
+            last = Some(time);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn live_tasks(&self, ids: &[String], stale: bool) -> Result<Vec<TaskView>, Fault> {
+    async fn live_tasks(&self, ids: &[String], stale: bool) -> Result<Vec<TaskView>, ApiError> {
         if ids.len() > TASKS_MAX {
             let detail = format!("too many tasks ({})", ids.len());
-            return Err(Fault::invalid("task_id", detail, format!("specify at most {TASKS_MAX}")));
+            return Err(ApiError::invalid(
+                "task_id",
+                detail,
+                format!("specify at most {TASKS_MAX}"),
+            ));
         }
         let ids = Some(ids.iter().map(|id| id.as_str().into()).collect());
         let (filter, cursor, limit) = (Box::<TaskFilter>::default(), 0, STEP);
-        let question = Request::Tasks { ids, filter, cursor, limit, stale };
-        match self.ask_here(question).await? {
+        let request = Request::Tasks { ids, filter, cursor, limit, stale };
+        match self.ask_local(request).await? {
             Reply::Tasks { tasks, .. } => Ok(tasks),
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 
@@ -121,58 +126,58 @@ impl Api {
     pub async fn cron(
         &self,
         request: &v1::ExplainCronRequest,
-    ) -> Result<v1::ExplainCronResponse, Fault> {
-        self.turns.wait().await;
+    ) -> Result<v1::ExplainCronResponse, ApiError> {
+        self.pacer.wait().await;
         let count = request.count.unwrap_or(COUNT_DEFAULT);
         if count > COUNT_MAX {
             let detail = format!("too many fire times ({count})");
-            return Err(Fault::invalid("count", detail, format!("use at most {COUNT_MAX}")));
+            return Err(ApiError::invalid("count", detail, format!("use at most {COUNT_MAX}")));
         }
         let wrong = |mut error: FieldError| {
             // This request has another name for the field.
             if error.field == "cron_expr" {
                 error.field = "expr".to_owned();
             }
-            wrong_fields(&[error])
+            invalid_fields(&[error])
         };
         let zone = if request.timezone.is_empty() { UTC } else { &request.timezone };
-        let (gap, fold) = clocks(request.dst_gap, request.dst_fold)?;
+        let (gap, fold) = dst_policies(request.dst_gap, request.dst_fold)?;
         check(&request.expr).map_err(|error| wrong(error.into()))?;
-        let calendars = request.expr.split(';').map(|it| Calendar::parse(it, zone, gap, fold));
+        let calendars = request.expr.split(';').map(|it| CronSchedule::parse(it, zone, gap, fold));
         let calendars = calendars.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
         let explanation = explain(&request.expr).map_err(|error| wrong(error.into()))?;
         let from = request.from.map_or_else(when::now, Timestamp::from_micros);
         let calendars = calendars.into_iter().map(Arc::new).collect();
-        let dates = Dates::after(from, calendars, &Details::default());
-        let fires = dates.take(count as usize).map(|fire| shown(fire, zone));
+        let dates = CronFires::after(from, calendars, &ScheduleDetails::default());
+        let fires = dates.take(count as usize).map(|fire| cron_fire(fire, zone));
         Ok(v1::ExplainCronResponse { explanation, fires: fires.collect() })
     }
 }
 
 /// Fetches the node's tasks in batches, in the order of their next times.
-pub(super) struct Ahead<'c> {
+pub(super) struct UpcomingTasks<'c> {
     pub(in crate::service) api: &'c Api,
     pub(in crate::service) stale: bool,
     /// Where the previous batch ended.
-    pub(in crate::service) place: Option<Moment>,
-    pub(in crate::service) looked: usize,
+    pub(in crate::service) cursor: Option<DuePosition>,
+    pub(in crate::service) fetched: usize,
 }
 
-impl Ahead<'_> {
+impl UpcomingTasks<'_> {
     /// Returns the next batch, and whether the node skipped some waiting tasks. After the last
     /// batch, the cursor is `None`.
-    pub(super) async fn fetch(&mut self, page: usize) -> Result<(Vec<TaskView>, bool), Fault> {
-        let limit = if self.looked == 0 { page as u32 + 1 } else { STEP };
-        let (filter, after, stale) = (Box::<TaskFilter>::default(), self.place, self.stale);
-        let question = Request::Upcoming { filter, after, limit, stale };
-        match self.api.ask_here(question).await? {
+    pub(super) async fn fetch(&mut self, page: usize) -> Result<(Vec<TaskView>, bool), ApiError> {
+        let limit = if self.fetched == 0 { page as u32 + 1 } else { STEP };
+        let (filter, after, stale) = (Box::<TaskFilter>::default(), self.cursor, self.stale);
+        let request = Request::Upcoming { filter, after, limit, stale };
+        match self.api.ask_local(request).await? {
             Reply::Upcoming { tasks, next, capped } => {
-                self.looked += limit as usize;
+                self.fetched += limit as usize;
                 // The first read has waited for the leader, which suffices for the rest.
-                (self.place, self.stale) = (next, true);
+                (self.cursor, self.stale) = (next, true);
                 Ok((tasks, capped))
             }
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 }
@@ -182,52 +187,57 @@ type Expression = (Box<str>, Box<str>, DstGap, DstFold);
 
 /// Merges the fire times of many tasks into one sorted sequence.
 #[derive(Default)]
-struct Coming {
+struct FireQueue {
     /// Earlier fire times are omitted.
     from: Option<Timestamp>,
-    tasks: BTreeMap<Moment, (v1::Fire, Clock)>,
+    tasks: BTreeMap<DuePosition, (v1::Fire, FireSource)>,
     /// A cache, because many schedules share an expression and parsing is expensive.
-    calendars: BTreeMap<Expression, Option<Arc<Calendar>>>,
+    calendars: BTreeMap<Expression, Option<Arc<CronSchedule>>>,
 }
 
 /// Produces a task's fire times after the first.
-enum Clock {
+enum FireSource {
     Once,
-    Every(Clockwork, Details),
-    Calendar(Dates, Box<str>),
+    Every(ParsedRule, ScheduleDetails),
+    Calendar(CronFires, Box<str>),
 }
 
 /// Iterates over the fire times of a schedule's cron expressions, skipping excluded days.
-struct Dates {
+struct CronFires {
     /// The remaining fire times of each expression.
-    each: Vec<Peekable<Marked<Arc<Calendar>>>>,
-    calendars: Vec<Arc<Calendar>>,
+    each: Vec<Peekable<AnnotatedFires<Arc<CronSchedule>>>>,
+    calendars: Vec<Arc<CronSchedule>>,
     ends_at: Option<Timestamp>,
-    except: Vec<Day>,
+    except: Vec<ExcludedDate>,
 }
 
-impl Dates {
-    fn after(moment: Timestamp, calendars: Vec<Arc<Calendar>>, details: &Details) -> Self {
+impl CronFires {
+    fn after(
+        time: Timestamp,
+        calendars: Vec<Arc<CronSchedule>>,
+        details: &ScheduleDetails,
+    ) -> Self {
         let (ends_at, except) = (details.ends_at, details.except.clone());
-        let each = calendars.iter().map(|it| Marked::by(it.clone(), moment).peekable()).collect();
+        let each =
+            calendars.iter().map(|it| AnnotatedFires::new(it.clone(), time).peekable()).collect();
         Self { each, calendars, ends_at, except }
     }
 
     /// Skips past `time`. An expression whose next fire time is already later is not searched
     /// again, because that can span years.
-    fn go_on_after(&mut self, moment: Timestamp) {
+    fn skip_past(&mut self, time: Timestamp) {
         for (marked, calendar) in self.each.iter_mut().zip(&self.calendars) {
-            if marked.peek().is_some_and(|fire| fire.at <= moment) {
-                *marked = Marked::by(calendar.clone(), moment).peekable();
+            if marked.peek().is_some_and(|fire| fire.at <= time) {
+                *marked = AnnotatedFires::new(calendar.clone(), time).peekable();
             }
         }
     }
 }
 
-impl Iterator for Dates {
-    type Item = MarkedFire;
+impl Iterator for CronFires {
+    type Item = AnnotatedFire;
 
-    fn next(&mut self) -> Option<MarkedFire> {
+    fn next(&mut self) -> Option<AnnotatedFire> {
         for _ in 0..EXCLUDED_MAX {
             let first =
                 self.each.iter_mut().filter_map(|it| it.peek().map(|fire| fire.at)).min()?;
@@ -242,23 +252,27 @@ impl Iterator for Dates {
                 return same.reduce(|first, _| first);
             };
             // Skip the whole excluded day, because an expression may match every second of it.
-            self.go_on_after(end.plus_micros(-1));
+            self.skip_past(end.plus_micros(-1));
         }
         None
     }
 }
 
-impl Coming {
+impl FireQueue {
     /// Whether every known fire time is after the cursor. This is true before the first batch.
-    fn begins_behind(&self, place: Option<Moment>) -> bool {
+    fn starts_after(&self, place: Option<DuePosition>) -> bool {
         let first = self.tasks.first_key_value().map(|(first, _)| *first);
         first.is_none_or(|first| place.is_none_or(|place| first > place))
     }
 
-    async fn add_all(&mut self, tasks: Vec<TaskView>, turns: &Turns) {
+    async fn add_all(&mut self, tasks: Vec<TaskView>, pacer: &Pacer) {
         for task in tasks {
-            if task.recurrence.as_ref().is_some_and(|it| matches!(it.rule, Rule::Cron { .. })) {
-                turns.wait().await;
+            if task
+                .recurrence
+                .as_ref()
+                .is_some_and(|it| matches!(it.rule, RecurrenceRule::Cron { .. }))
+            {
+                pacer.wait().await;
             }
             self.add(task);
         }
@@ -272,29 +286,34 @@ impl Coming {
         let schedule = task.recurrence.map(|recurrence| (recurrence.rule, recurrence.details));
         let (first, clock) = match schedule {
             None if retries || next < begin => return,
-            None => (plain(next), Clock::Once),
-            Some((rule @ Rule::Every { .. }, details)) => {
-                let Ok(clockwork) = Clockwork::new(&rule) else { return };
-                let clock = schedule::Clock::new(&clockwork, &details);
+            None => (utc_fire(next), FireSource::Once),
+            Some((rule @ RecurrenceRule::Every { .. }, details)) => {
+                let Ok(clockwork) = ParsedRule::new(&rule) else { return };
+                let clock = schedule::FireTimes::new(&clockwork, &details);
                 // A schedule that counts from the end of a run has no known time after the next.
                 let following = || clock.next_after(next, begin.plus_micros(-1));
                 let first = if next >= begin { Some(next) } else { following() };
                 let Some(first) = first else { return };
-                (plain(first), Clock::Every(clockwork, details))
+                (utc_fire(first), FireSource::Every(clockwork, details))
             }
-            Some((Rule::Cron { expr, zone, gap, fold }, details)) => {
+            Some((RecurrenceRule::Cron { expr, zone, gap, fold }, details)) => {
                 let calendars = expr.split(';').map(|expr| self.calendar(expr, &zone, gap, fold));
                 // This version does not know the time zone, so only the stored next fire time is
                 // listed.
                 let Some(calendars) = calendars.collect::<Option<Vec<_>>>() else {
-                    return self.put(&task.id, task.serial, (next, plain(next).1), Clock::Once);
+                    return self.insert(
+                        &task.id,
+                        task.serial,
+                        (next, utc_fire(next).1),
+                        FireSource::Once,
+                    );
                 };
-                let mut dates = Dates::after(begin.plus_micros(-1), calendars, &details);
+                let mut dates = CronFires::after(begin.plus_micros(-1), calendars, &details);
                 let Some(first) = dates.next() else { return };
-                ((first.at, shown(first, &zone)), Clock::Calendar(dates, zone))
+                ((first.at, cron_fire(first, &zone)), FireSource::Calendar(dates, zone))
             }
         };
-        self.put(&task.id, task.serial, first, clock);
+        self.insert(&task.id, task.serial, first, clock);
     }
 
     /// The parsed expression, or `None` if this version cannot parse it.
@@ -304,39 +323,47 @@ impl Coming {
         zone: &str,
         gap: DstGap,
         fold: DstFold,
-    ) -> Option<Arc<Calendar>> {
+    ) -> Option<Arc<CronSchedule>> {
         let key = (expr.into(), zone.into(), gap, fold);
         let calendar = self.calendars.entry(key).or_insert_with_key(|key| {
-            Calendar::parse(&key.0, &key.1, key.2, key.3).ok().map(Arc::new)
+            CronSchedule::parse(&key.0, &key.1, key.2, key.3).ok().map(Arc::new)
         });
         calendar.clone()
     }
 
-    fn put(&mut self, id: &str, serial: u64, (at, fire): (Timestamp, v1::Fire), clock: Clock) {
+    fn insert(
+        &mut self,
+        id: &str,
+        serial: u64,
+        (at, fire): (Timestamp, v1::Fire),
+        clock: FireSource,
+    ) {
         let fire = v1::Fire { task_id: id.to_owned(), ..fire };
         self.tasks.insert((at, Serial(serial)), (fire, clock));
     }
 
     /// Removes and returns the earliest fire time.
-    fn next(&mut self) -> Option<(Moment, v1::Fire)> {
+    fn next(&mut self) -> Option<(DuePosition, v1::Fire)> {
         let ((at, serial), (fire, mut clock)) = self.tasks.pop_first()?;
         let following = match &mut clock {
-            Clock::Once => None,
-            Clock::Every(clockwork, details) => {
-                schedule::Clock::new(clockwork, details).next_after(at, at).map(plain)
+            FireSource::Once => None,
+            FireSource::Every(clockwork, details) => {
+                schedule::FireTimes::new(clockwork, details).next_after(at, at).map(utc_fire)
             }
-            Clock::Calendar(dates, zone) => dates.next().map(|fire| (fire.at, shown(fire, zone))),
+            FireSource::Calendar(dates, zone) => {
+                dates.next().map(|fire| (fire.at, cron_fire(fire, zone)))
+            }
         };
         if let Some(following) = following {
-            self.put(&fire.task_id, serial.0, following, clock);
+            self.insert(&fire.task_id, serial.0, following, clock);
         }
         Some(((at, serial), fire))
     }
 }
 
 /// A fire time in UTC, for a task without a cron expression.
-fn plain(at: Timestamp) -> (Timestamp, v1::Fire) {
-    let Reading { local, abbreviation } = Reading::of(at, &jiff::tz::TimeZone::UTC);
+fn utc_fire(at: Timestamp) -> (Timestamp, v1::Fire) {
+    let LocalTime { local, abbreviation } = LocalTime::of(at, &jiff::tz::TimeZone::UTC);
     let fire = v1::Fire {
         at: Some(at.as_micros()),
         local,
@@ -348,16 +375,16 @@ fn plain(at: Timestamp) -> (Timestamp, v1::Fire) {
 }
 
 /// A cron fire time as the API shows it.
-fn shown(fire: MarkedFire, zone: &str) -> v1::Fire {
+fn cron_fire(fire: AnnotatedFire, zone: &str) -> v1::Fire {
     let mark = match fire.mark {
         None => v1::FireMark::Unspecified,
-        Some(Mark::Moved) => v1::FireMark::Moved,
-        Some(Mark::FirstPass) => v1::FireMark::FirstPass,
-        Some(Mark::SecondPass) => v1::FireMark::SecondPass,
-        Some(Mark::Skipped) => v1::FireMark::Skipped,
+        Some(DstEffect::Moved) => v1::FireMark::Moved,
+        Some(DstEffect::FirstPass) => v1::FireMark::FirstPass,
+        Some(DstEffect::SecondPass) => v1::FireMark::SecondPass,
+        Some(DstEffect::Skipped) => v1::FireMark::Skipped,
     };
     v1::Fire {
-        at: (fire.mark != Some(Mark::Skipped)).then_some(fire.at.as_micros()),
+        at: (fire.mark != Some(DstEffect::Skipped)).then_some(fire.at.as_micros()),
         local: fire.reading.local,
         abbreviation: fire.reading.abbreviation,
         timezone: zone.to_owned(),

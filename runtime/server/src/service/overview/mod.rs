@@ -1,12 +1,12 @@
 //! API operations that summarize all tasks: troubles, fire times, errors, statistics, metrics and
 //! the audit log.
 
-mod acts;
+mod audit;
 pub(super) mod counts;
 mod due;
 mod errors;
 mod fires;
-mod lately;
-pub(super) mod reading;
+pub(super) mod gauges;
+mod recent_runs;
 mod stats;
 mod troubles;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::{Fault, when};
+use dtask_client::api::{ApiError, when};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::ports::{HourQuery, HourRow, MINUTES_KEPT};
+use crate::ports::{MINUTES_KEPT, StatsQuery, StatsRow};
 use crate::service::Api;
 
 /// In microseconds.
@@ -22,14 +22,17 @@ type Bucket = (i64, Option<Box<str>>, Option<Box<str>>);
 
 impl Api {
     /// Returns the statistics of finished attempts and skipped runs.
-    pub async fn stats(&self, request: v1::GetStatsRequest) -> Result<v1::GetStatsResponse, Fault> {
+    pub async fn stats(
+        &self,
+        request: v1::GetStatsRequest,
+    ) -> Result<v1::GetStatsResponse, ApiError> {
         let step = request.step.unwrap_or(HOUR / 1_000);
         let query = query(&request, step, when::now().as_micros())?;
-        let (history, mut partial) = self.readable(request.stale).await?;
+        let (history, mut partial) = self.synced_history(request.stale).await?;
         let mut hours = match history {
-            Some(history) => self.rows(history.hours(query).await, &mut partial),
+            Some(history) => self.rows_or_partial(history.stats(query).await, &mut partial),
             None if partial => Vec::new(),
-            None => return Err(Fault::no_history()),
+            None => return Err(ApiError::no_history()),
         };
         let more = hours.len() > ROWS_MAX;
         hours.truncate(ROWS_MAX);
@@ -39,10 +42,10 @@ impl Api {
 }
 
 /// Validates a request for buckets of `step` milliseconds, at the time `now`.
-fn query(request: &v1::GetStatsRequest, step: i64, now: i64) -> Result<HourQuery, Fault> {
+fn query(request: &v1::GetStatsRequest, step: i64, now: i64) -> Result<StatsQuery, ApiError> {
     if step <= 0 || step % (MINUTE / 1_000) != 0 {
         let detail = "must be a whole number of minutes, because statistics are kept per minute";
-        return Err(Fault::invalid("step", detail, "use 1m, 15m, 1h, 24h or a similar value"));
+        return Err(ApiError::invalid("step", detail, "use 1m, 15m, 1h, 24h or a similar value"));
     }
     let by_minute = step % (HOUR / 1_000) != 0;
     let from = request.from.unwrap_or_else(|| now.saturating_sub(24 * HOUR));
@@ -51,11 +54,11 @@ fn query(request: &v1::GetStatsRequest, step: i64, now: i64) -> Result<HourQuery
     if by_minute && from < oldest {
         let detail = "is more than 48 hours ago, and statistics per minute are kept for 48 hours";
         let hint = "use a later start, or a step that is a whole number of hours";
-        return Err(Fault::invalid("from", detail, hint));
+        return Err(ApiError::invalid("from", detail, hint));
     }
     let unit = if by_minute { MINUTE } else { HOUR };
     let by = |wanted: v1::StatsBy| request.by.contains(&wanted.into());
-    Ok(HourQuery {
+    Ok(StatsQuery {
         by_minute,
         queue: (!request.queue.is_empty()).then(|| request.queue.as_str().into()),
         from: Timestamp::from_micros(from.saturating_sub(from.rem_euclid(unit))),
@@ -67,8 +70,8 @@ fn query(request: &v1::GetStatsRequest, step: i64, now: i64) -> Result<HourQuery
 }
 
 /// Merges hours or minutes into buckets of `step` microseconds.
-fn rows(hours: Vec<HourRow>, step: i64) -> Vec<v1::Stats> {
-    let mut spans: BTreeMap<Bucket, HourRow> = BTreeMap::new();
+fn rows(hours: Vec<StatsRow>, step: i64) -> Vec<v1::Stats> {
+    let mut spans: BTreeMap<Bucket, StatsRow> = BTreeMap::new();
     for hour in hours {
         let at = hour.at.as_micros();
         let key = (at.saturating_sub(at.rem_euclid(step)), hour.status, hour.queue);
@@ -103,12 +106,12 @@ mod tests {
 
     #[test]
     fn mean_wait_is_weighted_by_first_attempts() {
-        let minute = |minute: i64, count, first_attempts, first_wait_ms| HourRow {
+        let minute = |minute: i64, count, first_attempts, first_wait_ms| StatsRow {
             at: Timestamp::from_micros(minute * MINUTE),
             count,
             first_attempts,
             first_wait_ms,
-            ..HourRow::default()
+            ..StatsRow::default()
         };
         let minutes = vec![minute(0, 10, 1, 9_000), minute(4, 3, 3, 3_000), minute(5, 7, 0, 0)];
         let means: Vec<_> = rows(minutes, 5 * MINUTE).iter().map(|row| row.wait_mean_s).collect();
@@ -131,13 +134,13 @@ mod tests {
 
     #[test]
     fn hours_are_merged_into_days_from_midnight() {
-        let hour = |hour: i64, queue: &str, count, run_max_ms| HourRow {
+        let hour = |hour: i64, queue: &str, count, run_max_ms| StatsRow {
             at: Timestamp::from_micros(hour * HOUR),
             queue: Some(queue.into()),
             count,
             run_ms: 2 * run_max_ms,
             run_max_ms,
-            ..HourRow::default()
+            ..StatsRow::default()
         };
         let hours = vec![hour(22, "a", 1, 500), hour(23, "a", 2, 300), hour(24, "a", 3, 100)];
         let rows = rows([hours, vec![hour(23, "b", 7, 0)]].concat(), 24 * HOUR);

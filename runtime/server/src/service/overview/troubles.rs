@@ -3,76 +3,76 @@
 
 use std::time::Duration;
 
-use dtask_client::api::{Fault, when};
-use dtask_core::ask::{Reply, Request, Trouble, TroubleKind};
+use dtask_client::api::{ApiError, when};
+use dtask_core::api::{Reply, Request, Trouble, TroubleKind};
 use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::overview_service_client::OverviewServiceClient;
 
-use crate::convert::{REMEDY, behind};
-use crate::service::forward::Kind;
-use crate::service::{Api, No, odd};
+use crate::convert::{HISTORY_LAG_HINT, history_lag};
+use crate::service::forward::ForwardKind;
+use crate::service::{Api, NotServed, unexpected_reply};
 
 /// How long to wait for the leader. A frozen one remains the known leader until the next election.
 const LEADER_MAX: Duration = Duration::from_secs(2);
 /// The largest clock offset that is not reported, in milliseconds.
-const CLOCK_OFF_MAX: u64 = 1_000;
+const CLOCK_OFFSET_MAX: u64 = 1_000;
 
 impl Api {
     /// Lists all troubles, those of tasks first.
-    pub async fn troubles(&self) -> Result<v1::ListTroublesResponse, Fault> {
-        let silent = match self.put(Request::Troubles).await {
+    pub async fn troubles(&self) -> Result<v1::ListTroublesResponse, ApiError> {
+        let silent = match self.ask(Request::Troubles).await {
             Ok(Reply::Troubles { troubles, capped }) => {
-                let troubles = troubles.into_iter().map(shown).collect();
+                let troubles = troubles.into_iter().map(task_trouble).collect();
                 let told = v1::ListTroublesResponse { at: 0, troubles, capped };
-                return self.with_nodes(told).await;
+                return self.with_node_troubles(told).await;
             }
-            Ok(reply) => return Err(odd(&reply)),
-            Err(No::AskLeader(address)) => {
+            Ok(reply) => return Err(unexpected_reply(&reply)),
+            Err(NotServed::Forward(address)) => {
                 let list = |channel| async move {
                     let mut client = OverviewServiceClient::new(channel)
                         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-                    client.list_troubles(self.signed(v1::ListTroublesRequest {})).await
+                    client.list_troubles(self.forwarded_request(v1::ListTroublesRequest {})).await
                 };
-                let asked = self.leaders.call_over(&address, Kind::Read, list);
+                let asked = self.leaders.call_over(&address, ForwardKind::Read, list);
                 match tokio::time::timeout(LEADER_MAX, asked).await {
                     Ok(Ok(told)) => return Ok(told),
                     Ok(Err(_)) | Err(_) => format!("the leader at {address} is not responding"),
                 }
             }
             // The forwarding node builds its own response.
-            Err(No::Refused(fault)) if self.context.forwarded => return Err(fault),
-            Err(No::Refused(_)) => "the cluster has no leader".to_owned(),
+            Err(NotServed::Refused(fault)) if self.context.forwarded => return Err(fault),
+            Err(NotServed::Refused(_)) => "the cluster has no leader".to_owned(),
         };
         let message = format!(
             "{silent}, so no new runs can start and task problems cannot be listed; run `dtask \
              cluster status` to see which nodes are up"
         );
-        let mut told = self.with_nodes(v1::ListTroublesResponse::default()).await?;
+        let mut told = self.with_node_troubles(v1::ListTroublesResponse::default()).await?;
         told.troubles.insert(0, trouble(v1::TroubleKind::Node, told.at, 1, message));
         Ok(told)
     }
 
     /// Adds the troubles of nodes and of the history database, as this node sees them.
-    async fn with_nodes(
+    async fn with_node_troubles(
         &self,
         mut told: v1::ListTroublesResponse,
-    ) -> Result<v1::ListTroublesResponse, Fault> {
+    ) -> Result<v1::ListTroublesResponse, ApiError> {
         told.at = when::now().as_micros();
-        told.troubles.extend(of_nodes(&self.cluster().await?, told.at));
+        told.troubles.extend(node_troubles(&self.cluster().await?, told.at));
         Ok(told)
     }
 }
 
 /// The troubles in a cluster's status at the time `at`.
-fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
+fn node_troubles(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     let mut troubles = Vec::new();
     let mut add = |kind, since, message| troubles.push(trouble(kind, since, 1, message));
     let mut reports: Vec<&String> = cluster.troubles.iter().collect();
     for node in &cluster.nodes {
         let id = node.id;
         let last_heard = at.saturating_sub(node.silent.unwrap_or(0).saturating_mul(1_000));
-        // Connection errors begin with this prefix (see `Troubles::heal`).
+        // Connection errors begin with this prefix (see `Troubles::clear`).
         let place = format!("node {id} at {}: ", node.grpc);
         let errors = reports.extract_if(.., |report| report.starts_with(&place));
         let errors: Vec<&str> = errors.map(|report| &report[place.len()..]).collect();
@@ -88,7 +88,8 @@ fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
             let since = if node.alive.is_none() { last_heard } else { at };
             add(v1::TroubleKind::Node, since, format!("{place}{}", errors.join("; ")));
         }
-        if let Some(off) = node.clock_offset_ms.filter(|off| off.unsigned_abs() > CLOCK_OFF_MAX) {
+        if let Some(off) = node.clock_offset_ms.filter(|off| off.unsigned_abs() > CLOCK_OFFSET_MAX)
+        {
             let message =
                 format!("the clock of node {id} is off by {off:+} ms; synchronize it with NTP");
             add(v1::TroubleKind::Clock, at, message);
@@ -104,15 +105,15 @@ fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     for report in reports {
         add(v1::TroubleKind::Node, at, report.clone());
     }
-    if let Some(why) = behind(cluster) {
+    if let Some(why) = history_lag_message(cluster) {
         let since = at.saturating_sub(cluster.history_age.saturating_mul(1_000));
-        let message = format!("{why}; {REMEDY}");
+        let message = format!("{why}; {HISTORY_LAG_HINT}");
         troubles.push(trouble(v1::TroubleKind::History, since, cluster.history_lag, message));
     }
     troubles
 }
 
-fn shown(told: Trouble) -> v1::Trouble {
+fn task_trouble(told: Trouble) -> v1::Trouble {
     let kind = match told.kind {
         TroubleKind::Failing => v1::TroubleKind::Failing,
         TroubleKind::Late => v1::TroubleKind::Late,
@@ -154,7 +155,7 @@ mod tests {
         let troubles = ["node 2 at b:7100: connection refused", "the disk is slow"];
         let troubles = troubles.map(String::from).to_vec();
         let cluster = v1::Cluster { nodes: vec![dead], troubles, ..v1::Cluster::default() };
-        let found = of_nodes(&cluster, 100_000_000);
+        let found = node_troubles(&cluster, 100_000_000);
         let [node, disk] = &found[..] else { panic!("{found:?}") };
         assert!(node.message.contains("is not responding (connection refused)"), "{node:?}");
         assert_eq!((node.since, disk.since), (60_000_000, 100_000_000));
@@ -169,10 +170,10 @@ mod tests {
             v1::Node { clock_offset_ms: Some(-1_500), diverged: true, ..node(3) },
         ];
         let well = v1::Cluster { nodes: vec![node(1)], ..v1::Cluster::default() };
-        assert_eq!(of_nodes(&well, 9), []);
+        assert_eq!(node_troubles(&well, 9), []);
         let cluster = v1::Cluster { nodes, history_age: 60_000, ..v1::Cluster::default() };
         let at = 100_000_000;
-        let told = of_nodes(&cluster, at);
+        let told = node_troubles(&cluster, at);
         let kinds: Vec<_> = told.iter().map(|trouble| (trouble.kind(), trouble.since)).collect();
         let expected = [
             (v1::TroubleKind::Node, at),

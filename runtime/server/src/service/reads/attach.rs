@@ -4,8 +4,8 @@
 use std::future::ready;
 
 use bytes::Bytes;
-use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request};
 use dtask_core::id::Token;
 use dtask_core::tail;
 use dtask_proto::v1;
@@ -15,27 +15,27 @@ use tonic::Streaming;
 
 use super::logs::chunk;
 use crate::convert::rejected;
-use crate::host::inbox::Pieces;
-use crate::service::forward::{Line, Tasks};
-use crate::service::{Api, No, odd, refusal};
+use crate::host::inbox::ReplyStream;
+use crate::service::forward::{StreamConnection, TaskClient};
+use crate::service::{Api, NotServed, not_served, unexpected_reply};
 
 /// The latest offset that the client has acknowledged.
-type Said = watch::Receiver<u64>;
+type AckedOffset = watch::Receiver<u64>;
 
 /// The output stream of an attached client.
 pub enum Attachment {
     /// This node is the leader, and relays the worker's output.
-    Here {
-        pieces: Pieces,
+    Local {
+        pieces: ReplyStream,
         /// `None` once the client has closed its half of the stream.
-        said: Option<Said>,
+        said: Option<AckedOffset>,
         /// The offset of the next byte to send.
         place: u64,
     },
     /// The leader's stream, and its connection.
-    Leader(Box<(Streaming<v1::LogChunk>, Line)>),
+    Leader(Box<(Streaming<v1::LogChunk>, StreamConnection)>),
     /// The attempt has finished, and at most this chunk remains.
-    Ended(Option<v1::LogChunk>),
+    Finished(Option<v1::LogChunk>),
 }
 
 impl Api {
@@ -43,91 +43,93 @@ impl Api {
     pub async fn attach(
         &self,
         mut said: Streaming<v1::AttachLogsRequest>,
-    ) -> Result<Attachment, Fault> {
+    ) -> Result<Attachment, ApiError> {
         let Ok(Some(mut first)) = said.message().await else {
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 "task_id",
                 "is required in the first message of the stream",
                 "",
             ));
         };
-        let said = listen(said);
+        let said = read_acks(said);
         self.qualify(&mut [&mut first.task_id]);
-        self.may_look_at(&first.task_id).await?;
+        self.check_task_scope(&first.task_id).await?;
         let (token, place) = (first.execution_id.map(Token), first.offset);
         let id = first.task_id.as_str().into();
-        let question = Request::Follow { id, token, offset: place, attached: true };
-        let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
+        let request = Request::Follow { id, token, offset: place, attached: true };
+        let mut pieces = self.node.request_stream(request, self.context.quota.clone()).await?;
         // The first reply tells where the output is.
         match pieces.next().await {
-            Some(Reply::Rejected(rejection)) => match refusal(self.context.forwarded, rejection) {
-                No::AskLeader(address) => {
+            Some(Reply::Rejected(rejection)) => match not_served(self.context.forwarded, rejection)
+            {
+                NotServed::Forward(address) => {
                     let said = stream::unfold(said, |mut said| async move {
                         said.changed().await.ok()?;
                         let offset = *said.borrow_and_update();
                         Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
                     });
                     let said = stream::once(ready(first)).chain(said);
-                    let read =
-                        |mut to: Tasks| async move { to.attach_logs(self.signed(said)).await };
+                    let read = |mut to: TaskClient| async move {
+                        to.attach_logs(self.forwarded_request(said)).await
+                    };
                     let stream = self.leaders.stream(&address, read).await?;
                     Ok(Attachment::Leader(Box::new(stream)))
                 }
-                No::Refused(fault) => Err(fault),
+                NotServed::Refused(fault) => Err(fault),
             },
-            Some(Reply::NotLive { .. }) => self.ended_before(&first, token).await,
+            Some(Reply::NotLive { .. }) => self.attach_finished(&first, token).await,
             Some(piece) => {
                 // The task may have moved to another queue during the wait.
-                self.may_look_at(&first.task_id).await?;
+                self.check_task_scope(&first.task_id).await?;
                 pieces.put_back(piece);
-                Ok(Attachment::Here { pieces, said: Some(said), place })
+                Ok(Attachment::Local { pieces, said: Some(said), place })
             }
-            None => Err(Fault::stopping()),
+            None => Err(ApiError::stopping()),
         }
     }
 
     /// Attaches to an attempt that has left memory. History does not keep stdout and stderr apart,
     /// so the client only learns where the output ended, and thus what it has missed.
-    async fn ended_before(
+    async fn attach_finished(
         &self,
         first: &v1::AttachLogsRequest,
         token: Option<Token>,
-    ) -> Result<Attachment, Fault> {
+    ) -> Result<Attachment, ApiError> {
         let view = match token {
             Some(token) => {
                 let row = self.attempt(token, false).await?;
-                self.may_look_into(&row).await?;
+                self.check_attempt_scope(&row).await?;
                 Some(row.view)
             }
-            None => self.latest(&first.task_id, None).await?,
+            None => self.latest_attempt(&first.task_id, None).await?,
         };
         let Some(view) = view else {
-            self.view(&first.task_id, false).await?;
-            return Ok(Attachment::Ended(None));
+            self.read_task(&first.task_id, false).await?;
+            return Ok(Attachment::Finished(None));
         };
         let (begin, kept) = tail::read(&view.tail);
         let end = first.offset.max(begin + kept.len() as u64);
         let last = chunk(view.token, first.offset, (end, Bytes::new()));
-        Ok(Attachment::Ended(Some(v1::LogChunk { end: true, ..last })))
+        Ok(Attachment::Finished(Some(v1::LogChunk { end: true, ..last })))
     }
 }
 
 impl Attachment {
-    pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
+    pub async fn next(&mut self) -> Option<Result<v1::LogChunk, ApiError>> {
         let reply = match self {
-            Self::Ended(last) => return last.take().map(Ok),
+            Self::Finished(last) => return last.take().map(Ok),
             Self::Leader(stream) => {
                 return match stream.0.message().await {
                     Ok(piece) => piece.map(Ok),
-                    Err(status) => {
-                        Some(Err(Fault::from_status(&status).unwrap_or_else(Fault::no_leader)))
-                    }
+                    Err(status) => Some(Err(
+                        ApiError::from_status(&status).unwrap_or_else(ApiError::no_leader)
+                    )),
                 };
             }
-            Self::Here { pieces, said, place } => hear(pieces, said, *place).await,
+            Self::Local { pieces, said, place } => next_piece(pieces, said, *place).await,
         };
-        let Self::Here { place, .. } = self else { return None };
-        let answer = match reply {
+        let Self::Local { place, .. } = self else { return None };
+        let result = match reply {
             Some(Reply::Output { token, offset, data, end, stderr }) => {
                 let piece = chunk(token, *place, (offset, data));
                 *place = offset + piece.data.len() as u64;
@@ -137,18 +139,18 @@ impl Attachment {
                 Ok(v1::LogChunk { stderr, end, ..piece })
             }
             Some(Reply::Rejected(rejection)) => Err(rejected(rejection)),
-            Some(reply) => Err(odd(&reply)),
+            Some(reply) => Err(unexpected_reply(&reply)),
             // The node is stopping, so the client resumes at another.
-            None => Err(Fault::no_leader()),
+            None => Err(ApiError::no_leader()),
         };
-        *self = Self::Ended(None);
-        Some(answer)
+        *self = Self::Finished(None);
+        Some(result)
     }
 }
 
 /// Reads the client's acknowledgements continuously, even while it waits for an attempt or does not
 /// read. Otherwise megabytes of them could pile up in the connection.
-fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
+fn read_acks(mut reader: Streaming<v1::AttachLogsRequest>) -> AckedOffset {
     let (latest, said) = watch::channel(0);
     tokio::spawn(async move {
         loop {
@@ -169,17 +171,21 @@ fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
 }
 
 /// Waits for the next piece, and passes acknowledgements on to the node meanwhile.
-async fn hear(pieces: &mut Pieces, said: &mut Option<Said>, place: u64) -> Option<Reply> {
+async fn next_piece(
+    pieces: &mut ReplyStream,
+    said: &mut Option<AckedOffset>,
+    place: u64,
+) -> Option<Reply> {
     loop {
         let Some(more) = said else {
             // The client sends no more acknowledgements, so everything sent to it counts as read.
-            pieces.taken(place).await;
+            pieces.acknowledge(place).await;
             return pieces.next().await;
         };
         tokio::select! {
             biased;
             progress = more.changed() => match progress.map(|()| *more.borrow_and_update()) {
-                Ok(offset) => pieces.taken(offset).await,
+                Ok(offset) => pieces.acknowledge(offset).await,
                 Err(_) => *said = None,
             },
             piece = pieces.next() => return piece,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::namespace;
 use dtask_core::spec::AttemptOutcome;
@@ -12,12 +12,12 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 
-use super::labels::Labels;
-use super::runs::{Live, in_order, is_meant};
-use super::search::{Found, Span, within};
-use super::stored::Losses;
-use crate::ports::{ExecutionQuery, LossQuery, TaskLabel};
-use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
+use super::labels::TaskLabels;
+use super::runs::{LiveTask, in_order, is_current_incarnation};
+use super::search::{OpenedRange, SearchResult, search_attempts};
+use super::stored::RejectedRows;
+use crate::ports::{ExecutionQuery, RejectedQuery, TaskSummary};
+use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
 use crate::service::{Api, page};
 
 impl Api {
@@ -25,57 +25,61 @@ impl Api {
     pub async fn executions(
         &self,
         mut request: v1::ListExecutionsRequest,
-    ) -> Result<v1::ListExecutionsResponse, Fault> {
+    ) -> Result<v1::ListExecutionsResponse, ApiError> {
         self.qualify(&mut [&mut request.task_id, &mut request.queue]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "id", false)?;
         let full = page::is_full(request.view)?;
         let token = std::mem::take(&mut request.page_token);
         request.page_size = None;
-        let moment = |micros: &mut Option<i64>| micros.take().map(Timestamp::from_micros);
+        let time = |micros: &mut Option<i64>| micros.take().map(Timestamp::from_micros);
         // The range is not part of the fingerprint, because a relative time differs on each page.
-        let span = Span { from: moment(&mut request.from), to: moment(&mut request.to) };
+        let span = OpenedRange { from: time(&mut request.from), to: time(&mut request.to) };
         let in_view =
             |view| page::fingerprint(&v1::ListExecutionsRequest { view, ..request.clone() });
         let fingerprint = in_view(request.view);
-        let place = match Place::read_in_any_view(&token, in_view)? {
-            Some(Place::Execution(token)) => Some(token),
+        let place = match PagePosition::read_in_any_view(&token, in_view)? {
+            Some(PagePosition::Execution(token)) => Some(token),
             Some(_) | None => None,
         };
         let mut query = execution_query(&request, newest_first, place, limit + 1)?;
         let mut only = None;
         match &query.task_id {
-            Some(id) => only = self.may_look_at(id).await?,
+            Some(id) => only = self.check_task_scope(id).await?,
             None => query.queue = self.context.restrict_executions(query.queue.take())?,
         }
         let live = match &query.task_id {
             Some(id) => {
-                self.has_run(id, request.run, request.stale).await?;
+                self.check_run_exists(id, request.run, request.stale).await?;
                 self.live(id, request.stale).await?
             }
-            None if self.history.is_none() => return Err(Fault::no_history()),
+            None if self.history.is_none() => return Err(ApiError::no_history()),
             None => None,
         };
-        let own_label = live.as_ref().map(|live| TaskLabel::from(&live.task));
+        let own_label = live.as_ref().map(|live| TaskSummary::from(&live.task));
         if let Some(label) = &own_label
             && query.kind.take().is_some_and(|kind| kind != label.kind)
         {
             return Ok(v1::ListExecutionsResponse::default());
         }
-        let (history, mut partial) = self.readable(request.stale).await?;
-        let Found { rows: mut stored, stopped_at } = match history {
-            Some(history) => self.rows(within(history, &query, span).await, &mut partial),
-            None => Found::default(),
+        let (history, mut partial) = self.synced_history(request.stale).await?;
+        let SearchResult { rows: mut stored, stopped_at } = match history {
+            Some(history) => {
+                self.rows_or_partial(search_attempts(history, &query, span).await, &mut partial)
+            }
+            None => SearchResult::default(),
         };
-        stored.retain(|row| is_meant(row.incarnation, only, live.as_ref()));
+        stored.retain(|row| is_current_incarnation(row.incarnation, only, live.as_ref()));
         let running = stored.iter().filter(|row| row.view.outcome.is_none());
         let running: Vec<Token> = running.map(|row| row.view.token).collect();
         let suspects = match &query.task_id {
-            Some(id) => Some(LossQuery::OfTask { id: id.clone(), run: query.run }),
-            None => (!running.is_empty()).then_some(LossQuery::Executions(running)),
+            Some(id) => Some(RejectedQuery::OfTask { id: id.clone(), run: query.run }),
+            None => (!running.is_empty()).then_some(RejectedQuery::Executions(running)),
         };
-        let losses = Losses::new(match history.zip(suspects) {
-            Some((history, suspects)) => self.rows(history.losses(suspects).await, &mut partial),
+        let losses = RejectedRows::new(match history.zip(suspects) {
+            Some((history, suspects)) => {
+                self.rows_or_partial(history.rejected_rows(suspects).await, &mut partial)
+            }
             None => Vec::new(),
         });
         partial |= !losses.is_empty();
@@ -88,31 +92,31 @@ impl Api {
         let in_memory: Vec<Token> =
             live.iter().flat_map(|live| &live.attempts).map(|view| view.token).collect();
         let rows = in_order(merge(stored, live, &query, span, limit), newest_first);
-        let place = |row: &AttemptRow| Place::Execution(row.view.token);
+        let place = |row: &AttemptRow| PagePosition::Execution(row.view.token);
         let (mut rows, mut next) =
             cut(rows.into_iter().map(|(_, row)| row).collect(), limit, place);
-        next = next.or(stopped_at.map(Place::Execution));
+        next = next.or(stopped_at.map(PagePosition::Execution));
         rows.retain(|row| {
             !losses.has_execution(row.view.token) || in_memory.contains(&row.view.token)
         });
-        let mut places: Vec<Place> = rows.iter().rev().map(place).collect();
+        let mut places: Vec<PagePosition> = rows.iter().rev().map(place).collect();
         let labels = match (own_label, history) {
             (None, Some(history)) => {
                 let ids = rows.iter().map(|row| &*row.task_id).collect();
                 self.labels(history, ids, &mut partial).await
             }
-            (own, _) => Labels::visible(&self.context, own),
+            (own, _) => TaskLabels::visible(&self.context, own),
         };
         let lookups: Vec<_> = rows.into_iter().map(|row| self.listed(row, full)).collect();
-        let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
-        let (mut executions, mut weight) = (Vec::with_capacity(places.len()), Weight::default());
+        let mut lookups = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS);
+        let (mut executions, mut size) = (Vec::with_capacity(places.len()), PageSize::default());
         while let Some(row) = lookups.next().await {
             let here = places.pop();
             let Some(row) = row? else { continue };
             let execution = labels.execution(row);
-            let heavy = weight.add(&execution);
+            let is_full = size.add(&execution);
             executions.push(execution);
-            if heavy && !places.is_empty() {
+            if is_full && !places.is_empty() {
                 next = here;
                 break;
             }
@@ -130,13 +134,13 @@ impl Api {
     }
 
     /// A listed attempt, with its output if `full`. `None` if the database rejected its last row.
-    async fn listed(&self, row: AttemptRow, full: bool) -> Result<Option<AttemptRow>, Fault> {
+    async fn listed(&self, row: AttemptRow, full: bool) -> Result<Option<AttemptRow>, ApiError> {
         // A workflow's attempt has no worker, and has output while it runs: the status of its
         // steps.
         if !full || row.view.outcome.is_none() && !row.view.worker.is_empty() {
             return Ok(Some(row));
         }
-        match self.whole_attempt(&row.task_id, row.view.token).await {
+        match self.full_attempt(&row.task_id, row.view.token).await {
             Ok(Some(view)) => Ok(Some(AttemptRow { view, ..row })),
             Ok(None) => Ok(Some(row)),
             Err(fault) if fault.is(Reason::HistoryGap) => Ok(None),
@@ -148,9 +152,9 @@ impl Api {
 /// Merges stored rows with live attempts, by fencing token. The live attempt is newer.
 fn merge(
     stored: Vec<AttemptRow>,
-    live: Option<Live>,
+    live: Option<LiveTask>,
     query: &ExecutionQuery,
-    span: Span,
+    span: OpenedRange,
     limit: u32,
 ) -> BTreeMap<Token, AttemptRow> {
     let whole = stored.len() <= limit as usize;
@@ -177,7 +181,7 @@ fn merge(
         // The task may have moved to another queue since this attempt, and the stored row knows.
         let queue =
             rows.get(&view.token).map_or(&live.task.profile.queue, |row| &row.queue).clone();
-        if fits(&view) && namespace::covers(query.queue.as_slice(), &queue) {
+        if fits(&view) && namespace::matches_any(query.queue.as_slice(), &queue) {
             let row = AttemptRow {
                 number: 0,
                 task_id: live.task.id.clone(),
@@ -200,7 +204,7 @@ fn execution_query(
     newest_first: bool,
     place: Option<Token>,
     limit: u32,
-) -> Result<ExecutionQuery, Fault> {
+) -> Result<ExecutionQuery, ApiError> {
     let given = |text: &str| (!text.is_empty()).then(|| text.into());
     // Remove duplicates, because each status adds to the SQL statement.
     let mut asked = request.status.clone();
@@ -223,7 +227,7 @@ fn execution_query(
 }
 
 /// `None` means a running attempt.
-fn outcome(number: i32) -> Result<Option<AttemptOutcome>, Fault> {
+fn outcome(number: i32) -> Result<Option<AttemptOutcome>, ApiError> {
     match v1::ExecutionStatus::try_from(number) {
         Ok(v1::ExecutionStatus::Running) => Ok(None),
         Ok(v1::ExecutionStatus::Succeeded) => Ok(Some(AttemptOutcome::Succeeded)),
@@ -234,7 +238,7 @@ fn outcome(number: i32) -> Result<Option<AttemptOutcome>, Fault> {
         Ok(v1::ExecutionStatus::Interrupted) => Ok(Some(AttemptOutcome::Interrupted)),
         Ok(v1::ExecutionStatus::Unspecified) | Err(_) => {
             let detail = format!("this node does not recognize status {number}");
-            Err(Fault::invalid("status", detail, "upgrade the node, or omit the status"))
+            Err(ApiError::invalid("status", detail, "upgrade the node, or omit the status"))
         }
     }
 }

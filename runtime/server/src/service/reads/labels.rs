@@ -10,17 +10,17 @@ use dtask_proto::v1;
 
 use crate::convert::views;
 use crate::edge::context::RequestContext;
-use crate::ports::{HistoryRead, TaskLabel};
+use crate::ports::{HistoryRead, TaskSummary};
 use crate::service::Api;
 
 /// Labels by task id. It holds only tasks that the caller's token covers.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Labels(BTreeMap<Box<str>, TaskLabel>);
+pub(in crate::service) struct TaskLabels(BTreeMap<Box<str>, TaskSummary>);
 
-impl Labels {
+impl TaskLabels {
     pub(super) fn visible(
         context: &RequestContext,
-        labels: impl IntoIterator<Item = TaskLabel>,
+        labels: impl IntoIterator<Item = TaskSummary>,
     ) -> Self {
         // A task may have moved to another queue since an attempt that the token may list.
         let visible = labels.into_iter().filter(|label| context.may_see(&label.queue, &label.kind));
@@ -28,7 +28,7 @@ impl Labels {
     }
 
     /// The label of a task, unless its id now belongs to another incarnation.
-    pub(in crate::service) fn of(&self, id: &str, incarnation: u64) -> Option<&TaskLabel> {
+    pub(in crate::service) fn of(&self, id: &str, incarnation: u64) -> Option<&TaskSummary> {
         self.0.get(id).filter(|label| label.incarnation == incarnation)
     }
 
@@ -51,8 +51,8 @@ impl Api {
         history: &dyn HistoryRead,
         ids: BTreeSet<&str>,
         partial: &mut bool,
-    ) -> Labels {
+    ) -> TaskLabels {
         let labels = history.labels(ids.into_iter().map(Into::into).collect()).await;
-        Labels::visible(&self.context, self.rows(labels, partial))
+        TaskLabels::visible(&self.context, self.rows_or_partial(labels, partial))
     }
 }

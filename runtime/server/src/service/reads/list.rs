@@ -8,20 +8,20 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::{Reply, Request, TaskFilter};
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use tonic::Code;
 
-use super::found::first_match;
+use super::prefix::first_match;
+use super::scan::ListParams;
 use super::unstored::Unstored;
-use super::walk::Walk;
 use crate::convert::{spec, views};
 use crate::ports::{HistoryRead, TaskQuery};
-use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
-use crate::service::{Api, odd, page};
+use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
+use crate::service::{Api, page, unexpected_reply};
 
 /// The `order_by` value that sorts schedules by their next fire time.
 const BY_NEXT_RUN: &str = "next_run_at";
@@ -30,7 +30,7 @@ impl Api {
     pub async fn tasks(
         &self,
         request: v1::ListTasksRequest,
-    ) -> Result<v1::ListTasksResponse, Fault> {
+    ) -> Result<v1::ListTasksResponse, ApiError> {
         let stale = request.stale;
         let mut page = self.page_of_tasks(request, None).await?;
         if !stale {
@@ -44,12 +44,12 @@ impl Api {
         &self,
         mut request: v1::ListTasksRequest,
         level: Option<bool>,
-    ) -> Result<v1::ListTasksResponse, Fault> {
+    ) -> Result<v1::ListTasksResponse, ApiError> {
         self.qualify_filter(&mut request);
         let limit = page::size(request.page_size)?;
         let mut filter = spec::task_filter(&request)?;
         self.context.restrict_filter(&mut filter)?;
-        let planned = filter.is_of_schedules() && request.order_by == BY_NEXT_RUN;
+        let planned = filter.matches_only_schedules() && request.order_by == BY_NEXT_RUN;
         let newest_first = planned || page::newest_first(&request.order_by, "created_at", true)?;
         check_prefix(&request)?;
         let token = std::mem::take(&mut request.page_token);
@@ -61,37 +61,37 @@ impl Api {
         let full = page::is_full(request.view)?;
         let stale = request.stale;
         // Memory has all unfinished schedules and, without a database, every task that is kept.
-        let partial = !filter.is_of_schedules() && self.history.is_some();
-        let walk = Walk { filter: filter.clone(), limit, stale, full, partial, fingerprint };
-        if filter.is_of_schedules() && !request.order_by.is_empty() && !planned {
+        let partial = !filter.matches_only_schedules() && self.history.is_some();
+        let walk = ListParams { filter: filter.clone(), limit, stale, full, partial, fingerprint };
+        if filter.matches_only_schedules() && !request.order_by.is_empty() && !planned {
             let hint = "use `next_run_at`, or omit the `recurring` and `failing` filters";
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 "order_by",
                 "schedules cannot be sorted by creation time",
                 hint,
             ));
         }
-        let place = Place::read_in_any_view(&token, in_view)?;
+        let place = PagePosition::read_in_any_view(&token, in_view)?;
         if planned {
-            return self.planned(walk, place).await;
+            return self.upcoming(walk, place).await;
         }
         if let (Some(prefix), true) = (&filter.prefix, partial) {
-            return self.found(prefix.clone(), walk, place, level).await;
+            return self.search_by_prefix(prefix.clone(), walk, place, level).await;
         }
         let after = match place {
-            Some(Place::Walk(cursor)) => return self.walk(walk, cursor).await,
-            Some(Place::Task(at, id)) => Some((at, id)),
+            Some(PagePosition::Scan(cursor)) => return self.scan(walk, cursor).await,
+            Some(PagePosition::Task(at, id)) => Some((at, id)),
             Some(_) | None => None,
         };
         let Some((history, unstored)) = self.listable(&walk, level).await? else {
-            return self.walk(walk, 0).await;
+            return self.scan(walk, 0).await;
         };
         let query = TaskQuery { filter, newest_first, after: after.clone(), limit: limit + 1 };
         let rows = match history.tasks(query).await {
             Ok(rows) => rows,
             Err(away) => {
-                self.away(&away);
-                return self.walk(walk, 0).await;
+                self.history_failed(&away);
+                return self.scan(walk, 0).await;
             }
         };
         // One of the two parts is set, so that the key ascends in either direction of the list.
@@ -110,22 +110,23 @@ impl Api {
         let on_page = |row: &TaskView| Some(key_of(row)).filter(|key| Some(key) > after.as_ref());
         let rows = rows.into_iter().map(|row| (key_of(&row), row)).collect();
         let rows = self.add_unstored(rows, &unstored, &walk, on_page, narrow).await?;
-        let rows =
-            rows.into_iter().map(|(_, row)| (Place::Task(row.created_at, row.id.clone()), row));
+        let rows = rows
+            .into_iter()
+            .map(|(_, row)| (PagePosition::Task(row.created_at, row.id.clone()), row));
         self.page_of_rows(history, rows.collect(), &unstored, walk).await
     }
 
     /// The history database and what it lacks. `None` when a list must come from memory alone.
     pub(super) async fn listable(
         &self,
-        walk: &Walk,
+        walk: &ListParams,
         level: Option<bool>,
-    ) -> Result<Option<(&dyn HistoryRead, Unstored)>, Fault> {
+    ) -> Result<Option<(&dyn HistoryRead, Unstored)>, ApiError> {
         let history = if walk.partial { self.history().await.ok().flatten() } else { None };
         let Some(history) = history else { return Ok(None) };
         let level = match level {
             Some(level) => level,
-            None => self.level(history, walk.stale).await?,
+            None => self.catch_up(history, walk.stale).await?,
         };
         Ok(self.unstored(history, !level).await.map(|unstored| (history, unstored)))
     }
@@ -134,27 +135,27 @@ impl Api {
     pub(super) async fn page_of_rows(
         &self,
         history: &dyn HistoryRead,
-        rows: Vec<(Place, TaskView)>,
+        rows: Vec<(PagePosition, TaskView)>,
         unstored: &Unstored,
-        walk: Walk,
-    ) -> Result<v1::ListTasksResponse, Fault> {
+        walk: ListParams,
+    ) -> Result<v1::ListTasksResponse, ApiError> {
         let (rows, mut next) = cut(rows, walk.limit, |(place, _)| place.clone());
         let Some(rows) = self.overlay(history, rows, unstored, &walk.filter).await? else {
-            return self.walk(walk, 0).await;
+            return self.scan(walk, 0).await;
         };
-        let (mut places, rows): (Vec<Place>, Vec<TaskView>) = rows.into_iter().unzip();
+        let (mut places, rows): (Vec<PagePosition>, Vec<TaskView>) = rows.into_iter().unzip();
         places.reverse();
         let lookups: Vec<_> =
             rows.into_iter().map(|row| self.in_view(row, walk.full, &walk.filter)).collect();
-        let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
-        let (mut tasks, mut weight) = (Vec::with_capacity(places.len()), Weight::default());
+        let mut lookups = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS);
+        let (mut tasks, mut size) = (Vec::with_capacity(places.len()), PageSize::default());
         while let Some(row) = lookups.next().await {
             let here = places.pop();
             let Some(row) = row? else { continue };
             let task = views::task(row);
-            let heavy = weight.add(&task);
+            let is_full = size.add(&task);
             tasks.push(task);
-            if heavy && !places.is_empty() {
+            if is_full && !places.is_empty() {
                 next = here;
                 break;
             }
@@ -172,14 +173,14 @@ impl Api {
         row: TaskView,
         full: bool,
         filter: &TaskFilter,
-    ) -> Result<Option<TaskView>, Fault> {
+    ) -> Result<Option<TaskView>, ApiError> {
         if !full {
             return Ok(Some(row));
         }
         match self.with_payload(&row).await {
             Ok(whole) => Ok(Some(whole).filter(|whole| {
                 whole.serial == row.serial
-                    && (whole.status == row.status || filter.matches(&whole.glance()))
+                    && (whole.status == row.status || filter.matches(&whole.summary()))
             })),
             // The task is gone, or has a step outside the caller's scope.
             Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
@@ -190,15 +191,16 @@ impl Api {
         }
     }
 
-    async fn with_payload(&self, row: &TaskView) -> Result<TaskView, Fault> {
-        match self.ask_here(Request::Task { id: row.id.clone(), stale: true }).await? {
+    async fn with_payload(&self, row: &TaskView) -> Result<TaskView, ApiError> {
+        match self.ask_local(Request::Task { id: row.id.clone(), stale: true }).await? {
             Reply::Task(view) => return Ok(*view),
             Reply::NotLive { .. } => {}
-            reply => return Err(odd(&reply)),
+            reply => return Err(unexpected_reply(&reply)),
         }
         // A stored row that is as new as the listed one needs no further check, which saves two queries.
-        if let Some(history) = self.own_history().await?
-            && let Some(whole) = history.task(&row.id).await.map_err(|away| self.away(&away))?
+        if let Some(history) = self.verified_history().await?
+            && let Some(whole) =
+                history.task(&row.id).await.map_err(|away| self.history_failed(&away))?
             && whole.status.is_terminal()
             && (whole.serial, whole.updated_at) >= (row.serial, row.updated_at)
         {
@@ -212,18 +214,18 @@ impl Api {
     async fn overlay(
         &self,
         history: &dyn HistoryRead,
-        rows: Vec<(Place, TaskView)>,
+        rows: Vec<(PagePosition, TaskView)>,
         unstored: &Unstored,
         filter: &TaskFilter,
-    ) -> Result<Option<Vec<(Place, TaskView)>>, Fault> {
+    ) -> Result<Option<Vec<(PagePosition, TaskView)>>, ApiError> {
         let ids: Vec<Box<str>> = rows.iter().map(|(_, row)| row.id.clone()).collect();
         let limit = u32::try_from(ids.len()).unwrap_or(u32::MAX);
         let filter_none = Box::default();
-        let question =
+        let lookup =
             Request::Tasks { ids: Some(ids), filter: filter_none, cursor: 0, limit, stale: true };
-        let (live, deleted) = match self.ask_here(question).await? {
+        let (live, deleted) = match self.ask_local(lookup).await? {
             Reply::Tasks { tasks, deleted, .. } => (tasks, deleted),
-            reply => return Err(odd(&reply)),
+            reply => return Err(unexpected_reply(&reply)),
         };
         let live: BTreeMap<Box<str>, TaskView> =
             live.into_iter().map(|task| (task.id.clone(), task)).collect();
@@ -231,8 +233,8 @@ impl Api {
         for (place, row) in rows {
             // The database returns a task twice if its id and its name both start with the prefix.
             // Excluding the second row in SQL could scan a whole index for one page.
-            if let (Place::Found(found), Some(prefix)) = (&place, &filter.prefix)
-                && first_match(prefix, &row).is_some_and(|first| *first < *found.word)
+            if let (PagePosition::Prefix(found), Some(prefix)) = (&place, &filter.prefix)
+                && first_match(prefix, &row).is_some_and(|first| *first < *found.text)
             {
                 continue;
             }
@@ -253,12 +255,12 @@ impl Api {
                     Ok(Some(last)) if last.serial == row.serial => last,
                     Ok(_) => continue,
                     Err(away) => {
-                        self.away(&away);
+                        self.history_failed(&away);
                         return Ok(None);
                     }
                 },
             };
-            if filter.matches(&row.glance()) {
+            if filter.matches(&row.summary()) {
                 shown.push((place, row));
             }
         }
@@ -267,7 +269,7 @@ impl Api {
 }
 
 /// Refuses other filters or a sort order with `prefix`, which has its own index and order.
-fn check_prefix(request: &v1::ListTasksRequest) -> Result<(), Fault> {
+fn check_prefix(request: &v1::ListTasksRequest) -> Result<(), ApiError> {
     let v1::ListTasksRequest { status, r#type, queue, name, owner, order_by, .. } = request;
     let alone = status.is_empty()
         && request.tag.is_empty()
@@ -277,7 +279,7 @@ fn check_prefix(request: &v1::ListTasksRequest) -> Result<(), Fault> {
         return Ok(());
     }
     let detail = "cannot be combined with other filters or a sort order";
-    Err(Fault::invalid(
+    Err(ApiError::invalid(
         "prefix",
         detail,
         "omit the other filters and the sort order, or add `recurring`",

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::view::AttemptView;
 use dtask_core::tail;
@@ -14,122 +14,124 @@ use tokio::time::Instant;
 use tonic::Streaming;
 
 use crate::convert::rejected;
-use crate::host::inbox::Pieces;
-use crate::service::forward::{Line, Tasks};
-use crate::service::{Api, No, odd, refusal};
+use crate::host::inbox::ReplyStream;
+use crate::service::forward::{StreamConnection, TaskClient};
+use crate::service::{Api, NotServed, not_served, unexpected_reply};
 
 /// Without `follow`, the stream ends when the worker sends nothing for this long.
-const HELD_MAX: Duration = Duration::from_millis(500);
+const IDLE_MAX: Duration = Duration::from_millis(500);
 /// Without `follow`, the stream ends after this many bytes, a few times the worker's buffer,
 /// because a command may print continuously.
-const GIVEN_BYTES_MAX: usize = 4 << 20;
+const SNAPSHOT_BYTES_MAX: usize = 4 << 20;
 /// Without `follow`, the stream ends after this time.
-const GIVEN_MAX: Duration = Duration::from_secs(5);
+const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(5);
 /// In effect no limit: a following client ends the stream itself.
 const FOLLOW_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The stream of one attempt's output.
 pub struct LogReader {
-    source: Source,
+    source: LogSource,
     /// Continue until the attempt has finished.
     follow: bool,
     /// The offset of the next byte to send.
-    place: u64,
+    offset: u64,
     /// When the stream began, and how many bytes it has sent.
-    given: (Instant, usize),
+    sent: (Instant, usize),
 }
 
-enum Source {
+enum LogSource {
     /// This node is the leader, and relays the worker's output.
-    Here(Pieces),
+    Local(ReplyStream),
     /// The leader's stream, and its connection.
-    Leader(Box<(Streaming<v1::LogChunk>, Line)>),
+    Leader(Box<(Streaming<v1::LogChunk>, StreamConnection)>),
     /// The stored tail, unless it has been sent.
-    Kept(Option<v1::LogChunk>),
+    Stored(Option<v1::LogChunk>),
 }
 
 impl Api {
-    pub async fn logs(&self, mut request: v1::StreamLogsRequest) -> Result<LogReader, Fault> {
+    pub async fn logs(&self, mut request: v1::StreamLogsRequest) -> Result<LogReader, ApiError> {
         self.qualify(&mut [&mut request.task_id]);
-        let meant = self.meant(&mut request).await?;
-        self.may_look_at(&request.task_id).await?;
+        let meant = self.selected_attempt(&mut request).await?;
+        self.check_task_scope(&request.task_id).await?;
         let token = match meant {
-            Some(view) if view.outcome.is_some() => return Ok(kept(&request, view)),
+            Some(view) if view.outcome.is_some() => return Ok(stored_reader(&request, view)),
             Some(view) => Some(view.token),
             None => None,
         };
         let (follow, offset) = (request.follow, request.offset);
         let reader =
-            |source| LogReader { source, follow, place: offset, given: (Instant::now(), 0) };
-        let question =
+            |source| LogReader { source, follow, offset: offset, sent: (Instant::now(), 0) };
+        let follow_request =
             Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
-        let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
+        let mut pieces =
+            self.node.request_stream(follow_request, self.context.quota.clone()).await?;
         // The first reply tells where the output is.
-        let wait = if follow { FOLLOW_MAX } else { HELD_MAX };
+        let wait = if follow { FOLLOW_MAX } else { IDLE_MAX };
         match tokio::time::timeout(wait, pieces.next()).await {
             Ok(Some(Reply::Rejected(rejection))) => {
-                match refusal(self.context.forwarded, rejection) {
-                    No::AskLeader(address) => {
-                        let read = |mut client: Tasks| async move {
-                            client.stream_logs(self.signed(request)).await
+                match not_served(self.context.forwarded, rejection) {
+                    NotServed::Forward(address) => {
+                        let read = |mut client: TaskClient| async move {
+                            client.stream_logs(self.forwarded_request(request)).await
                         };
                         let stream = self.leaders.stream(&address, read).await?;
-                        Ok(reader(Source::Leader(Box::new(stream))))
+                        Ok(reader(LogSource::Leader(Box::new(stream))))
                     }
-                    No::Refused(fault) => Err(fault),
+                    NotServed::Refused(fault) => Err(fault),
                 }
             }
-            Ok(Some(Reply::NotLive { .. })) => self.ended(&request, token).await,
+            Ok(Some(Reply::NotLive { .. })) => self.finished_log(&request, token).await,
             Ok(Some(first)) => {
                 // The task may have moved to another queue during the wait.
-                self.may_look_at(&request.task_id).await?;
+                self.check_task_scope(&request.task_id).await?;
                 pieces.put_back(first);
-                Ok(reader(Source::Here(pieces)))
+                Ok(reader(LogSource::Local(pieces)))
             }
-            Ok(None) => Err(Fault::stopping()),
+            Ok(None) => Err(ApiError::stopping()),
             // The attempt has printed nothing yet.
-            Err(_) => Ok(reader(Source::Kept(None))),
+            Err(_) => Ok(reader(LogSource::Stored(None))),
         }
     }
 
     /// The attempt that the request selects, or `None` to follow the current one. Fills in
     /// `task_id` if the request has only an execution id.
-    async fn meant(
+    async fn selected_attempt(
         &self,
         request: &mut v1::StreamLogsRequest,
-    ) -> Result<Option<AttemptView>, Fault> {
+    ) -> Result<Option<AttemptView>, ApiError> {
         if let Some(id) = request.execution_id {
             let row = self.attempt(Token(id), false).await?;
             if !request.task_id.is_empty() && *row.task_id != *request.task_id {
-                return Err(Fault::not_found("this task's execution", &id.to_string()));
+                return Err(ApiError::not_found("this task's execution", &id.to_string()));
             }
-            self.may_look_into(&row).await?;
+            self.check_attempt_scope(&row).await?;
             request.task_id = row.task_id.into();
             return Ok(Some(row.view));
         }
         if request.run.is_none() && request.follow {
             return Ok(None);
         }
-        self.has_run(&request.task_id, request.run, false).await?;
-        self.latest(&request.task_id, request.run.map(RunNumber)).await
+        self.check_run_exists(&request.task_id, request.run, false).await?;
+        self.latest_attempt(&request.task_id, request.run.map(RunNumber)).await
     }
 
     /// The latest attempt of a task, or of one of its runs.
-    pub(in crate::service) async fn latest(
+    pub(in crate::service) async fn latest_attempt(
         &self,
         task_id: &str,
         run: Option<RunNumber>,
-    ) -> Result<Option<AttemptView>, Fault> {
-        let question = Request::Attempts { id: task_id.into(), whole: None, stale: false };
-        let (serial, live) = match self.ask_here(question).await? {
+    ) -> Result<Option<AttemptView>, ApiError> {
+        let follow_request =
+            Request::Attempts { id: task_id.into(), with_output: None, stale: false };
+        let (serial, live) = match self.ask_local(follow_request).await? {
             Reply::Attempts { task, attempts, .. } => (Some(task.serial), attempts),
             Reply::NotLive { .. } => (None, Vec::new()),
-            reply => return Err(odd(&reply)),
+            reply => return Err(unexpected_reply(&reply)),
         };
         let fits = |view: &AttemptView| run.is_none_or(|run| view.run == run);
         let newest = live.into_iter().filter(fits).max_by_key(|view| view.token);
         match newest {
-            Some(view) if view.outcome.is_some() => self.whole_attempt(task_id, view.token).await,
+            Some(view) if view.outcome.is_some() => self.full_attempt(task_id, view.token).await,
             Some(view) => Ok(Some(view)),
             None => self.latest_stored(task_id, serial, run).await,
         }
@@ -140,16 +142,18 @@ impl Api {
         task_id: &str,
         serial: Option<u64>,
         run: Option<RunNumber>,
-    ) -> Result<Option<AttemptView>, Fault> {
+    ) -> Result<Option<AttemptView>, ApiError> {
         let Some(history) = self.history().await? else { return Ok(None) };
-        let only = self.may_look_at(task_id).await?.or(serial);
-        let latest =
-            history.latest_execution(task_id, run).await.map_err(|away| self.away(&away))?;
+        let only = self.check_task_scope(task_id).await?.or(serial);
+        let latest = history
+            .latest_execution(task_id, run)
+            .await
+            .map_err(|away| self.history_failed(&away))?;
         let latest = latest.filter(|row| only.is_none_or(|it| it == row.incarnation));
         let losses = self.losses(history, task_id, run).await?;
         if let Err(fault) = losses.check_task() {
             // A live task is affected only if the row of an earlier task with its id hides its executions.
-            let row = history.task(task_id).await.map_err(|away| self.away(&away))?;
+            let row = history.task(task_id).await.map_err(|away| self.history_failed(&away))?;
             if serial.is_none_or(|serial| row.is_some_and(|row| row.serial != serial)) {
                 return Err(fault);
             }
@@ -159,42 +163,42 @@ impl Api {
     }
 
     /// The log of a task that has left memory.
-    async fn ended(
+    async fn finished_log(
         &self,
         request: &v1::StreamLogsRequest,
         token: Option<Token>,
-    ) -> Result<LogReader, Fault> {
+    ) -> Result<LogReader, ApiError> {
         let view = match token {
             Some(token) => Some(self.attempt(token, false).await?.view),
-            None => self.latest(&request.task_id, request.run.map(RunNumber)).await?,
+            None => self.latest_attempt(&request.task_id, request.run.map(RunNumber)).await?,
         };
         if let Some(view) = view {
-            return Ok(kept(request, view));
+            return Ok(stored_reader(request, view));
         }
         // There is no attempt. That is an error if the task does not exist, and an empty log
         // otherwise.
-        self.view(&request.task_id, false).await?;
+        self.read_task(&request.task_id, false).await?;
         Ok(LogReader {
-            source: Source::Kept(None),
+            source: LogSource::Stored(None),
             follow: false,
-            place: request.offset,
-            given: (Instant::now(), 0),
+            offset: request.offset,
+            sent: (Instant::now(), 0),
         })
     }
 }
 
 /// A reader for an attempt's stored tail, from the requested offset.
-fn kept(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReader {
+fn stored_reader(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReader {
     let (begin, data) = tail::read(&view.tail);
     let offset = begin.max(request.offset);
     let skip = usize::try_from(offset - begin).unwrap_or(usize::MAX).min(data.len());
     let piece = chunk(view.token, request.offset, (offset, data.slice(skip..)));
     let piece = v1::LogChunk { end: view.outcome.is_some(), ..piece };
     LogReader {
-        source: Source::Kept(Some(piece)),
+        source: LogSource::Stored(Some(piece)),
         follow: false,
-        place: offset,
-        given: (Instant::now(), 0),
+        offset: offset,
+        sent: (Instant::now(), 0),
     }
 }
 
@@ -202,51 +206,51 @@ impl LogReader {
     /// Whether the stream waits for new output.
     pub const fn is_live(&self) -> bool {
         match self.source {
-            Source::Here(_) | Source::Leader(_) => self.follow,
-            Source::Kept(_) => false,
+            LogSource::Local(_) | LogSource::Leader(_) => self.follow,
+            LogSource::Stored(_) => false,
         }
     }
 
-    pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
-        let (since, bytes) = self.given;
-        let left = GIVEN_MAX.saturating_sub(since.elapsed());
-        let wait = if self.follow { FOLLOW_MAX } else { HELD_MAX.min(left) };
-        let has_had_enough = !self.follow && bytes >= GIVEN_BYTES_MAX;
+    pub async fn next(&mut self) -> Option<Result<v1::LogChunk, ApiError>> {
+        let (since, bytes) = self.sent;
+        let left = SNAPSHOT_TIME_MAX.saturating_sub(since.elapsed());
+        let wait = if self.follow { FOLLOW_MAX } else { IDLE_MAX.min(left) };
+        let has_had_enough = !self.follow && bytes >= SNAPSHOT_BYTES_MAX;
         let reply = match &mut self.source {
-            Source::Kept(chunk) => return chunk.take().map(Ok),
-            Source::Leader(stream) => {
+            LogSource::Stored(chunk) => return chunk.take().map(Ok),
+            LogSource::Leader(stream) => {
                 return match stream.0.message().await {
                     Ok(chunk) => chunk.map(Ok),
-                    Err(status) => {
-                        Some(Err(Fault::from_status(&status).unwrap_or_else(Fault::no_leader)))
-                    }
+                    Err(status) => Some(Err(
+                        ApiError::from_status(&status).unwrap_or_else(ApiError::no_leader)
+                    )),
                 };
             }
-            Source::Here(_) if has_had_enough => return None,
-            Source::Here(pieces) => tokio::time::timeout(wait, pieces.next()).await,
+            LogSource::Local(_) if has_had_enough => return None,
+            LogSource::Local(pieces) => tokio::time::timeout(wait, pieces.next()).await,
         };
         match reply {
             Ok(Some(Reply::Output { token, offset, data, end, stderr: _ })) => {
                 if end {
-                    self.source = Source::Kept(None);
+                    self.source = LogSource::Stored(None);
                 }
-                let piece = chunk(token, self.place, (offset, data));
-                self.given.1 += piece.data.len();
-                self.place = offset + piece.data.len() as u64;
+                let piece = chunk(token, self.offset, (offset, data));
+                self.sent.1 += piece.data.len();
+                self.offset = offset + piece.data.len() as u64;
                 Some(Ok(v1::LogChunk { end, ..piece }))
             }
             Ok(Some(Reply::Rejected(rejection))) => {
-                self.source = Source::Kept(None);
+                self.source = LogSource::Stored(None);
                 Some(Err(rejected(rejection)))
             }
             Ok(Some(reply)) => {
-                self.source = Source::Kept(None);
-                Some(Err(odd(&reply)))
+                self.source = LogSource::Stored(None);
+                Some(Err(unexpected_reply(&reply)))
             }
             // The client read too slowly, or the node is stopping. The client resumes by offset.
             Ok(None) => {
-                self.source = Source::Kept(None);
-                Some(Err(Fault::no_leader()))
+                self.source = LogSource::Stored(None);
+                Some(Err(ApiError::no_leader()))
             }
             Err(_) => None,
         }
@@ -255,7 +259,7 @@ impl LogReader {
 
 /// A chunk for a client that expects the offset `expected`. Bytes skipped in between count as
 /// missing.
-pub(super) fn chunk(token: Token, place: u64, (offset, data): (u64, Bytes)) -> v1::LogChunk {
-    let missing = offset.saturating_sub(place);
+pub(super) fn chunk(token: Token, expected: u64, (offset, data): (u64, Bytes)) -> v1::LogChunk {
+    let missing = offset.saturating_sub(expected);
     v1::LogChunk { execution_id: token.0, offset, data, missing, ..v1::LogChunk::default() }
 }

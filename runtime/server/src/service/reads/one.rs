@@ -2,35 +2,35 @@
 
 use std::time::Duration;
 
-use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::{Reply, Request};
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::{Reply, Request};
 use dtask_core::id::Token;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::labels::Labels;
+use super::labels::TaskLabels;
 use super::stored::rejected;
-use crate::convert::{behind, views};
-use crate::ports::{HistoryRead, LossQuery};
-use crate::service::{Api, odd};
+use crate::convert::{history_lag, views};
+use crate::ports::{HistoryRead, RejectedQuery};
+use crate::service::{Api, unexpected_reply};
 
 /// How long a read waits for the history database to catch up (P8.7).
-pub(in crate::service) const LEVEL_MAX: Duration = Duration::from_secs(2);
+pub(in crate::service) const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// How long a stale read waits for the cursor of a database that seems to be behind.
-const STALE_LEVEL_MAX: Duration = Duration::from_millis(200);
+const STALE_CATCH_UP_MAX: Duration = Duration::from_millis(200);
 /// How long to wait for the leader when it only adds details to a response.
-pub(super) const REASON_MAX: Duration = Duration::from_secs(1);
+pub(super) const DETAILS_MAX: Duration = Duration::from_secs(1);
 /// How far this node may lag behind the leader and still be ready.
 const READY_MAX: Duration = Duration::from_secs(5);
 
 impl Api {
-    pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
+    pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, ApiError> {
         self.qualify(&mut [&mut request.id]);
-        let mut task = views::task(self.view(&request.id, request.stale).await?);
+        let mut task = views::task(self.read_task(&request.id, request.stale).await?);
         if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
-            task.wait = self.why_ready(request.id).await;
+            task.wait = self.wait_reason(request.id).await;
         }
         Ok(task)
     }
@@ -38,34 +38,38 @@ impl Api {
     pub async fn task_status(
         &self,
         mut request: v1::GetTaskRequest,
-    ) -> Result<v1::GetStatusResponse, Fault> {
+    ) -> Result<v1::GetStatusResponse, ApiError> {
         self.qualify(&mut [&mut request.id]);
-        let mut status = views::task_status(self.view(&request.id, request.stale).await?);
+        let mut status = views::task_status(self.read_task(&request.id, request.stale).await?);
         if status.status() == v1::TaskStatus::Ready && status.wait.is_none() && !request.stale {
-            status.wait = self.why_ready(request.id).await;
+            status.wait = self.wait_reason(request.id).await;
         }
         Ok(status)
     }
 
     /// Reads a task from memory, or else from history (P8.7).
-    pub(in crate::service) async fn view(&self, id: &str, stale: bool) -> Result<TaskView, Fault> {
-        match self.ask_here(Request::Task { id: id.into(), stale }).await? {
+    pub(in crate::service) async fn read_task(
+        &self,
+        id: &str,
+        stale: bool,
+    ) -> Result<TaskView, ApiError> {
+        match self.ask_local(Request::Task { id: id.into(), stale }).await? {
             Reply::Task(view) => Ok(*view),
             Reply::NotLive { .. } => self.stored(id).await,
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 
     /// Fails if the task has no run with this number. Otherwise a client could wait forever, or
     /// mistake an empty result for a run that did nothing. Runs are numbered from 1 without gaps.
-    pub(in crate::service) async fn has_run(
+    pub(in crate::service) async fn check_run_exists(
         &self,
         id: &str,
         run: Option<u32>,
         stale: bool,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ApiError> {
         let Some(run) = run else { return Ok(()) };
-        let runs = self.view(id, stale).await?.runs_count;
+        let runs = self.read_task(id, stale).await?.runs_count;
         if (1..=runs).contains(&run) {
             return Ok(());
         }
@@ -74,53 +78,57 @@ impl Api {
             runs => format!("its latest run is {runs}"),
         };
         let detail = format!("task {id} has no run {run}: {latest}");
-        Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
+        Err(ApiError::new(Code::NotFound, Reason::NotFound, detail))
     }
 
     /// Logs a failed history query, and returns the error for the client.
-    pub(in crate::service) fn away(&self, away: &crate::ports::HistoryAway) -> Fault {
+    pub(in crate::service) fn history_failed(
+        &self,
+        away: &crate::ports::HistoryUnavailable,
+    ) -> ApiError {
         tracing::warn!(node = self.status.id.0, error = %away, "history query failed");
-        Fault::history_unavailable()
+        ApiError::history_unavailable()
     }
 
     /// Waits until this node has applied everything committed so far, and the database has stored
     /// it. Returns false if the database stays behind. A stale read waits for neither, unless the
     /// history backlog is already older than `CATCH_UP_MAX`.
-    pub(in crate::service) async fn level(
+    pub(in crate::service) async fn catch_up(
         &self,
         history: &dyn HistoryRead,
         stale: bool,
-    ) -> Result<bool, Fault> {
+    ) -> Result<bool, ApiError> {
         if stale {
-            let view = self.own_view().await?;
-            let keeps_up = Duration::from_millis(view.history_age_ms) < LEVEL_MAX;
-            return Ok(keeps_up || history.covers(view.changes, STALE_LEVEL_MAX).await);
+            let view = self.local_view().await?;
+            let keeps_up = Duration::from_millis(view.history_age_ms) < CATCH_UP_MAX;
+            return Ok(keeps_up || history.covers(view.changes, STALE_CATCH_UP_MAX).await);
         }
-        let changes = self.applied().await?;
-        Ok(history.covers(changes, LEVEL_MAX).await)
+        let changes = self.read_barrier().await?;
+        Ok(history.covers(changes, CATCH_UP_MAX).await)
     }
 
     /// Waits until this node has applied everything committed so far, and returns the latest change
     /// number.
-    pub(in crate::service) async fn applied(&self) -> Result<u64, Fault> {
-        match self.ask_here(Request::Barrier).await? {
+    pub(in crate::service) async fn read_barrier(&self) -> Result<u64, ApiError> {
+        match self.ask_local(Request::Barrier).await? {
             Reply::Applied { changes, .. } => Ok(changes),
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 
     pub async fn execution(
         &self,
         request: v1::GetExecutionRequest,
-    ) -> Result<v1::Execution, Fault> {
+    ) -> Result<v1::Execution, ApiError> {
         let row = self.attempt(Token(request.id), request.stale).await?;
-        self.may_look_into(&row).await?;
+        self.check_attempt_scope(&row).await?;
         let task_id = row.task_id.clone();
-        let labels = match self.own_history().await? {
+        let labels = match self.verified_history().await? {
             Some(history) => history.labels(vec![task_id.clone()]).await,
             None => Ok(Vec::new()),
         };
-        let labels = Labels::visible(&self.context, labels.map_err(|away| self.away(&away))?);
+        let labels =
+            TaskLabels::visible(&self.context, labels.map_err(|away| self.history_failed(&away))?);
         let mut execution = labels.execution(row);
         self.add_progress(&task_id, std::slice::from_mut(&mut execution), request.stale).await;
         Ok(execution)
@@ -131,17 +139,18 @@ impl Api {
         &self,
         token: Token,
         stale: bool,
-    ) -> Result<AttemptRow, Fault> {
-        let missing = || Fault::not_found("execution", &token.to_string());
+    ) -> Result<AttemptRow, ApiError> {
+        let missing = || ApiError::not_found("execution", &token.to_string());
         let Some(history) = self.history().await? else {
-            return Err(Fault::no_history());
+            return Err(ApiError::no_history());
         };
-        let mut level = self.level(history, stale).await?;
-        let read = async || history.execution(token).await.map_err(|away| self.away(&away));
+        let mut level = self.catch_up(history, stale).await?;
+        let read =
+            async || history.execution(token).await.map_err(|away| self.history_failed(&away));
         let mut row = read().await?;
         if row.is_none() && stale && level {
             // The execution may be in memory, where it cannot be found without its task's id.
-            level = history.covers(self.own_view().await?.changes, LEVEL_MAX).await;
+            level = history.covers(self.local_view().await?.changes, CATCH_UP_MAX).await;
             row = read().await?;
         }
         if let Some(running) = row.take_if(|row| row.view.outcome.is_none()) {
@@ -155,17 +164,18 @@ impl Api {
         if let Some(ended) = row.take_if(|row| row.view.outcome.is_some()) {
             return Ok(ended);
         }
-        let losses = history.losses(LossQuery::Executions(vec![token])).await;
-        if !losses.map_err(|away| self.away(&away))?.is_empty() {
+        let losses = history.rejected_rows(RejectedQuery::Executions(vec![token])).await;
+        if !losses.map_err(|away| self.history_failed(&away))?.is_empty() {
             return Err(rejected("this execution"));
         }
-        row.ok_or_else(|| if level { missing() } else { Fault::history_unavailable() })
+        row.ok_or_else(|| if level { missing() } else { ApiError::history_unavailable() })
     }
 
     /// An attempt from memory, including its output.
     async fn live_attempt(&self, task_id: &str, token: Token) -> Option<AttemptView> {
-        let question = Request::Attempts { id: task_id.into(), whole: Some(token), stale: true };
-        match self.put(question).await {
+        let request =
+            Request::Attempts { id: task_id.into(), with_output: Some(token), stale: true };
+        match self.ask(request).await {
             Ok(Reply::Attempts { attempts, .. }) => {
                 attempts.into_iter().find(|live| live.token == token)
             }
@@ -174,17 +184,17 @@ impl Api {
     }
 
     /// An attempt with its result and log tail. `None` if neither memory nor history has it.
-    pub(in crate::service) async fn whole_attempt(
+    pub(in crate::service) async fn full_attempt(
         &self,
         task_id: &str,
         token: Token,
-    ) -> Result<Option<AttemptView>, Fault> {
+    ) -> Result<Option<AttemptView>, ApiError> {
         if let Some(live) = self.live_attempt(task_id, token).await {
             return Ok(Some(live));
         }
-        let Some(history) = self.own_history().await? else { return Ok(None) };
+        let Some(history) = self.verified_history().await? else { return Ok(None) };
         // The row of an attempt that has ended is final, even in a database that is behind.
-        let row = history.execution(token).await.map_err(|away| self.away(&away))?;
+        let row = history.execution(token).await.map_err(|away| self.history_failed(&away))?;
         if let Some(ended) = row.filter(|row| row.view.outcome.is_some()) {
             return Ok(Some(ended.view));
         }
@@ -207,13 +217,13 @@ impl Api {
     }
 
     /// This node's view of the cluster, without waiting for the leader.
-    pub async fn cluster(&self) -> Result<v1::Cluster, Fault> {
-        match self.ask_here(Request::Cluster).await? {
+    pub async fn cluster(&self) -> Result<v1::Cluster, ApiError> {
+        match self.ask_local(Request::Cluster).await? {
             Reply::Cluster(view) => {
                 let mut cluster = views::cluster(*view);
                 cluster.troubles.extend(self.status().troubles().list());
-                cluster.closed = self.status().door().locks().is_some();
-                cluster.caller_role = self.context.token().map(|it| it.pass.role.name().into());
+                cluster.closed = self.status().authenticator().tls().is_some();
+                cluster.caller_role = self.context.token().map(|it| it.grant.role.name().into());
                 // P9.5: without a database, finished tasks stay in memory for a while, which is not
                 // a backlog.
                 if self.history.is_none() {
@@ -221,7 +231,7 @@ impl Api {
                 }
                 Ok(cluster)
             }
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 
@@ -232,29 +242,29 @@ impl Api {
     /// # Errors
     ///
     /// The reason why the node is not ready.
-    pub async fn ready(&self) -> Result<Option<String>, Fault> {
+    pub async fn ready(&self) -> Result<Option<String>, ApiError> {
         let mut cluster = self.cluster().await?;
         // This check needs no credentials, and the real message names the database.
         if cluster.closed {
             cluster.history_trouble = "run `dtask cluster doctor` for the cause".to_owned();
         }
         if cluster.leader.is_none() {
-            return Err(Fault::no_leader());
+            return Err(ApiError::no_leader());
         }
-        let trouble = behind(&cluster);
+        let trouble = history_lag_message(&cluster);
         if cluster.history_full {
             let detail = trouble.unwrap_or_else(|| {
                 "the history backlog is full, so new tasks are being rejected".to_owned()
             });
-            return Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
+            return Err(ApiError::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
         }
-        let barrier = self.ask_here(Request::Barrier);
+        let barrier = self.ask_local(Request::Barrier);
         match tokio::time::timeout(READY_MAX, barrier).await {
             Ok(reply) => reply.map(|_| trouble),
             Err(_) => {
                 let detail =
                     format!("this node is more than {} s behind the leader", READY_MAX.as_secs());
-                Err(Fault::new(Code::Unavailable, Reason::Lagging, detail))
+                Err(ApiError::new(Code::Unavailable, Reason::Lagging, detail))
             }
         }
     }

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_proto::v1::{self, ExecutionStatus};
 
-use super::one::REASON_MAX;
+use super::one::DETAILS_MAX;
 use crate::service::Api;
-use crate::service::forward::{Kind, Tasks};
+use crate::service::forward::{ForwardKind, TaskClient};
 
 type ByExecution = BTreeMap<u64, v1::Progress>;
 
@@ -18,8 +18,8 @@ impl Api {
         if all.iter().all(|execution| execution.status() != ExecutionStatus::Running) {
             return;
         }
-        let known = if stale || self.status.leads() {
-            self.own_progress(id).await
+        let known = if stale || self.status.is_leader() {
+            self.local_progress(id).await
         } else {
             self.leaders_progress(id).await
         };
@@ -29,9 +29,9 @@ impl Api {
         }
     }
 
-    async fn own_progress(&self, id: &str) -> Option<ByExecution> {
-        let question = Request::Attempts { id: id.into(), whole: None, stale: true };
-        let Ok(Reply::Attempts { progress, .. }) = self.put(question).await else {
+    async fn local_progress(&self, id: &str) -> Option<ByExecution> {
+        let request = Request::Attempts { id: id.into(), with_output: None, stale: true };
+        let Ok(Reply::Attempts { progress, .. }) = self.ask(request).await else {
             return None;
         };
         let each = progress.into_iter().map(|it| {
@@ -52,10 +52,11 @@ impl Api {
             view: v1::View::Brief.into(),
             ..v1::ListExecutionsRequest::default()
         };
-        let ask =
-            |mut client: Tasks| async move { client.list_executions(self.signed(request)).await };
-        let asked = self.leaders.call(&leader, Kind::Read, ask);
-        let list = tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?;
+        let ask = |mut client: TaskClient| async move {
+            client.list_executions(self.forwarded_request(request)).await
+        };
+        let asked = self.leaders.call(&leader, ForwardKind::Read, ask);
+        let list = tokio::time::timeout(DETAILS_MAX, asked).await.ok()?.ok()?;
         Some(list.executions.into_iter().filter_map(|it| Some((it.id, it.progress?))).collect())
     }
 }

@@ -6,37 +6,39 @@ use std::collections::BTreeMap;
 use dtask_proto::v1::{self, WaitCode};
 use futures_util::future::join_all;
 
-use super::one::REASON_MAX;
+use super::one::DETAILS_MAX;
 use crate::service::Api;
-use crate::service::forward::{Kind, Tasks};
+use crate::service::forward::{ForwardKind, TaskClient};
 
 /// The most requests to the leader for one page. Further groups of tasks get no reason.
-const SORTS_MAX: usize = 32;
+const GROUPS_MAX: usize = 32;
 
 impl Api {
     /// The reason for one task, or `None` if the leader does not reply. The request is a stale
     /// read, so the leader does not forward it again.
-    pub(super) async fn why_ready(&self, id: String) -> Option<v1::Wait> {
+    pub(super) async fn wait_reason(&self, id: String) -> Option<v1::Wait> {
         let leader = self.leader_address().await?;
         let request = v1::GetTaskRequest { id, stale: true };
-        let ask = |mut client: Tasks| async move { client.get_status(self.signed(request)).await };
-        let asked = self.leaders.call(&leader, Kind::Read, ask);
-        tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?.wait
+        let ask = |mut client: TaskClient| async move {
+            client.get_status(self.forwarded_request(request)).await
+        };
+        let asked = self.leaders.call(&leader, ForwardKind::Read, ask);
+        tokio::time::timeout(DETAILS_MAX, asked).await.ok()?.ok()?.wait
     }
 
     /// Adds reasons to a page. Tasks with the same worker requirements wait for the same reason, so
     /// one of each group is looked up.
     pub(super) async fn add_reasons(&self, tasks: &mut [v1::Task]) {
-        let mut sorts = BTreeMap::<_, Vec<&mut v1::Task>>::new();
+        let mut groups = BTreeMap::<_, Vec<&mut v1::Task>>::new();
         for task in tasks {
             if task.status() == v1::TaskStatus::Ready && task.wait.is_none() {
                 let v1::Task { queue, r#type, require, slots, broadcast, .. } = &*task;
-                let sort = (queue.clone(), r#type.clone(), require.clone(), *slots, *broadcast);
-                sorts.entry(sort).or_default().push(task);
+                let group = (queue.clone(), r#type.clone(), require.clone(), *slots, *broadcast);
+                groups.entry(group).or_default().push(task);
             }
         }
-        let tell = async |tasks: Vec<&mut v1::Task>| {
-            let Some(wait) = self.why_ready(tasks[0].id.clone()).await else { return };
+        let explain = async |tasks: Vec<&mut v1::Task>| {
+            let Some(wait) = self.wait_reason(tasks[0].id.clone()).await else { return };
             let of_workers =
                 [WaitCode::NoWorkerForType, WaitCode::NoWorkerForLabels, WaitCode::NoFreeSlot];
             if of_workers.contains(&wait.code()) {
@@ -47,8 +49,8 @@ impl Api {
             }
         };
         let mut asked = Vec::new();
-        for tasks in sorts.into_values().take(SORTS_MAX) {
-            asked.push(tell(tasks));
+        for tasks in groups.into_values().take(GROUPS_MAX) {
+            asked.push(explain(tasks));
         }
         join_all(asked).await;
     }

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use super::stored::{Losses, rejected};
+use super::stored::{RejectedRows, rejected};
 use crate::convert::views;
-use crate::ports::{HistoryAway, HistoryRead, LossQuery, RunQuery};
-use crate::service::page::{Place, cut};
-use crate::service::{Api, odd, page};
+use crate::ports::{HistoryRead, HistoryUnavailable, RejectedQuery, RunQuery};
+use crate::service::page::{PagePosition, cut};
+use crate::service::{Api, page, unexpected_reply};
 
 /// A task with the runs and attempts that are in memory.
-pub(in crate::service) struct Live {
+pub(in crate::service) struct LiveTask {
     pub(in crate::service) task: TaskView,
     pub(in crate::service) runs: Vec<RunView>,
     pub(super) attempts: Vec<AttemptView>,
@@ -26,7 +26,7 @@ impl Api {
     pub async fn runs(
         &self,
         mut request: v1::ListRunsRequest,
-    ) -> Result<v1::ListRunsResponse, Fault> {
+    ) -> Result<v1::ListRunsResponse, ApiError> {
         self.qualify(&mut [&mut request.task_id]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "run", false)?;
@@ -40,24 +40,26 @@ impl Api {
                 && to.is_none_or(|to| run.scheduled_for < to)
         };
         let fingerprint = page::fingerprint(&request);
-        let after = match Place::read(&token, fingerprint)? {
-            Some(Place::Run(incarnation, run)) => Some((incarnation, run)),
+        let after = match PagePosition::read(&token, fingerprint)? {
+            Some(PagePosition::Run(incarnation, run)) => Some((incarnation, run)),
             Some(_) | None => None,
         };
-        let only = self.may_look_at(&request.task_id).await?;
+        let only = self.check_task_scope(&request.task_id).await?;
         let task_id: Box<str> = request.task_id.as_str().into();
         let live = self.live(&task_id, request.stale).await?;
         let query =
             RunQuery { task_id: task_id.clone(), newest_first, after, from, to, limit: limit + 1 };
-        let (history, mut partial) = self.readable(request.stale).await?;
+        let (history, mut partial) = self.synced_history(request.stale).await?;
         let mut stored = match history {
-            Some(history) => self.rows(history.runs(query).await, &mut partial),
+            Some(history) => self.rows_or_partial(history.runs(query).await, &mut partial),
             None => Vec::new(),
         };
-        stored.retain(|row| is_meant(row.incarnation, only, live.as_ref()));
-        let of_task = LossQuery::OfTask { id: task_id.clone(), run: None };
-        let losses = Losses::new(match history {
-            Some(history) => self.rows(history.losses(of_task).await, &mut partial),
+        stored.retain(|row| is_current_incarnation(row.incarnation, only, live.as_ref()));
+        let of_task = RejectedQuery::OfTask { id: task_id.clone(), run: None };
+        let losses = RejectedRows::new(match history {
+            Some(history) => {
+                self.rows_or_partial(history.rejected_rows(of_task).await, &mut partial)
+            }
             None => Vec::new(),
         });
         partial |= !losses.is_empty();
@@ -75,7 +77,7 @@ impl Api {
         let whole = stored.len() <= limit as usize;
         let last = stored.last().map(|row| (row.incarnation, row.view.run));
         rows.extend(stored.into_iter().map(|row| ((row.incarnation, row.view.run), row.view)));
-        for (serial, run) in live.iter().flat_map(Live::only_runs) {
+        for (serial, run) in live.iter().flat_map(LiveTask::keyed_runs) {
             let key = (serial, run.run);
             let here = whole || last.is_some_and(|last| !beyond(key, last));
             if here && in_range(&run) && after.is_none_or(|after| beyond(key, after)) {
@@ -83,7 +85,8 @@ impl Api {
             }
         }
         let rows = in_order(rows, newest_first);
-        let (mut rows, next) = cut(rows, limit, |((serial, run), _)| Place::Run(*serial, *run));
+        let (mut rows, next) =
+            cut(rows, limit, |((serial, run), _)| PagePosition::Run(*serial, *run));
         let is_live = |number| live.iter().flat_map(|live| &live.runs).any(|run| run.run == number);
         rows.retain(|((serial, run), _)| !losses.has_run(*serial, *run) || is_live(*run));
         Ok(v1::ListRunsResponse {
@@ -95,11 +98,11 @@ impl Api {
 
     /// One run of a task's latest incarnation. It takes at most 3 lookups by key, however many runs
     /// there are.
-    pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, Fault> {
+    pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, ApiError> {
         let task_id = &mut task_id.to_owned();
         self.qualify(&mut [task_id]);
         let task_id = task_id.as_str();
-        self.may_look_at(task_id).await?;
+        self.check_task_scope(task_id).await?;
         let number = RunNumber(number);
         let shown = |run| views::run(task_id, run);
         let live = self.live(task_id, stale).await?;
@@ -107,9 +110,9 @@ impl Api {
         if let Some(run) = found {
             return Ok(shown(run.clone()));
         }
-        let missing = || Fault::not_found("this task's run", &number.to_string());
+        let missing = || ApiError::not_found("this task's run", &number.to_string());
         let Some(history) = self.history().await? else { return Err(missing()) };
-        self.level(history, stale).await?;
+        self.catch_up(history, stale).await?;
         let losses = self.losses(history, task_id, Some(number)).await?;
         if live.is_none() {
             losses.check_task()?;
@@ -122,8 +125,8 @@ impl Api {
                 limit: 1,
                 ..RunQuery::default()
             };
-            let rows = history.runs(query).await.map_err(|away| self.away(&away))?;
-            Ok::<_, Fault>(rows.into_iter().next())
+            let rows = history.runs(query).await.map_err(|away| self.history_failed(&away))?;
+            Ok::<_, ApiError>(rows.into_iter().next())
         };
         let serial = match &live {
             Some(live) => Some(live.task.serial),
@@ -151,13 +154,13 @@ impl Api {
     pub(in crate::service) async fn only_run(
         &self,
         task_id: &str,
-    ) -> Result<Option<RunView>, Fault> {
+    ) -> Result<Option<RunView>, ApiError> {
         let task = self.stored(task_id).await?;
         let Some(mut run) = task.last_run else { return Ok(None) };
         run.finished_at = task.finished_at;
         if let Some(history) = self.history().await? {
             let latest = history.latest_execution(task_id, None).await;
-            let latest = latest.map_err(|away| self.away(&away))?;
+            let latest = latest.map_err(|away| self.history_failed(&away))?;
             let latest = latest.filter(|row| row.incarnation == task.serial);
             // If the latest attempt's row was rejected, the run is shown without an execution.
             let losses = self.losses(history, task_id, None).await?;
@@ -170,13 +173,13 @@ impl Api {
 
     /// The history database after waiting for it to catch up, and whether rows may be missing
     /// because it is unavailable or behind. Without a database, nothing counts as missing.
-    pub(in crate::service) async fn readable(
+    pub(in crate::service) async fn synced_history(
         &self,
         stale: bool,
-    ) -> Result<(Option<&dyn HistoryRead>, bool), Fault> {
+    ) -> Result<(Option<&dyn HistoryRead>, bool), ApiError> {
         match self.history().await {
             Ok(Some(history)) => {
-                let level = self.level(history, stale).await?;
+                let level = self.catch_up(history, stale).await?;
                 Ok((Some(history), !level))
             }
             Ok(None) => Ok((None, false)),
@@ -185,13 +188,13 @@ impl Api {
     }
 
     /// Unwraps a history read. If it failed, this sets `partial` and returns no rows.
-    pub(in crate::service) fn rows<T: Default>(
+    pub(in crate::service) fn rows_or_partial<T: Default>(
         &self,
-        read: Result<T, HistoryAway>,
+        read: Result<T, HistoryUnavailable>,
         partial: &mut bool,
     ) -> T {
         read.unwrap_or_else(|away| {
-            self.away(&away);
+            self.history_failed(&away);
             *partial = true;
             T::default()
         })
@@ -202,27 +205,31 @@ impl Api {
         &self,
         id: &str,
         stale: bool,
-    ) -> Result<Option<Live>, Fault> {
-        let question = Request::Attempts { id: id.into(), whole: None, stale };
-        match self.ask_here(question).await? {
+    ) -> Result<Option<LiveTask>, ApiError> {
+        let request = Request::Attempts { id: id.into(), with_output: None, stale };
+        match self.ask_local(request).await? {
             Reply::Attempts { task, runs, attempts, .. } => {
-                Ok(Some(Live { task: *task, runs, attempts }))
+                Ok(Some(LiveTask { task: *task, runs, attempts }))
             }
             Reply::NotLive { .. } => Ok(None),
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_reply(&reply)),
         }
     }
 }
 
-impl Live {
-    fn only_runs(&self) -> Vec<(u64, RunView)> {
+impl LiveTask {
+    fn keyed_runs(&self) -> Vec<(u64, RunView)> {
         self.runs.iter().map(|run| (self.task.serial, run.clone())).collect()
     }
 }
 
 /// Whether a row belongs to the right incarnation. Until history has a new task's row, it returns
 /// the rows of an earlier task with the same id.
-pub(super) fn is_meant(incarnation: u64, only: Option<u64>, live: Option<&Live>) -> bool {
+pub(super) fn is_current_incarnation(
+    incarnation: u64,
+    only: Option<u64>,
+    live: Option<&LiveTask>,
+) -> bool {
     only.or(live.map(|live| live.task.serial)).is_none_or(|serial| serial == incarnation)
 }
 

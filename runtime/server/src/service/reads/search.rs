@@ -4,7 +4,7 @@ use dtask_core::id::Token;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::time::Timestamp;
 
-use crate::ports::{ExecutionQuery, HistoryAway, HistoryRead};
+use crate::ports::{ExecutionQuery, HistoryRead, HistoryUnavailable};
 
 /// How many attempts each step of a search by type examines. A common type fills its page in the
 /// first step. The total of 100,000 limits the work of one request.
@@ -12,25 +12,25 @@ const STEPS: [u32; 4] = [2_000, 8_000, 30_000, 60_000];
 
 /// A range of `opened_at` times. It includes `from` and excludes `to`.
 #[derive(Clone, Copy)]
-pub(in crate::service) struct Span {
+pub(in crate::service) struct OpenedRange {
     pub(in crate::service) from: Option<Timestamp>,
     pub(in crate::service) to: Option<Timestamp>,
 }
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Found {
+pub(in crate::service) struct SearchResult {
     pub(in crate::service) rows: Vec<AttemptRow>,
     /// The last attempt that was examined, if the search stopped before it had filled its page.
     pub(in crate::service) stopped_at: Option<Token>,
 }
 
 /// The attempts that match a query and whose `opened_at` is in the range `span`.
-pub(in crate::service) async fn within(
+pub(in crate::service) async fn search_attempts(
     history: &dyn HistoryRead,
     query: &ExecutionQuery,
-    span: Span,
-) -> Result<Found, HistoryAway> {
+    span: OpenedRange,
+) -> Result<SearchResult, HistoryUnavailable> {
     let first = token_at(history, span.from).await?;
     let end = token_at(history, span.to).await?;
     let last_before = first.map(|first| Token(first.0.saturating_sub(1)));
@@ -39,7 +39,7 @@ pub(in crate::service) async fn within(
     let query = ExecutionQuery { after, before, ..query.clone() };
     match query.kind {
         Some(_) => by_type(history, query).await,
-        None => Ok(Found { rows: history.executions(query).await?, stopped_at: None }),
+        None => Ok(SearchResult { rows: history.executions(query).await?, stopped_at: None }),
     }
 }
 
@@ -47,8 +47,8 @@ pub(in crate::service) async fn within(
 async fn by_type(
     history: &dyn HistoryRead,
     mut rest: ExecutionQuery,
-) -> Result<Found, HistoryAway> {
-    let mut found = Found::default();
+) -> Result<SearchResult, HistoryUnavailable> {
+    let mut found = SearchResult::default();
     for limit in STEPS {
         let end = history.page_end(ExecutionQuery { kind: None, limit, ..rest.clone() }).await?;
         let mut step = rest.clone();
@@ -75,7 +75,7 @@ async fn by_type(
 async fn token_at(
     history: &dyn HistoryRead,
     at: Option<Timestamp>,
-) -> Result<Option<Token>, HistoryAway> {
+) -> Result<Option<Token>, HistoryUnavailable> {
     let Some(at) = at else { return Ok(None) };
     let newest = ExecutionQuery { newest_first: true, limit: 1, ..ExecutionQuery::default() };
     let newest = history.executions(newest).await?;

@@ -3,22 +3,22 @@
 //! The history database proves something only if its cursor covers every change that has left this
 //! node's memory, which [`Api::history`] checks, and if it did not reject the row in question.
 
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::view::{AttemptView, TaskView};
 use tonic::Code;
 
-use crate::ports::{HistoryRead, Loss, LossQuery, Lost, StoredTask};
+use crate::ports::{HistoryRead, HistoryTask, RejectedQuery, RejectedRow, RowKind};
 use crate::service::Api;
 
 /// The rejected rows of one task.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Losses(Vec<Loss>);
+pub(in crate::service) struct RejectedRows(Vec<RejectedRow>);
 
 impl Api {
     /// A task that is not in memory. A task leaves memory only once it is stored, so a task that an
     /// up-to-date database neither has nor rejected does not exist (P8.6).
-    pub(in crate::service) async fn stored(&self, id: &str) -> Result<TaskView, Fault> {
+    pub(in crate::service) async fn stored(&self, id: &str) -> Result<TaskView, ApiError> {
         Ok(self.stored_task(id, false).await?.0)
     }
 
@@ -28,19 +28,22 @@ impl Api {
         &self,
         id: &str,
         with_execution: bool,
-    ) -> Result<(TaskView, Option<AttemptView>), Fault> {
-        let missing = || Fault::not_found("task", id);
+    ) -> Result<(TaskView, Option<AttemptView>), ApiError> {
+        let missing = || ApiError::not_found("task", id);
         let Some(history) = self.history().await? else { return Err(missing()) };
-        let StoredTask { losses, task, execution } =
-            history.stored_task(id, with_execution).await.map_err(|away| self.away(&away))?;
-        let losses = Losses(losses);
-        if losses.is_deleted() {
+        let HistoryTask { rejected, task, execution } = history
+            .stored_task(id, with_execution)
+            .await
+            .map_err(|away| self.history_failed(&away))?;
+        let rejected = RejectedRows(rejected);
+        if rejected.is_deleted() {
             return Err(missing());
         }
-        losses.check_task()?;
+        rejected.check_task()?;
         let view = task.ok_or_else(missing)?;
         self.context.check_visible(&view)?;
-        let execution = execution.filter(|row| losses.is_empty() && row.incarnation == view.serial);
+        let execution =
+            execution.filter(|row| rejected.is_empty() && row.incarnation == view.serial);
         Ok((view, execution.map(|row| row.view)))
     }
 
@@ -50,14 +53,14 @@ impl Api {
         history: &dyn HistoryRead,
         id: &str,
         run: Option<RunNumber>,
-    ) -> Result<Losses, Fault> {
-        let losses = history.losses(LossQuery::OfTask { id: id.into(), run }).await;
-        losses.map(Losses).map_err(|away| self.away(&away))
+    ) -> Result<RejectedRows, ApiError> {
+        let losses = history.rejected_rows(RejectedQuery::OfTask { id: id.into(), run }).await;
+        losses.map(RejectedRows).map_err(|away| self.history_failed(&away))
     }
 }
 
-impl Losses {
-    pub(in crate::service) const fn new(losses: Vec<Loss>) -> Self {
+impl RejectedRows {
+    pub(in crate::service) const fn new(losses: Vec<RejectedRow>) -> Self {
         Self(losses)
     }
 
@@ -66,41 +69,43 @@ impl Losses {
     }
 
     /// The newest rejected row of the task itself.
-    fn of_task(&self) -> Option<&Loss> {
-        self.0.iter().find(|loss| matches!(loss.lost, Lost::Task { .. }))
+    fn of_task(&self) -> Option<&RejectedRow> {
+        self.0.iter().find(|loss| matches!(loss.kind, RowKind::Task { .. }))
     }
 
     fn is_deleted(&self) -> bool {
-        self.of_task().is_some_and(|loss| loss.lost == Lost::Task { deleted: true })
+        self.of_task().is_some_and(|loss| loss.kind == RowKind::Task { deleted: true })
     }
 
     /// Fails if the task's own row is missing or outdated. Its runs and executions are found through
     /// that row.
-    pub(in crate::service) fn check_task(&self) -> Result<(), Fault> {
+    pub(in crate::service) fn check_task(&self) -> Result<(), ApiError> {
         self.of_task().map_or(Ok(()), |_| Err(rejected("this task")))
     }
 
     /// Fails if the row of an execution from `newest` on is missing or outdated, so that `newest` is
     /// not the latest execution or not as stored.
-    pub(in crate::service) fn check_latest(&self, newest: Option<Token>) -> Result<(), Fault> {
-        let is_later = |loss: &Loss| matches!(loss.lost, Lost::Execution { token, .. } if Some(token) >= newest);
+    pub(in crate::service) fn check_latest(&self, newest: Option<Token>) -> Result<(), ApiError> {
+        let is_later = |loss: &RejectedRow| matches!(loss.kind, RowKind::Execution { token, .. } if Some(token) >= newest);
         if self.0.iter().any(is_later) { Err(rejected("the latest execution")) } else { Ok(()) }
     }
 
     pub(in crate::service) fn has_run(&self, incarnation: u64, run: RunNumber) -> bool {
-        self.0.iter().any(|loss| loss.incarnation == incarnation && loss.lost == Lost::Run(run))
+        self.0.iter().any(|loss| loss.incarnation == incarnation && loss.kind == RowKind::Run(run))
     }
 
     pub(in crate::service) fn has_execution(&self, id: Token) -> bool {
-        self.0.iter().any(|loss| matches!(loss.lost, Lost::Execution { token, .. } if token == id))
+        self.0
+            .iter()
+            .any(|loss| matches!(loss.kind, RowKind::Execution { token, .. } if token == id))
     }
 }
 
 /// The error for a task, run or execution whose row the database rejected.
-pub(in crate::service) fn rejected(what: &str) -> Fault {
+pub(in crate::service) fn rejected(what: &str) -> ApiError {
     let detail = format!(
         "the history database rejected the row for {what}, so its outcome is unknown; see table \
          dtask_rejected for the reason"
     );
-    Fault::new(Code::FailedPrecondition, Reason::HistoryGap, detail)
+    ApiError::new(Code::FailedPrecondition, Reason::HistoryGap, detail)
 }

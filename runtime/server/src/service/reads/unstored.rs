@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_client::api::Fault;
-use dtask_core::ask::{Reply, Request, TaskFilter};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use tokio::time::Instant;
 
-use super::walk::{WALK_MAX, WALKED_AT_ONCE, Walk};
-use crate::ports::{HistoryRead, LossQuery};
-use crate::service::{Api, odd};
+use super::scan::{ListParams, SCAN_MAX, SCAN_STEP};
+use crate::ports::{HistoryRead, RejectedQuery};
+use crate::service::{Api, unexpected_reply};
 
 /// The tasks for which a page of the database cannot be trusted.
 #[derive(Debug)]
@@ -28,8 +28,8 @@ impl Api {
         history: &dyn HistoryRead,
         behind: bool,
     ) -> Option<Unstored> {
-        let losses = history.losses(LossQuery::Tasks).await;
-        let losses = losses.map_err(|away| self.away(&away)).ok()?;
+        let losses = history.rejected_rows(RejectedQuery::Tasks).await;
+        let losses = losses.map_err(|away| self.history_failed(&away)).ok()?;
         Some(Unstored { behind, rejected: losses.into_iter().map(|loss| loss.task_id).collect() })
     }
 
@@ -40,10 +40,10 @@ impl Api {
         &self,
         rows: Vec<(K, TaskView)>,
         unstored: &Unstored,
-        walk: &Walk,
+        walk: &ListParams,
         key: impl Fn(&TaskView) -> Option<K> + Send,
         narrow: impl Fn(&mut TaskFilter, Option<&TaskView>) + Send,
-    ) -> Result<Vec<(K, TaskView)>, Fault> {
+    ) -> Result<Vec<(K, TaskView)>, ApiError> {
         if !unstored.behind && unstored.rejected.is_empty() {
             return Ok(rows);
         }
@@ -52,22 +52,22 @@ impl Api {
         let (mut next, begun) = (Some(0), Instant::now());
         // Memory is in no order, so each page walks all of it. A page that runs out of time is
         // already marked as partial.
-        while let Some(cursor) = next.filter(|_| begun.elapsed() <= WALK_MAX) {
+        while let Some(cursor) = next.filter(|_| begun.elapsed() <= SCAN_MAX) {
             let mut filter = Box::new(walk.filter.clone());
             narrow(
                 &mut filter,
                 rows.values().next_back().filter(|_| rows.len() > walk.limit as usize),
             );
-            let (ids, limit) = (ids.clone(), WALKED_AT_ONCE);
-            let question = Request::Tasks { ids, filter, cursor, limit, stale: true };
-            let live = match self.ask_here(question).await? {
+            let (ids, limit) = (ids.clone(), SCAN_STEP);
+            let request = Request::Tasks { ids, filter, cursor, limit, stale: true };
+            let live = match self.ask_local(request).await? {
                 Reply::Tasks { tasks, next: cursor, .. } => {
                     next = cursor;
                     tasks
                 }
-                reply => return Err(odd(&reply)),
+                reply => return Err(unexpected_reply(&reply)),
             };
-            for task in live.into_iter().filter(|task| walk.filter.matches(&task.glance())) {
+            for task in live.into_iter().filter(|task| walk.filter.matches(&task.summary())) {
                 rows.extend(key(&task).map(|key| (key, task)));
                 if rows.len() > walk.limit as usize + 1 {
                     rows.pop_last();

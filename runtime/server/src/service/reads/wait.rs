@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dtask_client::api::Fault;
-use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_client::api::ApiError;
+use dtask_core::api::{Rejection, Reply, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{AttemptView, RunView, TaskStatus, TaskView};
@@ -11,8 +11,8 @@ use dtask_proto::v1;
 
 use crate::convert::rejected;
 use crate::convert::views;
-use crate::service::forward::{Kind, Tasks};
-use crate::service::{Api, No, odd};
+use crate::service::forward::{ForwardKind, TaskClient};
+use crate::service::{Api, NotServed, unexpected_reply};
 
 /// The timeout of a request that has none. It is below the idle timeout of common proxies.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
@@ -22,26 +22,26 @@ impl Api {
     pub async fn wait_task(
         &self,
         mut request: v1::WaitTaskRequest,
-    ) -> Result<v1::WaitTaskResponse, Fault> {
+    ) -> Result<v1::WaitTaskResponse, ApiError> {
         self.qualify(&mut [&mut request.id]);
         let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
             Duration::from_millis(u64::try_from(millis).unwrap_or(0))
         });
-        self.may_look_at(&request.id).await?;
-        self.has_run(&request.id, request.run, false).await?;
+        self.check_task_scope(&request.id).await?;
+        self.check_run_exists(&request.id, request.run, false).await?;
         let id: Box<str> = request.id.as_str().into();
-        let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
-        let waited = tokio::time::timeout(timeout, self.put(question)).await;
-        if let Some(tab) = &self.context.quota {
+        let wait_request = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
+        let waited = tokio::time::timeout(timeout, self.ask(wait_request)).await;
+        if let Some(quota) = &self.context.quota {
             // Thousands of waits can end at once, each with a response of 1 MB.
-            tab.share.pace(1).await;
+            quota.token.pace(1).await;
         }
         match waited {
             Ok(Ok(Reply::Task(view))) => {
                 let attempt = match wanted_run(&request, &view).and_then(|run| run.token) {
                     // The run has ended even if this fails. The client then lists its executions,
                     // and that call reports the cause.
-                    Some(token) => self.whole_attempt(&id, token).await.unwrap_or(None),
+                    Some(token) => self.full_attempt(&id, token).await.unwrap_or(None),
                     None => None,
                 };
                 Ok(finished(&request, *view, attempt))
@@ -54,12 +54,13 @@ impl Api {
                 }
                 Ok(finished(&request, view, attempt))
             }
-            Ok(Ok(reply)) => Err(odd(&reply)),
-            Ok(Err(No::Refused(fault))) => Err(fault),
-            Ok(Err(No::AskLeader(address))) => {
-                let wait =
-                    |mut client: Tasks| async move { client.wait_task(self.signed(request)).await };
-                self.leaders.call(&address, Kind::Read, wait).await
+            Ok(Ok(reply)) => Err(unexpected_reply(&reply)),
+            Ok(Err(NotServed::Refused(fault))) => Err(fault),
+            Ok(Err(NotServed::Forward(address))) => {
+                let wait = |mut client: TaskClient| async move {
+                    client.wait_task(self.forwarded_request(request)).await
+                };
+                self.leaders.call(&address, ForwardKind::Read, wait).await
             }
             Err(_) => {
                 let task = v1::GetTaskRequest { id: id.into(), stale: false };

@@ -4,28 +4,28 @@
 //! The leader determines where a backfill begins and ends, and this module counts the fire times in
 //! between.
 
-use dtask_client::api::Fault;
-use dtask_core::ask::{Mutation, Request, Stretch};
+use dtask_client::api::ApiError;
+use dtask_core::api::{BackfillRange, Mutation, Request};
 use dtask_core::limits;
-use dtask_core::spec::draft::check_moment;
-use dtask_core::spec::schedule::{Clock, Clockwork};
+use dtask_core::spec::draft::check_time;
+use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use super::act::checked;
-use crate::convert::spec::wrong_fields;
+use super::single::checked_request_id;
+use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::edge::pacing::Turns;
-use crate::service::forward::Tasks;
-use crate::service::{Api, No};
+use crate::edge::pacing::Pacer;
+use crate::service::forward::TaskClient;
+use crate::service::{Api, NotServed};
 
 /// Fire times that are computed between two yields, because this may run on the node's thread.
-const TURN: u32 = 100;
+const YIELD_EVERY: u32 = 100;
 
 /// The number of a backfill's fire times, and the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Fires {
+struct FireCount {
     /// Counting stops at one more than the limit.
     count: u32,
     last: Timestamp,
@@ -36,18 +36,19 @@ impl Api {
     pub async fn backfill_task(
         &self,
         mut request: v1::BackfillTaskRequest,
-    ) -> Result<v1::Task, Fault> {
+    ) -> Result<v1::Task, ApiError> {
         self.qualify(&mut [&mut request.id, &mut request.request_id]);
         let begun = self.backfill(&request).await;
-        let forward =
-            |mut client: Tasks| async move { client.backfill_task(self.signed(request)).await };
-        self.or_leader(begun, forward).await
+        let forward = |mut client: TaskClient| async move {
+            client.backfill_task(self.forwarded_request(request)).await
+        };
+        self.or_forward(begun, forward).await
     }
 
-    async fn backfill(&self, asked: &v1::BackfillTaskRequest) -> Result<v1::Task, No> {
+    async fn backfill(&self, asked: &v1::BackfillTaskRequest) -> Result<v1::Task, NotServed> {
         let range = range(asked)?;
-        let request = checked(&asked.request_id)?;
-        let question = |range| {
+        let request = checked_request_id(&asked.request_id)?;
+        let mutation = |range| {
             Request::Mutate(Mutation::Backfill {
                 id: asked.id.as_str().into(),
                 range,
@@ -56,24 +57,24 @@ impl Api {
             })
         };
         let Some(range) = range else {
-            return self.act_on_live(&asked.id, question(None)).await;
+            return self.mutate_live(&asked.id, mutation(None)).await;
         };
-        self.may_look_at(&asked.id).await?;
-        let look = question(Some(Stretch { dry_run: true, ..range }));
-        let mut task = self.live_view(&asked.id, look).await?;
-        let mut counted = fires(&task, &self.turns).await;
-        if let Some(Fires { count, last }) = counted
+        self.check_task_scope(&asked.id).await?;
+        let dry_run = mutation(Some(BackfillRange { dry_run: true, ..range }));
+        let mut task = self.mutate_live_view(&asked.id, dry_run).await?;
+        let mut counted = count_fires(&task, &self.pacer).await;
+        if let Some(FireCount { count, last }) = counted
             && count > limits::BACKFILL_FIRES_MAX
         {
             return Err(too_many(last).into());
         }
         if !asked.dry_run {
-            task = self.live_view(&asked.id, question(Some(range))).await?;
+            task = self.mutate_live_view(&asked.id, mutation(Some(range))).await?;
             // Count again, because another fire time may have passed meanwhile.
-            counted = fires(&task, &self.turns).await;
+            counted = count_fires(&task, &self.pacer).await;
         }
         let mut task = views::task(task);
-        if let (Some(backfill), Some(Fires { count, last })) = (&mut task.backfill, counted) {
+        if let (Some(backfill), Some(FireCount { count, last })) = (&mut task.backfill, counted) {
             backfill.fires = Some(count);
             backfill.last_run_at = Some(last.as_micros());
         }
@@ -82,18 +83,18 @@ impl Api {
 }
 
 /// Validates the request and returns its range, or `None` if it stops the current backfill.
-fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
+fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<BackfillRange>, ApiError> {
     let from = match (asked.from, asked.stop) {
         (Some(_), true) => {
             let hint = "stop the current backfill first, then start a new one";
-            return Err(Fault::invalid("stop", "cannot be combined with a time range", hint));
+            return Err(ApiError::invalid("stop", "cannot be combined with a time range", hint));
         }
         (None, false) => {
             let hint = "set the start of the time range, or set `stop` to end the current backfill";
-            return Err(Fault::invalid("from", "is required", hint));
+            return Err(ApiError::invalid("from", "is required", hint));
         }
         (None, true) if asked.dry_run => {
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 "dry_run",
                 "requires a time range and cannot be combined with `stop`",
                 "omit `stop`",
@@ -106,51 +107,53 @@ fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
     if !(1..=limits::BACKFILL_PARALLEL_MAX).contains(&parallel) {
         let hint = format!("use a value from 1 to {}", limits::BACKFILL_PARALLEL_MAX);
         let detail = format!("{parallel} is not a valid number of parallel runs");
-        return Err(Fault::invalid("parallel", detail, hint));
+        return Err(ApiError::invalid("parallel", detail, hint));
     }
     let moment = |field, micros: Option<i64>| {
         let moment = micros.map(Timestamp::from_micros);
-        check_moment(field, moment).map_err(|wrong| wrong_fields(&[wrong]))?;
-        Ok::<_, Fault>(moment)
+        check_time(field, moment).map_err(|wrong| invalid_fields(&[wrong]))?;
+        Ok::<_, ApiError>(moment)
     };
     let (from, to) = (moment("from", Some(from))?, moment("to", asked.to)?);
     let (from, to) = (from.unwrap_or_default(), to.unwrap_or(Timestamp::MAX));
-    Ok(Some(Stretch { from, to, parallel, dry_run: false }))
+    Ok(Some(BackfillRange { from, to, parallel, dry_run: false }))
 }
 
 /// Counts the remaining fire times of a task's backfill, up to one more than the limit.
-async fn fires(task: &TaskView, turns: &Turns) -> Option<Fires> {
+async fn count_fires(task: &TaskView, pacer: &Pacer) -> Option<FireCount> {
     let (backfill, recurrence) = (task.backfill?, task.recurrence.as_ref()?);
-    turns.wait().await;
-    let clockwork = Clockwork::new(&recurrence.rule).ok()?;
-    let clock = Clock::new(&clockwork, &recurrence.details);
-    let mut fires = Fires { count: 1, last: backfill.next };
+    pacer.wait().await;
+    let clockwork = ParsedRule::new(&recurrence.rule).ok()?;
+    let clock = FireTimes::new(&clockwork, &recurrence.details);
+    let mut fires = FireCount { count: 1, last: backfill.next };
     while fires.count <= limits::BACKFILL_FIRES_MAX
         && let Some(next) = clock.next_after(backfill.next, fires.last)
         && next < backfill.end
     {
-        fires = Fires { count: fires.count + 1, last: next };
-        if fires.count.is_multiple_of(TURN) || !recurrence.details.except.is_empty() {
-            turns.wait().await;
+        fires = FireCount { count: fires.count + 1, last: next };
+        if fires.count.is_multiple_of(YIELD_EVERY) || !recurrence.details.except.is_empty() {
+            pacer.wait().await;
         }
     }
     Some(fires)
 }
 
 /// `first_beyond` is the first fire time over the limit.
-fn too_many(first_beyond: Timestamp) -> Fault {
+fn too_many(first_beyond: Timestamp) -> ApiError {
     let most = limits::BACKFILL_FIRES_MAX;
     let detail = format!("the schedule has more than {most} fire times in this range");
     let hint = format!(
         "end the range at {first_beyond}, which covers {most} fire times, and backfill the rest \
          when those have run"
     );
-    Fault::invalid("to", detail, hint)
+    ApiError::invalid("to", detail, hint)
 }
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use dtask_core::spec::{Details, DstFold, DstGap, Misfire, Overlap, Recurrence, Rule};
+    use dtask_core::spec::{
+        DstFold, DstGap, Misfire, Overlap, Recurrence, RecurrenceRule, ScheduleDetails,
+    };
     use dtask_core::state::view::{BackfillView, TaskStatus};
 
     use super::*;
@@ -159,13 +162,13 @@ mod tests {
     const HOUR: i64 = 3_600;
 
     /// A task with a backfill from `next` to `end`, in seconds.
-    fn backfilled(rule: Rule, next: i64, end: i64) -> TaskView {
+    fn backfilled(rule: RecurrenceRule, next: i64, end: i64) -> TaskView {
         let recurrence = Recurrence {
             rule,
             misfire: Misfire::FireOnce,
             catch_up_ms: 1_000,
             overlap: Overlap::Skip,
-            details: Details::default(),
+            details: ScheduleDetails::default(),
         };
         let (next, end) = (Timestamp::from_seconds(next), Timestamp::from_seconds(end));
         let backfill = Some(BackfillView { next, end, parallel: 1 });
@@ -174,8 +177,8 @@ mod tests {
 
     #[tokio::test]
     async fn fire_times_are_counted_up_to_the_end_or_to_one_too_many() {
-        let every = Rule::Every { period_ms: 60_000, start: None };
-        let minutes = Rule::Cron {
+        let every = RecurrenceRule::Every { period_ms: 60_000, start: None };
+        let minutes = RecurrenceRule::Cron {
             expr: "* * * * *".into(),
             zone: "UTC".into(),
             gap: DstGap::Auto,
@@ -189,12 +192,13 @@ mod tests {
                 (most * 60, most, (most - 1) * 60),
                 (i64::from(u32::MAX), most + 1, most * 60),
             ] {
-                let counted = fires(&backfilled(rule.clone(), 0, end), &Turns::default()).await;
+                let counted =
+                    count_fires(&backfilled(rule.clone(), 0, end), &Pacer::default()).await;
                 let counted = counted.map(|it| (i64::from(it.count), it.last));
                 assert_eq!(counted, Some((count, Timestamp::from_seconds(last))), "{rule:?}");
             }
         }
-        assert_eq!(fires(&task(TaskStatus::Waiting), &Turns::default()).await, None);
+        assert_eq!(count_fires(&task(TaskStatus::Waiting), &Pacer::default()).await, None);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Recognizes a repeated submit of a delayed task. The client computes `at` from its clock, so the
 //! repeat has a later `at` and would otherwise be an ID conflict.
 
-use dtask_client::api::{Fault, Reason};
+use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1;
 
 use crate::service::Api;
@@ -17,10 +17,10 @@ impl Api {
         &self,
         mut request: v1::SubmitTaskRequest,
         delay_ms: i64,
-    ) -> Result<v1::SubmitTaskResponse, Fault> {
+    ) -> Result<v1::SubmitTaskResponse, ApiError> {
         if request.task.as_ref().is_none_or(|spec| spec.at.is_none()) {
             let hint = "set task.at to the current time plus the delay";
-            return Err(self.refused(Fault::invalid("delay", "requires task.at", hint)));
+            return Err(self.count_refusal(ApiError::invalid("delay", "requires task.at", hint)));
         }
         let conflict = match self.submit_once(request.clone()).await {
             Err(fault) if fault.is(Reason::IdConflict) => fault,

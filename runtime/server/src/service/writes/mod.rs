@@ -1,12 +1,12 @@
 //! API operations that create or change tasks.
 
-mod act;
 mod backfill;
+pub(super) mod bulk;
 mod delayed;
 pub(super) mod edit;
-mod ended;
-pub(super) mod many;
+mod late_cancel;
 pub(super) mod order;
 mod seen;
+mod single;
 mod steps;
 pub(super) mod submit;

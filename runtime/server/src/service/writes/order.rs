@@ -4,39 +4,39 @@
 //! leader's queue, and ends its own turn without waiting for the commit, so several are in flight. A
 //! follower forwards them over one stream to the leader, which orders them in the same way.
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1;
 use futures_util::stream;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
 use crate::service::Api;
-use crate::service::forward::{Kind, Line, Tasks};
+use crate::service::forward::{ForwardKind, StreamConnection, TaskClient};
 
 /// Gives each batch of a stream its turn.
 #[derive(Default)]
 pub(crate) struct BatchOrder {
-    last: Option<oneshot::Receiver<Route>>,
+    last: Option<oneshot::Receiver<ForwardPath>>,
 }
 
 /// A batch's position in its stream. If it is dropped before it ends, the batch has failed, and the
 /// batches behind it fail without being submitted.
 pub(crate) struct BatchTurn {
-    previous: Option<oneshot::Receiver<Route>>,
-    route: Route,
-    next: Option<oneshot::Sender<Route>>,
+    previous: Option<oneshot::Receiver<ForwardPath>>,
+    route: ForwardPath,
+    next: Option<oneshot::Sender<ForwardPath>>,
 }
 
 /// How the previous batch reached the leader.
 #[derive(Default)]
-enum Route {
+enum ForwardPath {
     /// No batch has been forwarded yet.
     #[default]
     Local,
     /// Over a stream to the leader at this address.
     Stream(Box<str>, Relay),
     /// One call at a time, because no stream could be opened to this address.
-    Calls(Box<str>),
+    Unary(Box<str>),
 }
 
 /// A stream to the leader.
@@ -47,13 +47,13 @@ struct Relay {
     responses: oneshot::Receiver<Responses>,
 }
 
-type Responses = Box<(Streaming<v1::SubmitTasksResponse>, Line)>;
+type Responses = Box<(Streaming<v1::SubmitTasksResponse>, StreamConnection)>;
 
 impl BatchOrder {
     /// The turn of the stream's next batch.
     pub(crate) fn next_turn(&mut self) -> BatchTurn {
         let (next, last) = oneshot::channel();
-        BatchTurn { previous: self.last.replace(last), route: Route::Local, next: Some(next) }
+        BatchTurn { previous: self.last.replace(last), route: ForwardPath::Local, next: Some(next) }
     }
 }
 
@@ -62,11 +62,11 @@ impl BatchTurn {
     ///
     /// # Errors
     /// An earlier batch has failed, which ends the stream.
-    pub(super) async fn wait(&mut self) -> Result<(), Fault> {
+    pub(super) async fn wait(&mut self) -> Result<(), ApiError> {
         if let Some(previous) = self.previous.take() {
             self.route = previous
                 .await
-                .map_err(|_| Fault::busy("an earlier batch in this stream failed"))?;
+                .map_err(|_| ApiError::busy("an earlier batch in this stream failed"))?;
         }
         Ok(())
     }
@@ -87,29 +87,35 @@ impl Api {
         address: Box<str>,
         request: v1::SubmitTasksRequest,
         turn: &mut BatchTurn,
-    ) -> Result<v1::SubmitTasksResponse, Fault> {
+    ) -> Result<v1::SubmitTasksResponse, ApiError> {
         let relay = match std::mem::take(&mut turn.route) {
-            Route::Stream(to, relay) if to == address && !relay.requests.is_closed() => Some(relay),
-            Route::Calls(to) if to == address => None,
-            Route::Local | Route::Stream(..) | Route::Calls(_) => self.open_relay(&address).await,
+            ForwardPath::Stream(to, relay) if to == address && !relay.requests.is_closed() => {
+                Some(relay)
+            }
+            ForwardPath::Unary(to) if to == address => None,
+            ForwardPath::Local | ForwardPath::Stream(..) | ForwardPath::Unary(_) => {
+                self.open_relay(&address).await
+            }
         };
         let Some(Relay { requests, responses }) = relay else {
-            turn.route = Route::Calls(address.clone());
+            turn.route = ForwardPath::Unary(address.clone());
             return self.forward_batch(&address, request).await;
         };
-        requests.send(request).map_err(|_| Fault::no_leader())?;
+        requests.send(request).map_err(|_| ApiError::no_leader())?;
         let (pass_on, rest) = oneshot::channel();
-        turn.route = Route::Stream(address, Relay { requests, responses: rest });
+        turn.route = ForwardPath::Stream(address, Relay { requests, responses: rest });
         turn.end();
-        let mut responses = responses.await.map_err(|_| Fault::outcome_unknown())?;
+        let mut responses = responses.await.map_err(|_| ApiError::outcome_unknown())?;
         match responses.0.message().await {
             Ok(Some(response)) => {
                 // There may be no next batch.
                 let _unused = pass_on.send(responses);
                 Ok(response)
             }
-            Ok(None) => Err(Fault::outcome_unknown()),
-            Err(status) => Err(Fault::from_status(&status).unwrap_or_else(Fault::outcome_unknown)),
+            Ok(None) => Err(ApiError::outcome_unknown()),
+            Err(status) => {
+                Err(ApiError::from_status(&status).unwrap_or_else(ApiError::outcome_unknown))
+            }
         }
     }
 
@@ -118,10 +124,11 @@ impl Api {
         &self,
         address: &str,
         request: v1::SubmitTasksRequest,
-    ) -> Result<v1::SubmitTasksResponse, Fault> {
-        let submit =
-            |mut client: Tasks| async move { client.submit_tasks(self.signed(request)).await };
-        self.leaders.call(address, Kind::Write, submit).await
+    ) -> Result<v1::SubmitTasksResponse, ApiError> {
+        let submit = |mut client: TaskClient| async move {
+            client.submit_tasks(self.forwarded_request(request)).await
+        };
+        self.leaders.call(address, ForwardKind::Write, submit).await
     }
 
     /// `None` if this node or the leader has no capacity for another stream, or the leader is
@@ -131,8 +138,9 @@ impl Api {
         let queued = stream::unfold(queued, |mut queued| async move {
             queued.recv().await.map(|request: v1::SubmitTasksRequest| (request, queued))
         });
-        let open =
-            |mut client: Tasks| async move { client.submit_stream(self.signed(queued)).await };
+        let open = |mut client: TaskClient| async move {
+            client.submit_stream(self.forwarded_request(queued)).await
+        };
         let opened = Box::pin(self.leaders.stream(address, open)).await.ok()?;
         let (first, responses) = oneshot::channel();
         first.send(Box::new(opened)).ok()?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::Fault;
+use dtask_client::api::ApiError;
 use dtask_proto::v1;
 
 /// The first character of the encoding: the dry run saw all tasks, or it stopped early.
@@ -15,31 +15,31 @@ const MORE: char = '+';
 
 /// The revisions of edited tasks, by incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct SeenRevisions {
     edited: BTreeMap<u64, u32>,
     /// If true, a task that is not listed had revision 1. Otherwise its revision is unknown.
     all: bool,
 }
 
-impl Seen {
-    /// Decodes the result of [`Seen::word`]. An empty string records nothing.
+impl SeenRevisions {
+    /// Decodes the result of [`SeenRevisions::encode`]. An empty string records nothing.
     ///
     /// # Errors
     ///
     /// The value did not come from a dry run.
-    pub(in crate::service) fn read(word: &str) -> Result<Self, Fault> {
-        if word.is_empty() {
+    pub(in crate::service) fn decode(text: &str) -> Result<Self, ApiError> {
+        if text.is_empty() {
             return Ok(Self { edited: BTreeMap::new(), all: false });
         }
-        Self::parse(word).ok_or_else(|| {
+        Self::parse(text).ok_or_else(|| {
             let hint = "send `seen` exactly as the dry run returned it, or omit it";
-            Fault::invalid("seen", "is not a value returned by a dry run", hint)
+            ApiError::invalid("seen", "is not a value returned by a dry run", hint)
         })
     }
 
-    fn parse(word: &str) -> Option<Self> {
-        let all = word.starts_with(ALL);
-        let named = word.strip_prefix([ALL, MORE])?.split(',').filter(|pair| !pair.is_empty());
+    fn parse(text: &str) -> Option<Self> {
+        let all = text.starts_with(ALL);
+        let named = text.strip_prefix([ALL, MORE])?.split(',').filter(|pair| !pair.is_empty());
         let pair = |pair: &str| {
             let (incarnation, revision) = pair.split_once('.')?;
             Some((u64::from_str_radix(incarnation, 16).ok()?, revision.parse().ok()?))
@@ -55,7 +55,7 @@ impl Seen {
     }
 
     /// Whether the task's revision was recorded.
-    pub(in crate::service) fn names(&self, task: &v1::Task) -> bool {
+    pub(in crate::service) fn contains(&self, task: &v1::Task) -> bool {
         self.edited.contains_key(&task.incarnation)
     }
 
@@ -68,7 +68,7 @@ impl Seen {
     }
 
     /// Encodes the revisions for the client. `more` means that the dry run stopped early.
-    pub(in crate::service) fn word(&self, more: bool) -> String {
+    pub(in crate::service) fn encode(&self, more: bool) -> String {
         let pair = |(incarnation, revision)| format!("{incarnation:x}.{revision}");
         let named: Vec<String> = self.edited.iter().map(pair).collect();
         format!("{}{}", if more { MORE } else { ALL }, named.join(","))
@@ -85,23 +85,23 @@ mod tests {
 
     #[test]
     fn edits_after_the_dry_run_are_detected() {
-        let mut seen = Seen::read("").expect("it knows nothing");
+        let mut seen = SeenRevisions::decode("").expect("it knows nothing");
         assert!(!seen.is_edited(&task(42, 9)));
         [task(7, 1), task(42, 3), task(43, 2)].iter().for_each(|task| seen.add(task));
-        for (more, word) in [(false, "=2a.3,2b.2"), (true, "+2a.3,2b.2")] {
-            assert_eq!(seen.word(more), word);
-            let read = Seen::read(word).expect("its own word");
+        for (more, text) in [(false, "=2a.3,2b.2"), (true, "+2a.3,2b.2")] {
+            assert_eq!(seen.encode(more), text);
+            let read = SeenRevisions::decode(text).expect("its own word");
             let edited = [task(7, 1), task(7, 2), task(42, 3), task(42, 4)];
             let edited = edited.map(|task| read.is_edited(&task));
             // The earlier revision of a task that the dry run did not reach is unknown.
-            assert_eq!(edited, [false, !more, false, true], "{word}");
+            assert_eq!(edited, [false, !more, false, true], "{text}");
         }
     }
 
     #[test]
     fn malformed_value_is_refused() {
-        for word in ["2a.3", "=2a", "=x.3", "=2a.3;2b.2"] {
-            let fault = Seen::read(word).expect_err(word);
+        for text in ["2a.3", "=2a", "=x.3", "=2a.3;2b.2"] {
+            let fault = SeenRevisions::decode(text).expect_err(text);
             assert_eq!(fault.0.errors[0].field, "seen");
         }
     }

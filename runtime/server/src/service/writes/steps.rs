@@ -4,32 +4,32 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_client::api::{Fault, Reason, json};
+use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits;
-use dtask_core::spec::steps::{self, Step};
-use dtask_core::spec::{Fate, Handed, NewTask, Profile, Recalled};
-use dtask_core::state::Wish;
+use dtask_core::spec::steps::{self, WorkflowStep};
+use dtask_core::spec::{ArchivedUpstreams, NewTask, Profile, UpstreamOutcome, UpstreamResult};
+use dtask_core::state::RerunKind;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, TaskStatus};
 
-use crate::convert::spec::wrong_fields;
+use crate::convert::spec::invalid_fields;
 use crate::service::Api;
 
 impl Api {
     /// The steps of a workflow run, with their statuses.
-    pub async fn graph(&self, mut request: v1::GetGraphRequest) -> Result<v1::Graph, Fault> {
+    pub async fn graph(&self, mut request: v1::GetGraphRequest) -> Result<v1::Graph, ApiError> {
         self.qualify(&mut [&mut request.id]);
-        let task = self.view(&request.id, false).await?;
-        if let Some(graph) = self.begun(&task, request.run).await? {
+        let task = self.read_task(&request.id, false).await?;
+        if let Some(graph) = self.started_graph(&task, request.run).await? {
             return Ok(graph);
         }
         if !task.profile.has_steps() {
             let detail = format!("task {} is not a workflow, so it has no steps", task.id);
-            return Err(Fault::invalid("id", detail, "list its executions instead"));
+            return Err(ApiError::invalid("id", detail, "list its executions instead"));
         }
         let planned = steps::read(&task.payload).unwrap_or_default().into_iter();
-        let steps = planned.map(|Step { name, after, .. }| v1::StepState {
+        let steps = planned.map(|WorkflowStep { name, after, .. }| v1::StepState {
             name: name.into(),
             after: after.into_iter().map(Into::into).collect(),
             status: TaskStatus::Waiting.into(),
@@ -40,7 +40,11 @@ impl Api {
 
     /// The graph of a run that has started. A workflow run is stored as one execution without a
     /// worker, whose output is the graph.
-    async fn begun(&self, task: &TaskView, run: Option<u32>) -> Result<Option<v1::Graph>, Fault> {
+    async fn started_graph(
+        &self,
+        task: &TaskView,
+        run: Option<u32>,
+    ) -> Result<Option<v1::Graph>, ApiError> {
         let request = v1::ListExecutionsRequest {
             task_id: task.id.to_string(),
             run,
@@ -55,9 +59,9 @@ impl Api {
         if list.partial
             && newest.as_ref().is_none_or(|it| it.status() != v1::ExecutionStatus::Running)
         {
-            let latest = self.latest(&task.id, run.map(RunNumber)).await?;
+            let latest = self.latest_attempt(&task.id, run.map(RunNumber)).await?;
             if latest.map(|it| it.token.0) != newest.as_ref().map(|it| it.id) {
-                return Err(Fault::history_unavailable());
+                return Err(ApiError::history_unavailable());
             }
         }
         match newest {
@@ -74,36 +78,38 @@ impl Api {
 
     /// The inputs of a rerun: a step table that marks the reused steps, and the outcomes of the
     /// task's upstream tasks.
-    pub(super) async fn for_further_run(
+    pub(super) async fn rerun_inputs(
         &self,
         id: &str,
-        wish: Wish,
+        kind: RerunKind,
         all_steps: bool,
-    ) -> Result<(Option<Bytes>, Recalled), Fault> {
+    ) -> Result<(Option<Bytes>, ArchivedUpstreams), ApiError> {
         // If the task does not exist, the rerun itself reports that.
-        let Some(task) = found(self.view(id, false).await)? else { return Ok(Default::default()) };
-        let run = match wish {
-            Wish::Retry(run) => run.0,
-            Wish::RetryLatest | Wish::Trigger => task.runs_count,
+        let Some(task) = optional(self.read_task(id, false).await)? else {
+            return Ok(Default::default());
         };
-        let table = if all_steps { None } else { self.rest_of(&task, run).await? };
-        Ok((table, self.ends_before(&task.profile, &mut BTreeMap::new()).await?))
+        let run = match kind {
+            RerunKind::Retry(run) => run.0,
+            RerunKind::RetryLatest | RerunKind::Trigger => task.runs_count,
+        };
+        let table = if all_steps { None } else { self.retry_table(&task, run).await? };
+        Ok((table, self.upstream_outcomes(&task.profile, &mut BTreeMap::new()).await?))
     }
 
     /// The step table for a retry, or `None` if it reuses no step.
-    async fn rest_of(&self, task: &TaskView, run: u32) -> Result<Option<Bytes>, Fault> {
+    async fn retry_table(&self, task: &TaskView, run: u32) -> Result<Option<Bytes>, ApiError> {
         let table = steps::read(&task.payload).ok().filter(|_| *task.profile.kind == *steps::KIND);
         let Some(mut table) = table.filter(|_| (1..=task.runs_count).contains(&run)) else {
             return Ok(None);
         };
-        let Some(graph) = self.last_tried(task, run).await? else { return Ok(None) };
+        let Some(graph) = self.last_attempted_graph(task, run).await? else { return Ok(None) };
         // The leader refuses to retry a run in progress, or recognizes the request as a repeat. If
         // the run finishes first, the empty table makes the retry fail, so no step that has just
         // succeeded runs again.
-        let goes_on = |it: &v1::StepState| {
+        let is_unfinished = |it: &v1::StepState| {
             matches!(it.status(), TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running)
         };
-        if graph.steps.iter().any(goes_on) {
+        if graph.steps.iter().any(is_unfinished) {
             return Ok(steps::table(&[]).ok());
         }
         let is_good = |it: &&v1::StepState| {
@@ -112,32 +118,38 @@ impl Api {
         };
         let good: BTreeMap<&str, _> =
             graph.steps.iter().filter(is_good).map(|it| (&*it.name, it)).collect();
-        let taken = steps::to_take_over(&table, |name| good.contains_key(name));
+        let taken = steps::reusable_steps(&table, |name| good.contains_key(name));
         // A retry of a successful run reruns every step.
         if taken.is_empty() || taken.len() == table.len() {
             return Ok(None);
         }
         let rest = table.iter().filter(|step| !taken.contains(&step.name));
         let wanted: Vec<Box<str>> = rest.flat_map(|step| step.after.clone()).collect();
-        let mut room =
+        let mut budget =
             limits::PAYLOAD_BYTES_MAX.saturating_sub(task.payload.len() + 16 * taken.len());
         for step in table.iter_mut().filter(|step| taken.contains(&step.name)) {
             let Some(token) = good[&*step.name].execution_id.map(Token) else { continue };
-            let result = match wanted.contains(&step.name) && room > 0 {
+            let result = match wanted.contains(&step.name) && budget > 0 {
                 true => self.result_of(&good[&*step.name].task_id, Some(token)).await?,
                 false => None,
             };
-            let end = Handed::new(Fate::Succeeded, Some(token), result.as_deref());
-            (step.work.taken_over, step.work.payload) = (Some(end.within(&mut room)), Bytes::new());
+            let end =
+                UpstreamResult::new(UpstreamOutcome::Succeeded, Some(token), result.as_deref());
+            (step.work.reused_result, step.work.payload) =
+                (Some(end.within(&mut budget)), Bytes::new());
         }
-        steps::table(&table).map(Some).map_err(|fault| wrong_fields(&[fault]))
+        steps::table(&table).map(Some).map_err(|fault| invalid_fields(&[fault]))
     }
 
     /// The graph of a run. If that run was a retry that started no step, this is the graph of the
     /// run that it retried.
-    async fn last_tried(&self, task: &TaskView, mut run: u32) -> Result<Option<v1::Graph>, Fault> {
+    async fn last_attempted_graph(
+        &self,
+        task: &TaskView,
+        mut run: u32,
+    ) -> Result<Option<v1::Graph>, ApiError> {
         loop {
-            let graph = self.begun(task, Some(run)).await?;
+            let graph = self.started_graph(task, Some(run)).await?;
             if graph
                 .iter()
                 .flat_map(|it| &it.steps)
@@ -145,17 +157,18 @@ impl Api {
             {
                 return Ok(graph);
             }
-            let told = found(self.run(&task.id, run, false).await)?;
-            let Some(told) = told.filter(|told| told.attempts == 0 || graph.is_some()) else {
+            let stored = optional(self.run(&task.id, run, false).await)?;
+            let Some(stored) = stored.filter(|stored| stored.attempts == 0 || graph.is_some())
+            else {
                 let detail =
                     format!("the history does not record which steps of run {run} succeeded");
-                return Err(Fault::invalid(
+                return Err(ApiError::invalid(
                     "all_steps",
                     detail,
                     "set `all_steps` to run every step again",
                 ));
             };
-            let Some(earlier) = told.retry_of.filter(|earlier| *earlier < run) else {
+            let Some(earlier) = stored.retry_of.filter(|earlier| *earlier < run) else {
                 return Ok(None);
             };
             run = earlier;
@@ -164,55 +177,57 @@ impl Api {
 
     /// Gives tasks the outcomes of their finished upstream tasks. Returns whether any task got a
     /// new one.
-    pub(super) async fn recall(&self, tasks: &mut [NewTask]) -> Result<bool, Fault> {
-        let (mut known, mut news) = (BTreeMap::new(), false);
+    pub(super) async fn load_upstreams(&self, tasks: &mut [NewTask]) -> Result<bool, ApiError> {
+        let (mut known, mut changed) = (BTreeMap::new(), false);
         // The budget is shared, so that many tasks that depend on one large result still fit in one
         // batch.
         let mut left = limits::INFLIGHT_BYTES_MAX / 4;
         for task in tasks {
-            let ends = self.ends_before(&task.profile, &mut known).await?;
-            news |= ends.len() > task.recalled.len();
-            task.recalled = ends.into_iter().map(|(id, end)| (id, end.within(&mut left))).collect();
+            let ends = self.upstream_outcomes(&task.profile, &mut known).await?;
+            changed |= ends.len() > task.archived_upstreams.len();
+            task.archived_upstreams =
+                ends.into_iter().map(|(id, end)| (id, end.within(&mut left))).collect();
         }
-        Ok(news)
+        Ok(changed)
     }
 
-    async fn ends_before(
+    async fn upstream_outcomes(
         &self,
         task: &Profile,
-        known: &mut BTreeMap<Box<str>, Option<Handed>>,
-    ) -> Result<Recalled, Fault> {
-        let (mut ends, mut room) = (Vec::new(), limits::HANDED_OF_RUN_BYTES_MAX);
+        known: &mut BTreeMap<Box<str>, Option<UpstreamResult>>,
+    ) -> Result<ArchivedUpstreams, ApiError> {
+        let (mut ends, mut budget) = (Vec::new(), limits::UPSTREAM_BYTES_PER_RUN_MAX);
         for id in &task.conditions().after {
             if !known.contains_key(id) {
-                known.insert(id.clone(), self.end_of(id).await?);
+                known.insert(id.clone(), self.outcome_of(id).await?);
             }
-            ends.extend(known[id].as_ref().map(|end| (id.clone(), end.within(&mut room))));
+            ends.extend(known[id].as_ref().map(|end| (id.clone(), end.within(&mut budget))));
         }
         Ok(ends)
     }
 
-    async fn end_of(&self, id: &str) -> Result<Option<Handed>, Fault> {
-        let Some(task) = found(self.view(id, false).await)? else { return Ok(None) };
+    async fn outcome_of(&self, id: &str) -> Result<Option<UpstreamResult>, ApiError> {
+        let Some(task) = optional(self.read_task(id, false).await)? else { return Ok(None) };
         let (run, reason) = task.last_run.map(|run| (run.run, run.reason)).unzip();
         let Some(fate) = task.status.fate(&reason.unwrap_or_default()) else { return Ok(None) };
-        let (token, output) = self.latest(id, run).await?.map(|it| (it.token, it.output)).unzip();
-        Ok(Some(Handed::new(fate, token, output.as_deref())))
+        let (token, output) =
+            self.latest_attempt(id, run).await?.map(|it| (it.token, it.output)).unzip();
+        Ok(Some(UpstreamResult::new(fate, token, output.as_deref())))
     }
 
-    async fn result_of(&self, task: &str, token: Option<Token>) -> Result<Option<Bytes>, Fault> {
+    async fn result_of(&self, task: &str, token: Option<Token>) -> Result<Option<Bytes>, ApiError> {
         let Some(token) = token else { return Ok(None) };
         // The step may have run in a queue that the workflow has since left, and that is outside
         // the caller's scope.
-        if found(self.may_look_at(task).await)?.is_none() {
+        if optional(self.check_task_scope(task).await)?.is_none() {
             return Ok(None);
         }
-        Ok(self.whole_attempt(task, token).await?.map(|attempt| attempt.output))
+        Ok(self.full_attempt(task, token).await?.map(|attempt| attempt.output))
     }
 }
 
-fn found<T>(looked: Result<T, Fault>) -> Result<Option<T>, Fault> {
-    match looked {
+fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+    match result {
         Err(fault) if fault.is(Reason::NotFound) => Ok(None),
         other => other.map(Some),
     }

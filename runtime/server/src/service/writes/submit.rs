@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use dtask_client::api::{Fault, Reason};
-use dtask_core::ask::{Accepted, Mutation, Rejection, Reply, Request};
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::{Accepted, Mutation, Rejection, Reply, Request};
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
 use dtask_proto::v1;
@@ -12,14 +12,14 @@ use tonic::Code;
 use super::order::BatchTurn;
 use crate::convert::{spec, views};
 use crate::edge::context::RequestContext;
-use crate::edge::pacing::takes_a_turn;
-use crate::edge::quota::Weight;
-use crate::service::forward::Kind;
-use crate::service::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
-use crate::service::{Api, No, has_memory_for, odd, refusal};
+use crate::edge::pacing::is_expensive;
+use crate::edge::quota::MemoryCharge;
+use crate::service::forward::ForwardKind;
+use crate::service::idempotency::{ID_MAX, IdempotencyKey, REQUEST_ID_OF_BATCH_MAX};
+use crate::service::{Api, NotServed, has_memory_for, not_served, unexpected_reply};
 
 /// How many invalid tasks of a batch get all their field errors. Later ones get only the first.
-const TOLD_IN_FULL_MAX: usize = 100;
+const FULL_ERRORS_MAX: usize = 100;
 /// The length to which those later messages are truncated.
 const BRIEF_BYTES_MAX: usize = 300;
 
@@ -32,7 +32,7 @@ impl Api {
     pub async fn submit_task(
         &self,
         mut request: v1::SubmitTaskRequest,
-    ) -> Result<v1::SubmitTaskResponse, Fault> {
+    ) -> Result<v1::SubmitTaskResponse, ApiError> {
         match request.delay.take() {
             Some(delay_ms) => Box::pin(self.submit_delayed(request, delay_ms)).await,
             None => self.submit_once(request).await,
@@ -42,26 +42,26 @@ impl Api {
     pub(super) async fn submit_once(
         &self,
         mut request: v1::SubmitTaskRequest,
-    ) -> Result<v1::SubmitTaskResponse, Fault> {
+    ) -> Result<v1::SubmitTaskResponse, ApiError> {
         let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
         self.qualify_tasks(&mut request.request_id, std::slice::from_mut(draft));
-        let key =
-            Idempotency::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
-        key.name(None, draft);
+        let key = IdempotencyKey::check(&request.request_id, ID_MAX)
+            .map_err(|fault| self.count_refusal(fault))?;
+        key.assign_id(None, draft);
         // Only a follower needs a copy, for forwarding.
-        let again = (!self.status.leads()).then(|| request.clone());
-        let content = key.content(|| v1::SubmitTasksRequest {
+        let copy = (!self.status.is_leader()).then(|| request.clone());
+        let content = key.content_hash(|| v1::SubmitTasksRequest {
             tasks: request.task.as_deref().into_iter().map(untraced).collect(),
             ..v1::SubmitTasksRequest::default()
         });
         let retry = request.retry;
         let (task, id) = {
             let mut draft = request.task.unwrap_or_default();
-            let places = self.turns.line_up(std::slice::from_ref(&draft));
-            if let Some(_places) = places.map_err(|fault| self.refused(fault))? {
-                Box::pin(self.turns.wait()).await;
+            let places = self.pacer.reserve(std::slice::from_ref(&draft));
+            if let Some(_places) = places.map_err(|fault| self.count_refusal(fault))? {
+                Box::pin(self.pacer.wait()).await;
             }
-            spec::take_task(&mut draft).map_err(|fault| self.refused(fault))?
+            spec::take_task(&mut draft).map_err(|fault| self.count_refusal(fault))?
         };
         let results = match self.claim(&key, content).await {
             Ok(before) => self.accept(vec![task], retry || before, None).await,
@@ -70,18 +70,22 @@ impl Api {
         match results {
             Ok(results) => match results.into_iter().next() {
                 Some(Ok(accepted)) => Ok(views::accepted(id, &accepted)),
-                Some(Err(rejection)) => Err(self.refused(key.refused(None, &id, rejection))),
-                None => {
-                    Err(Fault::internal("internal error: the node returned no result for the task"))
+                Some(Err(rejection)) => {
+                    Err(self.count_refusal(key.error_for(None, &id, rejection)))
                 }
+                None => Err(ApiError::internal(
+                    "internal error: the node returned no result for the task",
+                )),
             },
-            Err(No::Refused(fault)) => Err(self.refused(fault)),
-            Err(No::AskLeader(address)) => {
-                let Some(request) = again else { return Err(self.refused(Fault::no_leader())) };
-                let submit = |mut client: crate::service::forward::Tasks| async move {
-                    client.submit_task(self.signed(request)).await
+            Err(NotServed::Refused(fault)) => Err(self.count_refusal(fault)),
+            Err(NotServed::Forward(address)) => {
+                let Some(request) = copy else {
+                    return Err(self.count_refusal(ApiError::no_leader()));
                 };
-                self.leaders.call(&address, Kind::Write, submit).await
+                let submit = |mut client: crate::service::forward::TaskClient| async move {
+                    client.submit_task(self.forwarded_request(request)).await
+                };
+                self.leaders.call(&address, ForwardKind::Write, submit).await
             }
         }
     }
@@ -90,7 +94,7 @@ impl Api {
     pub async fn submit_tasks(
         &self,
         request: v1::SubmitTasksRequest,
-    ) -> Result<v1::SubmitTasksResponse, Fault> {
+    ) -> Result<v1::SubmitTasksResponse, ApiError> {
         self.submit_batch(request, None).await
     }
 
@@ -99,7 +103,7 @@ impl Api {
         &self,
         request: v1::SubmitTasksRequest,
         mut turn: BatchTurn,
-    ) -> Result<v1::SubmitTasksResponse, Fault> {
+    ) -> Result<v1::SubmitTasksResponse, ApiError> {
         let response = self.submit_batch(request, Some(&mut turn)).await?;
         turn.end();
         Ok(response)
@@ -109,52 +113,55 @@ impl Api {
         &self,
         mut request: v1::SubmitTasksRequest,
         mut turn: Option<&mut BatchTurn>,
-    ) -> Result<v1::SubmitTasksResponse, Fault> {
-        check_size(&request).map_err(|fault| self.refused(fault))?;
-        let _weight = weigh(&self.context, &request).map_err(|fault| self.refused(fault))?;
+    ) -> Result<v1::SubmitTasksResponse, ApiError> {
+        check_size(&request).map_err(|fault| self.count_refusal(fault))?;
+        let _charge =
+            charge_batch(&self.context, &request).map_err(|fault| self.count_refusal(fault))?;
         self.qualify_tasks(&mut request.request_id, &mut request.tasks);
-        let key = Idempotency::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
-            .map_err(|fault| self.refused(fault))?;
-        for (place, task) in request.tasks.iter_mut().enumerate() {
-            key.name(Some(place), task);
+        let key = IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
+            .map_err(|fault| self.count_refusal(fault))?;
+        for (index, task) in request.tasks.iter_mut().enumerate() {
+            key.assign_id(Some(index), task);
         }
-        let again = (!self.status.leads()).then(|| request.clone());
-        let content = key.content(|| v1::SubmitTasksRequest {
+        let copy = (!self.status.is_leader()).then(|| request.clone());
+        let content = key.content_hash(|| v1::SubmitTasksRequest {
             request_id: key.0.clone().unwrap_or_default(),
             tasks: request.tasks.iter().map(untraced).collect(),
             retry: false,
         });
-        let (tasks, results) = self.drafts(request.tasks).await?;
+        let (tasks, results) = self.validate_batch(request.tasks).await?;
         let claimed = self.claim(&key, content).await;
         if let Some(turn) = &mut turn {
             turn.wait().await?;
         }
         // A batch that may have to be forwarded keeps its turn until it is.
-        let local_turn = turn.as_deref_mut().filter(|_| again.is_none());
-        let answers = match claimed {
+        let local_turn = turn.as_deref_mut().filter(|_| copy.is_none());
+        let outcomes = match claimed {
             Ok(before) => self.accept(tasks, request.retry || before, local_turn).await,
             Err(no) => Err(no),
         };
-        let answers = match answers {
-            Ok(answers) => answers,
-            Err(No::Refused(fault)) => return Err(self.refused(fault)),
-            Err(No::AskLeader(address)) => {
-                let Some(request) = again else { return Err(self.refused(Fault::no_leader())) };
+        let outcomes = match outcomes {
+            Ok(outcomes) => outcomes,
+            Err(NotServed::Refused(fault)) => return Err(self.count_refusal(fault)),
+            Err(NotServed::Forward(address)) => {
+                let Some(request) = copy else {
+                    return Err(self.count_refusal(ApiError::no_leader()));
+                };
                 return match turn {
                     Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await,
                     None => self.forward_batch(&address, request).await,
                 };
             }
         };
-        let mut answers = answers.into_iter();
-        let results = results.into_iter().enumerate().map(|(place, result)| match result {
+        let mut outcomes = outcomes.into_iter();
+        let results = results.into_iter().enumerate().map(|(index, result)| match result {
             Err(fault) => refused_one(fault),
-            Ok(id) => match answers.next() {
+            Ok(id) => match outcomes.next() {
                 Some(Ok(accepted)) => accepted_one(views::accepted(id, &accepted)),
                 Some(Err(rejection)) => {
-                    refused_one(self.refused(key.refused(Some(place), &id, rejection)))
+                    refused_one(self.count_refusal(key.error_for(Some(index), &id, rejection)))
                 }
-                None => refused_one(Fault::internal(
+                None => refused_one(ApiError::internal(
                     "internal error: the node returned too few results",
                 )),
             },
@@ -163,11 +170,11 @@ impl Api {
     }
 
     /// Validates a batch. Returns the valid tasks, and each task's id or error.
-    async fn drafts(
+    async fn validate_batch(
         &self,
         mut drafts: Vec<v1::TaskSpec>,
-    ) -> Result<(Vec<NewTask>, Vec<Result<String, Fault>>), Fault> {
-        let _places = self.turns.line_up(&drafts).map_err(|fault| self.refused(fault))?;
+    ) -> Result<(Vec<NewTask>, Vec<Result<String, ApiError>>), ApiError> {
+        let _places = self.pacer.reserve(&drafts).map_err(|fault| self.count_refusal(fault))?;
         let mut tasks = Vec::with_capacity(drafts.len());
         let mut results = Vec::with_capacity(drafts.len());
         let mut bytes = 0;
@@ -176,11 +183,15 @@ impl Api {
             if bytes > limits::MESSAGE_BYTES_MAX {
                 let detail = "earlier workflows in this batch used up its size limit; send this \
                               task in another batch";
-                results.push(Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail)));
+                results.push(Err(ApiError::new(
+                    Code::InvalidArgument,
+                    Reason::BatchTooLarge,
+                    detail,
+                )));
                 continue;
             }
-            if takes_a_turn(draft) {
-                self.turns.wait().await;
+            if is_expensive(draft) {
+                self.pacer.wait().await;
             }
             match spec::take_task(draft) {
                 Ok((task, id)) => {
@@ -190,7 +201,7 @@ impl Api {
                 }
                 Err(mut fault) => {
                     // A task of 1 kB can have 100 errors, and all results must fit in one message.
-                    if results.len() - tasks.len() >= TOLD_IN_FULL_MAX {
+                    if results.len() - tasks.len() >= FULL_ERRORS_MAX {
                         fault.0.errors.truncate(1);
                         fault
                             .0
@@ -199,8 +210,8 @@ impl Api {
                         fault.0.detail.shrink_to_fit();
                         fault.0.errors.shrink_to_fit();
                     }
-                    results.push(Err(self.refused(fault)));
-                    self.turns.wait().await;
+                    results.push(Err(self.count_refusal(fault)));
+                    self.pacer.wait().await;
                 }
             }
         }
@@ -210,14 +221,14 @@ impl Api {
     /// Records the idempotency key, if there is one, before the tasks are created (P8.3). If the
     /// node stops in between, a retry creates them. Returns whether the key had been recorded
     /// before.
-    async fn claim(&self, key: &Idempotency, content: u64) -> Result<bool, No> {
+    async fn claim(&self, key: &IdempotencyKey, content: u64) -> Result<bool, NotServed> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
         match self
-            .put(Request::Mutate(Mutation::Claim { request: request.into(), content }))
+            .ask(Request::Mutate(Mutation::Claim { request: request.into(), content }))
             .await?
         {
-            Reply::Claimed { before } => Ok(before),
-            reply => Err(No::Refused(odd(&reply))),
+            Reply::Claimed { repeated } => Ok(repeated),
+            reply => Err(NotServed::Refused(unexpected_reply(&reply))),
         }
     }
 
@@ -228,40 +239,41 @@ impl Api {
         tasks: Vec<NewTask>,
         retry: bool,
         turn: Option<&mut BatchTurn>,
-    ) -> Result<Vec<Result<Accepted, Rejection>>, No> {
-        let followers =
+    ) -> Result<Vec<Result<Accepted, Rejection>>, NotServed> {
+        let dependents =
             tasks.iter().enumerate().filter(|(_, it)| !it.profile.conditions().after.is_empty());
-        let mut followers: Vec<_> = followers.map(|(place, task)| (place, task.clone())).collect();
+        let mut dependents: Vec<_> =
+            dependents.map(|(index, task)| (index, task.clone())).collect();
         // A batch that may have to be proposed again keeps its turn until it is accepted.
-        let turn = turn.filter(|_| followers.is_empty());
+        let turn = turn.filter(|_| dependents.is_empty());
         let mut results = self.propose(tasks, retry, turn).await?;
         loop {
-            followers
-                .retain(|(place, _)| results.get(*place) == Some(&Err(Rejection::UpstreamUnknown)));
-            if followers.is_empty() {
+            dependents
+                .retain(|(index, _)| results.get(*index) == Some(&Err(Rejection::UpstreamUnknown)));
+            if dependents.is_empty() {
                 return Ok(results);
             }
-            let (places, mut tasks): (Vec<usize>, Vec<NewTask>) = followers.into_iter().unzip();
-            let again = Box::pin(async {
-                match self.recall(&mut tasks).await? {
+            let (places, mut tasks): (Vec<usize>, Vec<NewTask>) = dependents.into_iter().unzip();
+            let copy = Box::pin(async {
+                match self.load_upstreams(&mut tasks).await? {
                     true => self.propose(tasks.clone(), retry, None).await.map(Some),
                     false => Ok(None),
                 }
             });
-            let answers = match again.await {
-                Ok(Some(answers)) => answers,
+            let outcomes = match copy.await {
+                Ok(Some(outcomes)) => outcomes,
                 Ok(None) => return Ok(results),
                 Err(no) if places.len() == results.len() => return Err(no),
                 // Other tasks of the batch were accepted, and must be reported as such.
-                Err(No::Refused(fault)) if fault.is(Reason::Forbidden) => {
+                Err(NotServed::Refused(fault)) if fault.is(Reason::Forbidden) => {
                     vec![Err(Rejection::Forbidden); places.len()]
                 }
                 Err(_) => vec![Err(Rejection::OutcomeUnknown); places.len()],
             };
-            for (&place, answer) in places.iter().zip(answers) {
-                results[place] = answer;
+            for (&index, answer) in places.iter().zip(outcomes) {
+                results[index] = answer;
             }
-            followers = places.into_iter().zip(tasks).collect();
+            dependents = places.into_iter().zip(tasks).collect();
         }
     }
 
@@ -271,7 +283,7 @@ impl Api {
         tasks: Vec<NewTask>,
         retry: bool,
         turn: Option<&mut BatchTurn>,
-    ) -> Result<Vec<Result<Accepted, Rejection>>, No> {
+    ) -> Result<Vec<Result<Accepted, Rejection>>, NotServed> {
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
@@ -279,9 +291,10 @@ impl Api {
         let request = if retry { Request::Resubmit(tasks) } else { Request::Submit(tasks) };
         has_memory_for(&request)?;
         let queued = || turn.into_iter().for_each(BatchTurn::end);
-        let reply = self.node.ask_and_then(self.who(&request)?, request, queued).await;
-        match reply.map_err(Fault::from)? {
-            Reply::Rejected(rejection) => Err(refusal(self.context.forwarded, rejection)),
+        let reply =
+            self.node.request_and_then(self.checked_principal(&request)?, request, queued).await;
+        match reply.map_err(ApiError::from)? {
+            Reply::Rejected(rejection) => Err(not_served(self.context.forwarded, rejection)),
             Reply::Submitted(results) => {
                 let metrics = self.status.metrics();
                 metrics.committed(began.elapsed());
@@ -289,12 +302,12 @@ impl Api {
                 metrics.submitted(new.count() as u64);
                 Ok(results)
             }
-            reply => Err(No::Refused(odd(&reply))),
+            reply => Err(NotServed::Refused(unexpected_reply(&reply))),
         }
     }
 
     /// Counts a refusal in the metrics.
-    pub(in crate::service) fn refused(&self, fault: Fault) -> Fault {
+    pub(in crate::service) fn count_refusal(&self, fault: ApiError) -> ApiError {
         self.status.metrics().refused(&fault.0.reason);
         fault
     }
@@ -302,7 +315,7 @@ impl Api {
 
 /// Checks a batch's number of tasks and total payload size. The former also limits all other
 /// fields.
-fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
+fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), ApiError> {
     let count = request.tasks.len();
     let bytes: usize = request.tasks.iter().map(|task| task.payload.len()).sum();
     let detail = if count > limits::BATCH_TASKS_MAX {
@@ -319,14 +332,17 @@ fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
     } else {
         return Ok(());
     };
-    Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail))
+    Err(ApiError::new(Code::InvalidArgument, Reason::BatchTooLarge, detail))
 }
 
-fn weigh(context: &RequestContext, request: &v1::SubmitTasksRequest) -> Result<Weight, Fault> {
+fn charge_batch(
+    context: &RequestContext,
+    request: &v1::SubmitTasksRequest,
+) -> Result<MemoryCharge, ApiError> {
     match &context.quota {
-        Some(tab) if tab.share.is_nearly_spent() => Err(share_is_spent()),
-        Some(tab) => Ok(Weight::on(Some(tab), batch_bytes(request))),
-        None => Ok(Weight::default()),
+        Some(quota) if quota.token.is_nearly_spent() => Err(quota_exhausted()),
+        Some(quota) => Ok(MemoryCharge::new(Some(quota), batch_bytes(request))),
+        None => Ok(MemoryCharge::default()),
     }
 }
 
@@ -336,16 +352,16 @@ pub(crate) fn batch_bytes(batch: &v1::SubmitTasksRequest) -> usize {
 }
 
 /// The error for a token that has no quota left for another batch.
-pub(crate) fn share_is_spent() -> Fault {
+pub(crate) fn quota_exhausted() -> ApiError {
     let detail =
         "this access token has reached its quota for batches and streams in progress; retry later";
-    Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
+    ApiError::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
 }
 
 fn accepted_one(accepted: v1::SubmitTaskResponse) -> v1::SubmitResult {
     v1::SubmitResult { accepted: Some(accepted), error: None }
 }
 
-fn refused_one(fault: Fault) -> v1::SubmitResult {
+fn refused_one(fault: ApiError) -> v1::SubmitResult {
     v1::SubmitResult { accepted: None, error: Some(fault.0) }
 }

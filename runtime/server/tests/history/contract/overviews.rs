@@ -2,22 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use dtask_core::ask::TaskFilter;
+use dtask_core::api::TaskFilter;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
-use dtask_server::history::Writer as _;
+use dtask_server::history::HistoryWriter as _;
 use dtask_server::ports::{
-    BadRunQuery, ExecutionQuery, HistoryRead, HourQuery, HourRow, Occasion, RunQuery, TaskLabel,
-    TaskQuery,
+    BadRunQuery, ExecutionQuery, HistoryRead, RunPosition, RunQuery, StatsQuery, StatsRow,
+    TaskQuery, TaskSummary,
 };
 
 use super::{Backend, CLUSTER, Database};
 use crate::rows::{at, attempt, recurring};
 
-const ENDS: [TaskStatus; 5] = [
+const STATUSES: [TaskStatus; 5] = [
     TaskStatus::Succeeded,
     TaskStatus::Failed,
     TaskStatus::Skipped,
@@ -37,7 +37,7 @@ fn run(task: &TaskRow, run: u32) -> RunRow {
             run: RunNumber(run),
             cause: RunCause::Schedule,
             scheduled_for: at(run.into()),
-            status: ENDS[run as usize % ENDS.len()],
+            status: STATUSES[run as usize % STATUSES.len()],
             reason: "".into(),
             attempts: 1,
             retry_of: None,
@@ -59,8 +59,8 @@ async fn with_runs<B: Backend>() -> (Database<B>, Vec<RunRow>) {
     (db, runs)
 }
 
-fn occasion(row: &RunRow) -> Occasion {
-    Occasion {
+fn occasion(row: &RunRow) -> RunPosition {
+    RunPosition {
         scheduled_for: row.view.scheduled_for,
         task_id: row.task_id.clone(),
         incarnation: row.incarnation,
@@ -109,16 +109,16 @@ pub(crate) async fn latest_runs_of_several_tasks_are_read_at_once<B: Backend>() 
 }
 
 /// The statistics of all hours.
-async fn sums(reader: &impl HistoryRead, by_queue: bool) -> Vec<HourRow> {
+async fn hourly_stats(reader: &impl HistoryRead, by_queue: bool) -> Vec<StatsRow> {
     let (from, to) = (Timestamp::from_micros(0), Timestamp::MAX);
     let query =
-        HourQuery { from, to, by_status: true, by_queue, limit: 1_000, ..HourQuery::default() };
-    reader.hours(query).await.expect("readable")
+        StatsQuery { from, to, by_status: true, by_queue, limit: 1_000, ..StatsQuery::default() };
+    reader.stats(query).await.expect("readable")
 }
 
 /// Two batches. The first has finished attempts, running attempts and skipped runs. The second
 /// finishes the running attempts.
-fn night<B: Backend>(db: &Database<B>) -> [HistoryBatch; 2] {
+fn stats_batches<B: Backend>(db: &Database<B>) -> [HistoryBatch; 2] {
     let tasks: Vec<TaskRow> = (1..=40).map(recurring).collect();
     let attempts: Vec<AttemptRow> = (1..=40)
         .map(|number| {
@@ -154,21 +154,21 @@ fn night<B: Backend>(db: &Database<B>) -> [HistoryBatch; 2] {
 
 pub(crate) async fn statistics_ignore_retried_batches<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let [first, second] = night(&db);
+    let [first, second] = stats_batches(&db);
     db.writer.store(&first).await.expect("stored");
     // Retry after a lost reply, then rewrite all tasks as a new leader would.
     db.writer.store(&first).await.expect("known");
     let again = HistoryBatch { tasks: first.tasks.clone(), ..db.batch(50, 50) };
     db.writer.store(&again).await.expect("stored");
     let reader = db.reader();
-    let ended: u64 = sums(&reader, false).await.iter().map(|row| row.count).sum();
+    let ended: u64 = hourly_stats(&reader, false).await.iter().map(|row| row.count).sum();
     assert_eq!(ended, 30 + 40, "attempts that have ended, and skipped runs");
     let mut next = db.backend.writer();
     next.open(CLUSTER).await.expect("opens");
     next.store(&second).await.expect("stored");
     db.writer.store(&second).await.expect("known");
-    let rows = sums(&reader, true).await;
-    let total = |pick: fn(&HourRow) -> u64| rows.iter().map(pick).sum::<u64>();
+    let rows = hourly_stats(&reader, true).await;
+    let total = |pick: fn(&StatsRow) -> u64| rows.iter().map(pick).sum::<u64>();
     assert_eq!(total(|row| row.count), 40 + 40);
     assert_eq!(total(|row| row.run_ms), 40 * 1_500);
     assert_eq!(total(|row| row.wait_ms), 30 * 2_000, "retries wait for nothing");
@@ -181,20 +181,20 @@ pub(crate) async fn statistics_ignore_retried_batches<B: Backend>() {
 /// Without the cap the hour's sum overflows, and every later batch fails.
 pub(crate) async fn reported_run_time_is_capped_at_30_days<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 3);
+    let mut batch = db.task_batch(1, 3);
     for row in &mut batch.attempts {
-        row.view.started_at = Some(*Timestamp::CALENDAR.start());
-        row.view.finished_at = Some(*Timestamp::CALENDAR.end());
+        row.view.started_at = Some(*Timestamp::VALID_RANGE.start());
+        row.view.finished_at = Some(*Timestamp::VALID_RANGE.end());
     }
     db.writer.store(&batch).await.expect("stored");
-    let run_ms: u64 = sums(&db.reader(), false).await.iter().map(|row| row.run_ms).sum();
+    let run_ms: u64 = hourly_stats(&db.reader(), false).await.iter().map(|row| row.run_ms).sum();
     assert_eq!(run_ms, 3 * 30 * 86_400_000);
 }
 
 pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let queues = ["shop/a", "shop/\u{10ffff}z", "shop", "shop-2/a", "shop0", "shop2/a", "shopa"];
-    let mut batch = db.lives(1, 7);
+    let mut batch = db.task_batch(1, 7);
     for ((task, attempt), queue) in batch.tasks.iter_mut().zip(&mut batch.attempts).zip(queues) {
         std::sync::Arc::make_mut(&mut task.view.profile).queue = queue.into();
         attempt.queue = queue.into();
@@ -215,16 +215,16 @@ pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Back
 /// Checks that migrations backfill the same statistics that the writer produces, and that the
 /// database is readable between them. `inserts` come from the migration that created `dtask_hours`,
 /// and `minutes` is the migration that added `dtask_minutes`.
-pub(crate) async fn sums_of_earlier_rows<B: Backend>(
+pub(crate) async fn check_stats_backfill<B: Backend>(
     inserts: [&'static str; 2],
     minutes: &'static str,
 ) {
     let mut db = Database::<B>::fresh().await;
-    for batch in night(&db) {
+    for batch in stats_batches(&db) {
         db.writer.store(&batch).await.expect("stored");
     }
-    let written = sums(&db.reader(), true).await;
-    let written_minutes = db.reader().hours(by_minute(None)).await.expect("readable");
+    let written = hourly_stats(&db.reader(), true).await;
+    let written_minutes = db.reader().stats(by_minute(None)).await.expect("readable");
     for undo in [
         "DROP TABLE dtask_minutes",
         "DELETE FROM dtask_hours",
@@ -234,28 +234,35 @@ pub(crate) async fn sums_of_earlier_rows<B: Backend>(
         db.backend.execute(undo).await;
     }
     let reader = db.reader();
-    assert_eq!(sums(&reader, true).await, []);
+    assert_eq!(hourly_stats(&reader, true).await, []);
     for insert in inserts {
         db.backend.execute(insert).await;
     }
-    let old = |row: &HourRow| HourRow { first_attempts: 0, first_wait_ms: 0, ..row.clone() };
-    assert_eq!(sums(&reader, true).await, Vec::from_iter(written.iter().map(old)));
-    assert!(reader.hours(by_minute(None)).await.is_err(), "missing minutes are not empty ones");
+    let old = |row: &StatsRow| StatsRow { first_attempts: 0, first_wait_ms: 0, ..row.clone() };
+    assert_eq!(hourly_stats(&reader, true).await, Vec::from_iter(written.iter().map(old)));
+    assert!(reader.stats(by_minute(None)).await.is_err(), "missing minutes are not empty ones");
     for statement in minutes.split_terminator(";\n") {
         db.backend.execute(statement).await;
     }
-    assert_eq!(sums(&reader, true).await, written);
-    assert_eq!(reader.hours(by_minute(None)).await, Ok(written_minutes));
+    assert_eq!(hourly_stats(&reader, true).await, written);
+    assert_eq!(reader.stats(by_minute(None)).await, Ok(written_minutes));
 }
 
-fn by_minute(queue: Option<&str>) -> HourQuery {
+fn by_minute(queue: Option<&str>) -> StatsQuery {
     let (queue, to) = (queue.map(Into::into), Timestamp::MAX);
-    HourQuery { by_minute: true, by_status: true, queue, to, limit: 1_000, ..HourQuery::default() }
+    StatsQuery {
+        by_minute: true,
+        by_status: true,
+        queue,
+        to,
+        limit: 1_000,
+        ..StatsQuery::default()
+    }
 }
 
 pub(crate) async fn minutes_count_first_attempts_and_expire_after_48_hours<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 8);
+    let mut batch = db.task_batch(1, 8);
     for (row, second) in batch.attempts.iter_mut().zip([0, 10, 0, 59, 0, 59, 0, 61]) {
         (row.view.scheduled_for, row.view.opened_at) = (at(0), at(second));
     }
@@ -270,21 +277,21 @@ pub(crate) async fn minutes_count_first_attempts_and_expire_after_48_hours<B: Ba
     db.writer.store(&batch).await.expect("stored");
     let reader = db.reader();
     let mail = async || -> Vec<_> {
-        let rows = reader.hours(by_minute(Some("mail"))).await.expect("readable");
+        let rows = reader.stats(by_minute(Some("mail"))).await.expect("readable");
         rows.iter().map(|it| (it.at, it.count, it.first_attempts, it.first_wait_ms)).collect()
     };
     assert_eq!(mail().await, [(at(0), 3, 1, 10_000), (at(60), 1, 1, 61_000)]);
 
-    let mut later = db.lives(9, 9);
+    let mut later = db.task_batch(9, 9);
     later.attempts[0].view.opened_at = at(48 * 3_600 + 60);
     db.writer.store(&later).await.expect("stored");
     assert_eq!(mail().await, [(at(60), 1, 1, 61_000)]);
-    assert_eq!(sums(&reader, false).await.iter().map(|row| row.count).sum::<u64>(), 10);
+    assert_eq!(hourly_stats(&reader, false).await.iter().map(|row| row.count).sum::<u64>(), 10);
 }
 
 pub(crate) async fn executions_are_filtered_by_the_type_of_their_own_task<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 8);
+    let mut batch = db.task_batch(1, 8);
     for task in &mut batch.tasks[3..] {
         std::sync::Arc::make_mut(&mut task.view.profile).kind = "pdf".into();
     }
@@ -306,7 +313,7 @@ pub(crate) async fn executions_are_filtered_by_the_type_of_their_own_task<B: Bac
         assert_eq!(reader.page_end(page(9)).await, Ok(None));
     }
     let labels = reader.labels(vec!["task-000007".into(), "unknown".into()]).await;
-    assert_eq!(labels, Ok(vec![TaskLabel::from(&batch.tasks[6].view)]));
+    assert_eq!(labels, Ok(vec![TaskSummary::from(&batch.tasks[6].view)]));
 }
 
 pub(crate) async fn runs_of_a_task_are_filtered_by_due_time<B: Backend>() {

@@ -8,7 +8,7 @@ fn ids(tasks: &[TaskView]) -> Vec<&str> {
 
 pub(crate) async fn pages_cover_all_tasks_in_both_orders<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    db.writer.store(&db.lives(1, 57)).await.expect("stored");
+    db.writer.store(&db.task_batch(1, 57)).await.expect("stored");
     let reader = db.reader();
     for newest_first in [false, true] {
         let (mut seen, mut after) = (Vec::new(), None);
@@ -30,7 +30,7 @@ pub(crate) async fn pages_cover_all_tasks_in_both_orders<B: Backend>() {
 /// Covers common, rare and clustered values, alone and combined, with and without time bounds.
 pub(crate) async fn filtered_pages_cover_all_matching_tasks<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 3_000);
+    let mut batch = db.task_batch(1, 3_000);
     for (number, row) in batch.tasks.iter_mut().enumerate() {
         // Equal, close and distant timestamps, and a few before 1970.
         let micros = match number {
@@ -99,7 +99,7 @@ pub(crate) async fn filtered_pages_cover_all_matching_tasks<B: Backend>() {
 
 pub(crate) async fn filtered_pages_cover_all_matching_executions<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 2_000);
+    let mut batch = db.task_batch(1, 2_000);
     for (number, row) in batch.attempts.iter_mut().enumerate() {
         row.view.worker = if number % 301 == 7 { "w2" } else { "w1" }.into();
         row.queue = if number % 700 < 300 { "mail" } else { "default" }.into();
@@ -193,7 +193,7 @@ pub(crate) async fn each_filter_narrows_the_list_of_tasks<B: Backend>() {
 
 pub(crate) async fn each_filter_narrows_the_list_of_executions<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 5);
+    let mut batch = db.task_batch(1, 5);
     batch.attempts[1].view.outcome = None;
     batch.attempts[2].view.outcome = Some(AttemptOutcome::TimedOut);
     batch.attempts[3].view.worker = "w2".into();

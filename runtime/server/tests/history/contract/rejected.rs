@@ -1,10 +1,10 @@
 //! Rows that the database rejects: they are recorded, and history continues.
 
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::state::Dropped;
+use dtask_core::state::DroppedRows;
 use dtask_core::state::outbox::{HistoryBatch, HistoryGap};
-use dtask_server::history::Writer as _;
-use dtask_server::ports::{HistoryRead as _, Loss, LossQuery, Lost};
+use dtask_server::history::HistoryWriter as _;
+use dtask_server::ports::{HistoryRead as _, RejectedQuery, RejectedRow, RowKind};
 
 use super::{Backend, CLUSTER, Database, count};
 use crate::rows::one_shot;
@@ -17,21 +17,21 @@ async fn strict<B: Backend>() -> Database<B> {
     db
 }
 
-fn of_task(id: &str) -> LossQuery {
-    LossQuery::OfTask { id: id.into(), run: None }
+fn of_task(id: &str) -> RejectedQuery {
+    RejectedQuery::OfTask { id: id.into(), run: None }
 }
 
 pub(crate) async fn rejected_rows_are_recorded_and_all_other_rows_are_stored<B: Backend>() {
     let mut db = strict::<B>().await;
     assert_eq!(db.writer.rejected_at(), None);
-    let mut batch = db.lives(1, 20);
+    let mut batch = db.task_batch(1, 20);
     batch.tasks[4].view.name = "bad".into();
     batch.tasks[19].view.name = "bad".into();
     batch.attempts[8].view.error = "bad".into();
     for _ in 0..2 {
         assert_eq!(db.writer.store(&batch).await.expect("stored"), 20);
     }
-    assert_eq!(db.writer.store(&db.lives(21, 22)).await.expect("stored"), 22);
+    assert_eq!(db.writer.store(&db.task_batch(21, 22)).await.expect("stored"), 22);
 
     let reader = db.reader();
     assert_eq!(count(&reader).await, 20);
@@ -43,13 +43,16 @@ pub(crate) async fn rejected_rows_are_recorded_and_all_other_rows_are_stored<B: 
                 CAST(sum(executions) AS bigint) FROM dtask_gaps";
     assert_eq!(db.backend.numbers(gaps).await, [3, 5, 20, 2, 1]);
 
-    let task =
-        Loss { task_id: "task-000005".into(), incarnation: 5, lost: Lost::Task { deleted: false } };
-    assert_eq!(reader.losses(of_task("task-000005")).await, Ok(vec![task]));
-    let losses = reader.losses(LossQuery::Executions(vec![Token(8), Token(9)])).await;
-    let lost: Vec<_> = losses.expect("readable").iter().map(|loss| loss.lost).collect();
-    assert_eq!(lost, [Lost::Execution { run: RunNumber(1), token: Token(9) }]);
-    assert_eq!(reader.losses(of_task("task-000001")).await, Ok(Vec::new()));
+    let task = RejectedRow {
+        task_id: "task-000005".into(),
+        incarnation: 5,
+        kind: RowKind::Task { deleted: false },
+    };
+    assert_eq!(reader.rejected_rows(of_task("task-000005")).await, Ok(vec![task]));
+    let losses = reader.rejected_rows(RejectedQuery::Executions(vec![Token(8), Token(9)])).await;
+    let lost: Vec<_> = losses.expect("readable").iter().map(|loss| loss.kind).collect();
+    assert_eq!(lost, [RowKind::Execution { run: RunNumber(1), token: Token(9) }]);
+    assert_eq!(reader.rejected_rows(of_task("task-000001")).await, Ok(Vec::new()));
     assert_eq!(reader.is_before_gap("task-000001").await, Ok(false), "it can still be retried");
 
     let mut next_leader = db.backend.writer();
@@ -57,7 +60,11 @@ pub(crate) async fn rejected_rows_are_recorded_and_all_other_rows_are_stored<B: 
     assert!(db.writer.rejected_at().is_some() && next_leader.rejected_at().is_some());
 
     // The rejected rows are not subtracted from the counts of a later gap.
-    let gap = HistoryGap { from: 23, to: 30, dropped: Dropped { tasks: 4, ..Dropped::default() } };
+    let gap = HistoryGap {
+        from: 23,
+        to: 30,
+        dropped: DroppedRows { tasks: 4, ..DroppedRows::default() },
+    };
     db.writer.store(&HistoryBatch { gap: Some(gap), ..db.batch(22, 30) }).await.expect("stored");
     assert_eq!(db.backend.numbers("SELECT tasks FROM dtask_gaps WHERE first = 23").await, [4]);
     assert_eq!(reader.is_before_gap("task-000001").await, Ok(true));
@@ -73,7 +80,7 @@ pub(crate) async fn rejected_row_is_no_longer_lost_once_a_later_row_is_stored<B:
         (row.number, row.view.name) = (change, name.into());
         let batch = HistoryBatch { tasks: vec![row], ..db.batch(change - 1, change) };
         db.writer.store(&batch).await.expect("stored");
-        let losses = reader.losses(LossQuery::Tasks).await.expect("readable");
+        let losses = reader.rejected_rows(RejectedQuery::Tasks).await.expect("readable");
         assert_eq!(losses.len(), usize::from(is_lost), "after change {change}");
     }
 }
@@ -81,9 +88,9 @@ pub(crate) async fn rejected_row_is_no_longer_lost_once_a_later_row_is_stored<B:
 /// During a rolling upgrade, the leader may run a release that does not create the table.
 pub(crate) async fn database_without_the_table_of_rejected_rows_is_readable<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    db.writer.store(&db.lives(1, 2)).await.expect("stored");
+    db.writer.store(&db.task_batch(1, 2)).await.expect("stored");
     db.backend.execute("DROP TABLE dtask_rejected").await;
     let reader = db.reader();
-    assert_eq!(reader.losses(of_task("task-000001")).await, Ok(Vec::new()));
+    assert_eq!(reader.rejected_rows(of_task("task-000001")).await, Ok(Vec::new()));
     assert_eq!(reader.is_before_gap("task-000001").await, Ok(false));
 }

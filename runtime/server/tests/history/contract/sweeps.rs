@@ -1,7 +1,7 @@
 //! Contract cases for retention sweeps.
 
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{Conditions, Event, Needs, OnFailure};
+use dtask_core::spec::{Conditions, NotifyEvent, OnFailure, WorkerRequirements};
 use dtask_core::state::Retention;
 use dtask_server::history::DefaultSweep;
 
@@ -9,15 +9,19 @@ use super::*;
 
 pub(crate) async fn sweep_deletes_only_expired_rows<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 2_500);
+    let mut batch = db.task_batch(1, 2_500);
     for row in batch.tasks.iter_mut().skip(1) {
         let conditions = Conditions {
             retain_ms: Some(match row.number {
                 2 => 86_400_000,
                 number => 3_600_000 + number % 100,
             }),
-            needs: Needs { require: vec!["a=b".into()], more_slots: 3, ..Needs::default() },
-            notify: vec![(Event::Late, "http://x".into())],
+            needs: WorkerRequirements {
+                require: vec!["a=b".into()],
+                extra_slots: 3,
+                ..WorkerRequirements::default()
+            },
+            notify: vec![(NotifyEvent::Late, "http://x".into())],
             on_failure: OnFailure::Only,
             ..Conditions::default()
         };
@@ -57,7 +61,7 @@ pub(crate) async fn sweep_deletes_only_expired_rows<B: Backend>() {
 pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     // Task N and its attempt finish at second N / 10.
-    let mut batch = db.lives(1, 4_500);
+    let mut batch = db.task_batch(1, 4_500);
     for (task, attempt) in batch.tasks.iter().zip(&mut batch.attempts) {
         attempt.view.finished_at = task.view.finished_at;
     }

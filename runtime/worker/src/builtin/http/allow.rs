@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use dtask_client::api::http::address;
+use dtask_client::api::http::parse_url;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -14,7 +14,7 @@ impl FromStr for UrlPrefix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let url = address(None, text).map_err(|wrong| format!("the URL {wrong}"))?;
+        let url = parse_url(None, text).map_err(|wrong| format!("the URL {wrong}"))?;
         if text.contains(['?', '#', '*']) {
             return Err(
                 "a URL prefix cannot contain ?, # or *; give only a scheme, host, port and path"
@@ -28,7 +28,8 @@ impl FromStr for UrlPrefix {
 impl UrlPrefix {
     pub(super) fn covers(&self, url: &Url) -> bool {
         let own = self.0.path().trim_end_matches('/');
-        let below = |rest: &str| rest.is_empty() || rest.starts_with('/') && !climbs(rest);
+        let below =
+            |rest: &str| rest.is_empty() || rest.starts_with('/') && !has_parent_segment(rest);
         self.0.origin() == url.origin()
             && (own.is_empty() || url.path().strip_prefix(own).is_some_and(below))
     }
@@ -36,7 +37,7 @@ impl UrlPrefix {
 
 /// Whether a path could escape the prefix. URL parsing has resolved plain `..`, but some servers
 /// also treat `..%2f` and `..;` as the parent, and behind a proxy a path may be decoded twice.
-fn climbs(path: &str) -> bool {
+fn has_parent_segment(path: &str) -> bool {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let path: Vec<u8> = percent_decode_str(&path).collect();
     path.split(|byte| b"/\\".contains(byte)).any(|segment| segment.starts_with(b".."))

@@ -15,7 +15,7 @@ use crate::builtin::environment::{task_env, trace_headers};
 const SECRET_BYTES_MIN: usize = 24;
 
 /// Parses signing secrets, one per line, in base64 and with an optional `whsec_` prefix.
-pub(super) fn secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
+pub(super) fn parse_signing_keys(text: &str) -> Result<Vec<hmac::Key>, String> {
     let keys = text.split_whitespace().map(|word| {
         let secret = BASE64_STANDARD.decode(word.strip_prefix("whsec_").unwrap_or(word)).ok()?;
         (secret.len() >= SECRET_BYTES_MIN).then(|| hmac::Key::new(hmac::HMAC_SHA256, &secret))
@@ -28,10 +28,14 @@ pub(super) fn secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
     })
 }
 
-pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> HeaderMap {
+pub(super) fn worker_headers(
+    assignment: &Assignment,
+    body: &[u8],
+    keys: &[hmac::Key],
+) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name: &str, value: &[u8]| {
-        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), printable(value).parse()) {
+        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), escape(value).parse()) {
             headers.insert(name, value);
         }
     };
@@ -42,12 +46,12 @@ pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> H
     let Assignment { task_id, run, step, scheduled_for, .. } = assignment;
     // The fire time distinguishes this task from an earlier one with the same id.
     let (colon, due) = (if step.is_empty() { "" } else { ":" }, scheduled_for.as_micros());
-    let once = format!("{task_id}:{run}{colon}{step}@{due}");
+    let key = format!("{task_id}:{run}{colon}{step}@{due}");
     // Not quoted: a change would defeat deduplication of retries across an upgrade (decision 24).
-    set("idempotency-key", once.as_bytes());
+    set("idempotency-key", key.as_bytes());
     if !keys.is_empty() {
         // The key is hashed because a dot in an id would make the signed text ambiguous.
-        let hash = digest::digest(&digest::SHA256, once.as_bytes());
+        let hash = digest::digest(&digest::SHA256, key.as_bytes());
         let id = format!("msg_{}", BASE64_URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]));
         let second = (when::now().as_micros() / 1_000_000).to_string();
         set("webhook-signature", signature(keys, &id, &second, body).as_bytes());
@@ -71,7 +75,7 @@ fn signature(keys: &[hmac::Key], id: &str, second: &str, body: &[u8]) -> String 
 
 /// Percent-encodes `%` and the bytes that are not printable ASCII. Task names may contain them, but
 /// headers may not.
-fn printable(value: &[u8]) -> String {
+fn escape(value: &[u8]) -> String {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     percent_encode(value, ESCAPED).collect()
 }
@@ -82,12 +86,13 @@ mod tests {
 
     #[test]
     fn signature_matches_the_standard_webhooks_example() {
-        let keys = secrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").expect("24 bytes");
+        let keys =
+            parse_signing_keys("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").expect("24 bytes");
         let body = br#"{"test": 2432232314}"#;
         assert_eq!(
             signature(&keys, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", body),
             "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
         );
-        assert!(secrets("c2hvcnQ=").is_err() && secrets("\n").is_err());
+        assert!(parse_signing_keys("c2hvcnQ=").is_err() && parse_signing_keys("\n").is_err());
     }
 }

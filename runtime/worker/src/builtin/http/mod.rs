@@ -11,12 +11,12 @@ mod send;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dtask_client::api::http::{EXAMPLE, Payload, Target, address, parse};
+use dtask_client::api::http::{EXAMPLE, HttpPayload, UrlSource, parse, parse_url};
 use dtask_client::cause::cause;
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
 use dtask_core::spec::secret::URL_PREFIX;
-use dtask_core::worker::Ending;
+use dtask_core::worker::HandlerExit;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::{Method, StatusCode};
 use ring::hmac;
@@ -29,37 +29,37 @@ pub use allow::UrlPrefix;
 pub(super) use runner::HttpRunner;
 
 use super::process::result_of;
-use super::secrets::{Mask, Secrets};
-use crate::runner::Log;
-use resolve::Call;
-use send::Response;
+use super::secrets::{SecretMask, Secrets};
+use crate::runner::AttemptLog;
+use resolve::ResolvedRequest;
+use send::HttpResponse;
 
 const REDIRECTS_MAX: usize = 5;
 /// How long to wait for the body of a failure response, which only goes to the log.
 const ERROR_BODY_WAIT: Duration = Duration::from_secs(2);
 
 /// The settings of the `http` handler: the allowed URLs, the signing keys and the trusted CAs.
-pub struct Requests {
+pub struct HttpSettings {
     allowed: Vec<UrlPrefix>,
     keys: Vec<hmac::Key>,
     tls: TlsConnector,
 }
 
-impl Requests {
+impl HttpSettings {
     /// Allows unsigned requests to these URL prefixes only.
-    pub fn to(allowed: Vec<UrlPrefix>) -> Self {
-        Self { allowed, keys: Vec::new(), tls: send::believing(RootCertStore::empty()) }
+    pub fn allowing(allowed: Vec<UrlPrefix>) -> Self {
+        Self { allowed, keys: Vec::new(), tls: send::tls_connector(RootCertStore::empty()) }
     }
 
     /// Signs requests with each of these base64 secrets, which are given one per line.
     pub fn signed(self, secrets: &str) -> Result<Self, String> {
-        Ok(Self { keys: headers::secrets(secrets)?, ..self })
+        Ok(Self { keys: headers::parse_signing_keys(secrets)?, ..self })
     }
 
     /// Trusts these CA certificates (PEM) in addition to the public ones.
-    pub fn believing(self, authorities: &str) -> Result<Self, String> {
+    pub fn trusting(self, authorities: &str) -> Result<Self, String> {
         Ok(Self {
-            tls: send::believing(dtask_client::credentials::trust::trusted(authorities)?),
+            tls: send::tls_connector(dtask_client::credentials::trust::parse_cas(authorities)?),
             ..self
         })
     }
@@ -69,15 +69,15 @@ impl Requests {
         &self,
         assignment: &Assignment,
         secrets: &Secrets,
-        log: &Log,
+        log: &AttemptLog,
         stop: &CancellationToken,
-    ) -> Ending {
+    ) -> HandlerExit {
         let payload = match parse(&assignment.payload) {
             Ok(payload) => payload,
             Err(wrong) => {
                 let error =
                     format!("invalid payload for an http task: {wrong}; expected {EXAMPLE}");
-                return Ending::failure(error, false);
+                return HandlerExit::failure(error, false);
             }
         };
         let (call, mask) = match resolve::secrets(payload, secrets) {
@@ -87,18 +87,18 @@ impl Requests {
         let ending = self.exchange(assignment, call, &mask, log, stop).await;
         let error = mask.text(&ending.error).into();
         log.write(mask.note()).await;
-        Ending { error, ..ending }
+        HandlerExit { error, ..ending }
     }
 
     /// Sends the request, and follows redirects.
     async fn exchange(
         &self,
         assignment: &Assignment,
-        Call { payload: mut call, mut url }: Call,
-        mask: &Mask,
-        log: &Log,
+        ResolvedRequest { payload: mut call, mut url }: ResolvedRequest,
+        mask: &SecretMask,
+        log: &AttemptLog,
         stop: &CancellationToken,
-    ) -> Ending {
+    ) -> HandlerExit {
         if call.upstreams {
             call.body = with_upstreams(&call.body, &assignment.upstreams);
         }
@@ -106,8 +106,8 @@ impl Requests {
         for _ in 0..=REDIRECTS_MAX {
             // Errors reach logs and notifications, and the path of a webhook is often its secret.
             let host = match &call.target {
-                Target::Url(_) => url.origin().ascii_serialization(),
-                Target::Secret(name) => format!("{URL_PREFIX}{name}"),
+                UrlSource::Url(_) => url.origin().ascii_serialization(),
+                UrlSource::Secret(name) => format!("{URL_PREFIX}{name}"),
             };
             if !self.allowed.iter().any(|prefix| prefix.covers(&url)) {
                 let error = format!(
@@ -115,22 +115,22 @@ impl Requests {
                      this worker; check the path too"
                 );
                 // A notification cannot choose its queue, and another worker may allow its URL.
-                return Ending::failure(error, is_notification(assignment));
+                return HandlerExit::failure(error, is_notification(assignment));
             }
             if url.origin() != first_origin {
                 // This also holds after a redirect back, because the other origin chose that URL.
                 keys = &[];
             }
-            let headers = headers::own(assignment, &call.body, keys);
+            let headers = headers::worker_headers(assignment, &call.body, keys);
             let sent = stop.run_until_cancelled(send::send(&self.tls, &url, &call, headers)).await;
             let response = match sent {
                 Some(Ok(response)) => response,
                 Some(Err(error)) => {
                     let error = format!("no response from {host}: {}", cause(&*error));
-                    return Ending::failure(error, true);
+                    return HandlerExit::failure(error, true);
                 }
                 None => {
-                    return Ending::failure(
+                    return HandlerExit::failure(
                         "the request was aborted because the attempt was stopped",
                         true,
                     );
@@ -152,14 +152,14 @@ impl Requests {
                 log_error_body(response, mask, log, stop).await;
                 return ending;
             };
-            if let Err(wrong) = follow(&mut call, &mut url, status, location) {
-                return Ending::failure(
+            if let Err(wrong) = apply_redirect(&mut call, &mut url, status, location) {
+                return HandlerExit::failure(
                     format!("cannot follow a redirect: its Location {wrong}"),
                     false,
                 );
             }
         }
-        Ending::failure(
+        HandlerExit::failure(
             format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task"),
             false,
         )
@@ -174,12 +174,12 @@ fn is_notification(assignment: &Assignment) -> bool {
 /// Reads the result after a success status. The server has done the work, so the attempt succeeds
 /// whatever happens to the body. A partial body is never used as the result.
 async fn success(
-    mut response: Response,
+    mut response: HttpResponse,
     summary: &str,
-    mask: &Mask,
-    log: &Log,
+    mask: &SecretMask,
+    log: &AttemptLog,
     stop: &CancellationToken,
-) -> Ending {
+) -> HandlerExit {
     let (mut body, limit) = (Vec::new(), limits::RESULT_BYTES_MAX);
     let result = match stop.run_until_cancelled(response.read(&mut body, limit)).await {
         // Encoding text as a JSON string can make it longer.
@@ -191,22 +191,22 @@ async fn success(
         None => Err("was still incomplete when the attempt timed out or was stopped".to_owned()),
     };
     let ending = match result {
-        Ok(result) => Ending::success(result),
+        Ok(result) => HandlerExit::success(result),
         Err(problem) => {
             let note = format!("{summary}, but the response body {problem}; the result is empty");
             log.write(format!("[dtask: {note}]\n").into()).await;
-            Ending { error: note.into(), ..Ending::success(Bytes::new()) }
+            HandlerExit { error: note.into(), ..HandlerExit::success(Bytes::new()) }
         }
     };
-    Ending { conclusive: true, ..ending }
+    HandlerExit { conclusive: true, ..ending }
 }
 
 /// Decides whether an unexpected status is retried. `repeat` is true from the second attempt on.
-fn failure(response: &Response, method: &Method, repeat: bool, summary: String) -> Ending {
+fn failure(response: &HttpResponse, method: &Method, repeat: bool, summary: String) -> HandlerExit {
     let status = response.head.status.as_u16();
-    let never_resend = |reason: String| Ending {
+    let never_resend = |reason: String| HandlerExit {
         conclusive: true,
-        ..Ending::failure(
+        ..HandlerExit::failure(
             format!("{summary}; {reason}. If this is a success, add {status} to expect_status"),
             false,
         )
@@ -228,11 +228,19 @@ fn failure(response: &Response, method: &Method, repeat: bool, summary: String) 
         _ => true,
     };
     let retry_after = retry_after::delay(&response.head.headers, SystemTime::now());
-    Ending { retry_after: retry_after.filter(|_| retryable), ..Ending::failure(summary, retryable) }
+    HandlerExit {
+        retry_after: retry_after.filter(|_| retryable),
+        ..HandlerExit::failure(summary, retryable)
+    }
 }
 
 /// Logs the start of the body of a failure response.
-async fn log_error_body(mut response: Response, mask: &Mask, log: &Log, stop: &CancellationToken) {
+async fn log_error_body(
+    mut response: HttpResponse,
+    mask: &SecretMask,
+    log: &AttemptLog,
+    stop: &CancellationToken,
+) {
     let mut body = Vec::new();
     let read = response.read(&mut body, limits::ERROR_BYTES_MAX);
     // The status has decided the outcome, so a broken or slow body only shortens the log.
@@ -248,13 +256,13 @@ async fn log_error_body(mut response: Response, mask: &Mask, log: &Log, stop: &C
 }
 
 /// Changes a request into the one that a redirect asks for.
-fn follow(
-    call: &mut Payload,
+fn apply_redirect(
+    call: &mut HttpPayload,
     current: &mut Url,
     status: StatusCode,
     location: &HeaderValue,
 ) -> Result<(), String> {
-    let url = address(Some(current), &location_text(location.as_bytes()))?;
+    let url = parse_url(Some(current), &location_text(location.as_bytes()))?;
     let kind = call.headers.remove(CONTENT_TYPE);
     if url.origin() != current.origin() {
         // Any header may contain a credential.

@@ -1,28 +1,29 @@
 //! Puts the values of secrets into a request.
 
-use dtask_client::api::http::{Payload, SecretHeader, Target, address};
+use dtask_client::api::http::{HttpPayload, SecretHeader, UrlSource, parse_url};
 use hyper::header::HeaderValue;
 use url::{Position, Url};
 
-use crate::builtin::secrets::{Mask, Secrets, Unavailable};
+use crate::builtin::secrets::{SecretMask, SecretUnavailable, Secrets};
 
 /// A request with all of its headers, and its URL.
-pub(super) struct Call {
-    pub(super) payload: Payload,
+pub(super) struct ResolvedRequest {
+    pub(super) payload: HttpPayload,
     pub(super) url: Url,
 }
 
 /// Resolves the secrets of a payload. Also returns the mask that hides them in the response.
 pub(super) fn secrets(
-    mut payload: Payload,
+    mut payload: HttpPayload,
     secrets: &Secrets,
-) -> Result<(Call, Mask), Unavailable> {
+) -> Result<(ResolvedRequest, SecretMask), SecretUnavailable> {
     let (mut values, mut parts) = (Vec::new(), Vec::new());
     let url = match &payload.target {
-        Target::Url(url) => url.clone(),
-        Target::Secret(name) => {
+        UrlSource::Url(url) => url.clone(),
+        UrlSource::Secret(name) => {
             let value = secrets.resolve(name)?;
-            let url = address(None, &value).map_err(|wrong| Unavailable::invalid(name, wrong))?;
+            let url =
+                parse_url(None, &value).map_err(|wrong| SecretUnavailable::invalid(name, wrong))?;
             // Error pages often repeat the path or the query, which hold a webhook's credential.
             let rest = &url[Position::BeforePath..Position::AfterQuery];
             parts.extend([url.as_str(), rest, url.path()].map(str::to_owned));
@@ -35,7 +36,7 @@ pub(super) fn secrets(
         let value = secrets.resolve(&secret)?;
         let mut header = HeaderValue::try_from(prefix + &value).map_err(|_| {
             let problem = "contains a line break or control character, so it cannot be a header";
-            Unavailable::invalid(&secret, problem)
+            SecretUnavailable::invalid(&secret, problem)
         })?;
         header.set_sensitive(true);
         payload.headers.insert(name, header);
@@ -43,5 +44,5 @@ pub(super) fn secrets(
         parts.extend(value.split(' ').map(str::to_owned));
         values.push(value);
     }
-    Ok((Call { payload, url }, Mask::new(&values, &parts)))
+    Ok((ResolvedRequest { payload, url }, SecretMask::new(&values, &parts)))
 }

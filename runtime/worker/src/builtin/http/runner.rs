@@ -6,24 +6,24 @@
 use std::sync::Arc;
 
 use dtask_core::frame::Assignment;
-use dtask_core::worker::Signal;
+use dtask_core::worker::HandlerSignal;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::Requests;
+use super::HttpSettings;
 use crate::builtin::secrets::Secrets;
-use crate::runner::{Begun, Control, Events, Runner};
+use crate::runner::{AttemptControl, AttemptEvents, Runner, RunnerStart};
 
 /// The runner of the type `http`.
-pub(crate) struct HttpRunner(Arc<(Requests, Secrets)>);
+pub(crate) struct HttpRunner(Arc<(HttpSettings, Secrets)>);
 
 impl HttpRunner {
-    pub(crate) fn new(requests: Requests, secrets: Secrets) -> Self {
+    pub(crate) fn new(requests: HttpSettings, secrets: Secrets) -> Self {
         Self(Arc::new((requests, secrets)))
     }
 }
 
 impl Runner for HttpRunner {
-    fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
+    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let (shared, stop) = (self.0.clone(), CancellationToken::new());
         let control = HttpControl(Some(stop.clone().drop_guard()));
         tokio::spawn(async move {
@@ -32,15 +32,15 @@ impl Runner for HttpRunner {
             let ending = requests.run(&assignment, secrets, events.log(), &stop).await;
             events.ended(ending).await;
         });
-        Begun::Running(Box::new(control))
+        RunnerStart::Running(Box::new(control))
     }
 }
 
 /// Cancels the attempt on any signal, and when it is dropped.
 struct HttpControl(Option<DropGuard>);
 
-impl Control for HttpControl {
-    fn signal(&mut self, _: Signal) {
+impl AttemptControl for HttpControl {
+    fn signal(&mut self, _: HandlerSignal) {
         drop(self.0.take());
     }
 }

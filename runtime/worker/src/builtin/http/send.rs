@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_client::api::http::Payload;
+use dtask_client::api::http::HttpPayload;
 use dtask_client::credentials::tls::ring_provider;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -26,7 +26,7 @@ use url::{Position, Url};
 /// The connect timeout. The response is limited only by the task's timeout.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-type Broken = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// A connection with or without TLS.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -34,7 +34,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Creates a TLS connector that trusts the public CAs and these.
-pub(super) fn believing(mut authorities: RootCertStore) -> TlsConnector {
+pub(super) fn tls_connector(mut authorities: RootCertStore) -> TlsConnector {
     authorities.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     let config = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
         .with_safe_default_protocol_versions()
@@ -45,15 +45,15 @@ pub(super) fn believing(mut authorities: RootCertStore) -> TlsConnector {
 }
 
 /// A response whose body has not been read yet. Dropping it closes the connection.
-pub(super) struct Response {
+pub(super) struct HttpResponse {
     pub(super) head: Parts,
     body: Incoming,
-    connection: Connection,
+    connection: ConnectionDriver,
 }
 
-impl Response {
+impl HttpResponse {
     /// Appends the body to `data`, until the body ends or `data` is longer than `limit`.
-    pub(super) async fn read(&mut self, data: &mut Vec<u8>, limit: usize) -> Result<(), Broken> {
+    pub(super) async fn read(&mut self, data: &mut Vec<u8>, limit: usize) -> Result<(), BoxError> {
         let headers = &self.head.headers;
         let framed =
             headers.contains_key("content-length") || headers.contains_key("transfer-encoding");
@@ -72,9 +72,9 @@ impl Response {
 }
 
 /// Hyper's future that performs the I/O of a connection; `None` once it has completed.
-struct Connection(Option<Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>>);
+struct ConnectionDriver(Option<Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>>);
 
-impl Connection {
+impl ConnectionDriver {
     /// Performs I/O until `wanted` resolves.
     async fn drive<T>(&mut self, wanted: impl Future<Output = T>) -> T {
         let mut wanted = std::pin::pin!(wanted);
@@ -95,9 +95,9 @@ impl Connection {
 pub(super) async fn send(
     tls: &TlsConnector,
     url: &Url,
-    call: &Payload,
+    call: &HttpPayload,
     mut headers: HeaderMap,
-) -> Result<Response, Broken> {
+) -> Result<HttpResponse, BoxError> {
     headers.extend(call.headers.clone());
     headers.insert(HOST, url.authority().parse()?);
     if !call.method.is_safe() {
@@ -112,12 +112,12 @@ pub(super) async fn send(
     let stream = stream.map_err(|_| format!("cannot connect within {CONNECT_MAX:?}"))??;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut connection = Connection(Some(Box::pin(connection)));
+    let mut connection = ConnectionDriver(Some(Box::pin(connection)));
     let (head, body) = connection.drive(sender.send_request(request)).await?.into_parts();
-    Ok(Response { head, body, connection })
+    Ok(HttpResponse { head, body, connection })
 }
 
-async fn connect(tls: &TlsConnector, url: &Url) -> Result<Box<dyn Stream>, Broken> {
+async fn connect(tls: &TlsConnector, url: &Url) -> Result<Box<dyn Stream>, BoxError> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);

@@ -13,13 +13,13 @@ const NOTE: &str = "[dtask: a secret's value was replaced by *** in this attempt
 
 /// The texts to hide. The default hides nothing and copies no data.
 #[derive(Default)]
-pub(crate) struct Mask {
+pub(crate) struct SecretMask {
     texts: Vec<String>,
     finder: Option<AhoCorasick>,
     has_replaced: AtomicBool,
 }
 
-impl Mask {
+impl SecretMask {
     /// Hides each value, each of its lines, and each of `parts`: as they are, as JSON string
     /// content, and percent-encoded.
     pub(crate) fn new(values: &[String], parts: &[String]) -> Self {
@@ -54,7 +54,7 @@ impl Mask {
     }
 
     /// Masks the next chunk of a stream. An end that could be the start of a value stays in `held`
-    /// until the next call. Pass what remains there to [`Mask::all`] when the stream ends.
+    /// until the next call. Pass what remains there to [`SecretMask::all`] when the stream ends.
     pub(crate) fn chunk(&self, held: &mut Bytes, chunk: Bytes) -> Bytes {
         let data = if held.is_empty() { chunk } else { [&held[..], &chunk].concat().into() };
         let masked;
@@ -99,7 +99,7 @@ impl Mask {
     }
 }
 
-impl std::fmt::Debug for Mask {
+impl std::fmt::Debug for SecretMask {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mask").finish_non_exhaustive()
     }
@@ -127,8 +127,8 @@ fn encodings(text: &str) -> [String; 8] {
 mod tests {
     use super::*;
 
-    fn mask(values: &[&str]) -> Mask {
-        Mask::new(&values.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>(), &[])
+    fn mask(values: &[&str]) -> SecretMask {
+        SecretMask::new(&values.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>(), &[])
     }
 
     #[test]

@@ -12,10 +12,10 @@ use std::str::FromStr;
 
 use dtask_core::limits::SECRET_BYTES_MAX;
 use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
-use dtask_core::worker::Ending;
+use dtask_core::worker::HandlerExit;
 use rustix::fs::{Mode, OFlags};
 
-pub(super) use mask::Mask;
+pub(super) use mask::SecretMask;
 
 /// A secret's name, or a prefix of names followed by `*`.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ pub enum SecretsError {
 
 /// Why an attempt cannot have a secret.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unavailable {
+pub(crate) enum SecretUnavailable {
     #[error(
         "SECRET_NOT_ALLOWED: secret {0:?} is not in --allow-secret of this worker; a task must give \
          the name of a secret, never its value"
@@ -76,15 +76,15 @@ pub(crate) enum Unavailable {
     Invalid { name: String, problem: String },
 }
 
-impl Unavailable {
+impl SecretUnavailable {
     pub(super) fn invalid(name: &str, problem: impl Into<String>) -> Self {
         Self::Invalid { name: name.to_owned(), problem: problem.into() }
     }
 }
 
-impl From<Unavailable> for Ending {
+impl From<SecretUnavailable> for HandlerExit {
     /// The failure is retryable, because another worker may have the secret.
-    fn from(error: Unavailable) -> Self {
+    fn from(error: SecretUnavailable) -> Self {
         Self::failure(error.to_string(), true)
     }
 }
@@ -116,15 +116,15 @@ impl Secrets {
     }
 
     /// Returns the value of a secret. `name` has passed [`is_valid_name`].
-    pub(crate) fn resolve(&self, name: &str) -> Result<String, Unavailable> {
+    pub(crate) fn resolve(&self, name: &str) -> Result<String, SecretUnavailable> {
         // A wildcard must not expose the rest of the worker's environment.
         let is_listed = self.allowed.iter().any(|pattern| pattern.0 == name);
         let mut prefixes = self.allowed.iter().filter_map(SecretPattern::prefix);
         if !is_listed && !prefixes.any(|prefix| name.starts_with(prefix)) {
-            return Err(Unavailable::NotAllowed(name.to_owned()));
+            return Err(SecretUnavailable::NotAllowed(name.to_owned()));
         }
         let checked = |value: Result<String, String>| {
-            value.and_then(check).map_err(|problem| Unavailable::invalid(name, problem))
+            value.and_then(check).map_err(|problem| SecretUnavailable::invalid(name, problem))
         };
         let mut places = Vec::new();
         if let Some(directory) = &self.directory {
@@ -147,7 +147,7 @@ impl Secrets {
             }
             places.push(format!("no environment variable {name}"));
         }
-        Err(Unavailable::NotFound { name: name.to_owned(), places: places.join(" and ") })
+        Err(SecretUnavailable::NotFound { name: name.to_owned(), places: places.join(" and ") })
     }
 }
 

@@ -16,27 +16,27 @@ pub(super) const FRAME_BYTES: usize = 16;
 
 /// A message to the watchdog, or from a launcher to the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(super) enum WatchdogFrame {
     /// Sets the time on the monotonic clock at which to kill all groups.
-    Until(Instant),
+    Deadline(Instant),
     /// Registers a process group, which must not outlive the deadline.
     Watch(Pid),
     /// Unregisters a process group that has exited.
     Forget(Pid),
     /// The worker has drained, so its exit need not be reported.
-    Settled,
+    Drained,
     /// A launcher could not execute its command, with this errno.
     Failed(Pid, i32),
 }
 
-impl Frame {
-    pub(super) fn bytes(self) -> [u8; FRAME_BYTES] {
+impl WatchdogFrame {
+    pub(super) fn encode(self) -> [u8; FRAME_BYTES] {
         let (kind, detail, value) = match self {
-            Self::Until(at) => (1, 0, at.as_micros()),
+            Self::Deadline(at) => (1, 0, at.as_micros()),
             Self::Watch(pid) => (2, 0, pid.as_raw_nonzero().get() as u64),
             Self::Forget(pid) => (3, 0, pid.as_raw_nonzero().get() as u64),
             Self::Failed(pid, errno) => (4, errno, pid.as_raw_nonzero().get() as u64),
-            Self::Settled => (5, 0, 0),
+            Self::Drained => (5, 0, 0),
         };
         let mut bytes = [0; FRAME_BYTES];
         bytes[..4].copy_from_slice(&i32::to_le_bytes(kind));
@@ -45,16 +45,16 @@ impl Frame {
         bytes
     }
 
-    pub(super) fn read(bytes: [u8; FRAME_BYTES]) -> Option<Self> {
+    pub(super) fn decode(bytes: [u8; FRAME_BYTES]) -> Option<Self> {
         let [k0, k1, k2, k3, d0, d1, d2, d3, value @ ..] = bytes;
         let value = u64::from_le_bytes(value);
         let pid = || Pid::from_raw(i32::try_from(value).ok()?);
         match i32::from_le_bytes([k0, k1, k2, k3]) {
-            1 => Some(Self::Until(Instant::from_micros(value))),
+            1 => Some(Self::Deadline(Instant::from_micros(value))),
             2 => Some(Self::Watch(pid()?)),
             3 => Some(Self::Forget(pid()?)),
             4 => Some(Self::Failed(pid()?, i32::from_le_bytes([d0, d1, d2, d3]))),
-            5 => Some(Self::Settled),
+            5 => Some(Self::Drained),
             _ => None,
         }
     }
@@ -68,17 +68,17 @@ mod tests {
     fn frames_round_trip() {
         let pid = Pid::from_raw(4_711).expect("not zero");
         for frame in [
-            Frame::Until(Instant::from_micros(u64::MAX)),
-            Frame::Watch(pid),
-            Frame::Forget(pid),
-            Frame::Failed(pid, 2),
-            Frame::Settled,
+            WatchdogFrame::Deadline(Instant::from_micros(u64::MAX)),
+            WatchdogFrame::Watch(pid),
+            WatchdogFrame::Forget(pid),
+            WatchdogFrame::Failed(pid, 2),
+            WatchdogFrame::Drained,
         ] {
-            assert_eq!(Frame::read(frame.bytes()), Some(frame));
+            assert_eq!(WatchdogFrame::decode(frame.encode()), Some(frame));
         }
-        assert_eq!(Frame::read([0; FRAME_BYTES]), None);
-        let mut nobody = Frame::Watch(pid).bytes();
+        assert_eq!(WatchdogFrame::decode([0; FRAME_BYTES]), None);
+        let mut nobody = WatchdogFrame::Watch(pid).encode();
         nobody[8..].fill(0);
-        assert_eq!(Frame::read(nobody), None, "group 0 would be the watchdog's own");
+        assert_eq!(WatchdogFrame::decode(nobody), None, "group 0 would be the watchdog's own");
     }
 }

@@ -14,9 +14,9 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::Pid;
 use tracing::warn;
 
-use super::frame::{FRAME_BYTES, Frame, LAUNCH, NAME, STEM, WATCH};
-use super::heir::Heir;
-use crate::builtin::folder::fresh_stem;
+use super::frame::{FRAME_BYTES, LAUNCH, NAME, STEM, WATCH, WatchdogFrame};
+use super::reporter::FailureReporter;
+use crate::builtin::attempt_dir::random_stem;
 
 /// The maximum number of frames that wait behind a full pipe, which itself holds about 4,000. A
 /// watchdog that is this far behind counts as dead.
@@ -28,14 +28,14 @@ const UNSENT_MAX: usize = 1_024;
 pub(crate) struct Watchdog {
     program: PathBuf,
     stem: PathBuf,
-    heir: Option<Heir>,
-    state: Mutex<State>,
+    reporter: Option<FailureReporter>,
+    state: Mutex<WatchdogState>,
     /// The write end of the pipe on which launchers report a failed `exec`. It stays open for them.
     failures: PipeWriter,
 }
 
 #[derive(Debug)]
-struct State {
+struct WatchdogState {
     process: Child,
     /// The pipe that the watchdog reads.
     pipe: PipeWriter,
@@ -43,7 +43,7 @@ struct State {
     /// number must not be reused.
     dead_pipes: Vec<PipeWriter>,
     /// Frames that did not fit into the pipe, because the watchdog is frozen.
-    unsent: VecDeque<Frame>,
+    unsent: VecDeque<WatchdogFrame>,
     until: Instant,
     groups: HashSet<Pid>,
     failures: PipeReader,
@@ -54,13 +54,13 @@ struct State {
 impl Watchdog {
     /// Starts the watchdog, and waits until it has left the worker's session and ignores its
     /// signals.
-    pub(crate) fn start(program: &Path, heir: Option<Heir>) -> io::Result<Self> {
-        let stem = fresh_stem();
-        let (process, pipe) = spawn(program, &stem, heir.as_ref())?;
+    pub(crate) fn start(program: &Path, reporter: Option<FailureReporter>) -> io::Result<Self> {
+        let stem = random_stem();
+        let (process, pipe) = spawn(program, &stem, reporter.as_ref())?;
         let (read, failures) = io::pipe()?;
-        unblock(&read)?;
-        unblock(&failures)?;
-        let state = State {
+        set_nonblocking(&read)?;
+        set_nonblocking(&failures)?;
+        let state = WatchdogState {
             process,
             pipe,
             dead_pipes: Vec::new(),
@@ -70,7 +70,7 @@ impl Watchdog {
             failures: read,
             failed: Vec::new(),
         };
-        Ok(Self { program: program.to_owned(), stem, heir, state: Mutex::new(state), failures })
+        Ok(Self { program: program.to_owned(), stem, reporter, state: Mutex::new(state), failures })
     }
 
     /// The path prefix of the attempts' directories, which the watchdog removes after a crash.
@@ -79,15 +79,15 @@ impl Watchdog {
     }
 
     /// Sets the time at which the watchdog kills all groups.
-    pub(crate) fn guard(&self, until: Instant) {
+    pub(crate) fn set_deadline(&self, until: Instant) {
         let mut state = self.state();
         state.until = until;
-        self.tell(&mut state, Frame::Until(until));
+        self.send_frame(&mut state, WatchdogFrame::Deadline(until));
     }
 
     /// Tells the watchdog that no attempt is left, so it need not report the worker's exit.
-    pub(crate) fn settled(&self) {
-        self.tell(&mut self.state(), Frame::Settled);
+    pub(crate) fn mark_drained(&self) {
+        self.send_frame(&mut self.state(), WatchdogFrame::Drained);
     }
 
     /// Returns a command that registers itself with the watchdog and then executes `argv`.
@@ -97,7 +97,10 @@ impl Watchdog {
         platform::share_pipe(command.as_std_mut(), &self.state().pipe);
         platform::share_pipe(command.as_std_mut(), &self.failures);
         command
-            .arg(dtask_client::files::given().map_or_else(String::new, |files| files.to_string()))
+            .arg(
+                dtask_client::open_files::original_limit()
+                    .map_or_else(String::new, |files| files.to_string()),
+            )
             .args(argv);
         command
     }
@@ -112,44 +115,46 @@ impl Watchdog {
     pub(crate) fn forget(&self, group: Pid) {
         let mut state = self.state();
         if state.groups.remove(&group) {
-            self.tell(&mut state, Frame::Forget(group));
+            self.send_frame(&mut state, WatchdogFrame::Forget(group));
         }
     }
 
     /// Returns the error of a launcher that has exited without executing its command.
-    pub(crate) fn failure(&self, group: Pid) -> Option<io::Error> {
+    pub(crate) fn launch_error(&self, group: Pid) -> Option<io::Error> {
         let mut state = self.state();
         let mut bytes = [0; FRAME_BYTES];
         while let Ok(FRAME_BYTES) = state.failures.read(&mut bytes) {
-            if let Some(Frame::Failed(pid, errno)) = Frame::read(bytes) {
+            if let Some(WatchdogFrame::Failed(pid, errno)) = WatchdogFrame::decode(bytes) {
                 state.failed.push((pid, io::Error::from_raw_os_error(errno)));
             }
         }
-        let place = state.failed.iter().position(|(pid, _)| *pid == group)?;
-        Some(state.failed.swap_remove(place).1)
+        let position = state.failed.iter().position(|(pid, _)| *pid == group)?;
+        Some(state.failed.swap_remove(position).1)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WatchdogState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a frame after those that are waiting. A dead watchdog is replaced, and the new one is
     /// sent the deadline and all groups.
-    fn tell(&self, state: &mut State, frame: Frame) {
+    fn send_frame(&self, state: &mut WatchdogState, frame: WatchdogFrame) {
         state.unsent.push_back(frame);
-        if let Err(error) = state.send() {
+        if let Err(error) = state.flush() {
             warn!(%error, "the watchdog process is not responding; starting a new one");
             // A frozen watchdog must not wake up next to its replacement with an outdated deadline.
             let _already_over = state.process.kill().and_then(|()| state.process.wait());
-            match spawn(&self.program, &self.stem, self.heir.as_ref()) {
+            match spawn(&self.program, &self.stem, self.reporter.as_ref()) {
                 Ok((process, pipe)) => {
                     state.process = process;
                     let dead = std::mem::replace(&mut state.pipe, pipe);
                     state.dead_pipes.push(dead);
                     state.unsent.clear();
-                    state.unsent.push_back(Frame::Until(state.until));
-                    state.unsent.extend(state.groups.iter().map(|&group| Frame::Watch(group)));
-                    let _next_time = state.send();
+                    state.unsent.push_back(WatchdogFrame::Deadline(state.until));
+                    state
+                        .unsent
+                        .extend(state.groups.iter().map(|&group| WatchdogFrame::Watch(group)));
+                    let _next_time = state.flush();
                 }
                 Err(error) => warn!(
                     %error,
@@ -160,12 +165,12 @@ impl Watchdog {
     }
 }
 
-impl State {
+impl WatchdogState {
     /// Writes as many waiting frames as the pipe accepts. An error means that the watchdog has
     /// stopped reading.
-    fn send(&mut self) -> io::Result<()> {
+    fn flush(&mut self) -> io::Result<()> {
         while let Some(frame) = self.unsent.front() {
-            match self.pipe.write(&frame.bytes()) {
+            match self.pipe.write(&frame.encode()) {
                 Ok(_) => drop(self.unsent.pop_front()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     return if self.unsent.len() > UNSENT_MAX { Err(error) } else { Ok(()) };
@@ -179,10 +184,14 @@ impl State {
 }
 
 /// Starts a watchdog process and returns the pipe that it reads.
-fn spawn(program: &Path, stem: &Path, heir: Option<&Heir>) -> io::Result<(Child, PipeWriter)> {
+fn spawn(
+    program: &Path,
+    stem: &Path,
+    reporter: Option<&FailureReporter>,
+) -> io::Result<(Child, PipeWriter)> {
     let (read, write) = io::pipe()?;
-    let (mut ready, say_ready) = io::pipe()?;
-    unblock(&write)?;
+    let (mut ready, ready_writer) = io::pipe()?;
+    set_nonblocking(&write)?;
     let mut command = Command::new(program);
     command
         .arg0(NAME)
@@ -191,10 +200,10 @@ fn spawn(program: &Path, stem: &Path, heir: Option<&Heir>) -> io::Result<(Child,
         .env_clear()
         .env(STEM, stem)
         .envs(platform::is_portable().then_some(platform::SWITCH))
-        .envs(heir.map(Heir::env).into_iter().flatten())
+        .envs(reporter.map(FailureReporter::env).into_iter().flatten())
         .current_dir("/")
         .stdin(read)
-        .stdout(say_ready)
+        .stdout(ready_writer)
         .stderr(Stdio::null());
     // The child is never waited for. It exits shortly after its pipe is closed.
     let child = command.spawn()?;
@@ -206,7 +215,7 @@ fn spawn(program: &Path, stem: &Path, heir: Option<&Heir>) -> io::Result<(Child,
     }
 }
 
-fn unblock(pipe: &impl AsFd) -> io::Result<()> {
+fn set_nonblocking(pipe: &impl AsFd) -> io::Result<()> {
     let flags = fcntl_getfl(pipe)?;
     Ok(fcntl_setfl(pipe, flags | OFlags::NONBLOCK)?)
 }

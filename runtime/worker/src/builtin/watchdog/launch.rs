@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use dtask_client::platform::open_shared_pipe;
 use rustix::process::{getpid, getppid};
 
-use super::frame::Frame;
+use super::frame::WatchdogFrame;
 
 /// The exit code of a shell that cannot find a program. The worker reads the cause from its pipe.
 const NOT_STARTED: u8 = 127;
@@ -23,7 +23,7 @@ pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
         return ExitCode::from(NOT_STARTED);
     };
     if let Some(given) = files.to_str().and_then(|files| files.parse().ok()) {
-        dtask_client::files::lower(given);
+        dtask_client::open_files::lower(given);
     }
     // Opened before `exec`, so that the handler does not inherit it.
     // SAFETY: the worker shared this pipe for this call alone.
@@ -32,9 +32,9 @@ pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
         Ok(()) => Command::new(program).args(words).exec(),
         Err(error) => error,
     };
-    let failed = Frame::Failed(getpid(), error.raw_os_error().unwrap_or_default());
+    let failed = WatchdogFrame::Failed(getpid(), error.raw_os_error().unwrap_or_default());
     // An error means that the worker is gone.
-    let _ = failures.and_then(|mut pipe| pipe.write_all(&failed.bytes()));
+    let _ = failures.and_then(|mut pipe| pipe.write_all(&failed.encode()));
     ExitCode::from(NOT_STARTED)
 }
 
@@ -48,5 +48,5 @@ fn register(worker: &OsStr, watchdog: &OsStr) -> io::Result<()> {
     if parent.is_none_or(|parent| worker != parent.as_str()) {
         return Err(rustix::io::Errno::SRCH.into());
     }
-    pipe.write_all(&Frame::Watch(getpid()).bytes())
+    pipe.write_all(&WatchdogFrame::Watch(getpid()).encode())
 }

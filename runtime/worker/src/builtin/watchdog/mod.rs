@@ -8,9 +8,9 @@
 
 mod frame;
 mod handle;
-mod heir;
 mod launch;
 mod process;
+mod reporter;
 
 use std::io;
 use std::process::ExitCode;
@@ -20,7 +20,7 @@ use dtask_client::platform::init;
 
 use frame::{LAUNCH, NAME, WATCH};
 pub(super) use handle::Watchdog;
-pub use heir::Heir;
+pub use reporter::FailureReporter;
 
 /// The longest that a watchdog outlives its worker: 10 s for the handlers to exit, and 10 s to find
 /// a leader.

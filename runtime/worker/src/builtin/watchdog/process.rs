@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dtask_client::ClientConfig;
 use dtask_client::clock::{Clock as _, SystemClock};
-use dtask_client::credentials::access::Access;
+use dtask_client::credentials::access::AccessFile;
 use dtask_client::platform::{self, members};
 use dtask_core::time::Instant;
 use rustix::io::Errno;
@@ -16,19 +16,19 @@ use rustix::process::{Pid, Signal, getppid, kill_process_group, setsid, test_kil
 use tokio::net::unix::pipe::Receiver;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::frame::{FRAME_BYTES, Frame, NAME, STEM};
-use super::heir::Heir;
-use crate::builtin::folder;
+use super::frame::{FRAME_BYTES, NAME, STEM, WatchdogFrame};
+use super::reporter::FailureReporter;
+use crate::builtin::attempt_dir;
 use crate::{Handlers, WorkConfig, host};
 
 /// The longest sleep while a group runs. Timers stop while the machine is suspended, but the lease
 /// clock does not.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// How long killed processes may take to exit. One that is blocked on a disk or a network file
 /// system exits only when that responds.
-const DEATH_MAX: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether they have exited.
-const DEATH_LOOK: Duration = Duration::from_millis(5);
+const EXIT_POLL: Duration = Duration::from_millis(5);
 
 /// Runs the watchdog until the worker is gone.
 pub(super) fn run() -> ExitCode {
@@ -60,17 +60,17 @@ async fn watch() -> io::Result<()> {
     let _ignored: Vec<_> = kinds.into_iter().map(signal).collect::<io::Result<_>>()?;
     let pipe = Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     rustix::io::write(io::stdout(), b"!")?;
-    let mut watched = Watched::default();
+    let mut watched = WatchedGroups::default();
     loop {
         // Frames are read before the deadline is checked, so that a finished group is not killed.
-        let gone = watched.hear(&pipe)?;
+        let gone = watched.read_frames(&pipe)?;
         if gone {
-            return watched.bury(worker).await;
+            return watched.on_worker_exit(worker).await;
         }
         if SystemClock.now().mono >= watched.until {
             watched.kill();
         }
-        let left = watched.until.since(SystemClock.now().mono).min(LOOK_EVERY);
+        let left = watched.until.since(SystemClock.now().mono).min(SLEEP_MAX);
         tokio::select! {
             biased;
             readable = pipe.readable() => readable?,
@@ -81,19 +81,19 @@ async fn watch() -> io::Result<()> {
 
 /// The deadline, and the process groups to kill when it passes.
 #[derive(Debug, Default)]
-struct Watched {
+struct WatchedGroups {
     until: Instant,
     groups: HashSet<Pid>,
     /// The groups that were killed and may not have exited yet.
     killed: Vec<Pid>,
     /// The worker has drained, and left no attempt behind.
-    settled: bool,
+    has_drained: bool,
 }
 
-impl Watched {
+impl WatchedGroups {
     /// Applies the frames in the pipe. Returns true if the pipe is closed, which means the worker
     /// is gone.
-    fn hear(&mut self, pipe: &Receiver) -> io::Result<bool> {
+    fn read_frames(&mut self, pipe: &Receiver) -> io::Result<bool> {
         let mut buffer = [0; 64 * FRAME_BYTES];
         loop {
             match pipe.try_read(&mut buffer) {
@@ -102,7 +102,11 @@ impl Watched {
                 // multiple of theirs.
                 Ok(length) => {
                     let (frames, _) = buffer[..length].as_chunks();
-                    frames.iter().copied().filter_map(Frame::read).for_each(|it| self.take(it));
+                    frames
+                        .iter()
+                        .copied()
+                        .filter_map(WatchdogFrame::decode)
+                        .for_each(|it| self.apply(it));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
@@ -110,13 +114,13 @@ impl Watched {
         }
     }
 
-    fn take(&mut self, frame: Frame) {
+    fn apply(&mut self, frame: WatchdogFrame) {
         match frame {
-            Frame::Until(at) => self.until = at,
-            Frame::Watch(group) => drop(self.groups.insert(group)),
-            Frame::Forget(group) => drop(self.groups.remove(&group)),
-            Frame::Settled => self.settled = true,
-            Frame::Failed(..) => {}
+            WatchdogFrame::Deadline(at) => self.until = at,
+            WatchdogFrame::Watch(group) => drop(self.groups.insert(group)),
+            WatchdogFrame::Forget(group) => drop(self.groups.remove(&group)),
+            WatchdogFrame::Drained => self.has_drained = true,
+            WatchdogFrame::Failed(..) => {}
         }
     }
 
@@ -131,28 +135,30 @@ impl Watched {
 
     /// Cleans up after the pipe has closed, and reports the worker's death once it and all of its
     /// commands have exited. If that is not certain in time, the leases are left to expire.
-    async fn bury(&mut self, worker: Option<Pid>) -> io::Result<()> {
+    async fn on_worker_exit(&mut self, worker: Option<Pid>) -> io::Result<()> {
         self.kill();
         if let Some(stem) = std::env::var_os(STEM) {
-            folder::sweep(stem.as_ref());
+            attempt_dir::sweep(stem.as_ref());
         }
-        let Some(heir) = Heir::of_env().filter(|_| !self.settled) else { return Ok(()) };
-        let patience = tokio::time::Instant::now() + DEATH_MAX;
+        let Some(reporter) = FailureReporter::from_env().filter(|_| !self.has_drained) else {
+            return Ok(());
+        };
+        let deadline = tokio::time::Instant::now() + EXIT_TIMEOUT;
         // The next attempt may start as soon as the report arrives (S11), and a signal does not
         // kill at once. The worker has exited when this process has a new parent.
-        while getppid() == worker || self.killed.iter().any(|group| lives(*group)) {
-            if tokio::time::Instant::now() >= patience {
+        while getppid() == worker || self.killed.iter().any(|group| is_running(*group)) {
+            if tokio::time::Instant::now() >= deadline {
                 return Ok(());
             }
-            tokio::time::sleep(DEATH_LOOK).await;
+            tokio::time::sleep(EXIT_POLL).await;
         }
-        report_death(heir).await;
+        report_death(reporter).await;
         Ok(())
     }
 }
 
 /// Whether any process of a group is running, not counting zombies.
-fn lives(group: Pid) -> bool {
+fn is_running(group: Pid) -> bool {
     if test_kill_process_group(group) == Err(Errno::SRCH) {
         return false;
     }
@@ -160,8 +166,8 @@ fn lives(group: Pid) -> bool {
 }
 
 /// Reports the worker's death, if a leader is found within 10 seconds.
-async fn report_death(worker: Heir) {
-    let access = worker.access.as_ref().and_then(|path| Access::read(path).ok());
+async fn report_death(worker: FailureReporter) {
+    let access = worker.access.as_ref().and_then(|path| AccessFile::read(path).ok());
     let client = access.and_then(|access| ClientConfig::default().with_access(&access).ok());
     let config = WorkConfig {
         name: worker.name,

@@ -1,0 +1,22 @@
+//! The client API of a node: requests, replies, rejections and the views that replies carry.
+
+mod doctor;
+mod error_pattern;
+mod failures;
+mod mutation;
+mod rejection;
+mod reply;
+mod request;
+mod status;
+mod trouble;
+
+pub use crate::state::{DuePosition, QueueView};
+pub use doctor::{ClusterHealth, Finding, NodeHealth, is_history_late};
+pub use error_pattern::pattern;
+pub use failures::{FailingType, RecentFailures};
+pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
+pub use rejection::Rejection;
+pub use reply::{Accepted, Joined, ProgressView, Reply};
+pub use request::{MembershipRequest, Request, TaskFilter};
+pub use status::{ClusterView, NodeView, WorkerView};
+pub use trouble::{AffectedTask, Trouble, TroubleKind};

@@ -1,0 +1,60 @@
+//! Troubles: problems with tasks that the leader reports to operators.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::state::State;
+use crate::time::Timestamp;
+
+/// The category of a [`Trouble`], ordered from most to least severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TroubleKind {
+    /// Schedules whose latest runs failed, or one-off tasks of one queue and type that fail.
+    Failing,
+    /// Runs that have waited too long although a suitable worker exists.
+    Late,
+    NoWorker,
+    /// Schedules that were still running at their next fire time.
+    Overrunning,
+    /// Schedules that skip several fire times in a row, or that missed their latest one.
+    Skipping,
+    /// Tasks, queues or a cluster that have been paused for so long that they may be forgotten.
+    Paused,
+}
+
+/// A problem that affects one or more tasks and needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trouble {
+    pub kind: TroubleKind,
+    pub since: Timestamp,
+    /// The number of affected tasks or waiting runs.
+    pub count: u64,
+    pub summary: String,
+    pub advice: String,
+    /// The first line of the latest error, for [`TroubleKind::Failing`].
+    pub error: String,
+    /// A sample of the affected tasks.
+    pub tasks: Vec<AffectedTask>,
+}
+
+/// One of the tasks that a trouble affects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AffectedTask {
+    pub id: Box<str>,
+    /// The display name, which defaults to the id.
+    pub name: Box<str>,
+    pub kind: Box<str>,
+    pub queue: Box<str>,
+    pub since: Timestamp,
+}
+
+impl AffectedTask {
+    /// Describes a task that is in memory. Any other task has only its id.
+    pub fn find(state: &State, id: &str, since: Timestamp) -> Self {
+        let task = state.find(id).and_then(|task| state.task_summary(task));
+        let (name, kind, queue) =
+            task.map_or(("", "", ""), |it| (it.name, &it.profile.kind, &it.profile.queue));
+        Self { id: id.into(), name: name.into(), kind: kind.into(), queue: queue.into(), since }
+    }
+}

@@ -1,0 +1,193 @@
+//! Access tokens and roles. The grants are replicated, and every node authorizes requests against
+//! them (P12.1).
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::time::Timestamp;
+use crate::{limits, namespace};
+
+/// All token grants, keyed by the token's name.
+pub type TokenGrants = BTreeMap<Box<str>, TokenGrant>;
+
+/// What a caller may do. The position of a variant is stored, so add new ones at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Runs tasks, and cannot call the client API.
+    Worker,
+    /// Can read tasks and the cluster's status.
+    Read,
+    /// Can also submit, edit and stop tasks.
+    Submit,
+    /// Can also pause and limit queues, and dismiss workers.
+    Operate,
+    /// Can also manage access tokens.
+    Admin,
+    /// Reads `/metrics` and nothing else. Requires feature level 2.
+    Metrics,
+}
+
+impl Role {
+    pub const ALL: [Self; 6] =
+        [Self::Worker, Self::Read, Self::Submit, Self::Operate, Self::Admin, Self::Metrics];
+
+    /// The role's name in the CLI and API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Worker => "worker",
+            Self::Read => "read",
+            Self::Submit => "submit",
+            Self::Operate => "operate",
+            Self::Admin => "admin",
+            Self::Metrics => "metrics",
+        }
+    }
+
+    /// Whether this role may do something that needs the role `required`.
+    pub fn permits(self, required: Self) -> bool {
+        let rank = |role| match role {
+            Self::Worker => None,
+            Self::Metrics => Some(0),
+            Self::Read => Some(1),
+            Self::Submit => Some(2),
+            Self::Operate => Some(3),
+            Self::Admin => Some(4),
+        };
+        self == required || required != Self::Worker && rank(self) > rank(required)
+    }
+}
+
+/// The authenticated sender of a request to a secured cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    /// The name of the sender's access token.
+    pub name: Box<str>,
+    /// The SHA-256 hash of the access token, or `None` if the sender presented the cluster key.
+    pub hash: Option<[u8; 32]>,
+}
+
+/// Task types whose payload is a shell command or an HTTP request. Submitting one runs arbitrary
+/// code or sends a request with a worker's signature, so a grant must list them explicitly.
+const PRIVILEGED_KINDS: [&str; 2] = ["exec", "http"];
+
+/// The wildcard for all task types, including the privileged ones.
+const ALL: &str = "*";
+
+/// The hash and permissions of an access token. The token itself is never stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenGrant {
+    /// The SHA-256 hash of the token.
+    pub hash: [u8; 32],
+    pub role: Role,
+    /// The task types in the token's scope. Empty means all.
+    pub kinds: Vec<Box<str>>,
+    /// The queues in the token's scope, all in one namespace. `shop/*` matches a whole namespace,
+    /// and an empty list means all queues.
+    pub queues: Vec<Box<str>>,
+    /// True if the token operates inside the namespace of its queues. False for tokens that predate
+    /// namespaces, whose queue names could already contain slashes.
+    pub namespaced: bool,
+    pub created_at: Timestamp,
+    pub expires_at: Option<Timestamp>,
+}
+
+impl TokenGrant {
+    /// Whether the scope's lists and names are within their length limits.
+    pub fn is_within_limits(&self) -> bool {
+        let words = self.kinds.iter().chain(&self.queues);
+        self.kinds.len() + self.queues.len() <= limits::GRANT_SCOPE_MAX
+            && words.into_iter().all(|word| word.len() <= 4 * limits::NAME_CHARS_MAX)
+    }
+
+    /// The task types that the token is restricted to. Empty if it is unrestricted.
+    pub fn scoped_kinds(&self) -> &[Box<str>] {
+        if self.lists_kind(ALL) { &[] } else { &self.kinds }
+    }
+
+    /// Whether the token is restricted to certain task types or queues.
+    pub fn is_scoped(&self) -> bool {
+        !self.scoped_kinds().is_empty() || !self.queues.is_empty()
+    }
+
+    pub fn covers_queue(&self, queue: &str) -> bool {
+        namespace::matches_any(&self.queues, queue)
+    }
+
+    /// The namespace that the token is restricted to, if any. An empty string is the default
+    /// namespace.
+    pub fn namespace(&self) -> Option<&str> {
+        self.queues.first().map(|queue| if self.namespaced { namespace::of(queue) } else { "" })
+    }
+
+    /// Whether the token may use this task id or request id.
+    pub fn covers_id(&self, id: &str) -> bool {
+        self.namespace().is_none_or(|own| own == namespace::of(id))
+    }
+
+    /// Whether the token may read and stop tasks of this queue and type.
+    pub fn can_access(&self, queue: &str, kind: &str) -> bool {
+        self.covers_queue(queue) && (self.scoped_kinds().is_empty() || self.lists_kind(kind))
+    }
+
+    /// Whether the token may start tasks of this type. Unless it is an admin token, it must list a
+    /// privileged type explicitly.
+    pub fn can_start(&self, kind: &str) -> bool {
+        let unprivileged = !PRIVILEGED_KINDS.contains(&kind) || self.role == Role::Admin;
+        self.lists_kind(kind) || self.lists_kind(ALL) || self.kinds.is_empty() && unprivileged
+    }
+
+    fn lists_kind(&self, kind: &str) -> bool {
+        self.kinds.iter().any(|own| **own == *kind)
+    }
+
+    /// Whether the token has not expired yet.
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        self.expires_at.is_none_or(|until| now < until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn privileged_types_must_be_listed_explicitly() {
+        let grant = |role, kinds: &[&str]| TokenGrant {
+            hash: [0; 32],
+            role,
+            kinds: kinds.iter().map(|&kind| kind.into()).collect(),
+            queues: Vec::new(),
+            namespaced: false,
+            created_at: Timestamp::default(),
+            expires_at: None,
+        };
+        for role in [Role::Submit, Role::Operate, Role::Worker] {
+            assert!(grant(role, &[]).can_start("resize") && !grant(role, &[]).can_start("exec"));
+            assert!(
+                grant(role, &["exec"]).can_start("exec")
+                    && !grant(role, &["exec"]).can_start("resize")
+            );
+            assert!(
+                grant(role, &["http"]).can_start("http") && !grant(role, &[]).can_start("http")
+            );
+            assert!(grant(role, &["*"]).can_start("exec") && !grant(role, &["*"]).is_scoped());
+        }
+        assert!(grant(Role::Admin, &[]).can_start("exec"));
+        assert!(grant(Role::Submit, &[]).can_access("mail", "exec"));
+        assert!(!grant(Role::Read, &["resize"]).can_access("mail", "exec"));
+    }
+
+    #[test]
+    fn role_permits_lower_roles_except_worker() {
+        for role in Role::ALL {
+            assert!(role.permits(role));
+            assert_eq!(role.permits(Role::Worker), role == Role::Worker);
+            assert_eq!(Role::Worker.permits(role), role == Role::Worker);
+            assert_eq!(Role::Metrics.permits(role), role == Role::Metrics);
+            assert_eq!(role.permits(Role::Metrics), role != Role::Worker);
+        }
+        assert!(Role::Admin.permits(Role::Read) && Role::Operate.permits(Role::Submit));
+        assert!(!Role::Read.permits(Role::Submit) && !Role::Operate.permits(Role::Admin));
+    }
+}

@@ -1,0 +1,283 @@
+//! Converts the results of `apply` into replies and rejections for clients.
+
+use alloc::boxed::Box;
+use alloc::format;
+
+use crate::api::{Accepted, Rejection, Reply};
+use crate::id::RecordRef;
+use crate::leader::Leader;
+use crate::limits;
+use crate::spec::Profile;
+use crate::state::view::{TaskStatus, TaskView};
+use crate::state::{Applied, Refusal, State};
+use crate::time::Timestamp;
+
+/// The rejection if a named object, such as a queue setting or an access token, was not stored. The
+/// tuple has the limit on such objects and their plural name.
+pub(in crate::leader) fn rejection_if_refused(
+    answer: Applied,
+    name: &str,
+    (limit, objects): (usize, &str),
+    state: &State,
+) -> Option<Reply> {
+    let Applied::Refused(refusal) = answer else { return None };
+    if refusal != Refusal::Full {
+        return Some(refused(name, refusal, None, state));
+    }
+    let what = format!("the limit of {limit} {objects} is reached").into();
+    Some(Reply::Rejected(Rejection::Full { what, retry_after_ms: 10_000 }))
+}
+
+pub(in crate::leader) fn accepted(
+    id: &str,
+    answer: Applied,
+    at: Timestamp,
+    (status, due): (TaskStatus, Option<Timestamp>),
+    state: &State,
+) -> Result<Accepted, Rejection> {
+    match answer {
+        // A task with conditions may be skipped, or be due earlier than it requested.
+        Applied::Created { task, opened: None } if state.is_conditional(task) => {
+            Ok(Accepted { new: true, ..repeated(id, Some(task), at, state) })
+        }
+        Applied::Created { task, opened } => Ok(Accepted {
+            new: true,
+            serial: task.serial.0,
+            status: if opened.is_some() { TaskStatus::Running } else { status },
+            created_at: at,
+            next_run_at: due,
+        }),
+        Applied::Repeated { live } => Ok(repeated(id, live, at, state)),
+        Applied::Refused(Refusal::IdConflict) => Err(Rejection::IdConflict { id: id.into() }),
+        Applied::Refused(Refusal::Forgotten) => Err(Rejection::Forgotten),
+        Applied::Refused(Refusal::Deleted) => Err(Rejection::Deleted { id: id.into() }),
+        Applied::Refused(Refusal::Forbidden) => Err(Rejection::Forbidden),
+        Applied::Refused(Refusal::UpstreamUnknown) => Err(Rejection::UpstreamUnknown),
+        Applied::Refused(Refusal::TooManyDependents) => Err(awaited()),
+        Applied::Refused(Refusal::Full) => Err(full(state)),
+        Applied::Refused(Refusal::NamespaceFull) => Err(namespace_full()),
+        Applied::Refused(_)
+        | Applied::Opened { .. }
+        | Applied::Closed { .. }
+        | Applied::Fired { .. }
+        | Applied::Stopping { .. }
+        | Applied::Done => Err(Rejection::Invalid {
+            field: "task".into(),
+            detail: "internal error: the state machine rejected the command as malformed; please \
+                 report this bug with the task definition"
+                .into(),
+        }),
+    }
+}
+
+pub(in crate::leader) fn refused(
+    id: &str,
+    refusal: Refusal,
+    status: Option<TaskStatus>,
+    state: &State,
+) -> Reply {
+    Reply::Rejected(match refusal {
+        Refusal::Running => Rejection::Running,
+        Refusal::Terminal => {
+            Rejection::Terminal { status: status.unwrap_or(TaskStatus::Cancelled) }
+        }
+        Refusal::NotFound | Refusal::StaleToken => Rejection::NotFound { id: id.into() },
+        Refusal::IdConflict => Rejection::IdConflict { id: id.into() },
+        Refusal::Full => full(state),
+        Refusal::NamespaceFull => namespace_full(),
+        Refusal::RetainedPayloadsFull => Rejection::Full {
+            what: format!(
+                "unfinished runs still use {} MiB of this task's earlier payloads, which is the \
+                 limit; update the task again after they finish",
+                limits::KEPT_PAYLOADS_MAX >> 20
+            )
+            .into(),
+            retry_after_ms: 10_000,
+        },
+        Refusal::Backfilling => Rejection::Backfilling,
+        Refusal::OwnPayload => Rejection::Invalid {
+            field: "payload".into(),
+            detail:
+                "this one-off task has not finished; change its payload with `dtask task update`"
+                    .into(),
+        },
+        Refusal::TypeOrQueueChanged => Rejection::Invalid {
+            field: "type".into(),
+            detail:
+                "a queued run has a custom payload for the current type and queue; cancel that \
+                 run or wait until it starts"
+                    .into(),
+        },
+        Refusal::Forgotten => Rejection::Forgotten,
+        Refusal::UpstreamUnknown => Rejection::UpstreamUnknown,
+        Refusal::TooManyDependents => awaited(),
+        Refusal::UpstreamsChanged => Rejection::Invalid {
+            field: "after_task".into(),
+            detail: "cannot be updated; delete the task and submit it again".into(),
+        },
+        Refusal::IsStep => Rejection::Invalid {
+            field: "id".into(),
+            detail:
+                "this task is a workflow step; update or retry the workflow instead (the part of \
+                 the id before `~`)"
+                    .into(),
+        },
+        Refusal::AlreadyStarted => Rejection::Begun,
+        Refusal::Forbidden => Rejection::Forbidden,
+        Refusal::RevisionMismatch => Rejection::Revision { is: 0 },
+        Refusal::Deleted => Rejection::Deleted { id: id.into() },
+        Refusal::RequestReused => Rejection::RequestReused,
+        Refusal::NoSuchRun => Rejection::Invalid {
+            field: "run".into(),
+            detail: "the task has no such run; use `dtask task trigger` to start a new one".into(),
+        },
+        Refusal::Stale | Refusal::Paused | Refusal::UnknownInstance | Refusal::Malformed => {
+            Rejection::Invalid {
+                field: "task".into(),
+                detail: "changed while the request was being processed; check its status and try \
+                     again"
+                    .into(),
+            }
+        }
+    })
+}
+
+/// Refuses a spec that a node at the cluster's level could not decode. Upholds S24.
+pub(in crate::leader) fn check_level(profile: &Profile, state: &State) -> Result<(), Rejection> {
+    match profile.newest_feature() {
+        Some((feature, needed)) => require_level(feature, needed, state),
+        None => Ok(()),
+    }
+}
+
+pub(in crate::leader) const fn require_level(
+    feature: &'static str,
+    needed: u32,
+    state: &State,
+) -> Result<(), Rejection> {
+    let level = state.level();
+    if level < needed { Err(Rejection::NeedsLevel { feature, needed, level }) } else { Ok(()) }
+}
+
+fn awaited() -> Rejection {
+    let what = format!(
+        "a task in after_task already has {} runs waiting for it, which is the limit; try \
+             again later",
+        limits::DEPENDENTS_MAX
+    );
+    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+}
+
+fn namespace_full() -> Rejection {
+    let what = format!(
+        "the namespace has used its memory quota of {} MiB (each task counts as its payload plus \
+         {} bytes, and each combination of queue, type and labels as {} KiB); wait for tasks to \
+         finish, or cancel some",
+        limits::NAMESPACE_QUOTA >> 20,
+        limits::RECORD_COST,
+        limits::CLASS_COST >> 10
+    );
+    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+}
+
+/// The rejection that names which limit on tasks and runs is reached.
+fn full(state: &State) -> Rejection {
+    let (live, limit) = (state.live_tasks(), limits::LIVE_TASKS_MAX);
+    let records = state.records() as u64;
+    let what = if live >= limit {
+        format!(
+            "the cluster has {live} unfinished tasks, and the limit is {limit}; try again later"
+        )
+    } else if records >= 2 * limit {
+        format!(
+            "{records} tasks and runs are in memory until the history database stores them, and \
+             the limit is {}; check the database with `dtask cluster doctor`",
+            2 * limit
+        )
+    } else {
+        let runs = limits::UNFINISHED_RUNS_MAX;
+        let what = format!(
+            "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel \
+             some"
+        );
+        // This limit applies to one task and lasts as long as its runs, so the retry delay is
+        // longer.
+        return Rejection::Full { what: what.into(), retry_after_ms: 10_000 };
+    };
+    Rejection::Full { what: what.into(), retry_after_ms: 1_000 }
+}
+
+/// The result for a repeated submit: the current status of the original task.
+fn repeated(id: &str, live: Option<RecordRef>, at: Timestamp, state: &State) -> Accepted {
+    if let Some(view) = live.and_then(|live| state.task_brief(live)) {
+        return Accepted {
+            new: false,
+            serial: view.serial,
+            status: view.status,
+            created_at: view.created_at,
+            next_run_at: view.next_run_at,
+        };
+    }
+    let ended = state.finished_task(id);
+    Accepted {
+        new: false,
+        serial: ended.map_or(0, |ended| ended.serial),
+        status: ended.map_or(TaskStatus::Succeeded, |ended| ended.status),
+        created_at: ended.map_or(at, |ended| ended.created_at),
+        next_run_at: None,
+    }
+}
+
+impl Leader {
+    /// The reply to a mutation of a task. `was` is the archived task, if the mutation carried one.
+    pub(in crate::leader) fn mutation_reply(
+        &self,
+        id: &str,
+        was: Option<Box<TaskView>>,
+        answer: Applied,
+        state: &State,
+    ) -> Reply {
+        let task = state.find(id);
+        if let Applied::Refused(refusal) = answer {
+            if was.is_none()
+                && let Some(reply) = task.and_then(|task| reply_if_changed(task, refusal, state))
+            {
+                return reply;
+            }
+            let status = task.and_then(|task| state.task_summary(task)).map(|task| task.status);
+            return reply_if_gone(id, refusal, state)
+                .unwrap_or_else(|| refused(id, refusal, status, state));
+        }
+        match task.and_then(|task| self.task_view(task, state)).or(was) {
+            Some(view) => Reply::Task(view),
+            None if state.is_deleted(id) => Reply::missing(id, state),
+            None => Reply::Repeated { stored: state.stored() },
+        }
+    }
+
+    /// The reply to a delete, which contains the task as it was.
+    pub(in crate::leader) fn delete_reply(
+        was: Box<TaskView>,
+        answer: Applied,
+        state: &State,
+    ) -> Reply {
+        let Applied::Refused(refusal) = answer else { return Reply::Task(was) };
+        reply_if_gone(&was.id, refusal, state)
+            .unwrap_or_else(|| refused(&was.id, refusal, Some(was.status), state))
+    }
+}
+
+/// The reply if the task still exists, but has changed since the command was planned.
+fn reply_if_changed(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
+    if refusal == Refusal::RevisionMismatch {
+        return Some(Reply::Rejected(Rejection::Revision { is: state.revision_of(task) }));
+    }
+    let reason = "the task changed while the request was being processed; try again".into();
+    (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
+}
+
+/// The reply if the command's task has left memory or was replaced. The host can then look again,
+/// including in history.
+fn reply_if_gone(id: &str, refusal: Refusal, state: &State) -> Option<Reply> {
+    matches!(refusal, Refusal::NotFound | Refusal::Stale).then(|| Reply::missing(id, state))
+}

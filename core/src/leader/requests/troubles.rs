@@ -1,0 +1,454 @@
+//! Finds troubles: problems with tasks that need an operator, each with a summary and advice.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::api::{AffectedTask, FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
+use crate::leader::Leader;
+use crate::leader::workers::sessions::WorkerSession;
+use crate::spec::text::shell_quote;
+use crate::spec::{WorkerRequirements, steps};
+use crate::state::view::{PauseView, TaskStatus, WaitCode};
+use crate::state::{ReadyClass, ReadyRun, State};
+use crate::stored_text;
+use crate::time::{Now, Timestamp};
+
+/// The most tasks that one trouble lists.
+const LISTED_MAX: usize = 20;
+/// The most schedules or paused tasks that one request scans, since it runs on the event loop.
+const SCAN_MAX: usize = 2_000;
+/// The most classes of ready runs that one request scans.
+const CLASSES_MAX: usize = 10_000;
+/// A ready run that has waited longer is reported as late.
+const LATE_AFTER: Duration = Duration::from_secs(10);
+/// A pause that has lasted longer is reported, because it may be forgotten.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(86_400);
+/// A missed fire time is reported until the schedule's next run, but no longer than a weekend.
+const MISSED_FOR: Duration = Duration::from_secs(3 * 86_400);
+/// A schedule is reported after skipping this many fire times in a row.
+const SKIPPED_MIN: u32 = 3;
+
+/// Collects the tasks that share one trouble.
+#[derive(Debug)]
+struct TroubleGroup {
+    since: Timestamp,
+    count: u64,
+    tasks: Vec<AffectedTask>,
+}
+
+impl TroubleGroup {
+    const fn new() -> Self {
+        Self { since: Timestamp::MAX, count: 0, tasks: Vec::new() }
+    }
+
+    fn add(&mut self, state: &State, since: Timestamp, id: &str) {
+        self.since = self.since.min(since);
+        self.count += 1;
+        if self.tasks.len() < LISTED_MAX {
+            self.tasks.push(AffectedTask::find(state, id, since));
+        }
+    }
+
+    /// The trouble, with the summary and advice from `one` for a single task or `many` for several.
+    fn into_trouble(
+        self,
+        kind: TroubleKind,
+        one: impl FnOnce(&str) -> TroubleText,
+        many: impl FnOnce(u64) -> TroubleText,
+    ) -> Option<Trouble> {
+        let Self { since, count, tasks } = self;
+        let text = match (count, tasks.first()) {
+            (0, _) | (_, None) => return None,
+            (1, Some(task)) => one(&task.id),
+            (_, Some(_)) => many(count),
+        };
+        Some(Trouble { tasks, ..text.trouble(kind, since, count) })
+    }
+}
+
+struct TroubleText {
+    summary: String,
+    advice: String,
+}
+
+impl TroubleText {
+    fn new(summary: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { summary: summary.into(), advice: advice.into() }
+    }
+
+    fn trouble(self, kind: TroubleKind, since: Timestamp, count: u64) -> Trouble {
+        let Self { summary, advice } = self;
+        Trouble { kind, since, count, summary, advice, error: String::new(), tasks: Vec::new() }
+    }
+}
+
+impl Leader {
+    pub fn troubles(&self, now: Now, state: &State, recent: &RecentFailures) -> Reply {
+        let mut troubles = failing(state);
+        troubles.extend(recent.failing(now.wall, state).iter().map(failing_type));
+        troubles.extend(missed(now, state));
+        troubles.extend(self.waiting(now, state));
+        troubles.extend(busy(state));
+        let (paused, more) = paused(now, state);
+        troubles.extend(paused);
+        troubles.sort_by_key(|trouble| (trouble.kind, trouble.since));
+        let more = more || !self.workers.sessions().may_scan() || recent.is_capped();
+        let capped =
+            more || state.failing_len().max(state.busy_len()).max(state.missed_len()) > SCAN_MAX;
+        Reply::Troubles { troubles, capped }
+    }
+
+    /// One trouble for each class whose runs are late, and one for schedules with unknown time
+    /// zones.
+    fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
+        let late = |since: Timestamp| now.wall.since(since) > LATE_AFTER;
+        let passed = state.blocked_by_key();
+        let mut troubles: Vec<Trouble> = state
+            .ready_classes()
+            .take(CLASSES_MAX)
+            .take_while(|_| self.workers.sessions().may_scan())
+            .filter_map(|class| {
+                let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
+                let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
+                Some(self.waiting_class(&ReadyClass { len, ..class }, since, state))
+            })
+            .collect();
+        let left = self.blocked_schedules();
+        if left > 0 {
+            let text = TroubleText::new(
+                format!("{left} due schedules use time zones that the leader does not know"),
+                "upgrade DTask on the leader so that they fire",
+            );
+            troubles.push(text.trouble(
+                TroubleKind::Late,
+                state.next_fire().unwrap_or(now.wall),
+                left,
+            ));
+        }
+        troubles
+    }
+
+    fn waiting_class(&self, class: &ReadyClass<'_>, since: Timestamp, state: &State) -> Trouble {
+        let (queue, kind) = (class.queue, class.kind);
+        let runs = match class.len {
+            1 => "1 run is waiting".into(),
+            count => format!("{count} runs are waiting"),
+        };
+        let (code, why) = self.wait_reason(queue, kind, class.needs);
+        let (trouble, text) = if code == WaitCode::NoWorkerForLabels {
+            let advice = "start a worker with matching --label and --slots";
+            (TroubleKind::NoWorker, TroubleText::new(format!("{runs} because {why}"), advice))
+        } else if code == WaitCode::NoFreeSlot {
+            let summary = format!(
+                "{runs} in queue {queue} because every worker for type {kind} is busy or not \
+                 responding"
+            );
+            (
+                TroubleKind::Late,
+                TroubleText::new(summary, "start more workers or raise their --slots"),
+            )
+        } else {
+            let start = match kind {
+                "exec" => "--allow-exec".into(),
+                "http" => "--allow-http URL-PREFIX".into(),
+                other => format!("--handler {}=COMMAND", shell_quote(other)),
+            };
+            let advice = format!("start a worker with {start}");
+            (TroubleKind::NoWorker, TroubleText::new(format!("{runs} because {why}"), advice))
+        };
+        let free = |run: &ReadyRun| !state.is_key_full(run.key);
+        let named = state.ready(class.class).filter(free).take(LISTED_MAX);
+        let task =
+            |run: ReadyRun| Some(AffectedTask::find(state, state.id_of(run.target)?, run.since));
+        let mut tasks: Vec<AffectedTask> = named.filter_map(task).collect();
+        tasks.dedup_by(|later, first| later.id == first.id);
+        Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
+    }
+
+    /// Why no worker has started a ready run with this queue, type and requirements.
+    pub(super) fn wait_reason(
+        &self,
+        queue: &str,
+        kind: &str,
+        needs: &WorkerRequirements,
+    ) -> (WaitCode, String) {
+        let sessions = self.workers.sessions();
+        let serves = |it: &&WorkerSession| it.accepts_work() && sessions.serves(it, queue, kind);
+        let mut serving = sessions.scan().filter(serves).peekable();
+        let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
+        if met && needs.broadcast {
+            (
+                WaitCode::NoFreeSlot,
+                "the broadcast starts once workers have connected to the new leader".into(),
+            )
+        } else if kind == steps::KIND {
+            (WaitCode::NoFreeSlot, "the workflow is about to start".into())
+        } else if met {
+            (WaitCode::NoFreeSlot, "every matching worker is busy or not responding".into())
+        } else if served {
+            let slots = (needs.extra_slots > 0).then(|| format!("{} slots", needs.slots()).into());
+            let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();
+            (
+                WaitCode::NoWorkerForLabels,
+                format!("no worker for type {kind} in queue {queue} has {}", all.join(" and ")),
+            )
+        } else {
+            (
+                WaitCode::NoWorkerForType,
+                format!("no connected worker handles type {kind} in queue {queue}"),
+            )
+        }
+    }
+}
+
+/// Failing schedules, grouped by the pattern of their error.
+fn failing(state: &State) -> Vec<Trouble> {
+    let mut groups: BTreeMap<String, (TroubleGroup, u32, String)> = BTreeMap::new();
+    for schedule in state.failing().take(SCAN_MAX) {
+        let failed = schedule.last_run.filter(|run| run.status == TaskStatus::Failed);
+        let error = failed.map_or("", |run| &*run.reason).lines().next().unwrap_or_default();
+        let (group, _, _) = groups
+            .entry(pattern(error))
+            .or_insert_with(|| (TroubleGroup::new(), schedule.failures, error.into()));
+        group.add(state, schedule.since, schedule.id);
+    }
+    let reported = groups.into_values().filter_map(|(group, failures, error)| {
+        let why = because(&error);
+        let one = match failures {
+            1 => format!("the latest run failed{why}"),
+            times => format!("failed {times} times in a row{why}"),
+        };
+        let trouble = group.into_trouble(
+            TroubleKind::Failing,
+            |id| TroubleText::new(one, format!("see the output with `dtask task logs {id}`")),
+            |count| {
+                let summary = format!("{count} schedules are failing{why}");
+                TroubleText::new(summary, "list them with `dtask task list --failing`")
+            },
+        )?;
+        Some(Trouble { error: stored_text::display(&error).into(), ..trouble })
+    });
+    reported.collect()
+}
+
+/// The trouble for one-off tasks of one queue and type. It names the task that failed last.
+fn failing_type(failing: &FailingType<'_>) -> Trouble {
+    let FailingType { queue, kind, failed, retrying, succeeded, since, task, error } = *failing;
+    let count = failed + retrying;
+    let what = match (failed, retrying) {
+        (_, 0) => "failed in the last hour".into(),
+        (0, _) => "failed and will be retried".into(),
+        (_, _) => format!("failed in the last hour, of which {retrying} will be retried"),
+    };
+    let summary = format!(
+        "{count} of {} one-off tasks of type {kind} in queue {queue} {what}{}{}",
+        count + succeeded,
+        if count > 1 && !error.is_empty() { "; latest error" } else { "" },
+        because(error)
+    );
+    let advice = format!(
+        "see the latest failure with `dtask task get {}`, or all errors with `dtask errors \
+         --queue {} --type {}`",
+        task.id,
+        shell_quote(queue),
+        shell_quote(kind)
+    );
+    let trouble = TroubleText::new(summary, advice).trouble(TroubleKind::Failing, since, count);
+    Trouble { error: stored_text::display(error).into(), tasks: [task.clone()].into(), ..trouble }
+}
+
+/// Schedules whose latest fire time was skipped by `misfire` or `catch_up`.
+fn missed(now: Now, state: &State) -> Option<Trouble> {
+    let mut group = TroubleGroup::new();
+    for (id, run) in state.missed(SCAN_MAX) {
+        if run.finished_at.is_some_and(|at| now.wall.since(at) <= MISSED_FOR) {
+            group.add(state, run.scheduled_for, id);
+        }
+    }
+    let since = group.since;
+    group.into_trouble(
+        TroubleKind::Skipping,
+        |id| {
+            TroubleText::new(
+                format!("the fire time {since} was missed and did not run"),
+                format!("run it with `dtask task backfill {id} --from {since}`"),
+            )
+        },
+        |count| {
+            TroubleText::new(
+                format!("{count} schedules missed their latest fire time"),
+                "find it with `dtask task runs ID` and run it with `dtask task backfill ID --from \
+                 TIME`",
+            )
+        },
+    )
+}
+
+fn because(reason: &str) -> String {
+    if reason.is_empty() { String::new() } else { format!(": {}", stored_text::display(reason)) }
+}
+
+/// Schedules whose runs outlast their next fire time.
+fn busy(state: &State) -> Vec<Trouble> {
+    let (mut overrunning, mut skipping) = (TroubleGroup::new(), TroubleGroup::new());
+    for schedule in state.busy().take(SCAN_MAX) {
+        if schedule.skips && schedule.later >= SKIPPED_MIN {
+            skipping.add(state, schedule.since, schedule.id);
+        } else if schedule.running {
+            overrunning.add(state, schedule.since, schedule.id);
+        }
+    }
+    let advice = "lengthen the interval or set a --timeout";
+    let overrunning = overrunning.into_trouble(
+        TroubleKind::Overrunning,
+        |_| TroubleText::new("the previous run was still running at the next fire time", advice),
+        |count| {
+            TroubleText::new(
+                format!("{count} schedules were still running at their next fire time"),
+                advice,
+            )
+        },
+    );
+    let skipping = skipping.into_trouble(
+        TroubleKind::Skipping,
+        |id| {
+            TroubleText::new(
+                "fire times are being skipped because an earlier run has not finished",
+                format!(
+                    "find that run with `dtask task runs {id}` and stop it with `dtask task cancel \
+                     {id} --run N`"
+                ),
+            )
+        },
+        |count| {
+            TroubleText::new(
+                format!(
+                    "{count} schedules are skipping fire times because earlier runs have not \
+                     finished"
+                ),
+                "find those runs with `dtask task runs ID`",
+            )
+        },
+    );
+    overrunning.into_iter().chain(skipping).collect()
+}
+
+/// Tasks and queues that have been paused for more than a day, and whether the scan was cut short.
+fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
+    let old = |pause: &PauseView| now.wall.since(pause.since) > FORGOTTEN_AFTER;
+    let note = |pause: &PauseView| because(&pause.note);
+    let queues = state.paused_queues().filter(|(_, pause)| old(pause)).map(|(queue, pause)| {
+        let (what, advice) = match queue {
+            "" if stored_text::superseded_by(&pause.note).is_some() => {
+                ("the cluster".into(), "stop its nodes".into())
+            }
+            "" => ("the cluster".into(), "resume it with `dtask cluster resume`".into()),
+            queue => (
+                format!("queue {queue}"),
+                format!("resume it with `dtask queue resume {}`", shell_quote(queue)),
+            ),
+        };
+        let text = TroubleText::new(format!("{what} is paused{}", note(pause)), advice);
+        text.trouble(TroubleKind::Paused, pause.since, 1)
+    });
+    let mut troubles: Vec<Trouble> = queues.collect();
+    let (tasks, more) = state.paused_tasks(SCAN_MAX);
+    let (mut group, mut why) = (TroubleGroup::new(), String::new());
+    for (id, pause) in tasks.into_iter().filter(|(_, pause)| old(pause)) {
+        group.add(state, pause.since, id);
+        why = note(pause);
+    }
+    troubles.extend(group.into_trouble(
+        TroubleKind::Paused,
+        |id| {
+            TroubleText::new(
+                format!("the task is paused{why}"),
+                format!("resume it with `dtask task resume {id}`"),
+            )
+        },
+        |count| {
+            TroubleText::new(
+                format!("{count} tasks are paused"),
+                "resume one with `dtask task resume ID`",
+            )
+        },
+    ));
+    (troubles, more)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::boxed::Box;
+
+    use super::*;
+    use crate::id::IndexKey;
+    use crate::leader::tests::{at, create, leading, profile, schedule_with};
+    use crate::spec::RecurrenceRule;
+    use crate::state::command::entry::EntryBuilder;
+    use crate::state::{Applied, Changes, Command, Create, Start};
+
+    /// A state with a run that no worker can take, and a paused schedule.
+    fn waiting() -> State {
+        let mut state = State::new(IndexKey([7; 16]));
+        let mut changes = Changes::default();
+        let mut entry = EntryBuilder::new(1, at(0).wall);
+        entry.intern(&profile());
+        entry.push(&Command::Create(create("stuck", None)));
+        let recurrence =
+            Box::new(schedule_with(RecurrenceRule::Every { period_ms: 60_000, start: None }));
+        let start = Start::Recurring { recurrence, next: Some(at(60).wall) };
+        entry.push(&Command::Create(Create { start, ..create("paused", None) }));
+        state.apply(1, &entry.finish(), &mut changes).expect("the level is supported");
+        let Some(Applied::Created { task: target, .. }) = changes.answers.last().copied() else {
+            panic!("{:?}", changes.answers)
+        };
+        let mut entry = EntryBuilder::new(1, at(0).wall);
+        entry.push(&Command::Pause { target, note: "holidays" });
+        changes.clear();
+        state.apply(2, &entry.finish(), &mut changes).expect("the level is supported");
+        state
+    }
+
+    #[test]
+    fn late_runs_and_old_pauses_are_reported() {
+        let state = waiting();
+        let leader = leading(&state);
+        let reported =
+            |seconds| match leader.troubles(at(seconds), &state, &RecentFailures::default()) {
+                Reply::Troubles { troubles, capped: false } => troubles,
+                other => panic!("{other:?}"),
+            };
+        assert_eq!(reported(10), []);
+        let late = reported(11);
+        let [stuck] = &late[..] else { panic!("{late:?}") };
+        assert_eq!((stuck.kind, stuck.since, stuck.count), (TroubleKind::NoWorker, at(0).wall, 1));
+        let [task] = &stuck.tasks[..] else { panic!("{stuck:?}") };
+        assert_eq!([&*task.id, &*task.name, &*task.kind], ["stuck", "stuck", "exec"]);
+        assert!(stuck.advice.contains("--allow-exec"), "{}", stuck.advice);
+        let forgotten = reported(86_401).pop().expect("both");
+        assert_eq!((forgotten.kind, &*forgotten.tasks[0].id), (TroubleKind::Paused, "paused"));
+        assert!(forgotten.summary.contains("holidays"), "{}", forgotten.summary);
+    }
+
+    #[test]
+    fn superseded_cluster_is_not_advised_to_resume() {
+        let advice = |note: &str| {
+            let mut state = State::new(IndexKey([7; 16]));
+            let mut entry = EntryBuilder::new(1, at(0).wall);
+            entry.push(&Command::SetQueuePause { queue: "", pause: Some(note) });
+            state
+                .apply(1, &entry.finish(), &mut Changes::default())
+                .expect("the level is supported");
+            paused(at(86_401), &state).0.remove(0).advice
+        };
+        assert_eq!(advice("maintenance"), "resume it with `dtask cluster resume`");
+        assert_eq!(
+            advice(&stored_text::superseded_note(crate::id::ClusterId(1))),
+            "stop its nodes"
+        );
+    }
+}

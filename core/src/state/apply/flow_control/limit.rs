@@ -1,0 +1,86 @@
+//! Sets the concurrency, rate and per-key limits of a queue. Limits are compared with current
+//! counts, so there are no permits to reserve or return.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::ops::Bound;
+
+use crate::state::command::limits::{LimitsPatch, Patch};
+use crate::state::index::queues::ClassId;
+use crate::state::rows::limits::{QueueLimits, UNLIMITED, put_limits};
+use crate::state::rows::tags::kind;
+use crate::state::{Applied, Refusal, State};
+use crate::{limits, namespace};
+
+impl State {
+    /// Sets or clears a queue's limits. Open attempts continue even if they exceed a new limit.
+    pub(in crate::state::apply) fn set_limits(
+        &mut self,
+        queue: &str,
+        new: &LimitsPatch,
+    ) -> Result<Applied, Refusal> {
+        let LimitsPatch { concurrency, rate, per_key } = *new;
+        let is_invalid = concurrency == Patch::Set(0)
+            || per_key == Patch::Set(0)
+            || matches!(rate, Patch::Set(rate) if !rate.is_valid());
+        if queue.is_empty() || queue.len() > 4 * limits::NAME_CHARS_MAX || is_invalid {
+            return Err(Refusal::Malformed);
+        }
+        let before = self.limits.get(queue).copied();
+        let mut wanted = before.unwrap_or_default();
+        wanted.concurrency = concurrency.apply_to(wanted.concurrency);
+        if rate != Patch::Keep {
+            wanted.set_rate(rate.apply_to(None), self.meta.at);
+        }
+        wanted.per_key = match per_key {
+            Patch::Keep => wanted.per_key,
+            Patch::Clear => UNLIMITED,
+            Patch::Set(max) => max,
+        };
+        let more = before.is_none() && !wanted.is_empty();
+        if more && !has_room(&self.limits, queue, limits::QUEUES_LIMITED_MAX) {
+            return Err(Refusal::Full);
+        }
+        self.put_limits(queue, wanted);
+        if before.unwrap_or_default().per_key < wanted.per_key
+            && let Some(queue) = self.classes.queues.find(queue)
+        {
+            self.touch_keys(queue);
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Counts an attempt against its queue's rate limit. Retries count like first attempts.
+    pub(in crate::state::apply) fn count_start(&mut self, class: ClassId) {
+        if self.limits.is_empty() {
+            return;
+        }
+        let rated = self.classes.queue_of(class).filter(|it| it.gate.limits.rate.is_some());
+        if let Some((name, mut limits)) = rated.map(|it| (it.name.clone(), it.gate.limits)) {
+            limits.count_start(self.meta.at);
+            self.put_limits(&name, limits);
+        }
+    }
+
+    fn put_limits(&mut self, queue: &str, limits: QueueLimits) {
+        if let Some(before) = self.limits.remove(queue) {
+            let row = self.digest.row(kind::LIMIT, |out| put_limits(out, queue, &before));
+            self.digest.subtract(row);
+        }
+        if !limits.is_empty() {
+            let row = self.digest.row(kind::LIMIT, |out| put_limits(out, queue, &limits));
+            self.digest.add(row);
+            self.limits.insert(queue.into(), limits);
+        }
+        self.classes.queues.set_gate(queue, self.gate_of(queue));
+    }
+}
+
+/// Whether another queue fits in `set`, which holds at most `max`. Each namespace also has its own
+/// limit, so that it cannot use all entries (P12.10).
+pub(super) fn has_room<T>(set: &BTreeMap<Box<str>, T>, queue: &str, max: usize) -> bool {
+    let prefix = namespace::qualify(namespace::of(queue), "");
+    let from = set.range::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
+    let own = from.take_while(|(name, _)| !prefix.is_empty() && name.starts_with(&prefix));
+    set.len() < max && own.count() < limits::QUEUES_PER_NAMESPACE_MAX
+}

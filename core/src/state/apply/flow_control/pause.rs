@@ -1,0 +1,227 @@
+//! Pauses and resumes tasks, queues and the cluster.
+//!
+//! A paused task holds its runs and does not fire. A paused queue or cluster starts no attempts and
+//! touches no task, so the pause costs one row however many runs wait.
+
+use alloc::vec::Vec;
+
+use super::limit::has_room;
+use crate::id::RecordRef;
+use crate::limits;
+use crate::spec::schedule::SKIPPED_PAUSED;
+use crate::state::apply::Changes;
+use crate::state::apply::attempt::skip_reason;
+use crate::state::apply::schedules::recurring::NewRun;
+use crate::state::rows::codec::put_queue_pause;
+use crate::state::rows::record::{Phase, Record, flag};
+use crate::state::rows::tags::kind;
+use crate::state::view::PauseView;
+use crate::state::{Applied, Refusal, ResumePoint, SkippedFires, State};
+use crate::time::Timestamp;
+
+impl State {
+    pub(in crate::state::apply) fn pause(
+        &mut self,
+        target: RecordRef,
+        note: &str,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, flags) = self.locate(target)?;
+        if flags & flag::RUN != 0 || note.len() > limits::NOTE_BYTES_MAX {
+            return Err(Refusal::Malformed);
+        }
+        if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
+            return Err(Refusal::Terminal);
+        }
+        self.touch(slot);
+        let at = self.meta.at;
+        let extras = self.extras_mut(slot);
+        let since = extras.paused.as_ref().map_or(at, |paused| paused.since);
+        extras.paused = Some(PauseView { since, note: note.into() });
+        self.schedules.set_paused(slot, target.serial.0, true);
+        for run in self.unfinished_slots(slot) {
+            self.hold_if_blocked(run);
+        }
+        // A manual run may have been waiting for a run that is now held.
+        self.admit_next_run(slot, changes);
+        Ok(Applied::Done)
+    }
+
+    /// Takes a run out of its ready queue if something now holds it.
+    pub(in crate::state::apply) fn hold_if_blocked(&mut self, slot: u32) {
+        let Some(record) = self.slab.get(slot) else { return };
+        if record.is_runnable() && self.hold_of(slot, record).is_some() {
+            self.touch_run(slot);
+            self.unlink(slot);
+            if let Some(record) = self.slab.get_mut(slot) {
+                record.phase = Phase::Held;
+            }
+        }
+        // A run that was already held is not touched, but its `queue_timeout` may stop or restart.
+        self.set_alarm(slot);
+    }
+
+    /// Resumes a task. With `resume_point`, the fire times missed during the pause become one
+    /// skipped run. Without it, the schedule's misfire policy handles them.
+    pub(in crate::state::apply) fn resume(
+        &mut self,
+        target: RecordRef,
+        resume_point: Option<ResumePoint>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, flags) = self.locate(target)?;
+        if flags & flag::RUN != 0 {
+            return Err(Refusal::Malformed);
+        }
+        if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
+            return Err(Refusal::Terminal);
+        }
+        if self.extras.get(&slot).is_none_or(|extras| extras.paused.is_none()) {
+            return Ok(Applied::Done);
+        }
+        let resume_point = resume_point.filter(|_| self.due_fire_time(slot).is_some());
+        if let Some(ResumePoint { revision, next, skipped }) = resume_point {
+            // P2.2: the next fire time must come from the current rule.
+            if revision != self.revision(slot) {
+                return Err(Refusal::Stale);
+            }
+            self.check_next_fire(slot, next)?;
+            self.check_skipped_fires(slot, skipped)?;
+        }
+        self.touch(slot);
+        self.unpause(slot);
+        if let Some(resume_point) = resume_point {
+            self.skip_fires(
+                target,
+                resume_point.skipped,
+                resume_point.next,
+                SKIPPED_PAUSED,
+                changes,
+            )?;
+        }
+        let runs = self.unfinished_slots(slot);
+        // A started run continues, so the other runs must wait for it again.
+        for &run in &runs {
+            self.hold_if_blocked(run);
+        }
+        for run in runs {
+            let free = |record: &Record| {
+                record.phase == Phase::Held && self.hold_of(run, record).is_none()
+            };
+            if self.slab.get(run).is_some_and(free) {
+                self.touch_run(run);
+                self.admit(run, None, changes);
+            }
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Clears the pause of a touched task. The caller must admit its runs.
+    pub(in crate::state::apply) fn unpause(&mut self, slot: u32) {
+        let Some(serial) = self.slab.get(slot).map(|record| record.serial) else { return };
+        self.extras_mut(slot).paused = None;
+        self.drop_empty_extras(slot);
+        self.schedules.set_paused(slot, serial, false);
+    }
+
+    /// The schedule's next fire time, if it is due.
+    pub(in crate::state::apply) fn due_fire_time(&self, slot: u32) -> Option<Timestamp> {
+        self.schedules.get(slot)?.next_run_at.filter(|next| *next <= self.meta.at)
+    }
+
+    /// P2.2: a new next fire time must be in the future and after the last one that fired.
+    pub(in crate::state::apply) fn check_next_fire(
+        &self,
+        slot: u32,
+        next: Option<Timestamp>,
+    ) -> Result<(), Refusal> {
+        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
+        let later = |next: Timestamp| next > self.meta.at && Some(next) > schedule.last_fire_time;
+        if next.is_none_or(later) { Ok(()) } else { Err(Refusal::Stale) }
+    }
+
+    /// P2.2: the skipped fire times must be counted from the one that is due now. If a concurrent
+    /// `Fire` has consumed it, the count is wrong.
+    pub(in crate::state::apply) fn check_skipped_fires(
+        &self,
+        slot: u32,
+        passed: SkippedFires,
+    ) -> Result<(), Refusal> {
+        if self.due_fire_time(slot) == Some(passed.due) {
+            self.check_record_limit()
+        } else {
+            Err(Refusal::Stale)
+        }
+    }
+
+    /// Records the due fire times of a touched schedule as one skipped run, and sets the next fire
+    /// time. Upholds S15: no fire time is dropped without a record.
+    pub(in crate::state::apply) fn skip_fires(
+        &mut self,
+        task: RecordRef,
+        passed: SkippedFires,
+        next: Option<Timestamp>,
+        why: &str,
+        changes: &mut Changes,
+    ) -> Result<(), Refusal> {
+        let SkippedFires { due, also_missed } = passed;
+        let reason = skip_reason(why, also_missed);
+        let new = NewRun::scheduled(due, Some(&reason));
+        self.schedules.set_next(task.slot.0, task.serial.0, next);
+        if let Some(schedule) = self.schedules.get_mut(task.slot.0) {
+            schedule.last_fire_time = Some(due);
+        }
+        self.new_run(task, &new, None, changes).map(|_| ())
+    }
+
+    /// The slots of a task's unfinished runs. A one-off task is its own run.
+    pub(in crate::state::apply) fn unfinished_slots(&self, slot: u32) -> Vec<u32> {
+        match self.schedules.get(slot) {
+            Some(schedule) => schedule.live.values().copied().collect(),
+            None => alloc::vec![slot],
+        }
+    }
+
+    /// Resumes the cluster and marks all fire times up to now as skipped. The leader records the
+    /// skips later, one schedule at a time. A resend finds no pause, so it skips nothing more.
+    pub(in crate::state::apply) fn skip_ahead(&mut self) -> Result<Applied, Refusal> {
+        if self.pause_of("").is_some() {
+            self.set_skips(self.meta.at);
+        }
+        self.set_queue_pause("", None)
+    }
+
+    /// Pauses a queue with a note, or resumes it with `None`. The empty name is the cluster.
+    pub(in crate::state::apply) fn set_queue_pause(
+        &mut self,
+        queue: &str,
+        pause: Option<&str>,
+    ) -> Result<Applied, Refusal> {
+        let long = pause.is_some_and(|note| note.len() > limits::NOTE_BYTES_MAX);
+        if long || queue.len() > 4 * limits::NAME_CHARS_MAX {
+            return Err(Refusal::Malformed);
+        }
+        let before = self.pauses.get(queue).cloned();
+        // The cluster can always be paused.
+        let is_new = pause.is_some() && before.is_none() && !queue.is_empty();
+        if is_new && !has_room(&self.pauses, queue, limits::QUEUES_PAUSED_MAX) {
+            return Err(Refusal::Full);
+        }
+        if let Some(before) = &before {
+            let row = self.digest.row(kind::PAUSE, |out| put_queue_pause(out, queue, before));
+            self.digest.subtract(row);
+        }
+        if self.pauses.remove(queue).is_some() && pause.is_none() {
+            self.note_resumed(queue);
+        }
+        if let Some(note) = pause {
+            let since = before.map_or(self.meta.at, |before| before.since);
+            let pause = PauseView { since, note: note.into() };
+            let row = self.digest.row(kind::PAUSE, |out| put_queue_pause(out, queue, &pause));
+            self.digest.add(row);
+            self.pauses.insert(queue.into(), pause);
+        }
+        self.classes.queues.set_gate(queue, self.gate_of(queue));
+        Ok(Applied::Done)
+    }
+}

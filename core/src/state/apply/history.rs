@@ -1,0 +1,121 @@
+//! Frees finished records, attempts and audit entries once history has stored them (P9.1).
+
+use crate::limits;
+use crate::state::outbox::ChangeRef;
+use crate::state::rows::audit_log::put_audit_entry;
+use crate::state::rows::meta::DroppedRows;
+use crate::state::rows::tags::kind;
+use crate::state::{Applied, Refusal, State};
+
+impl State {
+    /// Removes up to `ROWS_PER_COMMAND_MAX` changes from the outbox (P1.5). If more remain up to
+    /// `through`, [`State::stored`] shows the progress and the leader proposes the command again.
+    ///
+    /// `newest` is the newest change number before this entry. History cannot have seen a later
+    /// one.
+    pub(super) fn history_stored(
+        &mut self,
+        epoch: u64,
+        through: u64,
+        newest: u64,
+    ) -> Result<Applied, Refusal> {
+        let another = epoch != 0 && self.meta.epoch != 0 && self.meta.epoch != epoch;
+        // Upholds S18: changes stored in a database that the log does not name must stay in memory.
+        // Only an empty database can replace a lost one (P9.2). An epoch above `NUMBER_MAX` would
+        // make snapshots unreadable.
+        if through > newest || (another && through > 0) || epoch > crate::limits::NUMBER_MAX {
+            return Err(Refusal::Stale);
+        }
+        // Epoch 0 means `--history none`, so there is no database to record.
+        if epoch != 0 {
+            self.meta.epoch = epoch;
+        }
+        self.trim(through);
+        Ok(Applied::Done)
+    }
+
+    /// Drops the oldest changes as if they were stored, and counts them, because history is
+    /// unavailable and memory is short (P9.5). Unfinished runs stay in memory.
+    pub(super) fn history_dropped(
+        &mut self,
+        through: u64,
+        newest: u64,
+    ) -> Result<Applied, Refusal> {
+        if through > newest {
+            return Err(Refusal::Stale);
+        }
+        let before = self.in_memory();
+        self.trim(through);
+        let after = self.in_memory();
+        let dropped = &mut self.meta.dropped;
+        dropped.tasks += before.tasks - after.tasks;
+        dropped.runs += before.runs - after.runs;
+        dropped.attempts += before.attempts - after.attempts;
+        Ok(Applied::Done)
+    }
+
+    fn in_memory(&self) -> DroppedRows {
+        let tasks = self.ids.tasks_len() as u64;
+        DroppedRows {
+            tasks,
+            runs: self.slab.len() as u64 - tasks,
+            attempts: self.attempts.closed_len() as u64,
+        }
+    }
+
+    fn trim(&mut self, through: u64) {
+        for _ in 0..limits::ROWS_PER_COMMAND_MAX {
+            if self.outbox.stored() >= through {
+                break;
+            }
+            let Some((number, change)) = self.outbox.pop() else { break };
+            match change {
+                ChangeRef::Record { slot, serial } => self.free_if_stored(slot, serial, number),
+                ChangeRef::Attempt { token } => self.attempt_stored(token, number),
+                ChangeRef::Audit => self.audit_entry_stored(number),
+                ChangeRef::Superseded => {}
+            }
+        }
+        self.ids.flush();
+    }
+
+    fn audit_entry_stored(&mut self, number: u64) {
+        self.keep_audit_image(number);
+        let Some(act) = self.audit_log.remove(&number) else { return };
+        let row = self.digest.row(kind::AUDIT, |out| put_audit_entry(out, number, &act));
+        self.digest.subtract(row);
+        self.backlog.remove_attempt(act.bytes());
+    }
+
+    fn attempt_stored(&mut self, token: u64, number: u64) {
+        // Keep an attempt that is open or has changed again. Its later change number will free it.
+        let Some(attempt) = self.attempts.get(token) else { return };
+        if attempt.change != number || attempt.result.is_none() {
+            return;
+        }
+        let (slot, serial) = (attempt.slot, attempt.serial);
+        // A finished run's last attempt holds its error, so it is freed with the run. A delete can
+        // make history write the run's row again after the attempt's row was stored.
+        let last = self.slab.get(slot).is_some_and(|run| run.is_done() && run.last_token == token);
+        if !last {
+            self.drop_attempt(token);
+        }
+        self.free_if_stored(slot, serial, number);
+    }
+
+    /// Frees a closed attempt.
+    pub(super) fn drop_attempt(&mut self, token: u64) {
+        self.keep_attempt_image(token);
+        let Some(attempt) = self.attempts.take_closed(token) else { return };
+        let row = self.digest.attempt(token, &attempt);
+        self.digest.subtract(row);
+        if let Some(ending) = &attempt.result {
+            self.held_bytes -= ending.bytes();
+            self.backlog.remove_attempt(ending.bytes());
+        }
+        if let Some(instance) = self.instances.get_mut(attempt.instance) {
+            instance.attempts -= 1;
+        }
+        self.drop_instance_if_unused(attempt.instance);
+    }
+}

@@ -1,0 +1,100 @@
+//! The result of applying a command. The leader matches results to pending requests by term, index
+//! and position in the entry.
+
+use crate::id::{RecordRef, Token};
+
+/// The result of one command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Applied {
+    /// A task was accepted.
+    Created {
+        task: RecordRef,
+        /// The fencing token of the first attempt, if the same command started it.
+        opened: Option<Token>,
+    },
+    /// The same id and spec were accepted before (P8.2).
+    Repeated {
+        /// The task's record, if it is still in memory.
+        live: Option<RecordRef>,
+    },
+    /// An attempt started with this fencing token.
+    Opened { token: Token, target: RecordRef },
+    /// The attempt with this fencing token finished.
+    Closed {
+        target: RecordRef,
+        token: Token,
+        /// Whether the run gets another attempt.
+        retried: bool,
+    },
+    /// A fire time or trigger was handled: its run exists, or was recorded as skipped.
+    Fired {
+        /// `None` if the run was skipped.
+        run: Option<RecordRef>,
+        /// The fencing token of the first attempt, if the same command started it.
+        opened: Option<Token>,
+    },
+    /// A stop was recorded, and the worker must be told to stop this attempt.
+    Stopping { target: RecordRef, token: Token },
+    /// The command succeeded and has no further result.
+    Done,
+    /// The command changed nothing.
+    Refused(Refusal),
+}
+
+/// Why `apply` refused a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The id belongs to a task with a different spec.
+    IdConflict,
+    /// The request is a resend with an unknown id, and the dedup table has evicted ids within their
+    /// window. The original request may have been applied (P8.2).
+    Forgotten,
+    /// The request resends an accepted submit whose task has since been deleted (P8.2).
+    Deleted,
+    /// The record is not in memory, was deleted, or is another incarnation.
+    NotFound,
+    /// The fencing token does not belong to an open attempt (S12).
+    StaleToken,
+    /// The state changed after the command was planned, such as its revision, attempt or fire time.
+    Stale,
+    /// The task has already finished.
+    Terminal,
+    /// An attempt is running, and the command does not ask to stop it.
+    Running,
+    /// The worker instance is not registered.
+    UnknownInstance,
+    /// The task has no run with this number.
+    NoSuchRun,
+    /// The request id was used before for a different request (P8.3).
+    RequestReused,
+    /// The edit is based on an outdated revision of the spec.
+    RevisionMismatch,
+    /// A one-off task cannot be edited after it has started.
+    AlreadyStarted,
+    /// A pause or a limit keeps the run from starting.
+    Paused,
+    /// The task already has a backfill in progress.
+    Backfilling,
+    /// A trigger has a payload, but the task's only run is unfinished. Use an edit instead.
+    OwnPayload,
+    /// An edit changes the type or queue while a run with its own payload has not started.
+    TypeOrQueueChanged,
+    /// Unfinished runs already retain the maximum of payload bytes.
+    RetainedPayloadsFull,
+    /// An upstream task is not in memory, and the command does not carry its outcome.
+    UpstreamUnknown,
+    /// An upstream task already has the maximum number of dependents.
+    TooManyDependents,
+    /// An edit changes the upstream tasks.
+    UpstreamsChanged,
+    /// The task is a workflow step, which is edited and rerun only with its workflow.
+    IsStep,
+    /// The client's access token is revoked or expired, or its role or scope is insufficient.
+    Forbidden,
+    /// The namespace has reached its quota.
+    NamespaceFull,
+    /// A limit in `limits.rs` is reached.
+    Full,
+    /// The command cannot be decoded, or its values are invalid.
+    Malformed,
+}

@@ -1,0 +1,350 @@
+//! Authorizes a client's command when it is applied, and writes its audit entry (P12.4, P12.8).
+//! This applies only to secured clusters.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+
+use crate::grant::{Role, TokenGrant};
+use crate::id::RecordRef;
+use crate::namespace;
+use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
+use crate::spec::{Profile, steps};
+use crate::state::apply::{Changes, EntryProfiles};
+use crate::state::outbox::ChangeRef;
+use crate::state::rows::audit_log::{AuditAction, AuditEntry, put_audit_entry};
+use crate::state::rows::record::flag;
+use crate::state::rows::tags::kind;
+use crate::state::{
+    Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, RerunKind, Start, State,
+};
+use crate::stored_text;
+
+/// The resources that an access token's scope must cover for a command.
+enum CommandScope<'a> {
+    /// A task that the command only stops.
+    Task(RecordRef),
+    /// Work that the command can start: the current task, and the profile and payload that it gets.
+    Starts(Option<RecordRef>, Option<(u32, &'a [u8])>),
+    /// All tasks of a queue. The empty name is the whole cluster.
+    Queue(&'a str),
+    /// The command affects nothing that a scope can restrict.
+    Unscoped,
+}
+
+impl State {
+    /// Authorizes, applies and audits a client's command. Upholds S22: a lagging node may accept a
+    /// revoked token, and the task may have moved to another queue since that node checked. Only
+    /// the grant and the task at this log position count.
+    pub(in crate::state::apply) fn apply_on_behalf_of(
+        &mut self,
+        principal: &PrincipalRef<'_>,
+        command: &Command<'_>,
+        table: &mut EntryProfiles<'_>,
+        newest: u64,
+        changes: &mut Changes,
+    ) -> Applied {
+        if let Err(refusal) = self.authorize(principal, command, table) {
+            return Applied::Refused(refusal);
+        }
+        let entry = self.audit_entry_for(principal, command);
+        let before = self.values_edited_by(command);
+        let answer = self.apply_command(command, table, newest, changes);
+        let done = !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. });
+        if let Some(mut entry) = entry.filter(|_| done) {
+            if let Some((before, after)) = before.zip(self.values_edited_by(command)) {
+                entry.detail = before.difference(&after).into();
+            }
+            let number = self.outbox.push(ChangeRef::Audit);
+            let row = self.digest.row(kind::AUDIT, |out| put_audit_entry(out, number, &entry));
+            self.digest.add(row);
+            self.backlog.add_attempt(entry.bytes());
+            self.audit_log.insert(number, entry);
+        }
+        answer
+    }
+
+    fn authorize(
+        &mut self,
+        principal: &PrincipalRef<'_>,
+        command: &Command<'_>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<(), Refusal> {
+        let Some(hash) = principal.hash else { return Ok(()) };
+        let (required, scope) = self.required_access(command, table)?;
+        let grant = self.grants.get(principal.name).filter(|grant| grant.hash == hash);
+        let grant = grant.filter(|grant| grant.is_valid(self.meta.at)).ok_or(Refusal::Forbidden)?;
+        // Upholds P12.10: a client must not occupy an id in another team's namespace.
+        if !reserved_ids(command).into_iter().flatten().all(|id| grant.covers_id(id)) {
+            return Err(Refusal::Forbidden);
+        }
+        let is_covered = match scope {
+            CommandScope::Unscoped => true,
+            CommandScope::Task(task) => self.may_see(grant, task),
+            CommandScope::Starts(task, new) => {
+                let held = task.and_then(|task| self.record(self.task_of(task)?));
+                let held = held.map(|task| (task.profile, task.body.payload()));
+                held.into_iter().chain(new).all(|it| self.may_start(grant, it))
+            }
+            CommandScope::Queue("") => !grant.is_scoped(),
+            CommandScope::Queue(queue) => {
+                grant.scoped_kinds().is_empty() && grant.covers_queue(queue)
+            }
+        };
+        if is_covered && grant.role.permits(required) { Ok(()) } else { Err(Refusal::Forbidden) }
+    }
+
+    fn may_see(&self, grant: &TokenGrant, task: RecordRef) -> bool {
+        let Some(task) = self.task_of(task).filter(|_| grant.is_scoped()) else { return true };
+        let sees = |queue: &str, kind: &str| grant.can_access(queue, kind);
+        self.profile_of(task)
+            .is_none_or(|own| steps::all_classes(own, self.payload_of(task.slot.0), sees))
+    }
+
+    /// The grant must cover all that the task starts, and all its upstream tasks (P18.8).
+    fn may_start(&self, grant: &TokenGrant, (profile, payload): (u32, &[u8])) -> bool {
+        let Some(held) = self.profiles.get(profile) else { return true };
+        let is_covered = |it: &Profile| {
+            // Debounce replaces tasks of any type, so it needs access to all types.
+            let may_debounce = it.debounce.is_none() || grant.scoped_kinds().is_empty();
+            let may_notify = it.conditions().notify.is_empty()
+                || grant.can_start(NOTIFY_KIND)
+                    && grant.covers_queue(&namespace::qualify(
+                        grant.namespace().unwrap_or(""),
+                        NOTIFY_QUEUE,
+                    ));
+            may_debounce
+                && may_notify
+                && grant.can_access(&it.queue, &it.kind)
+                && grant.can_start(&it.kind)
+        };
+        let mut before = self.upstream_ids(profile).filter_map(|id| self.find(id));
+        steps::all_profiles(&held.profile, payload, is_covered)
+            && self.upstream_ids(profile).all(|id| grant.covers_id(id))
+            && before.all(|task| self.may_see(grant, task))
+    }
+
+    /// The minimum role and the scope that a command requires.
+    fn required_access<'a>(
+        &mut self,
+        command: &Command<'a>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<(Role, CommandScope<'a>), Refusal> {
+        // For a run, use its task's profile: a started run may still have an older one.
+        let of = |target: &RecordRef| {
+            self.task_of(*target).and_then(|task| self.record(task)).map(|task| task.profile)
+        };
+        Ok(match command {
+            Command::Create(create) => {
+                let profile = table.resolve(self, create.profile)?;
+                (Role::Submit, CommandScope::Starts(None, Some((profile, create.payload))))
+            }
+            Command::Update(update) => {
+                let profile = table.resolve(self, update.profile)?;
+                (
+                    Role::Submit,
+                    CommandScope::Starts(Some(update.target), Some((profile, update.payload))),
+                )
+            }
+            Command::Rerun { archived, .. }
+            | Command::DeleteArchived { archived, .. }
+            | Command::Revive { archived, .. } => {
+                // The task may have returned to memory and changed queues since its row was read.
+                let back = self.find(archived.id);
+                let profile = table.resolve(self, archived.profile)?;
+                let payload = match command {
+                    Command::Rerun { rerun: Rerun { payload: Some(own), .. }, .. } => own,
+                    _ => archived.payload,
+                };
+                (Role::Submit, CommandScope::Starts(back, Some((profile, payload))))
+            }
+            Command::Cancel { target, .. }
+            | Command::Delete { target, .. }
+            | Command::Pause { target, .. } => (Role::Submit, CommandScope::Task(*target)),
+            Command::Trigger { target, rerun } => {
+                (Role::Submit, CommandScope::Starts(Some(*target), of(target).zip(rerun.payload)))
+            }
+            Command::Resume { target, .. } | Command::Backfill(Backfill { target, .. }) => {
+                (Role::Submit, CommandScope::Starts(Some(*target), None))
+            }
+            Command::Claim { .. } => (Role::Submit, CommandScope::Unscoped),
+            Command::SetQueuePause { queue, .. } | Command::Limit { queue, .. } => {
+                (Role::Operate, CommandScope::Queue(queue))
+            }
+            Command::SkipAhead => (Role::Operate, CommandScope::Queue("")),
+            // Administrative and internal commands require the highest role.
+            Command::SetGrant { .. }
+            | Command::Settings(_)
+            | Command::Fault { .. }
+            | Command::Open(_)
+            | Command::Begin { .. }
+            | Command::Save { .. }
+            | Command::Close(_)
+            | Command::Fire(_)
+            | Command::Reschedule(_)
+            | Command::TimeOut { .. }
+            | Command::RegisterInstance { .. }
+            | Command::RetireInstance { .. }
+            | Command::HistoryStored { .. }
+            | Command::HistoryDropped { .. }
+            | Command::SetAddresses { .. }
+            | Command::OnBehalfOf(_)
+            | Command::RaiseLevel(_) => (Role::Admin, CommandScope::Unscoped),
+        })
+    }
+
+    /// The audit entry for a command, if it gets one. Submits of one-off tasks get none: there can
+    /// be 100,000 per second, and each task has an owner and tags.
+    fn audit_entry_for(
+        &self,
+        principal: &PrincipalRef<'_>,
+        command: &Command<'_>,
+    ) -> Option<AuditEntry> {
+        let nothing = String::new;
+        let (action, target, detail): (_, Box<str>, String) = match command {
+            Command::Create(create) => match create.start {
+                Start::Recurring { .. } => (AuditAction::Submit, create.id.into(), nothing()),
+                Start::Ready | Start::At(_) => return None,
+            },
+            Command::Update(update) => {
+                (AuditAction::Update, self.audit_target(update.target)?, nothing())
+            }
+            Command::Pause { target, note } => {
+                (AuditAction::Pause, self.audit_target(*target)?, (*note).into())
+            }
+            Command::Resume { target, .. } => {
+                (AuditAction::Resume, self.audit_target(*target)?, nothing())
+            }
+            Command::Cancel { target, .. } => {
+                let record = self.record(*target)?;
+                let detail = match record.has(flag::RUN) {
+                    true => format!("run {}", record.body.run_head().number),
+                    false => nothing(),
+                };
+                (AuditAction::Cancel, self.audit_target(*target)?, detail)
+            }
+            Command::Trigger { target, rerun } => {
+                let (action, detail) = rerun_audit(rerun);
+                (action, self.audit_target(*target)?, detail)
+            }
+            Command::Rerun { archived, rerun } => {
+                let (action, detail) = rerun_audit(rerun);
+                (action, archived.id.into(), detail)
+            }
+            Command::Revive { archived, .. } => {
+                (AuditAction::Resume, archived.id.into(), stored_text::AUDIT_REVIVED.into())
+            }
+            Command::DeleteArchived { archived, .. } => {
+                (AuditAction::Delete, archived.id.into(), nothing())
+            }
+            Command::Backfill(backfill) => {
+                let detail = match &backfill.cursor {
+                    Some(cursor) => format!("from {} to {}", cursor.next, cursor.end),
+                    None => "stopped".into(),
+                };
+                (AuditAction::Backfill, self.audit_target(backfill.target)?, detail)
+            }
+            Command::Delete { target, .. } => {
+                (AuditAction::Delete, self.audit_target(*target)?, nothing())
+            }
+            Command::SetQueuePause { queue, pause } => {
+                let action = match (queue.is_empty(), pause) {
+                    (true, Some(_)) => AuditAction::PauseCluster,
+                    (true, None) => AuditAction::ResumeCluster,
+                    (false, Some(_)) => AuditAction::PauseQueue,
+                    (false, None) => AuditAction::ResumeQueue,
+                };
+                (action, (*queue).into(), pause.unwrap_or_default().into())
+            }
+            Command::SkipAhead => (
+                AuditAction::ResumeCluster,
+                Box::default(),
+                stored_text::AUDIT_SKIPPED_AHEAD.into(),
+            ),
+            Command::Limit { queue, .. } => (AuditAction::LimitQueue, (*queue).into(), nothing()),
+            Command::SetGrant { name, grant } => match grant {
+                Some(grant) => (AuditAction::CreateToken, (*name).into(), grant.role.name().into()),
+                None => (AuditAction::RevokeToken, (*name).into(), nothing()),
+            },
+            Command::Settings(update) => {
+                (AuditAction::UpdateSettings, Box::default(), update.audit_detail())
+            }
+            Command::Claim { .. }
+            | Command::Fault { .. }
+            | Command::Open(_)
+            | Command::Begin { .. }
+            | Command::Save { .. }
+            | Command::Close(_)
+            | Command::Fire(_)
+            | Command::Reschedule(_)
+            | Command::TimeOut { .. }
+            | Command::RegisterInstance { .. }
+            | Command::RetireInstance { .. }
+            | Command::HistoryStored { .. }
+            | Command::HistoryDropped { .. }
+            | Command::SetAddresses { .. }
+            | Command::OnBehalfOf(_)
+            | Command::RaiseLevel(_) => return None,
+        };
+        let name = if principal.hash.is_some() { principal.name } else { "" };
+        let (at, principal, detail) = (self.meta.at, name.into(), detail.into());
+        Some(AuditEntry { at, by: principal, action, target, detail })
+    }
+
+    /// The id of a task, or of the task of a run.
+    fn audit_target(&self, target: RecordRef) -> Option<Box<str>> {
+        Some(self.record(self.task_of(target)?)?.body.id().into())
+    }
+}
+
+/// The task id and the request id that a command reserves.
+fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
+    let (task, key) = match command {
+        Command::Claim { request, .. } => return [None, Some(request)],
+        Command::Create(create) => (Some(create.id), None),
+        Command::Rerun { archived, rerun } => (Some(archived.id), rerun.key),
+        Command::DeleteArchived { archived, .. } | Command::Revive { archived, .. } => {
+            (Some(archived.id), None)
+        }
+        Command::Cancel { key, .. } | Command::Backfill(Backfill { key, .. }) => (None, *key),
+        Command::Trigger { rerun, .. } => (None, rerun.key),
+        Command::Update(_)
+        | Command::Delete { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::SetQueuePause { .. }
+        | Command::SkipAhead
+        | Command::Limit { .. }
+        | Command::SetGrant { .. }
+        | Command::Settings(_)
+        | Command::Fault { .. }
+        | Command::Open(_)
+        | Command::Begin { .. }
+        | Command::Save { .. }
+        | Command::Close(_)
+        | Command::Fire(_)
+        | Command::Reschedule(_)
+        | Command::TimeOut { .. }
+        | Command::RegisterInstance { .. }
+        | Command::RetireInstance { .. }
+        | Command::HistoryStored { .. }
+        | Command::HistoryDropped { .. }
+        | Command::SetAddresses { .. }
+        | Command::OnBehalfOf(_)
+        | Command::RaiseLevel(_) => (None, None),
+    };
+    [task, key.map(|key| key.request)]
+}
+
+fn rerun_audit(rerun: &Rerun<'_>) -> (AuditAction, String) {
+    let (verb, run) = match rerun.kind {
+        RerunKind::Trigger => (AuditAction::Trigger, None),
+        RerunKind::RetryLatest => (AuditAction::Retry, None),
+        RerunKind::Retry(run) => (AuditAction::Retry, Some(format!("run {run}"))),
+    };
+    // Record a run's own payload, or any command could pose as a run of a reviewed task. A table of
+    // steps is excluded because the node generates it.
+    let own = rerun.own_payload().filter(|own| !steps::is_table(own));
+    let own = own.map(|own| stored_text::own_payload_detail(own.len()));
+    (verb, run.into_iter().chain(own).collect::<alloc::vec::Vec<_>>().join(", "))
+}

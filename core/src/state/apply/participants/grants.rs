@@ -1,0 +1,43 @@
+//! Creates and revokes access token grants (P12.1).
+
+use crate::grant::TokenGrant;
+use crate::limits;
+use crate::state::apply::Changes;
+use crate::state::rows::grants::put_named_grant;
+use crate::state::rows::tags::kind;
+use crate::state::{Applied, Refusal, State};
+
+impl State {
+    /// Stores a grant under `name`, or revokes it if `grant` is `None`. The command is idempotent,
+    /// and a name cannot be reused for another token until the first is revoked.
+    pub(in crate::state::apply) fn set_grant(
+        &mut self,
+        name: &str,
+        grant: Option<&TokenGrant>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let named = !name.is_empty() && name.len() <= 4 * limits::NAME_CHARS_MAX;
+        if !named || grant.is_some_and(|grant| !grant.is_within_limits()) {
+            return Err(Refusal::Malformed);
+        }
+        match (self.grants.get(name), grant) {
+            (Some(stored), Some(grant)) if stored.hash == grant.hash => return Ok(Applied::Done),
+            (Some(_), Some(_)) => return Err(Refusal::IdConflict),
+            (None, Some(_)) if self.grants.len() >= limits::GRANTS_MAX => {
+                return Err(Refusal::Full);
+            }
+            (None, Some(_)) | (_, None) => {}
+        }
+        if let Some(removed) = self.grants.remove(name) {
+            let row = self.digest.row(kind::GRANT, |out| put_named_grant(out, name, &removed));
+            self.digest.subtract(row);
+        }
+        if let Some(grant) = grant {
+            let row = self.digest.row(kind::GRANT, |out| put_named_grant(out, name, grant));
+            self.digest.add(row);
+            self.grants.insert(name.into(), grant.clone());
+        }
+        changes.grants_changed = true;
+        Ok(Applied::Done)
+    }
+}

@@ -1,0 +1,343 @@
+//! Reconciles a restored backup with a history database that outlived its cluster (P14.4). This
+//! runs offline, before any node starts.
+//!
+//! A task whose row is newer than the backup is removed (`evict`) and, unless the row shows it as
+//! finished, rebuilt from the row (`recreate`). Nothing is replayed, and no finished task is
+//! written to history again.
+
+mod evict;
+mod plan;
+mod recreate;
+mod relink;
+mod tail;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use self::evict::OwnedRows;
+use self::plan::TaskPlan;
+use self::relink::DependencyLinks;
+pub use self::tail::UncommittedTail;
+use crate::id::RunNumber;
+use crate::limits;
+use crate::seeded_bugs::Bug;
+use crate::spec::conditions::KEEP_FOREVER;
+use crate::state::outbox::{AttemptRow, ChangeRef, HistoryOutbox, RunRow, TaskRow};
+use crate::state::view::TaskView;
+use crate::state::{AuditAction, Changes, RestoreError, State};
+use crate::stored_text;
+use crate::time::Timestamp;
+
+/// An upper limit for numbers that users see. Twice this value still fits in a JSON number, and an
+/// epoch may use that whole range.
+const NUMBER_MAX: u64 = 1 << 52;
+/// How far a row's change number may be ahead of the cursor. No history backlog is this long.
+const AHEAD_MAX: u64 = 1 << 26;
+
+/// The position of the history database that a restore reconciles with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryPosition {
+    /// The number that identifies this database (P9.2).
+    pub epoch: u64,
+    /// The last change number that the database holds.
+    pub through: u64,
+    /// The highest fencing token in the database.
+    pub token: u64,
+}
+
+/// What reconciliation added to a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReconcileReport {
+    /// Tasks that finished after the backup.
+    pub finished: u64,
+    /// Unfinished tasks that were accepted after the backup.
+    pub accepted: u64,
+    /// Unfinished tasks of the backup that changed after it.
+    pub changed: u64,
+    /// Cases that the rows cannot settle and that an operator should check, one line each.
+    pub warnings: Vec<String>,
+}
+
+/// Updates the state of a backup with history rows, one row at a time.
+#[derive(Debug)]
+pub struct Reconciler {
+    state: State,
+    /// When the backup was taken.
+    backup_at: Timestamp,
+    /// The newest change number in the backup.
+    after: u64,
+    /// The newer of the backup's change number and the database's cursor.
+    base_change: u64,
+    /// The newest change number of any row.
+    newest: u64,
+    owned: OwnedRows,
+    links: DependencyLinks,
+    /// Keyed by serial, so that tasks are queued in their original order.
+    plans: BTreeMap<u64, TaskPlan>,
+    /// The settings changed after the backup, so its default retention must delete nothing.
+    drops_retention: bool,
+    report: ReconcileReport,
+}
+
+impl Reconciler {
+    /// Starts from the state of a backup at time `now`.
+    ///
+    /// # Errors
+    ///
+    /// The clock is earlier than the backup, or the database's numbers are out of range.
+    pub fn begin(
+        mut state: State,
+        position: HistoryPosition,
+        now: Timestamp,
+    ) -> Result<Self, RestoreError> {
+        if (position.epoch / 2).max(position.through).max(position.token) >= NUMBER_MAX {
+            return Err(RestoreError::Row("dtask_cursor".into(), "a number is too large".into()));
+        }
+        let (after, stored, backup_at) = (state.changes(), state.stored(), state.at());
+        state.advance_counters(now)?;
+        state.meta.next_token = state.meta.next_token.max(position.token + 1);
+        state.meta.epoch = position.epoch;
+        while state.stored() < position.through.min(after) {
+            let done = state.history_stored(position.epoch, position.through.min(after), after);
+            done.map_err(|refusal| RestoreError::Entry(format!("{refusal:?}")))?;
+        }
+        if position.through > after {
+            state.outbox = HistoryOutbox::after(position.through);
+        }
+        let base_change = state.changes();
+        // The cursor skips a change that a later one superseded, and the later one may be lost.
+        let passed = stored + 1..=position.through;
+        for slot in 0..state.slab.end() {
+            if state.slab.get(slot).is_some_and(|it| !it.is_done() && passed.contains(&it.change)) {
+                state.touch(slot);
+            }
+        }
+        let (owned, plans, report) =
+            (OwnedRows::of(&state), BTreeMap::new(), ReconcileReport::default());
+        Ok(Self {
+            links: DependencyLinks::of(&state),
+            drops_retention: false,
+            state,
+            backup_at,
+            after,
+            base_change,
+            newest: base_change,
+            owned,
+            plans,
+            report,
+        })
+    }
+
+    /// Rows with a higher change number are newer than the backup.
+    pub const fn after(&self) -> u64 {
+        self.after
+    }
+
+    /// The first run whose run and attempt rows [`Self::add_task`] needs, if any.
+    pub fn first_run(&self, view: &TaskView) -> Option<RunNumber> {
+        let begun = view.last_run.as_ref().is_some_and(|run| run.attempts > 0);
+        if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
+            return None;
+        }
+        let schedule = self.state.same_task(view).and_then(|slot| self.state.schedules.get(slot));
+        let first = schedule.map(|it| it.live.keys().next().map_or(it.runs, |first| *first));
+        Some(RunNumber(first.unwrap_or(1)))
+    }
+
+    /// Adds a row of `tasks` with its runs and attempts. Call it once for each id.
+    ///
+    /// # Errors
+    ///
+    /// The row has values that no node writes.
+    pub fn add_task(
+        &mut self,
+        row: TaskRow,
+        runs: &[RunRow],
+        attempts: &[AttemptRow],
+    ) -> Result<(), RestoreError> {
+        let (id, serial) = (row.view.id.clone(), row.view.serial);
+        let held = self.state.slot_of(id.as_bytes());
+        let record = held.and_then(|slot| self.state.slab.get(slot));
+        let known =
+            record.map(|it| it.serial).or(self.state.finished_task(&id).map(|it| it.serial));
+        // A deleted task that is still stopping may have a newer row than its id's new owner.
+        if row.number <= self.after || known.is_some_and(|known| known > serial) {
+            return Ok(());
+        }
+        self.check(&row).map_err(|reason| invalid_row(&id, reason))?;
+        self.newest = self.newest.max(row.number);
+        self.state.meta.next_serial = self.state.meta.next_serial.max(serial + 1);
+        self.links.note(&row.view);
+        if row.view.status.is_terminal() {
+            self.report.finished += 1;
+            if Bug::RestoreRerunsFinishedTask.is_on() && held.is_some() {
+                return Ok(());
+            }
+            self.state.evict(held, &mut self.owned);
+            let is_recent = row.view.updated_at + limits::DEDUP_WINDOW > self.state.meta.at;
+            if known.is_some() || is_recent {
+                self.state.record_finished_id(&row).map_err(|reason| invalid_row(&id, reason))?;
+            }
+        } else {
+            let plan = TaskPlan::of(
+                &self.state,
+                row,
+                (runs, self.after),
+                attempts,
+                &mut self.report.warnings,
+            );
+            let plan = plan.map_err(|reason| invalid_row(&id, reason))?;
+            self.report.changed += u64::from(known == Some(serial));
+            self.report.accepted += u64::from(known != Some(serial));
+            self.state.evict(held, &mut self.owned);
+            if self.plans.insert(serial, plan).is_some() {
+                return Err(invalid_row(&id, "another task has the same incarnation number"));
+            }
+        }
+        Ok(())
+    }
+
+    /// After all newer rows are added, returns the ids to pass to [`Self::add_lookup`], however old
+    /// their rows are. Unfinished runs depend on them, or retention may have deleted their rows.
+    pub fn wanted(&self) -> BTreeSet<Box<str>> {
+        let state = &self.state;
+        let held = (0..state.slab.end()).filter_map(|slot| {
+            let task = state.slab.get(slot).filter(|it| !it.is_done())?.reference(slot);
+            state.profile_of(task).filter(|it| !it.is_plain()).and_then(|_| state.task_brief(task))
+        });
+        let mut wanted = BTreeSet::new();
+        for task in held {
+            wanted.extend(self.links.awaited_by(&task));
+            wanted.extend(plan::may_have_expired(state, &task, self.backup_at).then_some(task.id));
+        }
+        wanted.extend(self.plans.values().flat_map(|plan| self.links.awaited_by(&plan.row.view)));
+        wanted
+    }
+
+    /// Adds the row of a wanted task with its latest execution id, or `None` if it has no row.
+    pub fn add_lookup(&mut self, id: &str, row: Option<&TaskView>) {
+        match (row, self.state.find(id)) {
+            (Some(row), None) => self.links.note(row),
+            // The row was deleted or never written, so it is unknown whether to run the task.
+            (None, Some(task)) => {
+                let view = self.state.task_brief(task);
+                let note = stored_text::RESTORED_WITHOUT_ROW;
+                if view
+                    .is_some_and(|view| plan::may_have_expired(&self.state, &view, self.backup_at))
+                    && self.state.pause(task, note, &mut Changes::default()).is_ok()
+                {
+                    self.state.promote_touched_keys();
+                    self.warn(format!("task {id}: {}", stored_text::display(note)));
+                }
+            }
+            (Some(_), Some(_)) | (None, None) => {}
+        }
+    }
+
+    /// Replays an audit entry from after the backup. Call it in order, oldest first.
+    pub fn add_audit_entry(&mut self, verb: AuditAction, target: &str, detail: &str) {
+        let done = match verb {
+            // Upholds S22: a restore does not revive a revoked token.
+            AuditAction::RevokeToken => {
+                self.state.set_grant(target, None, &mut Changes::default()).is_ok()
+            }
+            AuditAction::PauseQueue => self.state.set_queue_pause(target, Some(detail)).is_ok(),
+            AuditAction::ResumeQueue => self.state.set_queue_pause(target, None).is_ok(),
+            AuditAction::UpdateSettings => {
+                self.drops_retention = true;
+                false
+            }
+            // The audit log has neither the token's hash nor the queue's limits.
+            AuditAction::CreateToken | AuditAction::LimitQueue => false,
+            AuditAction::Submit
+            | AuditAction::Update
+            | AuditAction::Pause
+            | AuditAction::Resume
+            | AuditAction::Cancel
+            | AuditAction::Trigger
+            | AuditAction::Retry
+            | AuditAction::Backfill
+            | AuditAction::Delete
+            | AuditAction::PauseCluster => true,
+            // The operator must repeat the choice to skip missed fire times.
+            AuditAction::ResumeCluster => {
+                if !detail.is_empty() {
+                    let doubt = "the cluster was resumed with --missed skip after the backup; pass \
+                         --missed skip again when you resume it, or the remaining missed fire \
+                         times will run";
+                    self.warn(doubt.into());
+                }
+                true
+            }
+        };
+        if !done {
+            self.warn(format!(
+                "the action `{} {target}` happened after the backup and was not restored; repeat \
+                 it",
+                verb.name()
+            ));
+        }
+    }
+
+    /// Adds a warning for the operator to the report.
+    pub fn warn(&mut self, line: String) {
+        self.report.warnings.push(line);
+    }
+
+    /// Returns the reconciled state, paused as by [`State::restore`], and the report.
+    ///
+    /// # Errors
+    ///
+    /// The rows do not form a consistent state.
+    pub fn finish(mut self, note: &str) -> Result<(State, ReconcileReport), RestoreError> {
+        let mut state = self.state;
+        // A row may be ahead of the cursor (S18), and only a higher change number overwrites it.
+        while state.changes() < self.newest {
+            state.outbox.push(ChangeRef::Superseded);
+        }
+        for plan in self.plans.into_values() {
+            state.recreate(&plan).map_err(|reason| invalid_row(&plan.row.view.id, reason))?;
+            state.promote_touched_keys();
+        }
+        state.relink(&self.links, &mut self.report.warnings);
+        if self.drops_retention && state.settings().is_some_and(|row| row.retention().is_some()) {
+            state.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
+            let doubt = "the settings changed after the backup, so its default retention is turned \
+                         off; set it again with `dtask cluster settings --retain DURATION`";
+            self.report.warnings.push(doubt.into());
+        }
+        state.rehash_touched();
+        state.pause_and_clear_members(note)?;
+        state
+            .check_consistency()
+            .map_err(|reason| RestoreError::Row("the restored data".into(), reason.into()))?;
+        Ok((state, self.report))
+    }
+
+    /// Checks a row against the limits of a submit, since other programs can write to the database.
+    fn check(&self, TaskRow { number, view, .. }: &TaskRow) -> Result<(), &'static str> {
+        State::check_names(&view.id, &view.name).map_err(|_| "the id or name is too long")?;
+        if view.priority > 9 || !view.is_bounded() {
+            return Err("the priority or payload size is out of range");
+        }
+        if view.serial >= NUMBER_MAX || *number > self.base_change + AHEAD_MAX {
+            return Err("the incarnation or change number is too large");
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    /// The slot of the task with the same id and incarnation.
+    fn same_task(&self, view: &TaskView) -> Option<u32> {
+        let slot = self.slot_of(view.id.as_bytes())?;
+        (self.slab.get(slot)?.serial == view.serial).then_some(slot)
+    }
+}
+
+fn invalid_row(id: &str, reason: &str) -> RestoreError {
+    RestoreError::Row(format!("task {id}").into(), Box::from(reason))
+}

@@ -1,0 +1,184 @@
+//! Recreates an unfinished task from its plan, under the serial that history has for it.
+
+use alloc::vec::Vec;
+use core::mem::replace;
+
+use super::plan::{TaskPlan, UnfinishedRun};
+use crate::id::InstanceId;
+use crate::member::LEVEL_2;
+use crate::spec::{Profile, StopReason};
+use crate::state::index::table::id_hash;
+use crate::state::rows::dedup::DedupEntry;
+use crate::state::rows::record::{PackedBody, Phase, Record, flag};
+use crate::state::view::TaskStatus;
+use crate::state::{Changes, State};
+use crate::stored_text;
+
+const FULL: &str = "the cluster's task limit is exceeded";
+
+impl State {
+    pub(super) fn recreate(&mut self, plan: &TaskPlan) -> Result<(), &'static str> {
+        let changes = &mut Changes::default();
+        let task = self.recreate_task(plan)?;
+        let mut slots = Vec::new();
+        for run in &plan.runs {
+            let slot = if plan.schedule.is_some() { self.recreate_run(task, run)? } else { task };
+            self.restore_phase(slot, run, changes)?;
+            slots.push(slot);
+        }
+        // Stop runs only after all exist, or the schedule could finish for lack of unfinished runs.
+        for (run, slot) in plan.runs.iter().zip(slots) {
+            if run.is_unrunnable && run.view.status != TaskStatus::Running {
+                self.finish(slot, TaskStatus::Skipped, changes);
+            } else if run.is_unrunnable || run.open.as_ref().is_some_and(|open| open.stop_requested)
+            {
+                self.stop(slot, self.reference(slot), StopReason::Cancelled, changes);
+            }
+        }
+        self.schedules.reindex(task);
+        self.finish_schedule_if_done(task, changes);
+        if plan.row.deleted {
+            self.delete(self.reference(task), true, changes)
+                .map_err(|_| "the task cannot be deleted")?;
+        }
+        Ok(())
+    }
+
+    fn recreate_task(&mut self, plan: &TaskPlan) -> Result<u32, &'static str> {
+        let view = &plan.row.view;
+        self.check_record_limit().map_err(|_| FULL)?;
+        let profile = self.retain_profile_of(view)?;
+        let name = if view.name == view.id { "" } else { &view.name };
+        // The database may be newer than the backup, whose level cannot store these values.
+        let is_second = self.meta.level >= LEVEL_2;
+        let trace = if is_second { view.trace.as_stored() } else { "" };
+        let own = plan.runs.first().filter(|_| plan.schedule.is_none());
+        let due = view.at.or(own.map(|run| run.view.scheduled_for));
+        let timed = if view.at.is_some() { flag::HAS_AT } else { 0 };
+        let slot = self.insert_with_serial(Record {
+            serial: view.serial,
+            change: 0,
+            created_at: view.created_at,
+            updated_at: self.meta.at,
+            scheduled_for: due.unwrap_or(view.created_at),
+            last_token: 0,
+            body: PackedBody::task(&view.id, name, trace, &view.payload),
+            phase: Phase::Scheduled,
+            profile,
+            attempts: 0,
+            failures: 0,
+            priority: view.priority,
+            flags: if plan.schedule.is_some() { timed | flag::RECURRING } else { timed },
+        });
+        self.release_profile(profile);
+        let slot = slot.map_err(|_| FULL)?;
+        let hash = id_hash(self.key, view.id.as_bytes());
+        self.ids.insert_task(hash, slot);
+        self.live_tasks += 1;
+        match &plan.schedule {
+            Some(schedule) => {
+                let mut schedule = (**schedule).clone();
+                schedule.streak_start = view.streak_start.filter(|_| is_second);
+                self.add_schedule(slot, view.serial, schedule);
+            }
+            None => self.extras_mut(slot).edits = view.revision.saturating_sub(1),
+        }
+        // Upholds S9: the id belongs to this incarnation, and its submit may still be resent.
+        match self.ids.finished(hash) {
+            Some(other) if other.serial != view.serial => {
+                self.push_dedup_entry(DedupEntry { deleted: true, ..other });
+            }
+            Some(own) if view.revision > 1 => self.extras_mut(slot).first_spec = Some(own.spec),
+            Some(_) | None => {}
+        }
+        self.extras_mut(slot).edited_at = view.edited_at.filter(|_| is_second);
+        self.extras_mut(slot).paused.clone_from(&view.paused);
+        self.schedules.set_paused(slot, view.serial, view.paused.is_some());
+        // The task has already been debounced, and must not be replaced now.
+        self.exempt_from_debounce(slot);
+        self.drop_empty_extras(slot);
+        Ok(slot)
+    }
+
+    fn recreate_run(&mut self, task: u32, run: &UnfinishedRun) -> Result<u32, &'static str> {
+        let (view, parent) = (&run.view, self.slab.get(task).ok_or(FULL)?);
+        let why = if run.is_unrunnable { stored_text::RESTORED_WITHOUT_PAYLOAD } else { "" };
+        let body =
+            PackedBody::run(parent.reference(task), view.run, (view.cause, view.retry_of), why);
+        let body = match &run.recorded {
+            Some(own) => body.with_own_payload(own),
+            None => body,
+        };
+        let slot = self.insert_record(Record {
+            created_at: self.meta.at,
+            scheduled_for: view.scheduled_for,
+            body: if run.concurrent { body.concurrent() } else { body },
+            flags: flag::RUN,
+            ..*parent
+        });
+        let slot = slot.map_err(|_| FULL)?;
+        if let Some(schedule) = self.schedules.get_mut(task) {
+            schedule.children += 1;
+            schedule.add_live(view.run.0, slot, view.cause);
+            if run.recorded.is_some() {
+                schedule.recorded.insert(view.run.0, slot);
+            }
+        }
+        self.schedules.reindex(task);
+        if let Some(payload) = &run.payload {
+            self.retain_own_payload(task, view.run, payload);
+        }
+        Ok(slot)
+    }
+
+    /// Returns a run to the phase that its row shows.
+    fn restore_phase(
+        &mut self,
+        slot: u32,
+        run: &UnfinishedRun,
+        changes: &mut Changes,
+    ) -> Result<(), &'static str> {
+        let running = run.view.status == TaskStatus::Running;
+        if let Some(record) = self.slab.get_mut(slot) {
+            record.attempts = run.view.attempts.saturating_sub(running.into());
+            record.failures = run.failures;
+        }
+        match run.until.filter(|until| *until > self.meta.at) {
+            _ if running => return self.reopen(slot, run, changes),
+            _ if run.is_unrunnable => {}
+            Some(until) => self.make_wait(slot, until, run.view.attempts > 0),
+            None => drop(self.admit(slot, None, changes)),
+        }
+        Ok(())
+    }
+
+    /// Reopens an attempt on a worker instance that never connects. Its lease expires, and the
+    /// retry policy decides what follows. Upholds S14: an at-most-once task does not run again.
+    fn reopen(
+        &mut self,
+        slot: u32,
+        run: &UnfinishedRun,
+        changes: &mut Changes,
+    ) -> Result<(), &'static str> {
+        let worker = run.open.as_ref().map_or("", |open| &open.worker);
+        let mut instance = InstanceId::SCHEDULER;
+        // A workflow has no worker. It continues with its unfinished steps.
+        if !self.profile_of(self.reference(slot)).is_some_and(Profile::has_steps) {
+            instance = InstanceId(id_hash(self.key, worker.as_bytes()).max(1));
+            self.register(instance, worker, 0)
+                .map_err(|_| "the cluster's worker limit is exceeded")?;
+        }
+        let Some(open) = &run.open else {
+            self.start_attempt(slot, instance, changes);
+            return Ok(());
+        };
+        if open.token.0 >= self.meta.next_token || self.attempts.get(open.token.0).is_some() {
+            return Err("two executions have the same id");
+        }
+        let next = replace(&mut self.meta.next_token, open.token.0);
+        let now = replace(&mut self.meta.at, open.opened_at);
+        self.start_attempt(slot, instance, changes);
+        (self.meta.next_token, self.meta.at) = (next, now);
+        Ok(())
+    }
+}

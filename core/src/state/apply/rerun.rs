@@ -1,0 +1,376 @@
+//! Reruns of finished tasks, including archived tasks, which only the history database has (P8.5).
+//!
+//! A finished run never changes (S13). The task's record is reactivated, and the new run gets a
+//! record of its own.
+
+use super::EntryProfiles;
+use super::schedules::recurring::NewRun;
+use crate::id::{RecordRef, RunNumber};
+use crate::limits;
+use crate::member::LEVEL_2;
+use crate::spec::steps;
+use crate::state::apply::Changes;
+use crate::state::index::table::id_hash;
+use crate::state::rows::record::{PackedBody, Phase, Record, flag};
+use crate::state::rows::schedules::RunSeries;
+use crate::state::view::{RunCause, RunView, TaskStatus};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State};
+
+impl State {
+    /// Applies a trigger or a manual retry. A repeated request id changes nothing (P8.3).
+    pub(super) fn rerun(
+        &mut self,
+        target: RecordRef,
+        rerun: Rerun<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        if let Some(answer) = self.repeated_request(rerun.key) {
+            return answer;
+        }
+        // Only a new run counts against the quota. Starting an existing run early does not.
+        if let (slot, Phase::Done(_) | Phase::Scheduled, flags) = self.locate(target)?
+            && flags & (flag::RUN | flag::DELETED) == 0
+            && self.only_run(slot).is_none()
+        {
+            self.check_quota_of(slot)?;
+        }
+        self.trigger_and_record(target, rerun, changes)
+    }
+
+    fn trigger_and_record(
+        &mut self,
+        target: RecordRef,
+        rerun: Rerun<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let answer = self.trigger(target, &rerun, changes)?;
+        self.remember_request(rerun.key);
+        Ok(answer)
+    }
+
+    /// Applies a trigger or a manual retry of an archived task.
+    pub(super) fn rerun_archived(
+        &mut self,
+        archived: &ArchivedTaskRef<'_>,
+        rerun: Rerun<'_>,
+        table: &mut EntryProfiles<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        if let Some(answer) = self.repeated_request(rerun.key) {
+            return answer;
+        }
+        // Check the quota before loading the task, because the task itself may fill its namespace.
+        let profile = table.resolve(self, archived.profile)?;
+        self.check_quota(profile)?;
+        let target = self.load_archived(archived, Some(&rerun), table)?;
+        self.trigger_and_record(target, rerun, changes)
+    }
+
+    /// Loads an archived task into memory in its finished state, unless it is already there. Loads
+    /// nothing if `rerun` would be refused.
+    pub(super) fn load_archived(
+        &mut self,
+        archived: &ArchivedTaskRef<'_>,
+        rerun: Option<&Rerun<'_>>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<RecordRef, Refusal> {
+        let slot = match self.slot_of(archived.id.as_bytes()) {
+            Some(slot) => slot,
+            None => {
+                self.check_archived(archived, rerun)?;
+                self.insert_archived(archived, table)?
+            }
+        };
+        let target = self.reference(slot);
+        // Upholds S9: the id may belong to another incarnation by now.
+        if target.serial == archived.serial { Ok(target) } else { Err(Refusal::Stale) }
+    }
+
+    /// Refuses a command that was planned on another incarnation (S9), or that would be refused
+    /// after the task is loaded (P2.2).
+    fn check_archived(
+        &self,
+        archived: &ArchivedTaskRef<'_>,
+        rerun: Option<&Rerun<'_>>,
+    ) -> Result<(), Refusal> {
+        if archived.serial.0 >= self.meta.next_serial {
+            return Err(Refusal::Stale);
+        }
+        // Upholds S13: since the history row was read, the task may have run and finished again, or
+        // a later incarnation of the id may have been created and archived.
+        match self.ids.newest(id_hash(self.key, archived.id.as_bytes())) {
+            Some((number, ended))
+                if ended.serial != archived.serial.0
+                    || number >= archived.as_of
+                    || ended.finished_at != archived.finished_at =>
+            {
+                return Err(Refusal::Stale);
+            }
+            Some((_, ended)) if ended.deleted => return Err(Refusal::NotFound),
+            None if self.ids.dedup_range().0 > archived.as_of => return Err(Refusal::Stale),
+            Some(_) | None => {}
+        }
+        if !is_finished_status(archived.status)
+            || archived.priority > 9
+            || archived.payload.len() > limits::PAYLOAD_BYTES_MAX
+        {
+            return Err(Refusal::Malformed);
+        }
+        Self::check_names(archived.id, archived.name)?;
+        self.check_record_limit()?;
+        let Some(rerun) = rerun else { return Ok(()) };
+        check_not_step(archived.id)?;
+        self.check_live_task_limit()?;
+        check_payload(rerun.own_payload())?;
+        let retry_of = repeated_run(rerun.kind, archived.runs, |_| false)?;
+        self.check_original(rerun, retry_of, archived.revision)
+    }
+
+    pub(super) fn check_live_task_limit(&self) -> Result<(), Refusal> {
+        if self.live_tasks < limits::LIVE_TASKS_MAX { Ok(()) } else { Err(Refusal::Full) }
+    }
+
+    /// Recreates the record of an archived task, which makes history write its row again.
+    fn insert_archived(
+        &mut self,
+        archived: &ArchivedTaskRef<'_>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<u32, Refusal> {
+        let profile = table.resolve(self, archived.profile)?;
+        let serial = archived.serial.0;
+        let at = if archived.at.is_some() { flag::HAS_AT } else { 0 };
+        let body = PackedBody::task(archived.id, archived.name, archived.trace, archived.payload);
+        let bytes = body.bytes().len() as u64;
+        let slot = self.insert_with_serial(Record {
+            serial,
+            change: 0,
+            created_at: archived.created_at,
+            updated_at: archived.finished_at,
+            scheduled_for: archived.at.unwrap_or(archived.created_at),
+            last_token: 0,
+            body,
+            phase: Phase::Done(archived.status),
+            profile,
+            attempts: 0,
+            failures: 0,
+            priority: archived.priority,
+            flags: flag::RECURRING | at,
+        })?;
+        self.exclude_from_snapshot(slot);
+        let hash = id_hash(self.key, archived.id.as_bytes());
+        self.ids.insert_task(hash, slot);
+        self.backlog.add_record(bytes);
+        let mut schedule = RunSeries::new(archived.recurrence.as_deref().cloned(), None);
+        schedule.revision = archived.revision;
+        schedule.runs = archived.runs;
+        schedule.last_success_at = archived.last_success_at;
+        schedule.last_failure_at = archived.last_failure_at;
+        schedule.failures = archived.failures;
+        schedule.last_run = archived.last_run.clone();
+        self.add_schedule(slot, serial, schedule);
+        self.restore_first_spec(slot, hash);
+        Ok(slot)
+    }
+
+    /// Upholds S9: history has only the task's current spec, but the original submit may still be
+    /// resent with the first spec.
+    fn restore_first_spec(&mut self, slot: u32, hash: u64) {
+        let Some(record) = self.slab.get(slot) else { return };
+        let known = self.ids.finished(hash).filter(|ended| ended.serial == record.serial);
+        if let Some(ended) = known.filter(|ended| ended.spec != self.spec_hash(slot, record)) {
+            self.extras_mut(slot).first_spec = Some(ended.spec);
+        }
+    }
+
+    /// Creates a new run of a finished task and reactivates the task.
+    pub(super) fn rerun_finished(
+        &mut self,
+        slot: u32,
+        rerun: &Rerun<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        check_not_step(self.slab.get(slot).map_or("", |task| task.body.id()))?;
+        let retry_of = self.retried_run(slot, rerun)?;
+        self.check_record_limit()?;
+        self.check_live_task_limit()?;
+        self.check_own_payload(slot, rerun.own_payload())?;
+        self.touch(slot);
+        self.split_first_run(slot)?;
+        let at = self.meta.at;
+        let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
+        record.phase = Phase::Scheduled;
+        record.updated_at = at;
+        record.flags &= !flag::CANCEL;
+        let task = record.reference(slot);
+        self.backlog.remove_record(record.body.bytes().len() as u64);
+        self.live_tasks += 1;
+        self.new_run(task, &NewRun::manual(rerun, retry_of, at), rerun.open, changes)
+    }
+
+    /// Checks a run's own payload against the size limit and the task's limit on retained payloads.
+    pub(super) fn check_own_payload(&self, slot: u32, own: Option<&[u8]>) -> Result<(), Refusal> {
+        check_payload(own)?;
+        let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());
+        let own = own.map_or(0, |own| own.len() as u64);
+        if own > 0 && kept + own > limits::KEPT_PAYLOADS_MAX {
+            return Err(Refusal::RetainedPayloadsFull);
+        }
+        Ok(())
+    }
+
+    /// The finished run that a retry repeats, or `None` for a trigger.
+    pub(super) fn retried_run(
+        &self,
+        slot: u32,
+        rerun: &Rerun<'_>,
+    ) -> Result<Option<RunNumber>, Refusal> {
+        let retry_of = match self.schedules.get(slot) {
+            Some(schedule) => {
+                repeated_run(rerun.kind, schedule.runs, |run| schedule.live.contains_key(&run))?
+            }
+            None => repeated_run(rerun.kind, 1, |_| false)?,
+        };
+        self.check_original(rerun, retry_of, self.revision(slot))?;
+        Ok(retry_of)
+    }
+
+    /// Upholds S60: from level 2 on, a retry carries the fire time and payload of the very run that it repeats.
+    fn check_original(
+        &self,
+        rerun: &Rerun<'_>,
+        retry_of: Option<RunNumber>,
+        revision: u32,
+    ) -> Result<(), Refusal> {
+        let same_run = rerun.original.map(|original| original.run) == retry_of;
+        let edited =
+            rerun.original.is_some_and(|it| it.payload.is_some() && it.revision != revision);
+        if self.meta.level < LEVEL_2 || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
+    }
+
+    /// A one-off task's record is also its first run. Before the second run, this moves the first
+    /// run and its outcome to a child record.
+    fn split_first_run(&mut self, slot: u32) -> Result<(), Refusal> {
+        let Some(record) = self.slab.get(slot) else { return Err(Refusal::NotFound) };
+        let (serial, ended_at) = (record.serial, record.updated_at);
+        let held = (record.last_token, record.failures);
+        if record.has(flag::RECURRING) {
+            // A one-off task that was loaded from history has no record of its first run either.
+            let first = self.schedules.get(slot).filter(|schedule| schedule.recurrence.is_none());
+            let run = first.and_then(|schedule| schedule.last_run.clone());
+            return match run.filter(|run| run.cause == RunCause::Submit) {
+                Some(run) => self.insert_first_run(slot, &run, (0, 0)),
+                None => Ok(()),
+            };
+        }
+        let Some(run) = self.run_view(slot) else { return Err(Refusal::NotFound) };
+        self.drop_conditions(slot);
+        let ended = |status| (run.status == status).then_some(ended_at);
+        let mut schedule = RunSeries::new(None, None);
+        schedule.revision = self.revision(slot);
+        schedule.runs = 1;
+        schedule.last_success_at = ended(TaskStatus::Succeeded);
+        schedule.last_failure_at = ended(TaskStatus::Failed);
+        schedule.failures = u32::from(run.status == TaskStatus::Failed);
+        schedule.last_run = Some(run.clone());
+        self.add_schedule(slot, serial, schedule);
+        if let Some(record) = self.slab.get_mut(slot) {
+            record.flags |= flag::RECURRING;
+            (record.attempts, record.failures, record.last_token) = (0, 0, 0);
+        }
+        self.insert_first_run(slot, &run, held)
+    }
+
+    /// Stores the finished first run of a one-off task as a child record. `last_token` is its
+    /// newest attempt in memory, or 0.
+    fn insert_first_run(
+        &mut self,
+        parent: u32,
+        run: &RunView,
+        (last_token, failures): (u64, u16),
+    ) -> Result<(), Refusal> {
+        let Some(task) = self.slab.get(parent) else { return Err(Refusal::NotFound) };
+        let body = PackedBody::run(
+            task.reference(parent),
+            run.run,
+            (run.cause, run.retry_of),
+            &run.reason,
+        );
+        let bytes = body.bytes().len() as u64;
+        let child = self.insert_record(Record {
+            serial: 0,
+            change: 0,
+            created_at: task.created_at,
+            updated_at: task.updated_at,
+            scheduled_for: run.scheduled_for,
+            last_token,
+            body,
+            phase: Phase::Done(run.status),
+            profile: task.profile,
+            attempts: run.attempts,
+            failures,
+            priority: task.priority,
+            flags: flag::RUN,
+        })?;
+        self.backlog.add_record(bytes);
+        if let Some(schedule) = self.schedules.get_mut(parent) {
+            schedule.children += 1;
+        }
+        let child = self.reference(child);
+        self.move_attempt(last_token, child);
+        Ok(())
+    }
+
+    /// Reassigns a closed attempt to another record. Only a run's last attempt moves, because it
+    /// holds the outcome. Earlier attempts stay with the task, which gives them the same history
+    /// rows. During a history outage there can be thousands of 1 MiB each, and rehashing them all
+    /// in one command would stall every node (P1.5).
+    pub(super) fn move_attempt(&mut self, token: u64, to: RecordRef) {
+        self.keep_attempt_image(token);
+        let Some(attempt) = self.attempts.closed_mut(token) else { return };
+        let old = self.digest.attempt(token, attempt);
+        attempt.slot = to.slot.0;
+        attempt.serial = to.serial.0;
+        let new = self.digest.attempt(token, attempt);
+        self.digest.subtract(old);
+        self.digest.add(new);
+    }
+}
+
+/// Refuses to edit or rerun a workflow step on its own. It would lack the results of earlier steps,
+/// and would run twice when its workflow is retried.
+pub(super) fn check_not_step(id: &str) -> Result<(), Refusal> {
+    if steps::parse_id(id).is_some() { Err(Refusal::IsStep) } else { Ok(()) }
+}
+
+/// The run that a retry repeats, out of `runs` runs. It must have finished.
+fn repeated_run(
+    kind: RerunKind,
+    runs: u32,
+    unfinished: impl Fn(u32) -> bool,
+) -> Result<Option<RunNumber>, Refusal> {
+    let run = match kind {
+        RerunKind::Trigger => return Ok(None),
+        RerunKind::RetryLatest => runs,
+        RerunKind::Retry(run) => run.0,
+    };
+    if run == 0 || run > runs {
+        return Err(Refusal::NoSuchRun);
+    }
+    if unfinished(run) { Err(Refusal::Running) } else { Ok(Some(RunNumber(run))) }
+}
+
+const fn is_finished_status(status: TaskStatus) -> bool {
+    match status {
+        TaskStatus::Succeeded
+        | TaskStatus::Failed
+        | TaskStatus::Cancelled
+        | TaskStatus::Skipped => true,
+        TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running => false,
+    }
+}
+
+/// A run's own payload has the same size limit as a task's (P2.2).
+fn check_payload(payload: Option<&[u8]>) -> Result<(), Refusal> {
+    let fits = payload.is_none_or(|payload| payload.len() <= limits::PAYLOAD_BYTES_MAX);
+    if fits { Ok(()) } else { Err(Refusal::Malformed) }
+}

@@ -1,0 +1,295 @@
+//! The runtime state of a run's conditions: its dependencies, its alarm and its checkpoint. A plain
+//! run has none.
+//!
+//! This state is stored beside the record and changes without touching it, so it causes no history
+//! writes.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::id::{RecordRef, Serial, Slot};
+use crate::limits;
+use crate::spec::{UpstreamOutcome, UpstreamResult};
+use crate::time::Timestamp;
+
+/// The dependencies, alarm and checkpoint of one run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RunConditions {
+    pub(crate) head: ConditionsHead,
+    /// The upstream tasks, then the steps. Each is a separate digest row, so changing one of 1,000
+    /// rehashes only that one.
+    dependencies: Vec<Dependency>,
+    /// The total size of the dependencies' results. Derived.
+    result_bytes: usize,
+}
+
+/// The fields of a run's conditions other than its dependencies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConditionsHead {
+    /// When the run is checked next. An early alarm is harmless (P17.1).
+    pub(crate) alarm: Option<Timestamp>,
+    /// The start of the period that `queue_timeout` measures.
+    pub(crate) queued_since: Option<Timestamp>,
+    /// Whether the `late` event was already handled.
+    pub(crate) late_notified: bool,
+    /// How many of the dependencies are upstream tasks.
+    pub(crate) upstreams: u16,
+    /// Whether the run is still held for its upstream tasks.
+    pub(crate) waits: bool,
+    /// Why the run finished, if no attempt explains it.
+    pub(crate) finish_reason: Option<FinishReason>,
+    /// The checkpoint that an attempt saved for the next one.
+    pub(crate) checkpoint: Bytes,
+}
+
+/// The condition that finished a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FinishReason {
+    QueueTimeout,
+    Deadline,
+    OutcomeUnknown,
+    Upstream,
+    NotNeeded,
+}
+
+/// An upstream task or workflow step that a run waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Dependency {
+    /// The step's name or the upstream task's id.
+    pub(crate) name: Box<str>,
+    /// The task to wait for, or `None` for a step that has not started.
+    pub(crate) task: Option<RecordRef>,
+    /// The outcome and result, once the task has finished.
+    pub(crate) outcome: Option<UpstreamResult>,
+    /// A short reason for the outcome.
+    pub(crate) reason: Box<str>,
+}
+
+/// The conditions of all runs, indexed by slot, by alarm and by awaited task.
+#[derive(Debug, Default)]
+pub(crate) struct RunConditionsTable {
+    by_slot: BTreeMap<u32, Box<RunConditions>>,
+    /// Ordered by time, serial and slot. Derived.
+    alarms: BTreeSet<(Timestamp, Serial, u32)>,
+    /// For each awaited task's serial, the slot and dependency index of each waiting run. Derived.
+    awaited: BTreeMap<Serial, BTreeSet<(u32, usize)>>,
+    /// The total size of all results. Derived.
+    result_bytes: usize,
+}
+
+impl FinishReason {
+    const ALL: [Self; 5] =
+        [Self::QueueTimeout, Self::Deadline, Self::OutcomeUnknown, Self::Upstream, Self::NotNeeded];
+
+    /// The reason for a run or step that gets this outcome without running.
+    pub(crate) const fn of(fate: UpstreamOutcome) -> Self {
+        if matches!(fate, UpstreamOutcome::NotNeeded) { Self::NotNeeded } else { Self::Upstream }
+    }
+
+    /// The public reason code, as listed in docs/reference/task.md.
+    pub(crate) const fn code(self) -> &'static str {
+        match self {
+            Self::QueueTimeout => "queue_timeout",
+            Self::Deadline => "deadline",
+            Self::OutcomeUnknown => "outcome_unknown",
+            Self::Upstream => "upstream",
+            Self::NotNeeded => "not_needed",
+        }
+    }
+}
+
+impl RunConditions {
+    pub(crate) fn dependencies(&self) -> &[Dependency] {
+        &self.dependencies
+    }
+
+    /// The total size, and the part of it that is results.
+    pub(crate) const fn bytes(&self) -> (u64, u64) {
+        const PART: usize = 256;
+        let all = self.dependencies.len() * PART + self.head.checkpoint.len() + self.result_bytes;
+        (all as u64, self.result_bytes as u64)
+    }
+
+    pub(crate) fn upstreams(&self) -> &[Dependency] {
+        self.dependencies.get(..self.head.upstreams.into()).unwrap_or(&self.dependencies)
+    }
+
+    /// The steps, which exist once the workflow has started.
+    pub(crate) fn steps(&self) -> &[Dependency] {
+        &self.dependencies[self.upstreams().len()..]
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        self.head.put(out);
+        out.put_list(&self.dependencies, |out, dependency| dependency.put(out));
+    }
+
+    /// Reads what [`Self::put`] wrote.
+    pub(crate) fn read(
+        from: &mut Cursor<'_>,
+    ) -> Result<(ConditionsHead, Vec<Dependency>), DecodeError> {
+        Ok((
+            ConditionsHead::read(from)?,
+            from.list(limits::UPSTREAMS_MAX + limits::STEPS_MAX, Dependency::read)?,
+        ))
+    }
+}
+
+impl ConditionsHead {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_option(self.alarm, Vec::put_time);
+        out.put_option(self.queued_since, Vec::put_time);
+        out.put_flag(self.late_notified);
+        out.put_u16(self.upstreams);
+        out.put_flag(self.waits);
+        out.put_option(self.finish_reason.map(|reason| reason as u8), Vec::put_u8);
+        out.put_bytes(&self.checkpoint);
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            alarm: from.option(Cursor::time)?,
+            queued_since: from.option(Cursor::time)?,
+            late_notified: from.flag()?,
+            upstreams: from.u16()?,
+            waits: from.flag()?,
+            finish_reason: from.option(|from| from.one_of("a reason", &FinishReason::ALL))?,
+            checkpoint: Bytes::copy_from_slice(from.bytes()?),
+        })
+    }
+}
+
+impl Dependency {
+    /// A dependency that has neither started nor finished.
+    pub(crate) fn named(name: &str) -> Self {
+        Self { name: name.into(), task: None, outcome: None, reason: Box::default() }
+    }
+
+    pub(crate) fn fate(&self) -> Option<UpstreamOutcome> {
+        self.outcome.as_ref().map(|end| end.outcome)
+    }
+
+    /// The task, as long as it is unfinished.
+    pub(crate) fn awaits(&self) -> Option<RecordRef> {
+        self.task.filter(|_| self.outcome.is_none())
+    }
+
+    fn bytes(&self) -> usize {
+        self.outcome.as_ref().map_or(0, UpstreamResult::bytes)
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_text(&self.name);
+        out.put_option(self.task, |out, task| {
+            out.put_u32(task.slot.0);
+            out.put_u64(task.serial.0);
+        });
+        out.put_option(self.outcome.as_ref(), UpstreamResult::put);
+        out.put_text(&self.reason);
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            name: from.text()?.into(),
+            task: from.option(|from| {
+                Ok(RecordRef { slot: Slot(from.u32()?), serial: Serial(from.u64()?) })
+            })?,
+            outcome: from.option(UpstreamResult::read)?,
+            reason: from.text()?.into(),
+        })
+    }
+}
+
+impl RunConditionsTable {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_slot.is_empty()
+    }
+
+    pub(crate) fn get(&self, slot: u32) -> Option<&RunConditions> {
+        self.by_slot.get(&slot).map(Box::as_ref)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &RunConditions)> {
+        self.by_slot.iter().map(|(slot, conditions)| (*slot, &**conditions))
+    }
+
+    /// The earliest alarm and the slot of its run.
+    pub(crate) fn first_alarm(&self) -> Option<(Timestamp, u32)> {
+        self.alarms.first().map(|&(at, _, slot)| (at, slot))
+    }
+
+    /// The slot and dependency index of each run that waits for this task.
+    pub(crate) fn dependents(&self, task: Serial) -> Option<&BTreeSet<(u32, usize)>> {
+        self.awaited.get(&task)
+    }
+
+    /// How many more bytes of results a run may hold (P18.4).
+    pub(crate) fn result_capacity(&self, slot: u32) -> usize {
+        let own = self.get(slot).map_or(0, |conditions| conditions.result_bytes);
+        let all = limits::UPSTREAM_BYTES_TOTAL_MAX.saturating_sub(self.result_bytes);
+        limits::UPSTREAM_BYTES_PER_RUN_MAX.saturating_sub(own).min(all)
+    }
+
+    /// Replaces the head of a run's conditions, which are created on first use.
+    pub(crate) fn set_head(&mut self, run: RecordRef, head: ConditionsHead) {
+        let conditions = self.by_slot.entry(run.slot.0).or_default();
+        if let Some(at) = conditions.head.alarm {
+            self.alarms.remove(&(at, run.serial, run.slot.0));
+        }
+        self.alarms.extend(head.alarm.map(|at| (at, run.serial, run.slot.0)));
+        conditions.head = head;
+    }
+
+    /// Replaces the dependency at index `place`, or appends it.
+    pub(crate) fn set_dependency(&mut self, slot: u32, index: usize, dependency: Dependency) {
+        self.unindex_dependency(slot, index);
+        let Some(conditions) = self.by_slot.get_mut(&slot) else { return };
+        conditions.result_bytes += dependency.bytes();
+        self.result_bytes += dependency.bytes();
+        if let Some(task) = dependency.awaits() {
+            self.awaited.entry(task.serial).or_default().insert((slot, index));
+        }
+        match conditions.dependencies.get_mut(index) {
+            Some(stored) => *stored = dependency,
+            None => conditions.dependencies.push(dependency),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, run: RecordRef) {
+        let slot = run.slot.0;
+        for index in 0..self.get(slot).map_or(0, |conditions| conditions.dependencies.len()) {
+            self.unindex_dependency(slot, index);
+        }
+        if let Some(at) = self.by_slot.remove(&slot).and_then(|removed| removed.head.alarm) {
+            self.alarms.remove(&(at, run.serial, slot));
+        }
+    }
+
+    /// Removes a dependency from the derived indexes and totals.
+    fn unindex_dependency(&mut self, slot: u32, index: usize) {
+        let Some(conditions) = self.by_slot.get_mut(&slot) else { return };
+        let Some(dependency) = conditions.dependencies.get(index) else { return };
+        conditions.result_bytes -= dependency.bytes();
+        self.result_bytes -= dependency.bytes();
+        if let Some(task) = dependency.awaits()
+            && let Some(runs) = self.awaited.get_mut(&task.serial)
+            && runs.remove(&(slot, index))
+            && runs.is_empty()
+        {
+            self.awaited.remove(&task.serial);
+        }
+    }
+
+    /// Whether the derived indexes and totals match the rows, for the consistency check.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let parts = || self.by_slot.values().flat_map(|conditions| &conditions.dependencies);
+        self.alarms.len() == self.all().filter(|(_, it)| it.head.alarm.is_some()).count()
+            && self.awaited.values().map(BTreeSet::len).sum::<usize>()
+                == parts().filter_map(Dependency::awaits).count()
+            && self.result_bytes == parts().map(Dependency::bytes).sum::<usize>()
+    }
+}

@@ -1,0 +1,37 @@
+//! `dtask dev --clock`: each line on stdin advances the manual clock, and gets a reply on stdout.
+
+use std::time::Duration;
+
+use dtask_core::spec::FieldError;
+use dtask_core::spec::text::{parse_duration_ms, parse_time};
+use dtask_core::time::Timestamp;
+use tokio::sync::mpsc;
+
+use super::print_line;
+use crate::serve::manual_clock::ManualClock;
+
+/// Processes clock commands until stdin closes, which means that the test that started this process
+/// is over.
+pub(super) async fn run_commands(clock: &ManualClock) {
+    let (read, mut lines) = mpsc::channel(1);
+    // Use a plain thread, because the read cannot be interrupted and the runtime must not wait for
+    // it.
+    std::thread::spawn(move || {
+        std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| read.blocking_send(line))
+    });
+    while let Some(line) = lines.recv().await {
+        match parse_target(line.trim(), clock.now()) {
+            Ok(time) if clock.advance_to(time).await.is_err() => return,
+            Ok(_) => print_line(&format!("clock {}", clock.now())),
+            Err(wrong) => print_line(&format!("clock error: {}; {}", wrong.detail, wrong.hint)),
+        }
+    }
+}
+
+/// Parses an absolute time, or a duration from `now`.
+fn parse_target(line: &str, now: Timestamp) -> Result<Timestamp, FieldError> {
+    if line.contains(':') {
+        return parse_time("clock", line, None);
+    }
+    Ok(now + Duration::from_millis(parse_duration_ms("clock", line)?))
+}

@@ -1,0 +1,465 @@
+//! Tracks one request from admission until its response is sent, and charges its memory to the
+//! node's limits and the token's quota.
+//!
+//! A request becomes *active* once its body is complete or its response has begun. Until then, its
+//! connection counts as idle and can be evicted.
+
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use dtask_client::api::ApiError;
+use dtask_core::grant::Role;
+use dtask_core::limits::{BODY_TIMEOUT, MESSAGE_BYTES_MAX, PLAIN_REQUEST_BYTES_MAX};
+use dtask_proto::Rpc;
+use futures_util::future::BoxFuture;
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{CONTENT_TYPE, COOKIE};
+use hyper::{Request, Response, Uri, Version};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinHandle;
+use tokio::time::Sleep;
+use tonic::Status;
+use tower::{Layer, Service};
+
+use super::messages::PrefixParser;
+use super::quotas::lock;
+use super::{Connection, Overloaded};
+use crate::edge::authz::{self, Permission};
+use crate::edge::context::RequestContext;
+use crate::edge::quota::{ConnectionQuota, MemoryCharge};
+
+/// The fixed memory cost of a request: its task, stream and headers.
+const REQUEST_BYTES: usize = 8 << 10;
+
+/// A token's gRPC message up to this size is decoded at once. A larger one needs one pacing permit
+/// for every `PERMIT_BYTES`.
+const UNPACED_BYTES_MAX: usize = 1 << 10;
+const PERMIT_BYTES: usize = 4 << 10;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Determines which limits apply to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestClass {
+    /// A client's read, or a write without a payload.
+    Small,
+    /// A client's request that can carry payloads.
+    Payload,
+    /// A client's log or event stream.
+    Stream,
+    /// A request from another node, a worker or a monitor. It does not count against the limits for
+    /// clients; the node's inbox provides its backpressure.
+    Internal,
+}
+
+impl From<Rpc> for RequestClass {
+    fn from(rpc: Rpc) -> Self {
+        use Rpc::{AppendEntries, InstallSnapshot, Join, Session, Vote};
+        use Rpc::{RetryTask, SubmitStream, SubmitTask, SubmitTasks, TriggerTask, UpdateTask};
+        match rpc {
+            AppendEntries | Vote | InstallSnapshot | Join | Session => Self::Internal,
+            SubmitTask | SubmitTasks | SubmitStream | UpdateTask | TriggerTask | RetryTask => {
+                Self::Payload
+            }
+            // It can list 10,000 ids.
+            Rpc::ActOnTasks => Self::Payload,
+            Rpc::StreamLogs | Rpc::AttachLogs | Rpc::WatchEvents => Self::Stream,
+            _ => Self::Small,
+        }
+    }
+}
+
+/// An admitted request. Its resources are released when the last reference is dropped.
+#[derive(Debug)]
+pub struct AdmittedRequest {
+    connection: Arc<Connection>,
+    context: RequestContext,
+    kind: RequestClass,
+    /// The quota that is charged for unread responses. `None` on a connection that a forwarding
+    /// node shares between clients.
+    quota: Option<Arc<ConnectionQuota>>,
+    /// The fixed cost plus the largest message so far, because a stream's buffer never shrinks.
+    held: Mutex<MemoryCharge>,
+    _stream_permit: Option<OwnedSemaphorePermit>,
+    active: AtomicBool,
+    /// The request bytes that count against the node's limit.
+    bytes: AtomicUsize,
+    refused: OnceLock<Overloaded>,
+}
+
+impl AdmittedRequest {
+    /// # Errors
+    ///
+    /// The token has nearly used up its memory quota, or has too many streams.
+    pub fn new(
+        connection: Arc<Connection>,
+        kind: RequestClass,
+        context: RequestContext,
+    ) -> Result<Arc<Self>, Overloaded> {
+        if kind != RequestClass::Internal
+            && context.quota.as_ref().is_some_and(|quota| quota.token.is_nearly_spent())
+        {
+            return Err(Overloaded::Held);
+        }
+        let streams = context.quota.as_ref().filter(|_| kind == RequestClass::Stream);
+        let permit =
+            streams.map(|quota| quota.token.streams.clone().try_acquire_owned()).transpose();
+        let permit = permit.map_err(|_| Overloaded::Streams(connection.limiter.streams_max()))?;
+        Ok(Self::with(connection, kind, context, permit))
+    }
+
+    fn with(
+        connection: Arc<Connection>,
+        kind: RequestClass,
+        mut context: RequestContext,
+        _stream_permit: Option<OwnedSemaphorePermit>,
+    ) -> Arc<Self> {
+        // A forwarding node charges requests itself, and sends all but streams over one shared
+        // connection.
+        let is_own = kind == RequestClass::Stream || !connection.is_node.load(Ordering::Relaxed);
+        if !is_own {
+            // Memory held here counts against the token's quota, but never closes the shared
+            // connection.
+            context.quota = context.quota.map(|quota| ConnectionQuota::new(quota.token.clone()));
+        }
+        let quota = context.quota.clone().filter(|_| is_own);
+        let held = Mutex::new(MemoryCharge::new(quota.as_ref(), REQUEST_BYTES));
+        let (active, bytes, refused) = Default::default();
+        Arc::new(Self {
+            connection,
+            context,
+            kind,
+            quota,
+            held,
+            _stream_permit,
+            active,
+            bytes,
+            refused,
+        })
+    }
+
+    fn is_client(&self) -> bool {
+        self.kind != RequestClass::Internal
+    }
+
+    pub(crate) const fn context(&self) -> &RequestContext {
+        &self.context
+    }
+
+    /// Marks the request as active, which protects its connection from eviction until it ends.
+    pub fn activate(&self) -> Result<(), Overloaded> {
+        if self.active.swap(true, Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.connection.activate(self.is_client(), &self.context.caller).map_err(|crowded| {
+            self.active.store(false, Ordering::Relaxed);
+            self.refuse(crowded)
+        })
+    }
+
+    /// The reason, if the request was refused while its body was being read.
+    pub fn refused(&self) -> Option<Overloaded> {
+        self.refused.get().copied()
+    }
+
+    /// Releases the bytes of a stream's messages that have been processed.
+    pub(crate) fn release(&self, bytes: usize) {
+        let take = |held: usize| Some(held.saturating_sub(bytes));
+        let held = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        self.connection.limiter.release(held.unwrap_or_default().min(bytes), &self.context);
+    }
+
+    /// Checks and charges the announced length of the next gRPC message.
+    fn expect_message(&self, bytes: usize) -> Result<(), Status> {
+        if matches!(self.kind, RequestClass::Small | RequestClass::Stream)
+            && bytes > PLAIN_REQUEST_BYTES_MAX
+        {
+            let detail = format!(
+                "the request has {bytes} bytes, but the limit is {PLAIN_REQUEST_BYTES_MAX}"
+            );
+            return Err(ApiError::invalid(
+                "request",
+                detail,
+                "send a smaller request; this method does not accept a payload",
+            )
+            .into_status());
+        }
+        // tonic refuses a message above the maximum size when it decodes it.
+        let Some(quota) = self.quota.as_ref().filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
+            return Ok(());
+        };
+        // Thousands of messages can be announced before the limiter closes any connection.
+        let mut held = lock(&self.held);
+        if bytes > REQUEST_BYTES.max(held.bytes()) && quota.token.excess() > 0 {
+            return Err(overloaded_status(self.refuse(Overloaded::Held)));
+        }
+        held.raise_to(REQUEST_BYTES + bytes);
+        Ok(())
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), Overloaded> {
+        if self.is_client() {
+            self.connection
+                .limiter
+                .charge(bytes, &self.context)
+                .map_err(|crowded| self.refuse(crowded))?;
+            self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn refuse(&self, crowded: Overloaded) -> Overloaded {
+        if let Some(token) =
+            self.context.caller.name().filter(|_| self.connection.limiter.may_log())
+        {
+            tracing::warn!(
+                token,
+                ?crowded,
+                "request rejected: a node limit or an access token's quota was reached"
+            );
+        }
+        *self.refused.get_or_init(|| crowded)
+    }
+}
+
+impl Drop for AdmittedRequest {
+    fn drop(&mut self) {
+        self.connection.limiter.release(*self.bytes.get_mut(), &self.context);
+        if *self.active.get_mut() {
+            self.connection.deactivate(self.is_client());
+        }
+    }
+}
+
+/// A request body that is charged, paced and timed out as it arrives.
+pub struct RequestBody<B> {
+    body: B,
+    call: Arc<AdmittedRequest>,
+    /// The deadline for the rest of the body. It starts when the body first has to be waited for.
+    deadline: Option<Pin<Box<Sleep>>>,
+    /// `None` unless the request is gRPC.
+    messages: Option<PrefixParser>,
+    /// The last frame of a large message, held until it gets its pacing permits. Decoding 500 kB
+    /// can take 100 ms.
+    paced: Option<(Frame<Bytes>, JoinHandle<()>)>,
+}
+
+impl<B> RequestBody<B> {
+    pub const fn new(body: B, call: Arc<AdmittedRequest>) -> Self {
+        Self { body, call, deadline: None, messages: None, paced: None }
+    }
+}
+
+impl<B> Body for RequestBody<B>
+where
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Into<Error>,
+{
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
+        let this = self.get_mut();
+        if let Some((_, turn)) = &mut this.paced {
+            let _or_the_node_stops = ready!(Pin::new(turn).poll(context));
+            return Poll::Ready(this.paced.take().map(|(frame, _)| Ok(frame)));
+        }
+        let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
+            // A request that is already active is a stream, which may be idle.
+            if this.call.active.load(Ordering::Relaxed) {
+                return Poll::Pending;
+            }
+            let patience =
+                this.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_TIMEOUT)));
+            ready!(patience.as_mut().poll(context));
+            return Poll::Ready(Some(Err(Box::new(io::Error::from(ErrorKind::TimedOut)))));
+        };
+        let Some(frame) = frame.transpose().map_err(Into::<Error>::into)? else {
+            this.call.activate().map_err(overloaded_status)?;
+            return Poll::Ready(None);
+        };
+        let data = frame.data_ref().map_or(&[][..], |data| data);
+        this.call.charge(data.len()).map_err(overloaded_status)?;
+        let lengths =
+            this.messages.as_mut().map(|messages| messages.read(data)).unwrap_or_default();
+        this.call.expect_message(lengths.longest)?;
+        if this.body.is_end_stream() {
+            this.call.activate().map_err(overloaded_status)?;
+        }
+        if let Some(quota) =
+            this.call.context.quota.as_ref().filter(|_| lengths.completed > UNPACED_BYTES_MAX)
+        {
+            // In its own task, because a stream that is not polled must not keep the permits.
+            let (share, turns) = (quota.token.clone(), lengths.completed.div_ceil(PERMIT_BYTES));
+            this.paced = Some((frame, tokio::spawn(async move { share.pace(turns).await })));
+            return Pin::new(this).poll_frame(context);
+        }
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.paced.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// tonic passes a `Status` in a body error on to the client unchanged.
+fn overloaded_status(crowded: Overloaded) -> Status {
+    ApiError::from(crowded).into_status()
+}
+
+/// A response body whose bytes are charged until they have been sent.
+pub struct ResponseBody<B> {
+    body: B,
+    call: Arc<AdmittedRequest>,
+    /// The memory for sending it: a compressor, or a buffer for its largest message.
+    overhead: MemoryCharge,
+}
+
+/// Response bytes that stay charged until the transport drops them.
+struct UnsentBytes {
+    bytes: Bytes,
+    _weight: MemoryCharge,
+}
+
+impl AsRef<[u8]> for UnsentBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl<B> ResponseBody<B> {
+    /// `overhead` is the fixed memory needed to send the body, such as that of a compressor.
+    pub fn new(body: B, call: Arc<AdmittedRequest>, overhead: usize) -> Self {
+        Self { body, overhead: MemoryCharge::new(call.quota.as_ref(), overhead), call }
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let this = self.get_mut();
+        let frame = Pin::new(&mut this.body).poll_frame(context);
+        let Some(quota) = &this.call.quota else { return frame };
+        let weigh = |bytes: Bytes| {
+            this.overhead.raise_to(bytes.len());
+            Bytes::from_owner(UnsentBytes {
+                _weight: MemoryCharge::new(Some(quota), bytes.len()),
+                bytes,
+            })
+        };
+        frame.map_ok(|frame| frame.map_data(weigh))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A tower layer that authenticates gRPC requests and applies the limits. It must wrap every
+/// service.
+#[derive(Clone, Copy, Debug)]
+pub struct AdmissionLayer;
+
+/// The service that [`AdmissionLayer`] produces.
+#[derive(Clone, Debug)]
+pub struct Admission<S>(S);
+
+impl<S> Layer<S> for AdmissionLayer {
+    type Service = Admission<S>;
+
+    fn layer(&self, services: S) -> Admission<S> {
+        Admission(services)
+    }
+}
+
+impl<S, A> Service<Request<tonic::body::Body>> for Admission<S>
+where
+    S: Service<Request<tonic::body::Body>, Response = Response<A>> + 'static,
+    S::Future: Send + 'static,
+    A: Body<Data = Bytes> + Default + Unpin + 'static,
+{
+    type Response = Response<ResponseBody<A>>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<tonic::body::Body>) -> Self::Future {
+        let connection = request.extensions().get::<Arc<Connection>>();
+        let connection = connection
+            .expect("every accepted stream provides its connection as connect info")
+            .clone();
+        if request.version() < Version::HTTP_2 {
+            // A page of another site can send HTTP/1 requests, so they all go to the fallback
+            // route.
+            *request.uri_mut() = Uri::from_static("/");
+            request.headers_mut().remove(CONTENT_TYPE);
+        }
+        // Upholds P11.8: over TLS, browsers use HTTP/2 and send the web UI's cookie to every port
+        // of the host, even on behalf of a page from a neighbouring host.
+        request.headers_mut().remove(COOKIE);
+        let rpc = Rpc::at(request.uri().path());
+        let kind = rpc.map_or(RequestClass::Small, RequestClass::from);
+        // HTTP/1 requests need no credentials, because the fallback route only names the HTTP port.
+        let permission = rpc.map_or(Permission::Role(Role::Read), authz::required_permission);
+        let admitted = if request.version() < Version::HTTP_2 {
+            Ok(RequestContext::anonymous())
+        } else {
+            connection.admit(permission, &request)
+        };
+        let call = admitted.and_then(|context| {
+            let call = AdmittedRequest::new(connection.clone(), kind, context)?;
+            if kind == RequestClass::Internal {
+                call.activate()?;
+            }
+            Ok(call)
+        });
+        let call = match call {
+            Ok(call) => call,
+            Err(fault) => {
+                connection.count_unauthenticated();
+                let call =
+                    AdmittedRequest::with(connection, kind, RequestContext::anonymous(), None);
+                return Box::pin(async move {
+                    let response = fault.into_status().into_http();
+                    Ok(response.map(|body| ResponseBody::new(body, call, 0)))
+                });
+            }
+        };
+        request.extensions_mut().insert(call.clone());
+        let messages = Some(PrefixParser::default());
+        let received = |body| RequestBody { messages, ..RequestBody::new(body, call.clone()) };
+        let request = request.map(received).map(tonic::body::Body::new);
+        let response = self.0.call(request);
+        Box::pin(async move {
+            let response = response.await?;
+            let response = match call.refused().or_else(|| call.activate().err()) {
+                Some(crowded) => overloaded_status(crowded).into_http(),
+                None => response,
+            };
+            Ok(response.map(|body| ResponseBody::new(body, call, 0)))
+        })
+    }
+}

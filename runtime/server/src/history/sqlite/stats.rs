@@ -1,0 +1,30 @@
+//! Writes `dtask_hours` and `dtask_minutes` (see `history::stats`).
+
+use std::sync::LazyLock;
+
+use dtask_core::state::outbox::HistoryBatch;
+use rusqlite::Connection;
+
+use super::row::RowBinder;
+use crate::history::stats::{self, HOURS, MINUTES};
+use crate::history::tables::BindRow as _;
+
+const VALUES: &str = "VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)";
+static UPSERT_HOUR: LazyLock<String> = LazyLock::new(|| HOURS.upsert(VALUES, "max"));
+static UPSERT_MINUTE: LazyLock<String> = LazyLock::new(|| MINUTES.upsert(VALUES, "max"));
+
+/// Adds a batch to the statistics, and deletes the minutes that have expired.
+pub(super) fn add_batch(db: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {
+    let Some(added) = stats::of(batch) else { return Ok(()) };
+    for (sql, rows) in [(&UPSERT_HOUR, added.hours), (&UPSERT_MINUTE, added.minutes)] {
+        let mut row = RowBinder::new(db, sql)?;
+        for (key, sums) in rows {
+            row.time(key.at).text(key.status).text(key.queue);
+            row.signed(sums.count).signed(sums.wait).signed(sums.run).signed(sums.run_max);
+            row.signed(sums.first_attempts).signed(sums.wait);
+            row.store()?;
+        }
+    }
+    let mut delete = db.prepare_cached("DELETE FROM dtask_minutes WHERE at < ?1")?;
+    delete.execute([added.expired.as_micros()]).map(drop)
+}

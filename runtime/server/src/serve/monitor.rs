@@ -1,0 +1,116 @@
+//! Checks once per second for troubles that no request would reveal, such as an expiring
+//! certificate or a lagging member.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtask_core::api::{ClusterView, Reply, Request};
+
+use crate::host::inbox::NodeHandle;
+use crate::host::memory;
+use crate::host::status::NodeStatus;
+
+/// A member is lagging if it lacks entries that were committed this many checks ago.
+const LAG_CHECKS: usize = 30;
+
+/// Runs the checks until the node stops.
+pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_unsaid: bool) {
+    let mut commits = VecDeque::new();
+    while let Ok(Reply::Cluster(cluster)) = node.request(Request::Cluster).await {
+        let certificates = status.authenticator().tls().into_iter().flat_map(|tls| tls.troubles());
+        let history = lost_history(&cluster).filter(|_| history_unsaid);
+        let others =
+            lagging_members(&cluster, &mut commits).into_iter().chain(full_namespaces(&cluster));
+        let memory = memory::shortage().map(|it| it.to_string());
+        for trouble in certificates.chain(history).chain(others).chain(memory) {
+            status.troubles().report(&trouble);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Warns if this node has no history database but the cluster does. Changes made while it leads
+/// would be stored nowhere, and no restore could recover them.
+fn lost_history(cluster: &ClusterView) -> Option<String> {
+    (cluster.history_epoch != 0).then(|| {
+        format!(
+            "node {} was started without --history, but the cluster has a history database, so no \
+             history is written while this node is the leader; restart it with that database, or \
+             with --history none",
+            cluster.node
+        )
+    })
+}
+
+/// Warns of namespaces at their quota. Clients get errors, but skipped fire times could go
+/// unnoticed.
+fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
+    let leads = cluster.leader == Some(cluster.node);
+    cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {
+        format!(
+            "namespace {name} has reached its quota and rejects new tasks; see its backlog with \
+             `dtask queue list --namespace {name}`, then add workers or cancel tasks that you do \
+             not need"
+        )
+    })
+}
+
+/// Warns of members that respond to the leader but do not catch up, and so could not replace a
+/// failed one. `commits` holds the commit index at each recent check.
+fn lagging_members(cluster: &ClusterView, commits: &mut VecDeque<u64>) -> Vec<String> {
+    if cluster.leader != Some(cluster.node) {
+        commits.clear();
+    }
+    commits.push_back(cluster.commit_index);
+    let Some(then) = (commits.len() > LAG_CHECKS).then(|| commits.pop_front()).flatten() else {
+        return Vec::new();
+    };
+    let living = cluster.nodes.iter().filter(|node| node.alive == Some(true));
+    let behind = living.filter(|node| node.match_index.is_some_and(|has| has < then));
+    let tell = |id| {
+        format!(
+            "node {id} is reachable but more than {LAG_CHECKS} s behind the leader's Raft log; do not \
+             rely on it for a quorum until it catches up. If its MATCH index in `dtask cluster \
+             status` does not advance, check its logs and disk, or replace it"
+        )
+    };
+    behind.map(|node| tell(node.id)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dtask_core::api::NodeView;
+    use dtask_core::consensus::RaftRole;
+    use dtask_core::id::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn only_a_stalled_member_is_reported() {
+        let node = |id, has| NodeView {
+            id: NodeId(id),
+            grpc: "".into(),
+            http: "".into(),
+            role: RaftRole::Follower,
+            match_index: Some(has),
+            behind: false,
+            alive: Some(true),
+            silent_ms: None,
+            clock_offset_ms: None,
+            levels: None,
+            diverged: false,
+        };
+        let mut commits = VecDeque::new();
+        let mut look = |commit_index: u64| {
+            let nodes = vec![node(2, commit_index - 5), node(3, 99)];
+            let (node, leader) = (NodeId(1), Some(NodeId(1)));
+            lagging_members(
+                &ClusterView { node, leader, commit_index, nodes, ..Default::default() },
+                &mut commits,
+            )
+        };
+        assert!((100..130).all(|index| look(index).is_empty()));
+        assert!(matches!(&look(130)[..], [only] if only.starts_with("node 3 ")));
+    }
+}

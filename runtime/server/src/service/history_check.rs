@@ -1,0 +1,105 @@
+//! Verifies that the history database belongs to this cluster and is up to date before it is read,
+//! so that another cluster's rows are never returned (P9.2).
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::{ClusterView, Reply, Request};
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::reads::one::CATCH_UP_MAX;
+use super::{Api, unexpected_reply};
+use crate::ports::{HistoryRead, HistoryUnavailable};
+
+/// How long a successful check is trusted. An operator can replace the database at any time.
+const VERIFIED_FOR: Duration = Duration::from_secs(5);
+
+/// When the history database was last verified to belong to this cluster.
+#[derive(Debug, Default)]
+pub(super) struct HistoryIdentity(Mutex<Option<Instant>>);
+
+impl HistoryIdentity {
+    fn verified_at(&self) -> Option<Instant> {
+        *self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    fn set_verified(&self) {
+        *self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(Instant::now());
+    }
+}
+
+impl Api {
+    /// The history database, if there is one, once it has every change that has left this node's
+    /// memory. A lagging standby or a restored backup is unavailable until it has caught up. Call this
+    /// after looking in memory.
+    pub(super) async fn history(&self) -> Result<Option<&dyn HistoryRead>, ApiError> {
+        let Some(history) = self.verified_history().await? else { return Ok(None) };
+        let view = self.local_view().await?;
+        if history.covers(view.changes.saturating_sub(view.history_lag), CATCH_UP_MAX).await {
+            return Ok(Some(history));
+        }
+        let detail = "the history database is behind or unavailable, and the requested data is no \
+                      longer in memory; retry later";
+        Err(ApiError::new(Code::Unavailable, Reason::HistoryUnavailable, detail)
+            .retry_after_ms(2_000))
+    }
+
+    /// The history reader, limited by the caller's quota. Unlike [`Self::history`], this does not
+    /// check the database.
+    pub(super) fn history_reader(&self) -> Option<&dyn HistoryRead> {
+        let history = self.history.as_deref()?;
+        let limit = || history.with_quota(&self.context.quota.as_ref()?.token);
+        Some(self.limited_history.get_or_init(limit).as_deref().unwrap_or(history))
+    }
+
+    /// This node's view of the cluster.
+    pub(super) async fn local_view(&self) -> Result<Box<ClusterView>, ApiError> {
+        match self.ask_local(Request::Cluster).await? {
+            Reply::Cluster(view) => Ok(view),
+            reply => Err(unexpected_reply(&reply)),
+        }
+    }
+
+    /// The history database, if one is configured. It counts as unavailable if it is unreachable,
+    /// uninitialized or another cluster's, because it then proves nothing about this cluster's
+    /// tasks (P8.6, P9.2).
+    pub(super) async fn verified_history(&self) -> Result<Option<&dyn HistoryRead>, ApiError> {
+        let Some(history) = self.history_reader() else { return Ok(None) };
+        let seen = self.history_identity.verified_at();
+        if seen.is_some_and(|at| at.elapsed() < VERIFIED_FOR) {
+            return Ok(Some(history));
+        }
+        let mut found = history.claim().await;
+        // A new cluster's first leader may still be creating the database, which is not an outage.
+        if seen.is_none() && !matches!(found, Ok(Some(_))) && history.covers(0, CATCH_UP_MAX).await
+        {
+            found = history.claim().await;
+        }
+        let (found, epoch) =
+            found.map_err(|away| self.history_failed(&away))?.ok_or_else(|| {
+                self.history_failed(&HistoryUnavailable(
+                    "no cluster has initialized it yet".to_owned(),
+                ))
+            })?;
+        let view = self.local_view().await?;
+        let (ours, named) = (view.cluster, view.history_epoch);
+        if ours != Some(found) {
+            let text = format!("it belongs to cluster {:016x}", found.0);
+            self.history_failed(&HistoryUnavailable(text));
+            return Err(ApiError::history_foreign(found));
+        }
+        // The database is an earlier one of this cluster, or so new that the log does not name it
+        // yet.
+        if named != 0 && named != epoch {
+            let text = format!(
+                "it has epoch {epoch}, but the cluster writes to the database with epoch {named}"
+            );
+            self.history_failed(&HistoryUnavailable(text));
+            return Err(ApiError::history_mismatch());
+        }
+        self.history_identity.set_verified();
+        Ok(Some(history))
+    }
+}

@@ -1,0 +1,110 @@
+//! Idempotency keys: `Idempotency-Key` in HTTP and `request_id` in gRPC (P8.3).
+
+use dtask_client::api::ApiError;
+use dtask_core::api::Rejection;
+use dtask_core::limits;
+use dtask_core::spec::qualify::check_qualified_id;
+use dtask_proto::v1;
+use prost::Message as _;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::convert::rejected;
+use crate::convert::spec::invalid_fields;
+
+/// The longest task id or idempotency key, in characters.
+pub const ID_MAX: usize = limits::NAME_CHARS_MAX;
+/// The suffix that a task's position in a batch adds to the key: a colon and up to 5 digits.
+const INDEX_CHARS_MAX: usize = 6;
+/// The longest idempotency key of a batch, in characters. Its tasks' ids are derived from it.
+pub const REQUEST_ID_OF_BATCH_MAX: usize = ID_MAX - INDEX_CHARS_MAX;
+
+/// A request's idempotency key, if it has one. Tasks without an id get one derived from it, so that
+/// a retry refers to the same tasks.
+pub(super) struct IdempotencyKey(pub(super) Option<String>);
+
+impl IdempotencyKey {
+    /// Validates a key, which has the syntax of a task id and at most `max` characters. An empty
+    /// string means no key.
+    pub(super) fn check(request_id: &str, max: usize) -> Result<Self, ApiError> {
+        if request_id.is_empty() {
+            return Ok(Self(None));
+        }
+        check_qualified_id("request_id", request_id).map_err(|wrong| invalid_fields(&[wrong]))?;
+        if request_id.len() > max {
+            let detail = format!("has {} characters, but the limit is {max}", request_id.len());
+            return Err(ApiError::invalid(
+                "request_id",
+                detail,
+                "use a shorter id, such as a UUID",
+            ));
+        }
+        Ok(Self(Some(request_id.to_owned())))
+    }
+
+    /// Gives a task an id if it has none. This happens before forwarding, so that a resent message
+    /// cannot create a second task. Without a key the id is time-ordered, which keeps database
+    /// inserts cheap.
+    pub(super) fn assign_id(&self, index: Option<usize>, draft: &mut v1::TaskSpec) {
+        if draft.id.is_empty() {
+            draft.id = self.id(index).unwrap_or_else(fresh_id);
+        }
+    }
+
+    /// The hash of the request's content, including its task ids. It is 0 without a key.
+    pub(super) fn content_hash(&self, of: impl FnOnce() -> v1::SubmitTasksRequest) -> u64 {
+        if self.0.is_some() { xxh3_64(&of().encode_to_vec()) } else { 0 }
+    }
+
+    /// The error for a rejected task. A conflict on a derived id is reported as a reused key,
+    /// because the client never chose that id.
+    pub(super) fn error_for(&self, index: Option<usize>, id: &str, why: Rejection) -> ApiError {
+        let own = self.id(index).is_some_and(|own| own == id);
+        if own && matches!(why, Rejection::IdConflict { .. }) {
+            return rejected(Rejection::RequestReused);
+        }
+        rejected(why)
+    }
+
+    fn id(&self, index: Option<usize>) -> Option<String> {
+        let key = self.0.as_ref()?;
+        Some(index.map_or_else(|| key.clone(), |index| format!("{key}:{index}")))
+    }
+}
+
+/// A new time-ordered id for a task or request.
+#[cfg(not(madsim))]
+pub fn fresh_id() -> String {
+    uuid::Uuid::now_v7().to_string()
+}
+
+/// Simulated ids come from a counter, so that a run is reproducible. Each run has its own thread.
+#[cfg(madsim)]
+pub fn fresh_id() -> String {
+    thread_local!(static NEXT: std::cell::Cell<u64> = const { std::cell::Cell::new(1) });
+    format!("sim-{}", NEXT.replace(NEXT.get() + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_gives_ids_only_to_tasks_without_one() {
+        let key = IdempotencyKey::check("night-7", ID_MAX).expect("it can be an id");
+        let mut tasks = [v1::TaskSpec::default(), v1::TaskSpec::default()];
+        tasks[1].id = "own".to_owned();
+        for (index, task) in tasks.iter_mut().enumerate() {
+            key.assign_id(Some(index), task);
+        }
+        assert_eq!(tasks.map(|task| task.id), ["night-7:0", "own"]);
+    }
+
+    #[test]
+    fn batch_key_must_leave_space_for_the_index() {
+        let key = "k".repeat(REQUEST_ID_OF_BATCH_MAX + 1);
+        assert!(IdempotencyKey::check(&key, ID_MAX).is_ok());
+        let fault =
+            IdempotencyKey::check(&key, REQUEST_ID_OF_BATCH_MAX).err().expect("it is too long");
+        assert_eq!(fault.0.errors[0].field, "request_id");
+    }
+}

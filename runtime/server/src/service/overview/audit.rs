@@ -1,0 +1,70 @@
+//! Lists the audit log.
+
+use dtask_client::api::ApiError;
+use dtask_core::state::AuditAction;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+
+use crate::ports::{AuditQuery, AuditRow};
+use crate::service::page::{PagePosition, cut};
+use crate::service::{Api, page};
+
+impl Api {
+    pub async fn audit_entries(
+        &self,
+        mut request: v1::ListAuditRequest,
+    ) -> Result<v1::ListAuditResponse, ApiError> {
+        let limit = page::size(request.page_size)?;
+        let known = AuditAction::ALL.map(|(name, _)| name);
+        if !request.act.is_empty() && !known.contains(&&*request.act) {
+            let shown: String = request.act.chars().take(32).collect();
+            let hint = format!("use one of {}", known.join(", "));
+            return Err(ApiError::invalid("act", format!("{shown:?} is not an action"), hint));
+        }
+        let token = std::mem::take(&mut request.page_token);
+        // The range is not part of the fingerprint, because a relative time differs on each page.
+        let (from, to) = (request.from.take(), request.to.take());
+        request.page_size = None;
+        let fingerprint = page::fingerprint(&request);
+        let after = match PagePosition::read(&token, fingerprint)? {
+            Some(PagePosition::Audit(at, change)) => Some((at, change)),
+            Some(_) | None => None,
+        };
+        let given = |text: &str| (!text.is_empty()).then(|| text.into());
+        let query = AuditQuery {
+            from: from.map(Timestamp::from_micros),
+            to: to.map(Timestamp::from_micros),
+            actor: given(&request.actor),
+            target: given(&request.target),
+            action: given(&request.act),
+            after,
+            limit: limit + 1,
+        };
+        let (history, mut partial) = self.synced_history(request.stale).await?;
+        let Some(history) = history else {
+            return if partial {
+                Ok(v1::ListAuditResponse { partial, ..Default::default() })
+            } else {
+                Err(ApiError::no_history())
+            };
+        };
+        let rows = self.rows_or_partial(history.audit(query).await, &mut partial);
+        let (rows, next) = cut(rows, limit, |row| PagePosition::Audit(row.at, row.change));
+        Ok(v1::ListAuditResponse {
+            entries: rows.into_iter().map(view).collect(),
+            next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
+            partial,
+        })
+    }
+}
+
+fn view(row: AuditRow) -> v1::AuditEntry {
+    let AuditRow { at, change: _, actor, action, target, detail } = row;
+    v1::AuditEntry {
+        at: at.as_micros(),
+        actor: actor.into(),
+        detail: dtask_core::stored_text::display_audit(&action, &detail).into_owned(),
+        act: action.into(),
+        target: target.into(),
+    }
+}

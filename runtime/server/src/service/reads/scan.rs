@@ -1,0 +1,79 @@
+//! Lists tasks by scanning this node's memory, when the history database cannot or need not be used.
+
+use std::time::Duration;
+
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request, TaskFilter};
+use dtask_proto::v1;
+use tokio::time::Instant;
+
+use crate::convert::views;
+use crate::service::page::{PagePosition, PageSize};
+use crate::service::{Api, unexpected_reply};
+
+/// The time limit for one page's scan. The client continues from the page token.
+pub(super) const SCAN_MAX: Duration = Duration::from_secs(1);
+
+/// The parameters of a task list, as the scan needs them.
+pub(in crate::service) struct ListParams {
+    pub(in crate::service) filter: TaskFilter,
+    pub(in crate::service) limit: u32,
+    pub(in crate::service) stale: bool,
+    pub(in crate::service) full: bool,
+    /// Tasks that have left memory could match too.
+    pub(in crate::service) partial: bool,
+    pub(in crate::service) fingerprint: u32,
+}
+
+/// Rows that are fetched between two checks of the page's size. With tags, each can have 16 KiB.
+pub(super) const SCAN_STEP: u32 = 128;
+
+impl Api {
+    /// A page of live tasks, starting at slot `cursor`.
+    pub(in crate::service) async fn scan(
+        &self,
+        walk: ListParams,
+        cursor: u64,
+    ) -> Result<v1::ListTasksResponse, ApiError> {
+        let ListParams { filter, limit, mut stale, full, partial, fingerprint } = walk;
+        let (mut tasks, mut size, begun) = (Vec::new(), PageSize::default(), Instant::now());
+        let mut next = Some(cursor);
+        while let Some(cursor) = next {
+            let left = limit.saturating_sub(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
+            if left == 0 || begun.elapsed() > SCAN_MAX {
+                break;
+            }
+            // With payloads, the page can reach its size limit after any row.
+            let limit = if full { 1 } else { left.min(SCAN_STEP) };
+            let request = Request::Tasks {
+                ids: None,
+                filter: Box::new(filter.clone()),
+                cursor,
+                limit,
+                stale,
+            };
+            let found = match self.ask_local(request).await? {
+                Reply::Tasks { tasks: found, next: on, .. } => {
+                    next = on;
+                    found
+                }
+                reply => return Err(unexpected_reply(&reply)),
+            };
+            let mut is_full = false;
+            for row in found {
+                let Some(row) = self.in_view(row, full, &filter).await? else { continue };
+                let task = views::task(row);
+                is_full |= size.add(&task);
+                tasks.push(task);
+            }
+            if is_full {
+                break;
+            }
+            // The first read has waited for the leader, which suffices for the rest.
+            stale = true;
+        }
+        let next_page_token =
+            next.map_or_else(String::new, |cursor| PagePosition::Scan(cursor).token(fingerprint));
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
+    }
+}

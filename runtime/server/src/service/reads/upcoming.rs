@@ -1,0 +1,66 @@
+//! Lists schedules by their next fire time, from an in-memory index.
+
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request, TaskFilter};
+use dtask_proto::v1;
+
+use super::scan::ListParams;
+use crate::convert::views;
+use crate::service::page::{PagePosition, PageSize};
+use crate::service::{Api, unexpected_reply};
+
+impl Api {
+    /// A page of schedules by next fire time. Those without one come last, in no particular order.
+    pub(in crate::service) async fn upcoming(
+        &self,
+        walk: ListParams,
+        place: Option<PagePosition>,
+    ) -> Result<v1::ListTasksResponse, ApiError> {
+        let (most, mut stale, full) = (walk.limit as usize, walk.stale, walk.full);
+        let unplanned = TaskFilter { unplanned: true, ..walk.filter.clone() };
+        let mut after = match place {
+            Some(PagePosition::Scan(cursor)) => {
+                return self.scan(ListParams { filter: unplanned, ..walk }, cursor).await;
+            }
+            Some(PagePosition::NextRun(moment)) => Some(moment),
+            Some(_) | None => None,
+        };
+        let (mut tasks, mut size) = (Vec::new(), PageSize::default());
+        loop {
+            // With payloads, the page can reach its size limit after any row.
+            let limit = if full { 1 } else { (most - tasks.len()) as u32 };
+            let filter = Box::new(walk.filter.clone());
+            let request = Request::Upcoming { filter, after, limit, stale };
+            let found = match self.ask_local(request).await? {
+                Reply::Upcoming { tasks: found, next, .. } => {
+                    after = next;
+                    found
+                }
+                reply => return Err(unexpected_reply(&reply)),
+            };
+            let mut is_full = false;
+            for row in found {
+                let Some(row) = self.in_view(row, full, &walk.filter).await? else { continue };
+                let task = views::task(row);
+                is_full |= size.add(&task);
+                tasks.push(task);
+            }
+            // The first read has waited for the leader, which suffices for the rest.
+            stale = true;
+            let Some(moment) = after else { break };
+            if is_full || tasks.len() >= most {
+                let next_page_token = PagePosition::NextRun(moment).token(walk.fingerprint);
+                return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
+            }
+        }
+        if tasks.len() >= most {
+            let next_page_token = PagePosition::Scan(0).token(walk.fingerprint);
+            return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
+        }
+        let left = (most - tasks.len()) as u32;
+        let rest =
+            self.scan(ListParams { filter: unplanned, limit: left, stale, ..walk }, 0).await?;
+        tasks.extend(rest.tasks);
+        Ok(v1::ListTasksResponse { tasks, ..rest })
+    }
+}

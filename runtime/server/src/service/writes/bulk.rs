@@ -1,0 +1,430 @@
+//! Bulk actions. Each is a loop over the single-task operations, so it is not atomic, but it is
+//! safe to repeat. Tasks that changed after the client's `as_of` time are skipped, because the
+//! client decided on what it saw then.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::limits;
+use dtask_core::spec::steps;
+use dtask_core::state::view::TaskView;
+use dtask_proto::v1::{self, Act, TaskStatus};
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::seen::SeenRevisions;
+use crate::convert::views;
+use crate::service::idempotency::{ID_MAX, IdempotencyKey};
+use crate::service::reads::one::CATCH_UP_MAX;
+use crate::service::{Api, fresh_id};
+
+/// Tasks that are changed concurrently. They share one sync of the log, and leave most of the
+/// leader's inbox to other clients.
+const CONCURRENCY: u32 = 64;
+/// The page size of a dry run.
+const DRY_RUN_PAGE: u32 = 1_000;
+/// A dry run stops counting here.
+const COUNT_MAX: u32 = 10_000;
+/// The most ids, and the most errors, that a response lists.
+const NAMED_MAX: usize = 20;
+/// A request starts no new page after this time, which is below common client and proxy timeouts.
+const WORK_MAX: Duration = Duration::from_secs(20);
+/// How long one task's action is retried while there is no leader. An election takes less.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The suffix that a task adds to the request id: a dot and its incarnation in hexadecimal.
+const SUFFIX_CHARS_MAX: usize = 17;
+/// The longest request id of a bulk action, in characters.
+pub const REQUEST_ID_OF_BULK_MAX: usize = ID_MAX - SUFFIX_CHARS_MAX;
+
+/// The tasks that a bulk action applies to.
+enum Selection {
+    Ids(Vec<String>),
+    Matching {
+        filter: Box<v1::ListTasksRequest>,
+        /// The history database had every change when the request began.
+        level: bool,
+    },
+}
+
+/// One page of selected tasks. `next` is the next page's token, and is empty at the end.
+#[derive(Default)]
+struct SelectedPage {
+    tasks: Vec<v1::Task>,
+    missing: Vec<v1::RefusedTask>,
+    next: String,
+    partial: bool,
+}
+
+impl Api {
+    /// Applies an action to all tasks that match a filter or a list of ids. A dry run only counts
+    /// them.
+    pub async fn act_on_tasks(
+        &self,
+        mut request: v1::ActOnTasksRequest,
+    ) -> Result<v1::ActOnTasksResponse, ApiError> {
+        self.qualify(&mut [&mut request.request_id]);
+        self.qualify(&mut Vec::from_iter(&mut request.ids));
+        let IdempotencyKey(key) =
+            IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BULK_MAX)?;
+        request.request_id = key.unwrap_or_else(fresh_id);
+        let mut which = which(&mut request)?;
+        let mut cursor = std::mem::take(&mut request.page_token);
+        let mut seen = SeenRevisions::decode(&request.seen)?;
+        let (now, level) = self.sync_point().await?;
+        let as_of = request.as_of.unwrap_or(now);
+        let mut response = v1::ActOnTasksResponse { as_of, ..v1::ActOnTasksResponse::default() };
+        if let Selection::Matching { filter, level: was_level } = &mut which {
+            *was_level = level;
+            let later = as_of.saturating_add(1);
+            filter.created_before = filter.created_before.or(Some(later)).min(Some(later));
+            // Unfinished schedules are all in memory.
+            response.partial = !level && !filter.recurring && !filter.failing;
+        }
+        let (begun, mut scanned) = (Instant::now(), 0);
+        let (page, wanted) = match (request.dry_run, request.page_size) {
+            // Continue until enough are counted, because most tasks may need no change.
+            (true, _) => (DRY_RUN_PAGE, u32::MAX),
+            (false, None | Some(0)) => (CONCURRENCY, u32::MAX),
+            (false, Some(wanted)) => (CONCURRENCY, wanted),
+        };
+        loop {
+            let size = page.min(wanted - scanned);
+            let some = (&which, &mut cursor, size);
+            let some = self.act_on_page(&request, some, &mut seen, &mut response).await;
+            let transient = some.is_err();
+            // Report the work that is done. If the error persists, the client gets it with the next
+            // page.
+            if response.done == 0 {
+                some?;
+            }
+            scanned += size;
+            let enough = scanned >= wanted || request.dry_run && response.count >= COUNT_MAX;
+            let over = cursor.is_empty();
+            if over || transient || enough || begun.elapsed() > WORK_MAX {
+                if request.dry_run {
+                    (response.capped, response.seen) = (!over, seen.encode(!over));
+                } else {
+                    response.next_page_token = cursor;
+                }
+                return Ok(response);
+            }
+        }
+    }
+
+    /// The cluster's time once this node has applied everything committed so far, and whether the
+    /// history database has caught up to that point.
+    async fn sync_point(&self) -> Result<(i64, bool), ApiError> {
+        let changes = self.read_barrier().await?;
+        let at = self.cluster().await?.at;
+        let level = match self.verified_history().await {
+            Ok(Some(history)) => history.covers(changes, CATCH_UP_MAX).await,
+            Ok(None) => true,
+            Err(_away) => false,
+        };
+        Ok((at, level))
+    }
+
+    /// Applies the action to one page, or counts it, and advances the page token. An error is not
+    /// specific to one task, so later pages would get it too.
+    async fn act_on_page(
+        &self,
+        request: &v1::ActOnTasksRequest,
+        (which, cursor, size): (&Selection, &mut String, u32),
+        seen: &mut SeenRevisions,
+        response: &mut v1::ActOnTasksResponse,
+    ) -> Result<(), ApiError> {
+        let found = match which {
+            Selection::Ids(ids) => self.page_by_ids(ids, cursor, size).await?,
+            Selection::Matching { filter, level } => {
+                self.page_by_filter(filter, *level, cursor, size).await?
+            }
+        };
+        *cursor = found.next;
+        response.partial |= found.partial;
+        for missing in found.missing {
+            match &missing.error {
+                Some(fault) if request.retry && is_gone(request, fault) => response.done += 1,
+                Some(_) | None => refuse(response, missing),
+            }
+        }
+        let mut actions = Vec::new();
+        for task in found.tasks {
+            if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
+                continue;
+            }
+            // Without `as_of`, the client means the tasks as they are now.
+            let is_known = task.revision <= 1 || seen.contains(&task);
+            let changed = |as_of| changed_after((request.act(), is_known), &task, as_of);
+            if request.as_of.is_some_and(changed) || seen.is_edited(&task) {
+                response.left += 1;
+                continue;
+            }
+            if request.dry_run {
+                seen.add(&task);
+            }
+            response.count += 1;
+            if response.first.len() < NAMED_MAX {
+                response.first.push(task.id.clone());
+            }
+            if !request.dry_run {
+                let was_live = task.finished_at.is_none();
+                actions.push(async move { (was_live, self.act_with_retries(request, task).await) });
+            }
+        }
+        let mut transient = None;
+        for (was_live, (id, done)) in join_all(actions).await {
+            let Err(fault) = done else {
+                response.done += 1;
+                continue;
+            };
+            // The task finished between the read and the action.
+            if was_live && fault.is(Reason::Terminal) {
+                response.left += 1;
+                continue;
+            }
+            // Keep an unknown outcome, so that the error never claims that nothing was done.
+            if retry_delay(&fault).is_some() && !transient.as_ref().is_some_and(is_unknown) {
+                transient = Some(fault.clone());
+            }
+            refuse(response, v1::RefusedTask { id, error: Some(fault.0) });
+        }
+        transient.map_or(Ok(()), Err)
+    }
+
+    async fn page_by_ids(
+        &self,
+        ids: &[String],
+        cursor: &str,
+        size: u32,
+    ) -> Result<SelectedPage, ApiError> {
+        let from: u32 =
+            if cursor.is_empty() { 0 } else { cursor.parse().map_err(|_| invalid_page_token())? };
+        let next = ids.len().min(size.saturating_add(from) as usize);
+        let some = ids.get(from as usize..next).ok_or_else(invalid_page_token)?;
+        let reads: Vec<_> = some.iter().map(|id| self.read_task(id, false)).collect();
+        let mut reads = stream::iter(reads).buffered(CONCURRENCY as usize).zip(stream::iter(some));
+        let mut found = SelectedPage::default();
+        while let Some((view, id)) = reads.next().await {
+            match view {
+                Ok(view) => {
+                    found.tasks.push(views::task(TaskView { payload: Bytes::new(), ..view }))
+                }
+                Err(fault)
+                    if matches!(fault.code(), Code::NotFound | Code::PermissionDenied)
+                        || fault.is(Reason::HistoryGap) =>
+                {
+                    found.missing.push(v1::RefusedTask { id: id.clone(), error: Some(fault.0) });
+                }
+                Err(fault) => return Err(fault),
+            }
+        }
+        if next < ids.len() {
+            found.next = next.to_string();
+        }
+        Ok(found)
+    }
+
+    async fn page_by_filter(
+        &self,
+        filter: &v1::ListTasksRequest,
+        level: bool,
+        cursor: &str,
+        size: u32,
+    ) -> Result<SelectedPage, ApiError> {
+        let page_token = cursor.to_owned();
+        let list = v1::ListTasksRequest { page_token, page_size: Some(size), ..filter.clone() };
+        let page = self.page_of_tasks(list, Some(level)).await?;
+        let (tasks, next, partial) = (page.tasks, page.next_page_token, page.partial);
+        Ok(SelectedPage { tasks, next, partial, missing: Vec::new() })
+    }
+
+    /// Applies the action to one task, and retries transient errors. The request id makes that
+    /// safe.
+    async fn act_with_retries(
+        &self,
+        request: &v1::ActOnTasksRequest,
+        task: v1::Task,
+    ) -> (String, Result<(), ApiError>) {
+        let (begun, mut again) = (Instant::now(), request.retry);
+        loop {
+            let fault = match self.act_on_one(request, &task, again).await {
+                Ok(()) => return (task.id, Ok(())),
+                // An earlier try deleted it, and the reply was lost.
+                Err(fault) if again && is_gone(request, &fault.0) => return (task.id, Ok(())),
+                Err(fault) => fault,
+            };
+            match retry_delay(&fault) {
+                Some(wait) if begun.elapsed() < RETRY_MAX => {
+                    again |= is_unknown(&fault);
+                    sleep(wait).await;
+                }
+                // An earlier try may have been applied, and no leader can confirm it.
+                Some(_) if again => return (task.id, Err(ApiError::outcome_unknown())),
+                Some(_) | None => return (task.id, Err(fault)),
+            }
+        }
+    }
+
+    async fn act_on_one(
+        &self,
+        request: &v1::ActOnTasksRequest,
+        task: &v1::Task,
+        retry: bool,
+    ) -> Result<(), ApiError> {
+        let id = task.id.clone();
+        // A new task with the same id must not be mistaken for one that was already handled.
+        let request_id = format!("{}.{:x}", request.request_id, task.incarnation);
+        let done = match request.act() {
+            Act::Unspecified => return Err(missing_action()),
+            Act::Cancel => {
+                let cancel = v1::CancelTaskRequest { id, run: None, request_id, retry };
+                self.cancel_task(cancel).await
+            }
+            Act::Retry => {
+                let again = v1::RetryTaskRequest { id, request_id, retry, ..Default::default() };
+                self.retry_task(again).await
+            }
+            Act::Delete => {
+                let cancel = request.cancel;
+                self.delete_task(v1::DeleteTaskRequest { id, cancel }).await
+            }
+            Act::Pause => {
+                let note = request.note.clone();
+                self.pause_task(v1::PauseTaskRequest { id, note }).await
+            }
+            Act::Resume => {
+                let missed = request.missed;
+                self.resume_task(v1::ResumeTaskRequest { id, missed }).await
+            }
+        };
+        done.map(drop)
+    }
+}
+
+/// The delay before a retry, if the error is transient: there is no leader, or history is
+/// unavailable. A longer delay means that the error is the task's own, such as too many unfinished
+/// runs.
+fn retry_delay(fault: &ApiError) -> Option<Duration> {
+    let wait = Duration::from_millis(fault.0.retry_after?.unsigned_abs());
+    (wait < RETRY_MAX).then_some(wait)
+}
+
+fn is_unknown(fault: &ApiError) -> bool {
+    fault.is(Reason::OutcomeUnknown)
+}
+
+fn invalid_page_token() -> ApiError {
+    let hint = "resend the request without the page token; completed changes are kept";
+    ApiError::invalid("page_token", "does not match this request", hint)
+}
+
+fn missing_action() -> ApiError {
+    ApiError::invalid(
+        "act",
+        "the action is missing or unknown",
+        "use cancel, retry, delete, pause or resume",
+    )
+}
+
+/// Whether a task has changed since `as_of`. A schedule changes with every run, so only its
+/// creation counts here, and [`SeenRevisions`] detects edits.
+///
+/// For cancel, pause and resume, a task may have started meanwhile, because cancelled tasks free
+/// slots for the next ones. It is still included if `is_known` says that edits would be detected.
+fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> bool {
+    let schedule = task.every.is_some() || task.cron_expr.is_some();
+    let by_itself = match act {
+        Act::Cancel | Act::Pause | Act::Resume => is_known,
+        Act::Unspecified | Act::Retry | Act::Delete => false,
+    };
+    task.created_at > as_of || !schedule && !by_itself && task.updated_at > as_of
+}
+
+/// Whether the action would have no effect on a task that a filter has matched.
+fn is_no_op(act: Act, task: &v1::Task) -> bool {
+    match act {
+        Act::Pause => task.paused.is_some(),
+        Act::Resume => {
+            let is_schedule = task.every.is_some() || task.cron_expr.is_some();
+            task.paused.is_none() && !(is_schedule && task.status() == TaskStatus::Cancelled)
+        }
+        // A workflow step is retried with its workflow.
+        Act::Retry => steps::parse_id(&task.id).is_some(),
+        Act::Unspecified | Act::Cancel | Act::Delete => false,
+    }
+}
+
+/// Parses the request's selection. An empty one is refused, because it would match every task.
+fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, ApiError> {
+    let mut filter = request.filter.take().unwrap_or_default();
+    let ids = std::mem::take(&mut request.ids);
+    let bare = v1::ListTasksRequest {
+        order_by: String::new(),
+        page_size: None,
+        page_token: String::new(),
+        stale: false,
+        view: 0,
+        ..filter.clone()
+    };
+    if bare != filter {
+        let hint = "omit order_by, page_size, page_token, stale and view";
+        return Err(ApiError::invalid(
+            "filter",
+            "a bulk action does not support list options",
+            hint,
+        ));
+    }
+    let given = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
+    match given {
+        [false, false, false] => {
+            let hint = "add a filter such as a status or a queue, or set `all`";
+            return Err(ApiError::invalid("filter", "is empty and would match every task", hint));
+        }
+        [true, false, false] if ids.len() > limits::BATCH_TASKS_MAX => {
+            let detail = format!("too many ids ({})", ids.len());
+            let hint = format!("send at most {}", limits::BATCH_TASKS_MAX);
+            return Err(ApiError::invalid("ids", detail, hint));
+        }
+        [true, false, false] => return Ok(Selection::Ids(ids)),
+        [false, true, false] | [false, false, true] => {}
+        [true, _, _] | [_, true, true] => {
+            let detail = "`filter`, `ids` and `all` cannot be combined";
+            return Err(ApiError::invalid("filter", detail, "set exactly one of them"));
+        }
+    }
+    let schedules = filter.recurring || filter.failing;
+    if filter.status.is_empty() {
+        // A schedule keeps running after a failure, so it never has the status `failed`.
+        filter.failing |= schedules && request.act() == Act::Retry;
+        filter.status = match request.act() {
+            Act::Unspecified => return Err(missing_action()),
+            Act::Cancel | Act::Pause | Act::Resume => {
+                vec![TaskStatus::Pending.into(), TaskStatus::Running.into()]
+            }
+            Act::Retry if !schedules => vec![TaskStatus::Failed.into()],
+            Act::Retry | Act::Delete => Vec::new(),
+        };
+    }
+    // Schedules cannot be sorted by creation time.
+    filter.order_by = if schedules { "" } else { "created_at" }.to_owned();
+    // The request's first read has waited for the leader, which suffices for all pages.
+    filter.stale = true;
+    filter.view = v1::View::Brief.into();
+    Ok(Selection::Matching { filter: Box::new(filter), level: false })
+}
+
+/// Whether the error means that a task to be deleted is already gone.
+fn is_gone(request: &v1::ActOnTasksRequest, error: &v1::Error) -> bool {
+    request.act() == Act::Delete && error.reason == Reason::NotFound.word()
+}
+
+/// Counts a refused task, and lists it if it is among the first.
+fn refuse(response: &mut v1::ActOnTasksResponse, refused: v1::RefusedTask) {
+    response.refused += 1;
+    if response.faults.len() < NAMED_MAX {
+        response.faults.push(refused);
+    }
+}

@@ -1,0 +1,368 @@
+//! Cancels, triggers, retries and deletes a single task.
+//!
+//! If the task has finished and left memory, the node says so. Its row is then read from the
+//! history database, and the request is sent again with that row (P8.5).
+
+use bytes::Bytes;
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::{ArchivedTask, Mutation, Reply, Request};
+use dtask_core::id::RunNumber;
+use dtask_core::limits;
+use dtask_core::spec::qualify::check_qualified_id;
+use dtask_core::spec::steps;
+use dtask_core::state::view::TaskView;
+use dtask_core::state::{RerunKind, RunInput};
+use dtask_proto::v1;
+use tonic::Code;
+
+use crate::convert::spec::{invalid_fields, payload_error};
+use crate::convert::views;
+use crate::service::forward::TaskClient;
+use crate::service::reads::one::CATCH_UP_MAX;
+use crate::service::{Api, NotServed, unexpected_reply};
+
+/// How often one request rereads history. Another client may have changed the task each time.
+const HISTORY_READS_MAX: u32 = 3;
+
+impl Api {
+    /// Cancels a task, or one of its runs.
+    pub async fn cancel_task(
+        &self,
+        mut request: v1::CancelTaskRequest,
+    ) -> Result<v1::Task, ApiError> {
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        let cancelled = self.cancel(&request).await;
+        let forward = |mut client: TaskClient| async move {
+            client.cancel_task(self.forwarded_request(request)).await
+        };
+        self.or_forward(cancelled, forward).await
+    }
+
+    /// Starts an additional run now.
+    pub async fn trigger_task(
+        &self,
+        mut request: v1::TriggerTaskRequest,
+    ) -> Result<v1::Task, ApiError> {
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        let own = RunOptions {
+            overlap: request.overlap,
+            payload: request.payload.clone(),
+            all_steps: true,
+        };
+        let asked = (&*request.request_id, request.retry);
+        let run = self.rerun(&request.id, (RerunKind::Trigger, own), asked).await;
+        let forward = |mut client: TaskClient| async move {
+            client.trigger_task(self.forwarded_request(request)).await
+        };
+        self.or_forward(run, forward).await
+    }
+
+    /// Starts a run that repeats a finished one.
+    pub async fn retry_task(
+        &self,
+        mut request: v1::RetryTaskRequest,
+    ) -> Result<v1::Task, ApiError> {
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        let kind =
+            request.run.map_or(RerunKind::RetryLatest, |run| RerunKind::Retry(RunNumber(run)));
+        let own = RunOptions {
+            overlap: 0,
+            payload: request.payload.clone(),
+            all_steps: request.all_steps,
+        };
+        let asked = (&*request.request_id, request.retry);
+        let mut run = self.rerun(&request.id, (kind, own), asked).await;
+        // If the run does not exist, say which runs do.
+        if let Err(NotServed::Refused(fault)) = &run
+            && fault.0.errors.iter().any(|wrong| wrong.field == "run")
+            && let Err(fault) = self.check_run_exists(&request.id, request.run, false).await
+        {
+            run = Err(fault.into());
+        }
+        let forward = |mut client: TaskClient| async move {
+            client.retry_task(self.forwarded_request(request)).await
+        };
+        self.or_forward(run, forward).await
+    }
+
+    pub async fn delete_task(
+        &self,
+        mut request: v1::DeleteTaskRequest,
+    ) -> Result<v1::Task, ApiError> {
+        self.qualify(&mut [&mut request.id]);
+        let (id, cancel) = (&*request.id, request.cancel);
+        let mutation = |past| Request::Mutate(Mutation::Delete { id: id.into(), cancel, past });
+        let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
+                      `?cancel=true`";
+        let deleted =
+            self.mutate(id, mutation).await.map_err(|no| no.with_remedy(Reason::Running, remedy));
+        let forward = |mut client: TaskClient| async move {
+            client.delete_task(self.forwarded_request(request)).await
+        };
+        self.or_forward(deleted, forward).await
+    }
+
+    async fn rerun(
+        &self,
+        id: &str,
+        (kind, own): (RerunKind, RunOptions),
+        (request_id, retry): (&str, bool),
+    ) -> Result<v1::Task, NotServed> {
+        let request = checked_request_id(request_id)?;
+        let ignore_overlap = own.allows_overlap()?;
+        let payload = Some(own.payload).filter(|payload| !payload.is_empty());
+        if let Some(payload) = &payload {
+            self.check_run_payload(id, payload).await?;
+        }
+        let (table, recalled) = Box::pin(self.rerun_inputs(id, kind, own.all_steps)).await?;
+        let payload = payload.or(table);
+        let mutation = |past, stored_run| {
+            Request::Mutate(Mutation::Trigger {
+                id: id.into(),
+                kind,
+                ignore_overlap,
+                payload: payload.clone(),
+                upstreams: recalled.clone(),
+                request: request.clone(),
+                retry,
+                past,
+                stored_run,
+            })
+        };
+        let remedy = "wait for the current run to finish or cancel it, then try again";
+        // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
+        let mut stored_run = None;
+        for _ in 0..=HISTORY_READS_MAX {
+            match self.mutate(id, |past| mutation(past, stored_run.clone())).await {
+                Err(NotServed::Refused(fault)) if fault.is(Reason::RunInputUnknown) => {
+                    match Box::pin(self.stored_run(id, kind)).await? {
+                        found if found == stored_run => return Err(fault.into()),
+                        found => stored_run = found,
+                    }
+                }
+                done => return done.map_err(|no| no.with_remedy(Reason::Running, remedy)),
+            }
+        }
+        Err(ApiError::busy("the task kept starting new runs; specify which run to retry").into())
+    }
+
+    /// The inputs of the run to be retried, from the history database.
+    async fn stored_run(
+        &self,
+        id: &str,
+        kind: RerunKind,
+    ) -> Result<Option<Box<RunInput>>, ApiError> {
+        let Some(history) = self.history().await? else { return Ok(None) };
+        let task = self.read_task(id, false).await?;
+        let run = match kind {
+            RerunKind::Retry(run) => run,
+            RerunKind::RetryLatest | RerunKind::Trigger => RunNumber(task.runs_count),
+        };
+        let is_current = self.catch_up(history, false).await?;
+        match history.run(id, task.serial, run).await.map_err(|away| self.history_failed(&away))? {
+            Some(row) => Ok(Some(Box::new(RunInput::of(task.serial, &row.view, row.payload)))),
+            None if is_current => Ok(None),
+            None => Err(ApiError::history_unavailable()),
+        }
+    }
+
+    /// Validates a run's own payload by the rules of the task's type. If the task does not exist,
+    /// the mutation itself reports that.
+    async fn check_run_payload(&self, id: &str, payload: &Bytes) -> Result<(), ApiError> {
+        let (bytes, max) = (payload.len(), limits::PAYLOAD_BYTES_MAX);
+        if bytes > max {
+            let hint = "store the data elsewhere and pass a reference to it";
+            return Err(ApiError::invalid(
+                "payload",
+                format!("has {bytes} bytes, but the limit is {max}"),
+                hint,
+            ));
+        }
+        let of_steps = || {
+            ApiError::invalid(
+                "payload",
+                "a workflow run cannot have a payload, because each step has its own",
+                "update the workflow's steps instead",
+            )
+        };
+        if steps::is_table(payload) {
+            return Err(of_steps());
+        }
+        let read = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+        let Ok(task) = self.task(read).await else { return Ok(()) };
+        if task.r#type == steps::KIND {
+            return Err(of_steps());
+        }
+        if task.broadcast && bytes > limits::BROADCAST_PAYLOAD_BYTES_MAX {
+            let detail = format!(
+                "has {bytes} bytes, but the limit for a broadcast task is {}",
+                limits::BROADCAST_PAYLOAD_BYTES_MAX
+            );
+            return Err(ApiError::invalid(
+                "payload",
+                detail,
+                "store the data elsewhere and pass a reference to it",
+            ));
+        }
+        let wrong = payload_error(&task.r#type, payload);
+        wrong.map_or(Ok(()), |wrong| Err(invalid_fields(&[wrong])))
+    }
+
+    /// Sends a mutation. If the task has left memory, sends it again with its stored row (P8.5).
+    pub(super) async fn mutate(
+        &self,
+        id: &str,
+        mutation: impl Fn(Option<Box<ArchivedTask>>) -> Request,
+    ) -> Result<v1::Task, NotServed> {
+        let mut past = None;
+        for _ in 0..=HISTORY_READS_MAX {
+            let (stored, as_of) = match self.ask(mutation(past.take())).await? {
+                Reply::Task(view) => return Ok(views::task(*view)),
+                Reply::Repeated { stored } => {
+                    return Ok(views::task(self.repeated(id, stored).await?));
+                }
+                Reply::NotLive { stored, ended } => (stored, ended),
+                reply => return Err(unexpected_reply(&reply).into()),
+            };
+            let (view, before_gap) = self.finished_row(id, stored).await?;
+            past = Some(Box::new(ArchivedTask { view, as_of, before_gap }));
+        }
+        Err(ApiError::busy("the task kept being changed by concurrent requests").into())
+    }
+
+    /// The row of a finished task that left memory at or before change `stored`, and whether
+    /// history has a gap after that row.
+    pub(in crate::service) async fn finished_row(
+        &self,
+        id: &str,
+        stored: u64,
+    ) -> Result<(TaskView, bool), ApiError> {
+        self.require_history(stored).await?;
+        let view = self.stored(id).await?;
+        // The database may have been restored just before that read, with its gap not yet recorded.
+        self.require_history(stored).await?;
+        let before_gap = match self.history_reader() {
+            Some(history) => {
+                history.is_before_gap(id).await.map_err(|away| self.history_failed(&away))?
+            }
+            None => false,
+        };
+        // An unfinished row is outdated, unless a gap has lost the outcome, which the leader then
+        // reports.
+        if !view.status.is_terminal() && !before_gap {
+            return Err(ApiError::history_unavailable());
+        }
+        Ok((view, before_gap))
+    }
+
+    /// Fails unless history has change `stored`. A database that is unreachable, or was restored
+    /// and has not caught up, proves nothing (P8.6).
+    async fn require_history(&self, stored: u64) -> Result<(), ApiError> {
+        match self.history_reader() {
+            Some(history) if !history.covers(stored, CATCH_UP_MAX).await => {
+                Err(ApiError::history_unavailable())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn cancel(&self, request: &v1::CancelTaskRequest) -> Result<v1::Task, NotServed> {
+        let mutation = Request::Mutate(Mutation::Cancel {
+            id: request.id.as_str().into(),
+            run: request.run.map(RunNumber),
+            request: checked_request_id(&request.request_id)?,
+            retry: request.retry,
+        });
+        match self.mutate_live(&request.id, mutation).await {
+            Err(NotServed::Refused(fault)) => Ok(self.cancelled_before(request, fault).await?),
+            done => done,
+        }
+    }
+
+    /// Sends a mutation that applies only to an unfinished task.
+    pub(super) async fn mutate_live(
+        &self,
+        id: &str,
+        mutation: Request,
+    ) -> Result<v1::Task, NotServed> {
+        self.mutate_live_view(id, mutation).await.map(views::task)
+    }
+
+    /// Like [`Self::mutate_live`], but returns the node's own view of the task.
+    pub(super) async fn mutate_live_view(
+        &self,
+        id: &str,
+        mutation: Request,
+    ) -> Result<TaskView, NotServed> {
+        match self.ask(mutation).await {
+            Ok(Reply::Task(view)) => Ok(*view),
+            Ok(Reply::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
+            Ok(Reply::NotLive { .. }) => Err(self.not_live(id).await.into()),
+            Ok(reply) => Err(unexpected_reply(&reply).into()),
+            // The node knows only live tasks. History knows whether the id belongs to a finished
+            // one.
+            Err(NotServed::Refused(fault)) if fault.code() == Code::NotFound => {
+                // History briefly keeps the row of a deleted task, but `view` accounts for that.
+                match self.read_task(id, false).await {
+                    Err(missing) if missing.code() == Code::NotFound => Err(missing.into()),
+                    Ok(_) | Err(_) => Err(self.not_live(id).await.into()),
+                }
+            }
+            Err(no) => Err(no),
+        }
+    }
+
+    /// The final state of a task, as the response to a repeated request (P8.3).
+    async fn repeated(&self, id: &str, stored: u64) -> Result<TaskView, ApiError> {
+        self.require_history(stored).await?;
+        self.stored(id).await
+    }
+
+    /// The error for a task that is not in memory: it has finished, or does not exist.
+    async fn not_live(&self, id: &str) -> ApiError {
+        match self.stored(id).await {
+            Ok(TaskView { status, .. }) => ApiError::new(
+                Code::FailedPrecondition,
+                Reason::Terminal,
+                format!("the task has already finished with status {}", views::status_name(status)),
+            ),
+            Err(fault) => fault,
+        }
+    }
+}
+
+/// The options of a manually started run.
+struct RunOptions {
+    /// Rerun every workflow step instead of reusing the successful ones.
+    all_steps: bool,
+    /// The raw `v1::Overlap` value.
+    overlap: i32,
+    /// Empty means the task's own payload.
+    payload: Bytes,
+}
+
+impl RunOptions {
+    /// Whether the run may overlap other runs of the task.
+    fn allows_overlap(&self) -> Result<bool, ApiError> {
+        match v1::Overlap::try_from(self.overlap) {
+            Ok(v1::Overlap::Unspecified) => Ok(false),
+            Ok(v1::Overlap::Allow) => Ok(true),
+            Ok(_) | Err(_) => {
+                let detail = "only `allow` is supported, because a manual run is never skipped";
+                let hint = "use `allow` to start it alongside other runs, or omit this field";
+                Err(ApiError::invalid("overlap", detail, hint))
+            }
+        }
+    }
+}
+
+/// Validates an idempotency key. An empty string means no key.
+pub(in crate::service) fn checked_request_id(
+    request_id: &str,
+) -> Result<Option<Box<str>>, ApiError> {
+    if request_id.is_empty() {
+        return Ok(None);
+    }
+    check_qualified_id("request_id", request_id).map_err(|wrong| invalid_fields(&[wrong]))?;
+    Ok(Some(request_id.into()))
+}

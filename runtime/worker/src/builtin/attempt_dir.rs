@@ -1,0 +1,244 @@
+//! The private temporary directory of a command's attempt (docs/guides/handlers.md). It has the
+//! files with the results of dependencies and the checkpoint, and the report file that the command
+//! writes.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::frame::Progress;
+use dtask_core::spec::text::parse_duration_ms;
+use rustix::fs::{Mode, OFlags};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use tokio::sync::watch;
+
+use super::secrets::SecretMask;
+use crate::runner::AttemptLog;
+
+/// The path that a command gets for a file without content.
+const DEV_NULL: &str = "/dev/null";
+/// How often the report file of a running command is read: several times per heartbeat.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How much of the report file is read before yielding to other tasks.
+const READ_BYTES: u64 = 64 << 10;
+/// If more than this was appended since the last read, the older part is skipped.
+const UNREAD_BYTES_MAX: u64 = 16 << 20;
+/// The maximum length of a report line, which is far above the limit for a checkpoint.
+const LINE_BYTES_MAX: usize = 1 << 20;
+/// Example lines for error messages.
+const EXAMPLE: &str = r#"{"progress":40,"note":"…"}, {"save":…} or {"again_after":"30s"}"#;
+
+/// The temporary directory of one attempt. Dropping it removes the directory.
+#[derive(Debug)]
+pub(super) struct AttemptDir {
+    /// `None` if it could not be created. A command without input files still runs.
+    path: Option<PathBuf>,
+}
+
+impl AttemptDir {
+    /// Creates a directory whose path starts with `stem`. Also returns the environment variables
+    /// that name its files.
+    pub(super) fn create(
+        stem: &Path,
+        upstreams: &[u8],
+        saved: &[u8],
+    ) -> io::Result<(Self, Vec<(String, OsString)>)> {
+        static WARNED: Once = Once::new();
+        // Other users can write to the parent directory, so they must not be able to guess the
+        // name.
+        let path = stem.with_extension(uuid::Uuid::new_v4().simple().to_string());
+        let folder = match DirBuilder::new().mode(0o700).create(&path) {
+            Ok(()) => Self { path: Some(path) },
+            Err(error) if upstreams.is_empty() && saved.is_empty() => {
+                WARNED.call_once(|| {
+                    tracing::warn!(
+                        %error,
+                        "cannot create a temporary directory, so commands cannot report through \
+                         DTASK_TASK_REPORT; set TMPDIR to a writable directory"
+                    );
+                });
+                Self { path: None }
+            }
+            Err(error) => return Err(error),
+        };
+        let given = |name, data: &[u8]| match data {
+            [] => Ok(PathBuf::from(DEV_NULL)),
+            data => fs::write(folder.file(name), data).map(|()| folder.file(name)),
+        };
+        let env = vec![
+            ("DTASK_TASK_UPSTREAMS".to_owned(), given("upstreams", upstreams)?.into()),
+            ("DTASK_TASK_SAVED".to_owned(), given("saved", saved)?.into()),
+            ("DTASK_TASK_REPORT".to_owned(), folder.file("report").into()),
+        ];
+        Ok((folder, env))
+    }
+
+    /// Forwards the command's reports until `over` changes. Returns the delay of a requested rerun.
+    pub(super) async fn follow_report(
+        &self,
+        log: &AttemptLog,
+        mask: &SecretMask,
+        mut over: watch::Receiver<bool>,
+    ) -> Option<Duration> {
+        let mut lines = ReportReader::default();
+        loop {
+            let is_over = tokio::time::timeout(POLL_INTERVAL, over.changed()).await.is_ok();
+            // Most commands never create the file. If one makes it a FIFO, opening it must not
+            // block.
+            let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            if let Ok(file) = rustix::fs::open(self.file("report"), flags, Mode::empty()) {
+                lines.read(&file.into(), log, mask).await;
+            }
+            if is_over {
+                lines.end_line(log, mask).await;
+                return lines.again_after;
+            }
+        }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.path.as_ref().map_or_else(|| DEV_NULL.into(), |path| path.join(name))
+    }
+}
+
+impl Drop for AttemptDir {
+    fn drop(&mut self) {
+        if let Some(path) = &self.path {
+            let _gone_already = fs::remove_dir(path).or_else(|_| fs::remove_dir_all(path));
+        }
+    }
+}
+
+/// Generates the path prefix for the directories of one worker. It is absolute, because commands
+/// may have another working directory.
+pub(super) fn random_stem() -> PathBuf {
+    let stem =
+        std::env::temp_dir().join(format!("dtask-{:x}", uuid::Uuid::new_v4().as_u64_pair().0));
+    std::path::absolute(&stem).unwrap_or(stem)
+}
+
+/// Removes the directories that a dead worker has left behind.
+pub(super) fn sweep(stem: &Path) {
+    let Some(Ok(entries)) = stem.parent().map(fs::read_dir) else { return };
+    for path in entries.flatten().map(|entry| entry.path()) {
+        if path.with_extension("") == stem {
+            let _not_ours = fs::remove_dir_all(path);
+        }
+    }
+}
+
+/// The state of reading a report file.
+#[derive(Default)]
+struct ReportReader {
+    offset: u64,
+    /// The last line, which is still incomplete.
+    line: Vec<u8>,
+    /// The last reported progress, which a line with only a note keeps.
+    percent: u32,
+    again_after: Option<Duration>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReportLine<'a> {
+    progress: Option<f64>,
+    note: Option<String>,
+    #[serde(borrow, default, deserialize_with = "even_null")]
+    save: Option<&'a RawValue>,
+    again_after: Option<String>,
+}
+
+impl ReportReader {
+    async fn read(&mut self, file: &File, log: &AttemptLog, mask: &SecretMask) {
+        let end = file.metadata().map_or(0, |metadata| metadata.len());
+        // A command can create a huge sparse file instantly, which would take hours to read.
+        self.offset = self.offset.max(end.saturating_sub(UNREAD_BYTES_MAX));
+        while self.offset < end {
+            let mut data = vec![0; (end - self.offset).min(READ_BYTES) as usize];
+            let Ok(read @ 1..) = file.read_at(&mut data, self.offset) else { return };
+            self.offset += read as u64;
+            for piece in data[..read].split_inclusive(|byte| *byte == b'\n') {
+                if self.line.len() < LINE_BYTES_MAX {
+                    self.line.extend_from_slice(piece);
+                }
+                if piece.ends_with(b"\n") {
+                    self.end_line(log, mask).await;
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn end_line(&mut self, log: &AttemptLog, mask: &SecretMask) {
+        let line = std::mem::take(&mut self.line);
+        if line.len() >= LINE_BYTES_MAX {
+            // Only a checkpoint can be this long. It exceeds the limit, which fails the attempt.
+            log.save(mask.all(line.into())).await;
+        } else if !line.trim_ascii().is_empty()
+            && let Err(wrong) = self.apply_line(&line, log, mask).await
+        {
+            let message = format!(
+                "[DTASK_TASK_REPORT: ignored an invalid line: {wrong}; expected {EXAMPLE}]\n"
+            );
+            log.write(mask.all(message.into())).await;
+        }
+    }
+
+    async fn apply_line(
+        &mut self,
+        line: &[u8],
+        log: &AttemptLog,
+        mask: &SecretMask,
+    ) -> Result<(), String> {
+        let line: ReportLine<'_> =
+            serde_json::from_slice(line).map_err(|error| error.to_string())?;
+        if let Some(text) = &line.again_after {
+            let ms = parse_duration_ms("again_after", text);
+            let ms = ms.map_err(|wrong| format!("again_after: {}", wrong.detail))?;
+            self.again_after = Some(Duration::from_millis(ms));
+        }
+        if line.progress.is_some() || line.note.is_some() {
+            self.percent = line.progress.map_or(self.percent, |percent| percent as u32);
+            let note = mask.text(&line.note.unwrap_or_default());
+            log.progress(Progress::new(self.percent, &note)).await;
+        }
+        if let Some(data) = line.save {
+            log.save(mask.all(Bytes::copy_from_slice(data.get().as_bytes()))).await;
+        }
+        Ok(())
+    }
+}
+
+/// Deserializes `null` as `Some`, because it is a valid checkpoint.
+fn keep_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sweep_removes_only_the_directories_of_one_worker() {
+        let shared = tempfile::tempdir().expect("a directory");
+        let stems = ["dtask-1", "dtask-12"].map(|name| shared.path().join(name));
+        let folders =
+            stems.each_ref().map(|stem| AttemptDir::create(stem, b"", b"7").expect("made").0);
+        sweep(&stems[0]);
+        assert_eq!(folders.map(|folder| folder.file("saved").exists()), [false, true]);
+    }
+
+    #[test]
+    fn only_a_command_with_input_files_needs_a_directory() {
+        let stem = Path::new("/dev/null/dtask-1");
+        let (_, env) = AttemptDir::create(stem, b"", b"").expect("it goes without");
+        assert!(env.iter().all(|(_, file)| file == DEV_NULL), "{env:?}");
+        assert!(AttemptDir::create(stem, b"", b"7").is_err());
+    }
+}

@@ -1,0 +1,86 @@
+//! Checks every field of the assignment that a worker receives (S33, S38, S63).
+
+use dtask_core::frame::Assignment;
+use dtask_core::member::LEVEL_2;
+use dtask_core::spec::RecurrenceRule;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Ledger;
+use super::access::local_name;
+use super::views::hold_fields;
+use crate::check::Verdict;
+
+impl Ledger {
+    /// S33: an attempt has the spec with which its run began. S63: it carries its own identity,
+    /// fire time and queue, and the tags, time zone and trace context of its task or workflow.
+    pub fn s33_assignment_matches(&self, given: &Assignment) -> Verdict {
+        let Assignment {
+            token,
+            task_id,
+            task_name,
+            run: number,
+            attempt,
+            kind,
+            payload,
+            scheduled_for,
+            run_timeout_ms,
+            step,
+            timezone,
+            tags,
+            trace,
+            // Read through `queue_name`, which resolves the default queue.
+            queue: _,
+            // Checked by S38 below.
+            upstreams: _,
+            saved: _,
+        } = given;
+        let Some(known) = self.attempt(*token) else { return Ok(()) };
+        let run = &self.records[&known.serial];
+        let Some((revision, expected_payload)) = run.began else { return Ok(()) };
+        let payload_hash = xxh3_64(payload);
+        hold_fields!(
+            "S33",
+            format_args!("the assignment {token} of {}, begun at revision {revision},", run.id),
+            payload_hash == expected_payload,
+            kind == &run.profile.kind,
+            run_timeout_ms == &run.profile.run_timeout_ms,
+        );
+
+        let outer_serial = run.flow.workflow.unwrap_or(known.serial);
+        let outer = &self.records[&outer_serial];
+        let task = &self.records[&self.task_of(known.serial)];
+        let outer_task = &self.records[&self.task_of(outer_serial)];
+        // A step has its own fire time at level 1, and the level can rise before it is sent.
+        let has_own_time = known.level < LEVEL_2 && *scheduled_for == run.visible.scheduled_for;
+        let timed = if has_own_time { run } else { outer };
+        let (number, step) = (number.0, &**step);
+        let (queue, trace) = (given.queue_name(), trace.as_stored());
+        hold_fields!(
+            "S63",
+            format_args!("the assignment {token} of {}", run.id),
+            task_id == &run.id,
+            number == run.run_number(),
+            attempt == &known.number,
+            scheduled_for == &timed.visible.scheduled_for,
+            step == run.flow.workflow.and_then(|_| run.id.rsplit('~').next()).unwrap_or(""),
+            queue == local_name(&run.id, &run.profile.queue),
+            tags == &outer.profile.about.tags,
+            trace == &*outer_task.trace,
+        );
+        // The name and the time zone are those of the latest revision that the leader has applied.
+        if outer.began.is_some_and(|(revision, _)| revision == outer_task.revision) {
+            let zone = match outer_task.recurrence().map(|recurrence| &recurrence.rule) {
+                Some(RecurrenceRule::Cron { zone, .. }) => &**zone,
+                Some(RecurrenceRule::Every { .. }) | None => "",
+            };
+            let (task_name, timezone) = (&**task_name, &**timezone);
+            hold_fields!(
+                "S63",
+                format_args!("the assignment {token} of {}", run.id),
+                task_name == task.display_name(),
+                timezone == zone,
+            );
+        }
+        self.s38_inputs_match_the_log(run, given)
+    }
+}

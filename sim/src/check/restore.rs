@@ -1,0 +1,221 @@
+//! S45: a restored cluster neither loses nor repeats work that its backup or the surviving history
+//! database knew about. The checks compare those inputs with what it holds, starts and stores.
+
+mod fields;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dtask_core::frame::Assignment;
+use dtask_core::id::RunNumber;
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::view::{RunCause, TaskView};
+use dtask_core::state::{AuditAction, State};
+
+use self::fields::Comparison;
+use super::{Verdict, hold};
+use crate::world::history::HistoryDb;
+
+/// Where the newest version of a task comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Backup,
+    History,
+}
+
+/// The number of an attempt within its run, and its outcome unless it is open.
+type KnownAttempt = (u16, Option<AttemptOutcome>);
+
+/// Everything that was known when a restore began.
+#[derive(Debug)]
+pub struct RestoreBaseline {
+    /// The database as the restore found it.
+    history: HistoryDb,
+    /// The highest fencing token that the old cluster had issued.
+    last_token: u64,
+    /// The backup's changes up to this number were committed. Later ones come from the log tail of
+    /// a deposed leader.
+    committed: u64,
+    /// The newest version of each unfinished task, by id.
+    unfinished: BTreeMap<Box<str>, (TaskView, Source)>,
+    /// The attempts of those tasks in `history`, by task serial and run.
+    attempts: BTreeMap<(u64, RunNumber), Vec<KnownAttempt>>,
+}
+
+/// The newest incarnation of every task in memory.
+fn tasks(state: &State) -> Vec<TaskView> {
+    let mut tasks = Vec::new();
+    state.walk_tasks(0, 1 << 24, |task| {
+        tasks.extend(state.task_view(task).filter(|it| state.find(&it.id) == Some(task)));
+        true
+    });
+    tasks
+}
+
+impl RestoreBaseline {
+    /// Merges a backup, not yet reconciled, with the rows of `history` that are newer.
+    pub fn new(backup: &State, committed: u64, history: HistoryDb, last_token: u64) -> Self {
+        let held = tasks(backup).into_iter();
+        let mut unfinished: BTreeMap<_, _> =
+            held.map(|task| (task.id.clone(), (task, Source::Backup))).collect();
+        // A request to a deposed leader takes effect unless a row contradicts it, so the backup may
+        // have a later version of the same task.
+        let mut changed = BTreeMap::new();
+        backup.walk_tasks(0, 1 << 24, |task| {
+            changed.extend(
+                backup.task_brief(task).map(|it| ((it.serial, it.created_at), it.updated_at)),
+            );
+            true
+        });
+        for row in history.newest_tasks().filter(|row| row.number > committed) {
+            let view = &row.view;
+            let later = changed.get(&(view.serial, view.created_at)) > Some(&view.updated_at);
+            if later && row.number < backup.changes() {
+                continue;
+            }
+            if unfinished.get(&view.id).is_none_or(|(held, _)| held.serial <= view.serial) {
+                unfinished.insert(view.id.clone(), (view.clone(), Source::History));
+                if row.deleted {
+                    unfinished.remove(&view.id);
+                }
+            }
+        }
+        unfinished.retain(|_, (task, _)| !task.status.is_terminal());
+        let serials: BTreeSet<u64> = unfinished.values().map(|(task, _)| task.serial).collect();
+        let mut attempts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for row in history.attempts().filter(|row| serials.contains(&row.incarnation)) {
+            // A deposed leader may have given the same serial to another task.
+            if unfinished.get(&row.task_id).is_some_and(|(task, _)| task.serial == row.incarnation)
+            {
+                let known = (row.view.attempt, row.view.outcome);
+                attempts.entry((row.incarnation, row.run)).or_default().push(known);
+            }
+        }
+        Self { history, last_token, committed, unfinished, attempts }
+    }
+
+    pub const fn history(&self) -> &HistoryDb {
+        &self.history
+    }
+
+    /// S45: every unfinished task is restored with its newest spec. S22: no revoked token is.
+    pub fn s45_nothing_known_is_lost(&self, restored: &State) -> Verdict {
+        let spec = |it: &TaskView| {
+            (it.serial, it.revision, it.runs_count, it.payload.clone(), it.profile.clone())
+        };
+        for (id, (known, _)) in &self.unfinished {
+            let held = restored.find(id).and_then(|task| restored.task_view(task));
+            let same = held.as_ref().is_some_and(|held| spec(held) == spec(known));
+            hold!("S45", same, "the restored cluster has {held:?} for {known:?}");
+        }
+        let entries = self.history.acts_after(self.committed);
+        for revoke in entries.filter(|entry| entry.action == AuditAction::RevokeToken) {
+            let grant = restored.grants().get(&revoke.target);
+            let is_back = grant.is_some_and(|grant| grant.created_at < revoke.at);
+            hold!("S22", !is_back, "the restored cluster accepts revoked token {}", revoke.target);
+        }
+        Ok(())
+    }
+
+    /// S45: every field of every task, run, open attempt, queue and token has its known value.
+    /// `warnings` are those of the restore. With `remembers_all_ids`, no finished id is evicted.
+    pub fn s45_every_field_is_restored(
+        &self,
+        backup: &State,
+        restored: &State,
+        warnings: &[String],
+        remembers_all_ids: bool,
+    ) -> Verdict {
+        // An uncommitted tail and the database use the same change numbers for different changes,
+        // so neither is the newer version.
+        if self.committed < backup.changes() {
+            return Ok(());
+        }
+        let history = &self.history;
+        let open_rows = history.attempts().filter(|row| row.view.outcome.is_none()).collect();
+        let comparison = Comparison { backup, history, restored, warnings, open_rows };
+        for (task, source) in self.unfinished.values() {
+            comparison.task(task, *source).map_err(|mut violation| {
+                let held = restored.find(&task.id).and_then(|it| restored.task_brief(it));
+                violation.detail += &format!("\n  {source:?}: {task:?}\n  restored: {held:?}");
+                violation
+            })?;
+        }
+        comparison.no_unknown_tasks(|id| self.unfinished.contains_key(id))?;
+        comparison.finished_tasks(remembers_all_ids)?;
+        comparison.open_attempts()?;
+        comparison.cluster()
+    }
+
+    /// S45: no finished run, started attempt or consumed fire time runs again.
+    pub fn s45_nothing_known_runs_again(&self, restored: &State, given: &Assignment) -> Verdict {
+        let Assignment { task_id: id, run, attempt, token, .. } = given;
+        hold!("S29", token.0 > self.last_token, "the restored cluster reuses token {token}");
+        let Some(task) = restored.find(id) else { return Ok(()) };
+        let serial = task.serial.0;
+        let newest = self.history.task(id).map_or(0, |row| row.view.serial);
+        hold!("S45", newest <= serial, "{id} starts with serial {serial}; its newest is {newest}");
+        let row = self.history.incarnation(id, serial);
+        let rows = self.history.runs_of(id, serial).map(|row| &row.view);
+        let is_fired = || {
+            let runs = restored.run_views(task);
+            runs.iter().any(|it| it.run == *run && it.cause == RunCause::Schedule)
+        };
+        for known in rows.chain(row.and_then(|row| row.view.last_run.as_ref())) {
+            let again = if known.run == *run {
+                known.status.is_terminal() || known.attempts >= *attempt
+            } else {
+                known.cause == RunCause::Schedule
+                    && known.scheduled_for == given.scheduled_for
+                    && is_fired()
+            };
+            hold!("S45", !again, "{id} starts run {run} attempt {attempt}; history had {known:?}");
+        }
+        let mut interrupted = 0;
+        let is_known = self.unfinished.get(id).is_some_and(|(task, _)| task.serial == serial);
+        let attempts = self.attempts.get(&(serial, *run)).filter(|_| is_known);
+        for (known, outcome) in attempts.into_iter().flatten() {
+            hold!(
+                "S45",
+                known < attempt,
+                "{id} starts run {run} attempt {attempt}; history had {known}"
+            );
+            interrupted += u16::from(*outcome == Some(AttemptOutcome::Interrupted));
+        }
+        // S14: attempts from before the restore still count. One more attempt is always allowed,
+        // because a gap in history may hide interrupted ones.
+        if let Some((known, Source::History)) = self.unfinished.get(id)
+            && let Some(known_run) = known.last_run.as_ref().filter(|it| it.run == *run)
+            && (known.serial, restored.revision_of(task)) == (serial, 1)
+        {
+            let most = (known.profile.retry.max_retries + interrupted).max(known_run.attempts) + 1;
+            hold!("S14", *attempt <= most, "{id} starts attempt {attempt} of at most {most}");
+        }
+        Ok(())
+    }
+
+    /// S45: once the restored cluster has stored all its changes, `history` matches its tasks.
+    pub fn s45_history_continues(&self, restored: &State, history: &HistoryDb) -> Verdict {
+        if history.through() < restored.changes() {
+            return Ok(());
+        }
+        let facts =
+            |it: &TaskView| (it.serial, it.revision, it.runs_count, it.status.is_terminal());
+        // A row that was lost in a gap is written with its task's next change.
+        let is_complete = self.history.gaps().next().is_none();
+        let has_changed = |task: &TaskView| {
+            self.unfinished.get(&task.id).is_none_or(|(it, _)| facts(it) != facts(task))
+        };
+        for task in tasks(restored).into_iter().filter(|task| is_complete || has_changed(task)) {
+            let row = history.task(&task.id);
+            let same = row.is_some_and(|row| facts(&row.view) == facts(&task));
+            hold!("S45", same, "the restored cluster has {task:?}, but its history has {row:?}");
+        }
+        for (id, (known, _)) in &self.unfinished {
+            let row = history.incarnation(id, known.serial);
+            let finished = row.is_some_and(|row| row.deleted || row.view.status.is_terminal());
+            let is_held = restored.find(id).is_some();
+            hold!("S45", is_held || finished, "{id} has left memory, but history has {row:?}");
+        }
+        Ok(())
+    }
+}

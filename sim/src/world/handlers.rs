@@ -1,0 +1,177 @@
+//! Scripted task handlers. They take time, fail, hang, ignore signals, and have a side effect that
+//! S11 checks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::frame::{Assignment, Progress};
+use dtask_core::id::Token;
+use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
+
+use super::World;
+use super::config::{around, log_uniform};
+use super::event::{ProcessRef, SimEvent};
+use super::idle_period::{FILL, FILL_MICROS};
+use super::steering::FollowUpCause;
+use super::trace::Probe;
+use crate::check::effects::RunKey;
+
+/// The script of one running handler.
+#[derive(Clone, Debug)]
+pub struct HandlerRun {
+    pub key: RunKey,
+    /// How it ends unless it is killed.
+    pub ending: HandlerExit,
+    /// It runs until it is killed.
+    pub hangs: bool,
+    /// It ignores SIGTERM, so only SIGKILL stops it.
+    pub ignores_term: bool,
+    /// Its duration, in microseconds.
+    pub length: u64,
+    /// It has an attached reader.
+    pub attached: bool,
+}
+
+/// The stages of a handler, which `Event::HandlerDue` carries.
+const STARTED: u32 = 0;
+const EFFECT: u32 = 1;
+const END: u32 = 2;
+pub(super) const KILLED: u32 = 3;
+const PRINT: u32 = 4;
+
+/// The result of the attempt `token`, if it succeeds.
+pub(super) fn result_of(token: Token) -> Bytes {
+    format!("done {token}").into()
+}
+
+impl World {
+    pub(super) fn handler_start(&mut self, who: usize, assignment: &Assignment) {
+        let (at, healed) = (self.at, self.healed);
+        let token = assignment.token;
+        let key = (assignment.task_id.clone(), assignment.run.0);
+        let numbers = [token.0, u64::from(assignment.run.0), u64::from(assignment.attempt)];
+        self.trace.push(super::trace::TraceLine {
+            at,
+            who: 101 + who as u32,
+            kind: "handler starts",
+            numbers,
+        });
+        let instance = self.workers[who].config.instance;
+        if let Err(violation) = self.check_handler_start(instance, assignment) {
+            self.violate(violation);
+            return;
+        }
+        let attached = self.attach_reader(who, token, &assignment.task_id);
+        let polls = self.config.mix.is_dense && token.0.is_multiple_of(4);
+        let config = &self.config;
+        let host = &mut self.workers[who];
+        let rng = &mut host.rng;
+        let most =
+            if healed { config.load.handler_max.min(20_000) } else { config.load.handler_max };
+        let length = log_uniform(rng, 1_000, most.max(1_000));
+        let length = if assignment.payload == FILL { FILL_MICROS } else { length };
+        let fails = !healed && rng.chance(config.worker.fail_permille, 1_000);
+        let hangs = !healed && rng.chance(config.worker.hang_permille, 1_000);
+        let ending = if fails {
+            let exit_code = Some(1 + rng.below(3) as i32);
+            let again_after = polls.then(|| Duration::from_micros(length));
+            let retry_after = (token.0 % 4 == 1).then(|| Duration::from_micros(length * 10));
+            HandlerExit {
+                exit_code,
+                again_after,
+                retry_after,
+                ..HandlerExit::failure("scripted", rng.chance(7, 8))
+            }
+        } else {
+            HandlerExit {
+                conclusive: token.0.is_multiple_of(5),
+                ..HandlerExit::success(result_of(token))
+            }
+        };
+        let ignores_term = rng.chance(1, 4);
+        let run = HandlerRun { key, ending, hangs, ignores_term, length, attached };
+        host.handlers.insert(token, run);
+        let life = ProcessRef { who, incarnation: host.incarnation };
+        let slow = rng.below(2_000);
+        self.agenda.push(at + 1 + slow, SimEvent::HandlerDue(life, token, STARTED));
+        let until_end = if token.0.is_multiple_of(4) { 0 } else { slow + length };
+        self.steer_at_task(&assignment.task_id, FollowUpCause::Attempt, until_end);
+    }
+
+    pub(super) fn handler_due(&mut self, who: usize, token: Token, stage: u32) {
+        let life = ProcessRef { who, incarnation: self.workers[who].incarnation };
+        let Some(run) = self.workers[who].handlers.get(&token).cloned() else { return };
+        let at = self.at;
+        match stage {
+            STARTED => {
+                self.agenda.push(at + run.length / 2, SimEvent::HandlerDue(life, token, EFFECT));
+                if run.attached {
+                    self.handler_input(who, Input::Attached { token });
+                    self.agenda.push(at + run.length / 9, SimEvent::HandlerDue(life, token, PRINT));
+                }
+                self.handler_input(who, Input::Started { token });
+            }
+            PRINT => {
+                if let Some(written) = self.output_written(token) {
+                    self.handler_input(who, written);
+                    self.agenda
+                        .push(at + 1 + run.length / 9, SimEvent::HandlerDue(life, token, PRINT));
+                }
+            }
+            EFFECT => {
+                if !self.outside.effect(&run.key, token) {
+                    self.fail("S11", format!("{token} has an effect after a newer one had"));
+                }
+                if self.config.mix.is_dense && token.0.is_multiple_of(3) {
+                    self.handler_input(who, Input::Saved { token, data: token.to_string().into() });
+                }
+                if self.config.mix.is_dense && token.0.is_multiple_of(7) {
+                    let progress = Progress::new(50, "halfway");
+                    self.handler_input(who, Input::Progress { token, progress });
+                }
+                if !run.hangs {
+                    self.agenda.push(at + run.length / 2, SimEvent::HandlerDue(life, token, END));
+                }
+            }
+            _ => {
+                self.workers[who].handlers.remove(&token);
+                self.outside.ended(&run.key, token);
+                self.outputs.over(token, stage == END);
+                let exit = if stage == KILLED {
+                    HandlerExit { exit_code: Some(-9), ..HandlerExit::failure("killed", true) }
+                } else {
+                    run.ending
+                };
+                self.note(101 + who as u32, "handler ends", [token.0, u64::from(stage), 0]);
+                self.handler_input(who, Input::Finished { token, exit });
+            }
+        }
+    }
+
+    /// Passes a handler's input to its worker. A frozen worker receives it when it resumes.
+    fn handler_input(&mut self, who: usize, input: Input) {
+        let at = self.at;
+        let host = &mut self.workers[who];
+        if host.paused_until > at {
+            let life = ProcessRef { who, incarnation: host.incarnation };
+            host.backlog.push(SimEvent::HandlerInput(life, Box::new(input)));
+        } else {
+            self.worker_feed(who, input);
+        }
+    }
+
+    pub(super) fn handler_signal(&mut self, who: usize, token: Token, signal: HandlerSignal) {
+        let life = ProcessRef { who, incarnation: self.workers[who].incarnation };
+        self.note(101 + who as u32, "signals handler", [token.0, signal as u64, 0]);
+        let host = &mut self.workers[who];
+        self.outputs.cut(token);
+        let Some(run) = host.handlers.get(&token) else { return };
+        let wait = match signal {
+            HandlerSignal::Term if run.ignores_term => return,
+            HandlerSignal::Term => 1_000 + around(&mut host.rng, 300_000),
+            HandlerSignal::Kill => 1 + host.rng.below(2_000),
+        };
+        self.probes.hit(Probe::HandlerKilled);
+        self.agenda.push(self.at + wait, SimEvent::HandlerDue(life, token, KILLED));
+    }
+}

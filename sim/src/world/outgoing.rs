@@ -1,0 +1,103 @@
+//! Checks what a node sends to workers, clients and followers, and what it proposes, at the time
+//! that it does so. The recipients act on these messages (S42, S43).
+
+use dtask_core::api::{Reply, Request};
+use dtask_core::consensus::RaftMessage;
+use dtask_core::effect::Effect;
+use dtask_core::frame::LeaderFrame;
+use dtask_core::id::{NodeId, Ticket};
+use dtask_core::state::command::entry::EntryRef;
+
+use super::World;
+use super::node::NodeHost;
+use crate::check::Verdict;
+use crate::check::wire::is_leader_message;
+
+impl World {
+    /// Checks a frame to a worker (S33, S42, S43).
+    pub(super) fn check_frame_to_worker(&self, who: usize, frame: &LeaderFrame) -> Verdict {
+        match frame {
+            LeaderFrame::Acknowledged(ranges) if !self.may_have_diverged(who) => {
+                self.settled.s42_report_is_committed(self.chain.ledger(), ranges)
+            }
+            LeaderFrame::Open(given) if !self.may_have_diverged(who) => {
+                let ledger = self.chain.ledger();
+                given.iter().try_for_each(|given| {
+                    ledger.s33_assignment_matches(given)?;
+                    self.nodes[who].offers.s43_assignment_fits_worker(ledger, given)
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the commit index in a message to a follower (S42).
+    pub(super) fn check_message_to_follower(
+        &mut self,
+        who: usize,
+        message: &RaftMessage,
+    ) -> Verdict {
+        if !is_leader_message(message.kind) {
+            return Ok(());
+        }
+        let term = self.nodes[who].written.term(message.commit);
+        let images = self.nodes.iter().map(NodeHost::durable_image);
+        let members = self.chain.members();
+        self.settled.s42_commit_index_is_durable(members, images, message.commit, term)
+    }
+
+    /// Checks a reply to a client (S42, S43).
+    pub(super) fn check_reply_to_client(
+        &mut self,
+        who: usize,
+        ticket: Ticket,
+        request: &Request,
+        reply: &Reply,
+    ) -> Verdict {
+        if let Request::Dismiss { worker } = request {
+            self.nodes[who].offers.on_dismiss(worker);
+        }
+        let (host, ledger) = (&self.nodes[who], self.chain.ledger());
+        if let Reply::Workers(views) = reply {
+            // The reply shows the state when the request arrived, and the node may have applied
+            // more since.
+            let whole = host.applied == self.chain.len() && host.applied_at < self.at;
+            let log = whole.then_some(ledger);
+            return host.offers.s43_worker_listing_matches(views, log);
+        }
+        self.told.s42_a_change_is_in_the_log(self.at, request, reply, ledger)?;
+        self.settled.s42_reply_is_committed(ledger, ticket, request, reply)
+    }
+
+    /// Checks the entries that a leader proposes (L12, L13, S23, S43).
+    pub(super) fn check_proposals(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+        if self.nodes[who].leads_since.is_none() {
+            return Ok(());
+        }
+        let own = Some(NodeId(who as u64 + 1));
+        for effect in effects {
+            let Effect::Persist(persist) = effect else { continue };
+            for step in persist.entries.iter().filter(|entry| entry.conf_change) {
+                let images: Vec<_> = self.nodes.iter().map(NodeHost::durable_image).collect();
+                self.chain.members().s23_promoted_learner_has_caught_up(&images, &step.data)?;
+            }
+            for entry in persist.entries.iter().filter(|entry| !entry.conf_change) {
+                // The node may be a follower by now, and be writing another leader's entries.
+                if self.wire.leader_of(entry.term) == own {
+                    for command in
+                        EntryRef::parse(&entry.data).iter().flat_map(EntryRef::commands).flatten()
+                    {
+                        self.probes.cover(&command);
+                    }
+                    let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());
+                    host.offers.s43_attempts_fit_their_workers(self.at, ledger, &entry.data)?;
+                    if let Some(driver) = &host.driver {
+                        let state = driver.machine().state();
+                        host.turns.check_entry(entry, state, ledger, &host.offers)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

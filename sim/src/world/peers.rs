@@ -1,0 +1,81 @@
+//! Messages between nodes. Each is checked when it is sent, may be lost, delayed or duplicated, and
+//! is delivered to the incarnation that is running when it arrives.
+
+use dtask_core::consensus::{Envelope, EnvelopeBody};
+use dtask_core::id::NodeId;
+use dtask_core::node::Input;
+
+use super::World;
+use super::event::{ProcessRef, SimEvent};
+use super::trace::Probe;
+
+impl World {
+    pub(super) fn peer_send(&mut self, who: usize, envelope: Box<Envelope>) {
+        let to = envelope.to;
+        let from = NodeId(who as u64 + 1);
+        if let EnvelopeBody::Raft(messages) = &envelope.body {
+            for message in messages {
+                let verdict = self
+                    .wire
+                    .sent(from, to, message)
+                    .and_then(|()| self.nodes[who].image.s4_claims_are_durable(from, to, message))
+                    .and_then(|()| self.check_message_to_follower(who, message));
+                if let Err(violation) = verdict {
+                    self.violate(violation);
+                    return;
+                }
+            }
+        }
+        if self.nodes[who].header.is_none()
+            || self.nodes[who].header.as_ref().is_some_and(|it| it.cluster != envelope.cluster)
+        {
+            let body = EnvelopeBody::Raft(Vec::new());
+            let head = Envelope { body, vitals: None, ..(*envelope).clone() };
+            self.nodes[who].header = Some(head);
+        }
+        let numbers = super::envelope_numbers(&envelope);
+        self.note(who as u32 + 1, "sends", numbers);
+        let place = (to.0 as usize).wrapping_sub(1);
+        if place >= self.nodes.len() || !self.has_link(who, to) {
+            return;
+        }
+        let [first, again] = self.net.datagram(self.at, who, place);
+        if let Some(at) = again {
+            self.probes.hit(Probe::DuplicateAppend);
+            self.agenda.push(at, SimEvent::Peer(place, envelope.clone()));
+        }
+        match first {
+            Some(at) => self.agenda.push(at, SimEvent::Peer(place, envelope)),
+            None if self.rng.net.chance(1, 8) => {
+                let life = ProcessRef { who, incarnation: self.nodes[who].incarnation };
+                let at = self.at + self.net.delay();
+                self.agenda.push(at, SimEvent::Unreachable(life, to));
+            }
+            None => {}
+        }
+    }
+
+    /// P13.6: a host sends only to the peers that its node lists, and reaches them only at their
+    /// current address.
+    fn has_link(&self, who: usize, to: NodeId) -> bool {
+        let there = self.membership.address(to);
+        let addresses = self.nodes[who].links.get(&to);
+        addresses.is_some_and(|all| all.contains(&there))
+    }
+
+    pub(super) fn on_peer_message(&mut self, who: usize, mut envelope: Box<Envelope>) {
+        let at = self.at;
+        let host = &mut self.nodes[who];
+        if !host.is_up() {
+            return;
+        }
+        if host.paused_until > at {
+            host.backlog.push(SimEvent::Peer(who, envelope));
+            return;
+        }
+        self.corrupt_message(who, &mut envelope);
+        let numbers = super::envelope_numbers(&envelope);
+        self.note(who as u32 + 1, super::envelope_name(&envelope), numbers);
+        self.node_feed(who, Input::Peer(envelope));
+    }
+}
