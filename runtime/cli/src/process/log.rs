@@ -1,4 +1,4 @@
-//! What processes log, and how: to standard error, for people or for machines.
+//! The logging options, and the subscriber that writes text or JSON lines to standard error.
 
 use std::io::{self, IsTerminal as _};
 
@@ -7,6 +7,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+use super::log_aliases;
 use crate::failure::Failure;
 
 /// How a process logs.
@@ -14,7 +15,7 @@ use crate::failure::Failure;
 #[command(next_help_heading = "Logging")]
 pub(crate) struct LogOptions {
     /// Log level (error, warn, info or debug), or levels by module, such as
-    /// info,dtask_runtime=debug
+    /// info,dtask_server=debug
     #[arg(long, env = "DTASK_LOG", value_name = "FILTER", default_value = "info")]
     log: String,
     /// Format of the log lines on standard error
@@ -45,20 +46,17 @@ pub(crate) fn start(options: &LogOptions) -> Result<(), Failure> {
     start_at(&options.log, options.log_format)
 }
 
-/// The same without options, for a process that shows something else.
-///
-/// # Errors
-/// A filter that means nothing.
+/// Starts logging with a filter in the syntax of `--log`. Fails if the filter is invalid.
 pub(crate) fn start_at(filter: &str, format: LogFormat) -> Result<(), Failure> {
     let filter = filter.parse::<Targets>().map_err(|error| {
         Failure::usage(format!("--log: {error}"))
-            .hint("use a level such as info, or a list such as info,dtask_runtime=debug")
+            .hint("use a level such as info, or a list such as info,dtask_server=debug")
     })?;
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
         .with_target(false)
         .with_ansi(io::stderr().is_terminal());
-    let base = tracing_subscriber::registry().with(filter);
+    let base = tracing_subscriber::registry().with(log_aliases::expand(filter));
     // A second start in one process (tests) keeps the first.
     let _first_stays = match format {
         LogFormat::Text => base.with(lines).try_init(),

@@ -3,6 +3,7 @@
 pub(super) mod bench;
 pub(super) mod dev;
 mod log;
+mod log_aliases;
 mod secrets;
 pub(super) mod serve;
 pub(super) mod work;
