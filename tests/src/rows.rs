@@ -35,13 +35,13 @@ const GAPS: &str = "SELECT first, last FROM dtask_gaps";
 /// Reads every row. This is a macro because sqlx has different types for the two databases.
 macro_rules! read_all {
     ($pool:expr, $runs:expr) => {{
-        let mut rows = Rows::default();
+        let mut rows = StoredRows::default();
         if let Some(row) = sqlx::query(CURSOR).fetch_optional($pool).await? {
             rows.through = u64::try_from(row.get::<i64, _>(0))?;
         }
         for row in sqlx::query(TASKS).fetch_all($pool).await? {
             let status = status(&row.get::<String, _>(2))?;
-            let line = TaskLine { status, deleted: row.get(3) };
+            let line = TaskRowSummary { status, deleted: row.get(3) };
             rows.tasks.insert(row.get(0), (u64::try_from(row.get::<i64, _>(1))?, line));
         }
         for row in sqlx::query(ATTEMPTS).fetch_all($pool).await? {

@@ -142,7 +142,7 @@ impl Leader {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let PendingMutation { ticket, mutation: mut mutation, .. } = pending;
+        let PendingMutation { ticket, mut mutation, .. } = pending;
         self.drafts.reserve_records(state.unfinished_runs(target));
         if let Mutation::Update { task, expected } = mutation {
             return self.plan_update(at, (ticket, task, expected), target, state, out);

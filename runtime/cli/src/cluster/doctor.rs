@@ -6,7 +6,7 @@ use dtask_core::api::{ClusterHealth, Finding, NodeHealth};
 use dtask_core::id::NodeId;
 use dtask_core::stored_text;
 use dtask_proto::v1;
-use dtask_server::convert::{HISTORY_LAG_HINT, history_lag};
+use dtask_server::convert::{HISTORY_LAG_HINT, history_lag_message};
 
 use crate::show::out::counted;
 

@@ -1,7 +1,7 @@
 //! The table of attempts, and how lists name the tasks that they mention.
 
 use dtask_proto::v1::{self, ExecutionStatus};
-use dtask_server::convert::outcome;
+use dtask_server::convert::failure_text;
 
 use super::out::table;
 use super::tables::{format_time, name, took};

@@ -5,7 +5,7 @@ use dtask_client::api::exec::EXEC;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_server::convert::outcome;
+use dtask_server::convert::failure_text;
 use serde_json::Value;
 
 use super::logs::{LogCursor, StreamEnd};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dtask_core::client::ResendPolicy;
 use dtask_proto::json::{duration, names};
 use dtask_proto::v1::{self, TaskStatus};
-use dtask_server::convert::outcome;
+use dtask_server::convert::failure_text;
 use tokio::time::sleep;
 
 use super::{logs, submit};

@@ -42,7 +42,7 @@ fn respond<T: 'static>(api: &Api, result: Result<T, ApiError>) -> GrpcResult<T> 
 macro_rules! unary {
     ($service:expr, $request:expr, $method:ident) => {{
         let api = super::api(&$service, &$request)?;
-        super::answer(&api, api.$method($request.into_inner()).await)
+        super::respond(&api, api.$method($request.into_inner()).await)
     }};
 }
 use unary;

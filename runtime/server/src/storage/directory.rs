@@ -29,7 +29,7 @@ pub(super) struct Directory {
 
 /// A failed file operation, with the path that it affected.
 #[derive(Debug, thiserror::Error)]
-#[error("{doing} {}: {source}", path.display())]
+#[error("{action} {}: {source}", path.display())]
 pub(super) struct DiskError {
     action: &'static str,
     path: PathBuf,

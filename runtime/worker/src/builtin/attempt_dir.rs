@@ -149,7 +149,7 @@ struct ReportReader {
 struct ReportLine<'a> {
     progress: Option<f64>,
     note: Option<String>,
-    #[serde(borrow, default, deserialize_with = "even_null")]
+    #[serde(borrow, default, deserialize_with = "keep_null")]
     save: Option<&'a RawValue>,
     again_after: Option<String>,
 }

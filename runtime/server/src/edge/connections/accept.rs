@@ -187,15 +187,15 @@ impl Connected for AcceptedStream {
 macro_rules! either {
     ($line:expr, $stream:ident => $call:expr) => {
         match $line.get_mut() {
-            Line::Plain($stream) => {
+            AcceptedStream::Plain($stream) => {
                 let $stream = Pin::new($stream);
                 $call
             }
-            Line::Admin($stream, _) => {
+            AcceptedStream::Admin($stream, _) => {
                 let $stream = Pin::new($stream);
                 $call
             }
-            Line::Encrypted($stream) => {
+            AcceptedStream::Tls($stream) => {
                 let $stream = Pin::new(&mut **$stream);
                 $call
             }

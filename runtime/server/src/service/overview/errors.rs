@@ -9,7 +9,7 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::convert::outcome;
+use crate::convert::failure_text;
 use crate::ports::ExecutionQuery;
 use crate::service::Api;
 use crate::service::reads::search::{OpenedRange, SearchResult, search_attempts};

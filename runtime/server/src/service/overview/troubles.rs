@@ -9,7 +9,7 @@ use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::overview_service_client::OverviewServiceClient;
 
-use crate::convert::{HISTORY_LAG_HINT, history_lag};
+use crate::convert::{HISTORY_LAG_HINT, history_lag_message};
 use crate::service::forward::ForwardKind;
 use crate::service::{Api, NotServed, unexpected_reply};
 

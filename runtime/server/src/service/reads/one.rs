@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::labels::TaskLabels;
 use super::stored::rejected;
-use crate::convert::{history_lag, views};
+use crate::convert::{history_lag_message, views};
 use crate::ports::{HistoryRead, RejectedQuery};
 use crate::service::{Api, unexpected_reply};
 
