@@ -1,5 +1,6 @@
 #![no_std]
 #![forbid(unsafe_code)]
+#![cfg_attr(not(feature = "node"), allow(dead_code, reason = "only a node uses the codecs"))]
 //! The deterministic, sans-IO state machines of DTask: [`node`], [`worker`] and [`client`].
 //!
 //! A node validates task definitions (`spec`), plans commands (`leader`), replicates them with Raft

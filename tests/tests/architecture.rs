@@ -1,23 +1,24 @@
-//! The arrows between the parts, read from the sources and from `cargo tree`.
+//! Checks the dependencies between modules and crates, using the sources and `cargo tree`.
 
 use std::process::Command;
 
 use dtask_tests::{files, root, text};
 
-/// The floors of a house, from the ground up: a room, and the rooms that it names. Each stands above
-/// all that it names. Everyone may name the ground.
-struct House {
-    folders: &'static [&'static str],
-    /// How its code names its rooms.
-    prefixes: &'static [&'static str],
-    ground: &'static [&'static str],
-    rooms: &'static [(&'static str, &'static [&'static str])],
+/// The allowed imports between the modules of one folder.
+struct Layers {
+    folder: &'static str,
+    /// The path with which its code imports a sibling module.
+    prefix: &'static str,
+    /// The modules that every other one may import.
+    base: &'static [&'static str],
+    /// The other modules from the bottom up, each with the earlier ones that it imports.
+    modules: &'static [(&'static str, &'static [&'static str])],
 }
 
-const CORE: House = House {
-    folders: &["core/src"],
-    prefixes: &["crate::"],
-    ground: &[
+const CORE: Layers = Layers {
+    folder: "core/src",
+    prefix: "crate::",
+    base: &[
         "id",
         "time",
         "limits",
@@ -25,10 +26,11 @@ const CORE: House = House {
         "machine",
         "member",
         "namespace",
-        "pass",
+        "grant",
+        "seeded_bugs",
         "stored_text",
     ],
-    rooms: &[
+    modules: &[
         ("cursor", &[]),
         ("tail", &[]),
         ("spec", &["cursor"]),
@@ -39,117 +41,116 @@ const CORE: House = House {
         ("worker", &["frame", "spec", "tail"]),
         ("client", &[]),
         ("state", &["cursor", "frame", "spec"]),
-        ("ask", &["consensus", "spec", "state"]),
-        ("effect", &["ask", "consensus", "frame", "log", "state"]),
-        ("leader", &["ask", "cursor", "effect", "frame", "spec", "state", "tail"]),
-        ("node", &["ask", "consensus", "effect", "frame", "leader", "log", "state"]),
+        ("api", &["consensus", "spec", "state"]),
+        ("effect", &["api", "consensus", "frame", "log", "state"]),
+        ("leader", &["api", "cursor", "effect", "frame", "spec", "state", "tail"]),
+        ("node", &["api", "consensus", "effect", "frame", "leader", "log", "state"]),
     ],
 };
 
-const STATE: House = House {
-    folders: &["core/src/state"],
-    prefixes: &["crate::state::"],
-    ground: &["view"],
-    rooms: &[
+const STATE: Layers = Layers {
+    folder: "core/src/state",
+    prefix: "crate::state::",
+    base: &["view"],
+    modules: &[
         ("rows", &[]),
         ("command", &["rows"]),
         ("index", &["rows"]),
         ("outbox", &["index", "rows"]),
         ("digest", &["index", "outbox", "rows"]),
         ("read", &["index", "rows"]),
-        ("weights", &["index", "rows"]),
+        ("quota", &["index", "rows"]),
         ("apply", &["command", "digest", "index", "outbox", "rows"]),
-        ("audit", &["digest", "index", "outbox", "rows"]),
+        ("consistency", &["digest", "index", "outbox", "rows"]),
         ("snapshot", &["digest", "index", "outbox", "rows"]),
         ("level", &["apply", "command", "snapshot"]),
-        ("reborn", &["command"]),
+        ("restore", &["command"]),
     ],
 };
 
-const RUNTIME: House = House {
-    folders: &["runtime/src", "runtime/process/src"],
-    prefixes: &["crate::", "dtask_runtime::"],
-    ground: &[
-        "address",
-        "api",
-        "cause",
-        "clock",
-        "door",
-        "files",
-        "percent",
-        "platform",
-        "this_thread",
+const CLIENT: Layers = Layers {
+    folder: "runtime/client/src",
+    prefix: "crate::",
+    base: &["address", "api", "cause", "platform", "this_thread"],
+    modules: &[
+        ("admin_socket", &[]),
+        ("clock", &[]),
+        ("open_files", &[]),
+        ("credentials", &[]),
+        ("net", &["admin_socket", "credentials"]),
+        ("error", &["net"]),
+        ("pool", &["net"]),
+        ("client", &["error", "net", "pool"]),
     ],
-    rooms: &[
-        ("ports", &[]),
-        ("room", &[]),
-        ("net", &["room"]),
-        ("host", &["net", "ports"]),
-        ("log_store", &["ports"]),
-        ("history", &["host", "ports"]),
-        ("calls", &["host", "net", "ports"]),
-        ("grpc", &["calls", "host", "net", "room"]),
-        ("http", &["calls", "net", "room"]),
-        (
-            "serve",
-            &["calls", "grpc", "history", "host", "http", "log_store", "net", "ports", "room"],
-        ),
-        ("work", &["net"]),
-        ("dev", &["net", "serve", "work"]),
-        ("bench", &["history", "net"]),
-        ("client", &["net"]),
+};
+
+const SERVER: Layers = Layers {
+    folder: "runtime/server/src",
+    prefix: "crate::",
+    base: &["convert"],
+    modules: &[
+        ("edge", &[]),
+        ("ports", &["edge"]),
+        ("host", &["edge", "ports"]),
+        ("storage", &["ports"]),
+        ("history", &["edge", "host", "ports"]),
+        ("service", &["edge", "host", "ports"]),
+        ("grpc", &["edge", "host", "service"]),
+        ("http", &["edge", "service"]),
+        ("serve", &["edge", "grpc", "history", "host", "http", "ports", "service", "storage"]),
+        ("dev", &["serve"]),
+        ("bench", &["history"]),
     ],
 };
 
 #[test]
-fn rooms_name_only_what_stands_below_them() {
-    let wrong: Vec<_> = [CORE, STATE, RUNTIME].iter().flat_map(arrows_against).collect();
-    assert!(wrong.is_empty(), "arrows against the map:\n{}", wrong.join("\n"));
+fn modules_import_only_from_lower_layers() {
+    let errors: Vec<_> = [CORE, STATE, CLIENT, SERVER].iter().flat_map(layer_errors).collect();
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
-/// Arrows that a house's plan lacks, and those that only the plan has.
-fn arrows_against(house: &House) -> Vec<String> {
-    let mut wrong = Vec::new();
-    let mut below: Vec<&str> = house.ground.to_vec();
+/// Lists the imports that the table does not allow, and the allowed ones that no file uses.
+fn layer_errors(layers: &Layers) -> Vec<String> {
+    let mut errors = Vec::new();
+    let mut below: Vec<&str> = layers.base.to_vec();
     let mut unused = Vec::new();
-    for (room, named) in house.rooms {
-        for upward in named.iter().filter(|other| !below.contains(other)) {
-            wrong.push(format!("{}: {room} stands below {upward}", house.folders[0]));
+    for (module, imports) in layers.modules {
+        for upward in imports.iter().filter(|other| !below.contains(other)) {
+            errors.push(format!("{}: {module} is listed before {upward}", layers.folder));
         }
-        below.push(room);
-        unused.extend(named.iter().map(|other| (*room, *other)));
+        below.push(module);
+        unused.extend(imports.iter().map(|other| (*module, *other)));
     }
-    let inside = |folder| files(folder, "rs").into_iter().map(move |path| (folder, path));
-    for (folder, path) in house.folders.iter().copied().flat_map(inside) {
+    for path in files(layers.folder, "rs") {
         let (name, source) = text(&path);
-        let place = name.trim_start_matches(folder).trim_start_matches('/');
-        let room = place.split('/').next().unwrap_or_default().trim_end_matches(".rs");
-        if place.contains("tests") || ["lib", "mod"].contains(&room) {
+        let relative = name.trim_start_matches(layers.folder).trim_start_matches('/');
+        let module = relative.split('/').next().unwrap_or_default().trim_end_matches(".rs");
+        if relative.contains("tests") || ["lib", "mod"].contains(&module) {
             continue;
         }
-        let named = match house.rooms.iter().find(|(one, _)| *one == room) {
-            Some((_, named)) => *named,
-            None if house.ground.contains(&room) => &[],
+        let allowed = match layers.modules.iter().find(|(listed, _)| *listed == module) {
+            Some((_, imports)) => *imports,
+            None if layers.base.contains(&module) => &[],
             None => {
-                wrong.push(format!("{name} is in no room"));
+                errors.push(format!("{name} is in no listed module"));
                 continue;
             }
         };
-        for (line, path) in house.prefixes.iter().flat_map(|prefix| paths(&source, prefix)) {
+        for (line, path) in paths(&source, layers.prefix) {
             let other = path.split("::").next().unwrap_or_default();
-            unused.retain(|arrow| *arrow != (room, other));
-            let is_room = house.rooms.iter().any(|(one, _)| *one == other);
-            if is_room && other != room && !named.contains(&other) {
-                wrong.push(format!("{name}:{line} names {other}"));
+            unused.retain(|import| *import != (module, other));
+            let is_listed = layers.modules.iter().any(|(listed, _)| *listed == other);
+            if is_listed && other != module && !allowed.contains(&other) {
+                errors.push(format!("{name}:{line} imports {other}"));
             }
         }
     }
-    wrong.extend(unused.iter().map(|(room, other)| format!("{room} does not name {other}")));
-    wrong
+    errors.extend(unused.iter().map(|(module, other)| format!("{module} does not import {other}")));
+    errors
 }
 
 #[test]
-fn only_consensus_names_raft_and_only_wire_names_the_schema() {
+fn only_consensus_uses_raft_and_only_wire_uses_protobuf_types() {
     let mut wrong = Vec::new();
     for path in files("core/src", "rs") {
         let (name, source) = text(&path);
@@ -160,10 +161,10 @@ fn only_consensus_names_raft_and_only_wire_names_the_schema() {
                 })
             });
             if raft && !name.starts_with("core/src/consensus/") {
-                wrong.push(format!("{name}:{line} names raft: {row}"));
+                wrong.push(format!("{name}:{line} uses raft-rs: {row}"));
             }
             if row.contains("dtask_proto") && !name.starts_with("core/src/wire/") {
-                wrong.push(format!("{name}:{line} names the wire: {row}"));
+                wrong.push(format!("{name}:{line} uses a protobuf type: {row}"));
             }
         }
     }
@@ -171,7 +172,7 @@ fn only_consensus_names_raft_and_only_wire_names_the_schema() {
 }
 
 #[test]
-fn core_knows_no_runtime() {
+fn core_depends_on_no_runtime_crate() {
     let closure = tree(&["--package", "dtask-core", "--edges", "normal"]);
     for banned in ["tokio", "tonic", "hyper", "sqlx", "mio", "axum", "madsim"] {
         let found = closure.lines().any(|line| line.split(' ').next() == Some(banned));
@@ -183,7 +184,7 @@ fn core_knows_no_runtime() {
 fn no_madsim_crate_in_a_production_build() {
     let closure = tree(&["--package", "dtask-bin", "--edges", "normal"]);
     let found: Vec<_> = closure.lines().filter(|line| line.starts_with("madsim")).collect();
-    assert!(found.is_empty(), "the program depends on {found:?}");
+    assert!(found.is_empty(), "the binary depends on {found:?}");
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn code_lines(source: &str) -> impl Iterator<Item = (usize, &str)> {
         .filter(|(_, line)| !line.starts_with("//"))
 }
 
-/// Every path behind `prefix` in a file's code, those of a group (`crate::{…}`) one by one.
+/// Every path that follows `prefix` in a file's code, including each one in `crate::{…}`.
 fn paths<'a>(source: &'a str, prefix: &str) -> Vec<(usize, &'a str)> {
     let mut found = Vec::new();
     let mut in_group = false;
@@ -237,7 +238,7 @@ fn paths<'a>(source: &'a str, prefix: &str) -> Vec<(usize, &'a str)> {
     found
 }
 
-/// The path with which a text begins.
+/// The Rust path at the start of `text`.
 fn path_at(text: &str) -> &str {
     &text[..text.find(|c: char| !is_path_part(c)).unwrap_or(text.len())]
 }

@@ -168,6 +168,10 @@ fn fmt() -> Result<()> {
 fn clippy(lane: Lane) -> Result<()> {
     let mut command = cargo(&["clippy", "--all-targets"]);
     command.args(WORKSPACE).args(["--", "-D", "warnings"]);
+    lane.check(command)?;
+    // A workspace build enables every default feature, so it cannot check the SDK without them.
+    let mut command = cargo(&["clippy", "--package=dtask", "--no-default-features"]);
+    command.args(["--", "-D", "warnings"]);
     lane.check(command)
 }
 

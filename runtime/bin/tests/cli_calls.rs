@@ -11,7 +11,7 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use tonic::{Code, Status};
 
-use scripted::{Node, Script};
+use scripted::{MockNode, MockScript};
 
 fn dtask(server: &str, words: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dtask"));
@@ -34,7 +34,8 @@ fn execution_with(status: ExecutionStatus) -> v1::Execution {
 /// The exit code of `dtask run` for a command whose attempt finishes as `end`.
 fn run_exit(end: v1::Execution) -> Option<i32> {
     let logs = [vec![chunk_at(0, "out\n", true)]].into();
-    let (_, server) = Node::start(Script { logs, end: Some(end), ..Script::default() });
+    let (_, server) =
+        MockNode::start(MockScript { logs, last_attempt: Some(end), ..MockScript::default() });
     let output = dtask(&server, &["run", "--", "true"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "out\n");
     output.status.code()
@@ -55,7 +56,8 @@ fn run_exit_code_reflects_the_outcome() {
 fn run_submits_an_exec_task_without_retries() {
     let logs = [vec![chunk_at(0, "", true)]].into();
     let end = Some(execution_with(ExecutionStatus::Succeeded));
-    let (node, server) = Node::start(Script { logs, end, ..Script::default() });
+    let (node, server) =
+        MockNode::start(MockScript { logs, last_attempt: end, ..MockScript::default() });
     let words = ["run", "--env", "A=b=c", "--cwd", "/tmp", "--", "sh", "-c", "echo $A"];
     assert!(dtask(&server, &words).status.success());
     let spec = node.script().submitted[0].clone();
@@ -79,12 +81,12 @@ fn output_is_resumed_by_offset_and_printed_once() {
         vec![chunk_at(4, "two three\n", false), chunk_at(14, "", true)],
     ];
     let end = Some(execution_with(ExecutionStatus::Succeeded));
-    let script = Script { logs: logs.into(), end, ..Script::default() };
-    let (node, server) = Node::start(script);
+    let script = MockScript { logs: logs.into(), last_attempt: end, ..MockScript::default() };
+    let (node, server) = MockNode::start(script);
     let output = dtask(&server, &["run", "--", "true"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "one two three\n");
     assert!(output.status.success());
-    assert_eq!(node.script().read, [(None, 0), (Some(7), 8)]);
+    assert_eq!(node.script().log_requests, [(None, 0), (Some(7), 8)]);
 }
 
 #[test]
@@ -94,7 +96,11 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
     // The last chunk starts 92 bytes after the end of the previous one.
     let logs = || [vec![chunk_at(0, "out\n", false), err.clone(), chunk_at(100, "", true)]].into();
     let run = |end| {
-        let (_, server) = Node::start(Script { logs: logs(), end: Some(end), ..Script::default() });
+        let (_, server) = MockNode::start(MockScript {
+            logs: logs(),
+            last_attempt: Some(end),
+            ..MockScript::default()
+        });
         dtask(&server, &["run", "--id", "a", "--", "true"])
     };
     let output = run(execution_with(ExecutionStatus::Succeeded));
@@ -113,27 +119,28 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
 fn output_of_every_attempt_is_printed() {
     let of = |id, data| vec![Ok(v1::LogChunk { execution_id: id, ..final_chunk(data) })];
     let attempt = |id, status| v1::Execution { id, ..execution_with(status) };
-    let script = || Script {
+    let script = || MockScript {
         logs: [of(7, "one\n"), of(8, "two\n"), of(9, "three\n")].into(),
-        earlier: [7, 8].map(|id| attempt(id, ExecutionStatus::Failed)).into(),
-        end: Some(attempt(9, ExecutionStatus::Succeeded)),
-        ..Script::default()
+        earlier_attempts: [7, 8].map(|id| attempt(id, ExecutionStatus::Failed)).into(),
+        last_attempt: Some(attempt(9, ExecutionStatus::Succeeded)),
+        ..MockScript::default()
     };
-    let (node, server) = Node::start(script());
+    let (node, server) = MockNode::start(script());
     let output = dtask(&server, &["run", "--max-retries", "2", "--", "true"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "one\ntwo\nthree\n");
-    let asked: Vec<_> = node.script().read.iter().map(|(execution, _)| *execution).collect();
+    let asked: Vec<_> =
+        node.script().log_requests.iter().map(|(execution, _)| *execution).collect();
     assert_eq!(asked, [None, Some(8), Some(9)]);
     // Without --max-retries, the output of several attempts must not pass for that of one.
-    let unasked = dtask(&Node::start(script()).1, &["run", "--", "true"]);
+    let unasked = dtask(&MockNode::start(script()).1, &["run", "--", "true"]);
     assert_eq!((output.status.code(), unasked.status.code()), (Some(0), Some(123)));
 }
 
 #[test]
 fn submit_is_retried_with_the_same_id() {
-    let submits = [ApiError::no_leader(), ApiError::outcome_unknown(), ApiError::stopping()];
-    let submits = submits.map(ApiError::into_status).into();
-    let (node, server) = Node::start(Script { submits, ..Script::default() });
+    let submit_errors = [ApiError::no_leader(), ApiError::outcome_unknown(), ApiError::stopping()];
+    let submit_errors = submits.map(ApiError::into_status).into();
+    let (node, server) = MockNode::start(MockScript { submit_errors, ..MockScript::default() });
     let output = dtask(&server, &["submit", "x"]);
     assert!(output.status.success());
     let ids: Vec<_> = node.script().submitted.iter().map(|spec| spec.id.clone()).collect();
@@ -145,8 +152,8 @@ fn submit_is_retried_with_the_same_id() {
 #[test]
 fn rejection_is_reported_and_not_retried() {
     let conflict = ApiError::new(Code::AlreadyExists, Reason::IdConflict, "the id \"a\" is taken");
-    let submits = [conflict.into_status()].into();
-    let (node, server) = Node::start(Script { submits, ..Script::default() });
+    let submit_errors = [conflict.into_status()].into();
+    let (node, server) = MockNode::start(MockScript { submit_errors, ..MockScript::default() });
     let output = dtask(&server, &["submit", "--id", "a", "x"]);
     assert_eq!(output.status.code(), Some(4));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -158,7 +165,7 @@ fn rejection_is_reported_and_not_retried() {
 
 #[test]
 fn trigger_is_retried_with_its_request_id_after_a_lost_reply() {
-    let (node, server) = Node::start(Script::default());
+    let (node, server) = MockNode::start(MockScript::default());
     let output = dtask(&server, &["task", "trigger", "a"]);
     assert_eq!(output.status.code(), Some(0));
     let asked = node.script().triggered.clone();
@@ -168,7 +175,7 @@ fn trigger_is_retried_with_its_request_id_after_a_lost_reply() {
 
 #[test]
 fn retry_sends_its_run_and_a_fresh_request_id() {
-    let (node, server) = Node::start(Script::default());
+    let (node, server) = MockNode::start(MockScript::default());
     assert_eq!(dtask(&server, &["task", "retry", "a"]).status.code(), Some(0));
     assert_eq!(dtask(&server, &["task", "retry", "a", "--run", "3"]).status.code(), Some(0));
     let asked = node.script().triggered.clone();
@@ -179,7 +186,7 @@ fn retry_sends_its_run_and_a_fresh_request_id() {
 
 #[test]
 fn cancel_is_resent_as_a_retry_after_a_lost_reply() {
-    let (node, server) = Node::start(Script::default());
+    let (node, server) = MockNode::start(MockScript::default());
     assert_eq!(dtask(&server, &["task", "cancel", "a", "--run", "3"]).status.code(), Some(0));
     let asked = node.script().cancelled.clone();
     assert_eq!(asked.len(), 2);
@@ -202,8 +209,8 @@ fn bulk_action_is_previewed_before_it_runs() {
         ..v1::ActOnTasksResponse::default()
     };
     let rest = v1::ActOnTasksResponse { count: 203, done: 203, left: 1, ..Default::default() };
-    let acts = VecDeque::from([seen.clone(), seen, some, rest]);
-    let (node, server) = Node::start(Script { acts, ..Script::default() });
+    let bulk_replies = VecDeque::from([seen.clone(), seen, some, rest]);
+    let (node, server) = MockNode::start(MockScript { bulk_replies, ..MockScript::default() });
     let words = ["task", "retry", "--status", "failed", "--queue", "mail"];
     let asked = dtask(&server, &words);
     let said = String::from_utf8_lossy(&asked.stderr).into_owned();
@@ -220,7 +227,7 @@ fn bulk_action_is_previewed_before_it_runs() {
         String::from_utf8_lossy(&done.stderr).contains("1000 of 1204 tasks processed\n"),
         "{done:?}"
     );
-    let acted = node.script().acted.clone();
+    let acted = node.script().bulk_requests.clone();
     let told: Vec<_> = acted.iter().map(|it| (it.dry_run, it.as_of, &*it.page_token)).collect();
     assert_eq!(
         told,
@@ -235,7 +242,7 @@ fn bulk_action_is_previewed_before_it_runs() {
 #[test]
 fn ids_are_completed_in_bash() {
     let listed = vec!["report", "shop:report", "shop:rest", "odd'one"];
-    let (_, server) = Node::start(Script { listed, ..Script::default() });
+    let (_, server) = MockNode::start(MockScript { listed, ..MockScript::default() });
     let binaries = std::path::Path::new(env!("CARGO_BIN_EXE_dtask")).parent().expect("a folder");
     let path = format!("{}:/usr/bin:/bin", binaries.display());
     let tab = |line: &str| {
@@ -270,18 +277,19 @@ fn ids_are_completed_in_bash() {
 fn bulk_action_on_explicit_ids_sends_no_as_of() {
     let rest = v1::ActOnTasksResponse { done: 1, as_of: 7, ..Default::default() };
     let some = v1::ActOnTasksResponse { next_page_token: "on".into(), ..rest.clone() };
-    let (node, server) = Node::start(Script { acts: [some, rest].into(), ..Script::default() });
+    let (node, server) =
+        MockNode::start(MockScript { bulk_replies: [some, rest].into(), ..MockScript::default() });
     assert!(dtask(&server, &["task", "cancel", "a", "b"]).status.success());
     let own = dtask(&server, &["task", "retry", "a", "b", "--payload", "x"]);
     assert_eq!(own.status.code(), Some(2), "a payload is one task's");
-    let acted = node.script().acted.clone();
+    let acted = node.script().bulk_requests.clone();
     assert_eq!(acted.iter().map(|it| it.as_of).collect::<Vec<_>>(), [None, None]);
 }
 
 #[test]
 fn delete_succeeds_if_task_is_gone_after_a_lost_reply() {
     let lost = VecDeque::from([ApiError::outcome_unknown().into_status()]);
-    let (_, server) = Node::start(Script { deletes: lost, ..Script::default() });
+    let (_, server) = MockNode::start(MockScript { delete_errors: lost, ..MockScript::default() });
     let output = dtask(&server, &["task", "delete", "a"]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "a deleted\n");
@@ -290,14 +298,15 @@ fn delete_succeeds_if_task_is_gone_after_a_lost_reply() {
 #[test]
 fn delete_reports_not_found_if_earlier_try_had_no_effect() {
     let nobody = VecDeque::from([ApiError::no_leader().into_status()]);
-    let (_, server) = Node::start(Script { deletes: nobody, ..Script::default() });
+    let (_, server) =
+        MockNode::start(MockScript { delete_errors: nobody, ..MockScript::default() });
     assert_eq!(dtask(&server, &["task", "delete", "a"]).status.code(), Some(3));
 }
 
 #[test]
 fn wait_returns_on_completion_or_timeout() {
     let wait = v1::Wait { message: "no worker runs x".into(), ..v1::Wait::default() };
-    let (_, server) = Node::start(Script { wait: Some(wait), ..Script::default() });
+    let (_, server) = MockNode::start(MockScript { wait: Some(wait), ..MockScript::default() });
     let output = dtask(&server, &["task", "wait", "a", "--timeout", "100ms"]);
     assert_eq!(output.status.code(), Some(7));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -310,7 +319,8 @@ fn wait_returns_on_completion_or_timeout() {
         output: "\"found\"".into(),
         ..execution_with(ExecutionStatus::Failed)
     };
-    let (_, server) = Node::start(Script { logs, end: Some(failed), ..Script::default() });
+    let (_, server) =
+        MockNode::start(MockScript { logs, last_attempt: Some(failed), ..MockScript::default() });
     let output = dtask(&server, &["submit", "--wait", "--id", "a", "x"]);
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(String::from_utf8_lossy(&output.stdout), "found\n");
@@ -319,7 +329,8 @@ fn wait_returns_on_completion_or_timeout() {
 
     let result =
         v1::Execution { output: "{\"n\":1}".into(), ..execution_with(ExecutionStatus::Succeeded) };
-    let (_, server) = Node::start(Script { end: Some(result), ..Script::default() });
+    let (_, server) =
+        MockNode::start(MockScript { last_attempt: Some(result), ..MockScript::default() });
     let output = dtask(&server, &["submit", "--wait", "x"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "{\"n\":1}\n");
     assert!(output.status.success());
@@ -337,7 +348,8 @@ fn unhandled_type_suggests_submitting_a_command() {
         status: TaskStatus::Ready.into(),
         ..v1::SubmitTaskResponse::default()
     };
-    let (_, server) = Node::start(Script { accepted, wait: Some(wait), ..Script::default() });
+    let (_, server) =
+        MockNode::start(MockScript { accepted, wait: Some(wait), ..MockScript::default() });
     let output = dtask(&server, &["submit", "--id", "a", "date"]);
     assert_eq!((output.status.code(), &*output.stdout), (Some(0), &b"a\n"[..]));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -349,7 +361,8 @@ fn unhandled_type_suggests_submitting_a_command() {
 fn truncated_history_is_noted() {
     let runs = vec![v1::Run { run: 7, ..v1::Run::default() }];
     let end = Some(execution_with(ExecutionStatus::Succeeded));
-    let (_, server) = Node::start(Script { runs, end, ..Script::default() });
+    let (_, server) =
+        MockNode::start(MockScript { runs, last_attempt: end, ..MockScript::default() });
     for list in ["runs", "executions"] {
         let output = dtask(&server, &["task", list, "a"]);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -363,7 +376,7 @@ fn truncated_history_is_noted() {
 fn run_prints_its_wait_reason() {
     let wait =
         v1::Wait { message: "no connected worker handles exec".into(), ..v1::Wait::default() };
-    let (_, server) = Node::start(Script { wait: Some(wait), ..Script::default() });
+    let (_, server) = MockNode::start(MockScript { wait: Some(wait), ..MockScript::default() });
     let mut command = Command::new(env!("CARGO_BIN_EXE_dtask"));
     command.env_clear().args(["--server", &server, "run", "--", "true"]);
     command.stderr(std::process::Stdio::piped());
@@ -403,7 +416,8 @@ fn nightly() -> v1::Task {
 
 #[test]
 fn update_sends_given_fields_and_prints_the_diff() {
-    let (node, server) = Node::start(Script { task: Some(nightly()), ..Script::default() });
+    let (node, server) =
+        MockNode::start(MockScript { task: Some(nightly()), ..MockScript::default() });
     let later = ["task", "update", "report", "--cron", "0 4 * * *", "--priority", "7"];
     for (more, sent) in [(&["--dry-run"][..], 0), (&[], 1)] {
         let output = dtask(&server, &[&later[..], more].concat());
@@ -455,7 +469,7 @@ fn submit_reports_a_pause_and_how_to_resume() {
         let task = Some(v1::Task { queue: "mail".into(), wait, ..nightly() });
         let status = TaskStatus::Ready.into();
         let accepted = v1::SubmitTaskResponse { created: true, status, ..Default::default() };
-        let (_, server) = Node::start(Script { accepted, task, ..Script::default() });
+        let (_, server) = MockNode::start(MockScript { accepted, task, ..MockScript::default() });
         let output = dtask(&server, &["submit", "x"]);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success() && said.contains("the relay is down"), "{said}");

@@ -1,7 +1,7 @@
 //! Load test: 10,000 workers reconnect at once to the leader of a cluster with TLS. It fails unless
 //! every worker gets a session and the leader keeps its leadership.
 //!
-//! `cargo build --release && cargo run --release --example reconnect -- [WORKERS]`
+//! `cargo build --release && cargo run --release -p dtask-server --example reconnect -- [WORKERS]`
 //!
 //! One process cannot complete handshakes as fast as 10,000 machines, so the load comes in three
 //! phases: all workers send the same ClientHello at once, all connect fully as fast as the node
