@@ -6,7 +6,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dtask_sim::shells::coverage::EventCounts;
-use dtask_sim::shells::run::{Sabotage, SeedOutcome, run_seed};
+use dtask_sim::shells::params::Sabotage;
+use dtask_sim::shells::run::{SeedOutcome, run_seed};
 
 /// The seeds that run unless the environment selects others.
 const SEEDS: std::ops::Range<u64> = 0..120;

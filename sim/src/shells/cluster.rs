@@ -12,13 +12,12 @@ use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Machine;
 use tokio::sync::watch;
 
+use super::coverage;
 use super::database::SimDatabase;
 use super::disk::DiskContents;
 use super::monitor::MonitorHandle;
-use super::params::RunParams;
+use super::params::{RunParams, Sabotage};
 use super::relay::OpenStreams;
-use super::run::Sabotage;
-use super::{coverage, scheduler, worker};
 
 /// The machines of a simulation run, and the state that its parts share.
 pub struct SimCluster {
@@ -35,7 +34,7 @@ pub struct SimCluster {
     pub stops: Mutex<Vec<watch::Sender<bool>>>,
     /// The madsim node of each place.
     pub machines: Mutex<Vec<Machine>>,
-    handle: Handle,
+    pub(super) handle: Handle,
 }
 
 /// The gRPC address that clients, workers and peers use, at which the relay listens.
@@ -52,53 +51,12 @@ pub fn http(place: usize) -> SocketAddr {
     SocketAddr::new(address(0, place), 7180)
 }
 
-fn address(net: u8, place: usize) -> IpAddr {
+pub(super) fn address(net: u8, place: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, net, u8::try_from(place + 1).unwrap_or(u8::MAX)))
 }
 
 impl SimCluster {
-    /// Creates all machines. The nodes and the regular workers start immediately.
-    pub fn start(monitor: MonitorHandle, draw: Arc<RunParams>, sabotage: Sabotage) -> Arc<Self> {
-        let handle = Handle::current();
-        let base = handle.create_node().name("database").ip(address(3, 0)).build();
-        let rng = Rng::new(draw.seed).fork("history");
-        let history = draw.history.clone();
-        let places = draw.nodes + draw.total_workers();
-        let cluster = Arc::new(Self {
-            database: SimDatabase::new(monitor.clone(), base, history, sabotage, rng),
-            disks: draw.node_places().map(|_| DiskContents::default()).collect(),
-            streams: OpenStreams::default(),
-            stops: Mutex::new((0..places).map(|_| watch::channel(false).0).collect()),
-            machines: Mutex::default(),
-            monitor,
-            sabotage,
-            handle,
-            draw,
-        });
-        for place in cluster.draw.node_places() {
-            let own = cluster.clone();
-            let life = move || scheduler::run_scheduler(own.clone(), place);
-            let node = cluster.handle.create_node().name(format!("n{}", place + 1));
-            cluster.add_machine(node.ip(address(0, place)).init(life).build());
-        }
-        for place in 0..cluster.draw.total_workers() {
-            let own = cluster.clone();
-            let spare = place >= cluster.draw.workers;
-            let life = move || {
-                let own = own.clone();
-                async move {
-                    if !spare || own.monitor.books().healed {
-                        worker::life(own, place).await;
-                    }
-                }
-            };
-            let node = cluster.handle.create_node().name(format!("w{}", place + 1));
-            cluster.add_machine(node.ip(address(1, place)).init(life).build());
-        }
-        cluster
-    }
-
-    fn add_machine(&self, node: NodeHandle) {
+    pub(super) fn add_machine(&self, node: NodeHandle) {
         self.machines.lock().unwrap_or_else(PoisonError::into_inner).push(node.id());
     }
 

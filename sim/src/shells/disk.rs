@@ -24,8 +24,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::coverage;
 use super::monitor::MonitorHandle;
-use super::params::RunParams;
-use super::run::Sabotage;
+use super::params::{RunParams, Sabotage};
 use crate::check::Violation;
 use crate::world::config::{around, log_uniform};
 use crate::world::disk::Disk as Sectors;

@@ -26,4 +26,5 @@ pub mod request;
 pub mod run;
 pub mod scheduler;
 pub mod specs;
+mod startup;
 pub mod worker;

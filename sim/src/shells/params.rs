@@ -184,3 +184,16 @@ fn load(rng: &mut Rng) -> LoadParams {
         payload_max: log_uniform(rng, 1, 4_000),
     }
 }
+
+/// A bug that is planted in the simulated runtime, to show that the checkers catch it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sabotage {
+    #[default]
+    Honest,
+    /// The log reports a write as durable before it is synced.
+    PersistedBeforeSync,
+    /// The relay drops every result that a worker sends.
+    SessionDropsResults,
+    /// The history writer reports a batch as stored before its transaction starts.
+    StoredBeforeCommit,
+}

@@ -18,7 +18,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 
 use super::coverage;
 use super::monitor::MonitorHandle;
-use super::run::Sabotage;
+use super::params::Sabotage;
 
 /// A message of any type on a madsim connection.
 type AnyMessage = Box<dyn std::any::Any + Send + Sync>;

@@ -7,22 +7,9 @@ use madsim::runtime::Runtime;
 
 use super::coverage::EventCounts;
 use super::monitor::MonitorHandle;
-use super::params::RunParams;
+use super::params::{RunParams, Sabotage};
 use super::phases;
 use crate::check::Violation;
-
-/// A bug that is planted in the simulated runtime, to show that the checkers catch it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sabotage {
-    #[default]
-    Honest,
-    /// The log reports a write as durable before it is synced.
-    PersistedBeforeSync,
-    /// The relay drops every result that a worker sends.
-    SessionDropsResults,
-    /// The history writer reports a batch as stored before its transaction starts.
-    StoredBeforeCommit,
-}
 
 /// The result of running one seed.
 #[derive(Clone, Debug)]

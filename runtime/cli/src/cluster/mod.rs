@@ -21,7 +21,7 @@ use super::client::Client;
 use super::failure::{Failure, code};
 use super::show::out::{self, Printer};
 use super::show::tables;
-use super::task::options;
+use super::task::parse;
 
 /// The time limit for a status request to a specific node. The other nodes report a frozen node as
 /// the leader until they elect a new one.
@@ -191,7 +191,7 @@ impl ClusterCommand {
                 print_pause_state(out, &paused.await?)
             }
             Self::Resume { missed } => {
-                let missed = options::enum_value::<v1::Missed>("missed", Some(missed))?;
+                let missed = parse::enum_value::<v1::Missed>("missed", Some(missed))?;
                 let resumed = client.call(ResendPolicy::SameId, async |mut to| {
                     to.cluster.resume_cluster(v1::ResumeClusterRequest { missed }).await
                 });

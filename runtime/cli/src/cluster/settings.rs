@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::show::out::{self, Printer};
 use crate::task::conditions::{notify, retain};
 use crate::task::delivery::Delivery;
-use crate::task::options::duration_ms;
+use crate::task::parse::duration_ms;
 
 /// The events of a URL that lists none.
 const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node";

@@ -11,6 +11,7 @@ use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
+use super::row::{ApplyResult, ApplyRow};
 use super::{pause, prune};
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -21,7 +22,7 @@ use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
 use crate::show::{pitfalls, tables};
 use crate::task::delivery::Delivery;
-use crate::task::submit;
+use crate::task::{fetch_task, submit};
 
 /// The number of tasks applied concurrently. Requests that arrive together share a log sync.
 const CONCURRENCY: usize = 16;
@@ -68,32 +69,6 @@ pub(crate) struct ApplyArgs {
     /// Exit with status 1 if anything would change (requires --dry-run)
     #[arg(long, requires = "dry_run")]
     exit_code: bool,
-}
-
-/// The result of applying one task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ApplyResult {
-    Created,
-    Removed,
-    Updated,
-    Unchanged,
-    /// A one-off task that has already started, and so cannot be updated.
-    Left,
-    Failed,
-}
-
-/// The report for one task.
-#[derive(Debug, Serialize)]
-pub(super) struct ApplyRow {
-    id: String,
-    result: ApplyResult,
-    changes: Vec<Difference>,
-    /// The reason for a `Left` or `Failed` result.
-    note: String,
-    /// Lines for standard error: a new schedule in words, and warnings.
-    #[serde(skip)]
-    messages: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -323,19 +298,6 @@ fn plan(
     }
 }
 
-/// Fetches a task, or returns `None` if it does not exist.
-pub(crate) async fn fetch_task(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
-    let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-    let task = client
-        .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await)
-        .await;
-    match task {
-        Ok(task) => Ok(Some(task)),
-        Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
 /// Creates a task; with a placeholder, creates it paused. Returns `None` if the id already existed.
 async fn create(
     client: &Client,
@@ -401,39 +363,6 @@ async fn update(
 /// Hints that another apply resolves an unknown outcome.
 fn with_retry_hint(failure: Failure) -> Failure {
     if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
-}
-
-impl ApplyRow {
-    pub(crate) fn new(id: String, result: ApplyResult) -> Self {
-        Self { id, result, changes: Vec::new(), note: String::new(), messages: Vec::new() }
-    }
-
-    pub(crate) fn failed(id: String, failure: &Failure) -> Self {
-        let hint = &failure.hint;
-        let note = match hint.is_empty() {
-            true => failure.message.clone(),
-            false => format!("{} ({hint})", failure.message),
-        };
-        Self { note, ..Self::new(id, ApplyResult::Failed) }
-    }
-
-    /// Formats the row as text: `+` created, `-` deleted, `~` one line per change, `!` not applied.
-    fn lines(&self) -> String {
-        let Self { id, result, changes, note, messages: _ } = self;
-        let changes = changes.iter().map(Difference::line);
-        match result {
-            ApplyResult::Created => format!("+ {id}"),
-            ApplyResult::Removed => format!("- {id}"),
-            ApplyResult::Updated => {
-                changes.map(|it| format!("~ {id}: {it}")).collect::<Vec<_>>().join("\n")
-            }
-            ApplyResult::Unchanged => String::new(),
-            ApplyResult::Left | ApplyResult::Failed => {
-                let changes = changes.map(|it| format!("\n    {it}"));
-                format!("! {id}: {note}{}", changes.collect::<String>())
-            }
-        }
-    }
 }
 
 impl ApplyReport {

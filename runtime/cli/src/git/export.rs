@@ -13,11 +13,11 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde_json::{Map, Value};
 
-use super::apply;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files::{self, write};
 use crate::show::out::{self, Printer};
+use crate::task::fetch_task;
 
 /// `dtask export`
 #[derive(Args, Debug)]
@@ -69,7 +69,7 @@ impl ExportArgs {
     async fn tasks(&self, client: &Client) -> Result<BTreeMap<String, v1::Task>, Failure> {
         let mut tasks = BTreeMap::new();
         for id in &self.ids {
-            let task = apply::fetch_task(client, id).await?.ok_or_else(|| {
+            let task = fetch_task(client, id).await?.ok_or_else(|| {
                 Failure::new(code::NOT_FOUND, format!("task {id:?} not found"))
                     .hint("`dtask task list` shows the ids")
             })?;

@@ -4,3 +4,4 @@ pub(super) mod apply;
 pub(super) mod export;
 mod pause;
 mod prune;
+mod row;

@@ -7,10 +7,10 @@ use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_proto::v1;
 
-use super::apply::{ApplyResult, ApplyRow, fetch_task};
+use super::row::{ApplyResult, ApplyRow};
 use crate::client::Client;
 use crate::failure::{Failure, code};
-use crate::task::delete;
+use crate::task::{delete, fetch_task};
 
 /// Sets a task's owner. Fails if its file names a different owner.
 pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure> {

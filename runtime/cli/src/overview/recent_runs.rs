@@ -8,8 +8,8 @@ use dtask_proto::v1::{self, TaskStatus};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{Printer, table};
-use crate::show::{attempts, tables};
-use crate::task::{options, runs};
+use crate::show::tables;
+use crate::task::{parse, runs};
 
 /// `dtask runs`
 #[derive(Args, Debug)]
@@ -56,7 +56,7 @@ impl RunsArgs {
             return self.latest(client, out).await;
         }
         let status = self.status.iter();
-        let status = status.map(|word| options::enum_value::<TaskStatus>("status", Some(word)));
+        let status = status.map(|word| parse::enum_value::<TaskStatus>("status", Some(word)));
         let request = v1::ListBadRunsRequest {
             status: status.collect::<Result<_, _>>()?,
             from: runs::time_option("from", self.from.as_ref())?,
@@ -100,7 +100,7 @@ fn run_table<'a>(runs: impl IntoIterator<Item = &'a v1::Run>) -> String {
 /// Like [`run_table`], with the name, type and queue of each task.
 fn labelled_run_table(runs: &[v1::Run]) -> String {
     let rows = runs.iter().map(|run| {
-        let name = attempts::own_name(&run.task_id, run.task_name());
+        let name = tables::own_name(&run.task_id, run.task_name());
         with_labels(row(run), [name, run.r#type().to_owned(), run.queue().to_owned()])
     });
     table(with_labels(HEADER, ["NAME", "TYPE", "QUEUE"]), rows)

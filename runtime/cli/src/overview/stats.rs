@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer, table};
 use crate::show::tables;
-use crate::task::{options, runs};
+use crate::task::{parse, runs};
 
 /// `dtask stats`
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ pub(crate) struct StatsArgs {
 
 impl StatsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
-        let by = self.by.iter().map(|word| options::enum_value::<v1::StatsBy>("by", Some(word)));
+        let by = self.by.iter().map(|word| parse::enum_value::<v1::StatsBy>("by", Some(word)));
         let step = i64::try_from(parse_duration_ms("step", &self.step)?).unwrap_or(i64::MAX);
         let request = v1::GetStatsRequest {
             from: runs::time_option("from", Some(&self.from))?,

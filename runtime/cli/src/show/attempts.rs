@@ -4,7 +4,7 @@ use dtask_proto::v1::{self, ExecutionStatus};
 use dtask_server::convert::failure_text;
 
 use super::out::table;
-use super::tables::{format_time, name, took};
+use super::tables::{format_time, name, own_name, took};
 
 /// The most items that one table cell lists.
 const LISTED_MAX: usize = 3;
@@ -43,11 +43,6 @@ pub(crate) fn executions(executions: &[v1::Execution]) -> String {
         ],
         rows,
     )
-}
-
-/// A task's display name, or nothing if it only repeats the id.
-pub(crate) fn own_name(id: &str, name: &str) -> String {
-    if name == id { String::new() } else { name.to_owned() }
 }
 
 /// The first few tasks, each as `ID` or `ID (NAME)`. An older node sends only the `ids`.

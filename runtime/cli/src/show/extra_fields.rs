@@ -1,11 +1,11 @@
 //! Formats the task fields for which `dtask task get` has no dedicated line. The list comes from
 //! the schema, so new fields appear automatically.
 
+use std::borrow::Cow;
+
 use dtask_client::api::fields;
 use dtask_proto::v1;
 use serde_json::Value;
-
-use super::tables::LabelledValue;
 
 /// The fields that have dedicated formatting.
 const DEDICATED_FIELDS: [&str; 22] = [
@@ -60,3 +60,6 @@ fn format_plain(value: &Value) -> Option<String> {
     };
     Some(text).filter(|text| !text.is_empty())
 }
+
+/// A label and its value, if it has one.
+pub(crate) type LabelledValue = (Cow<'static, str>, Option<String>);

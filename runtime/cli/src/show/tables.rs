@@ -7,10 +7,9 @@ use dtask_core::time::Timestamp;
 use dtask_proto::json::{duration, moment, names};
 use dtask_proto::v1::{self, ExecutionStatus, Role, RunCause, TaskStatus};
 
-use super::attempts::own_name;
+use super::extra_fields::{self, LabelledValue};
 use super::out::{counted, key_values, table};
-use super::{extra_fields, times};
-use crate::task::update::FieldChange;
+use super::times;
 
 pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
     let rows = tasks.iter().map(|task| {
@@ -126,35 +125,6 @@ pub(crate) fn task(task: &v1::Task) -> String {
     key_values(state.map(named).into_iter().chain(settings(task)).chain(history.map(named)))
 }
 
-/// Lists the settings that differ between two versions of a task.
-pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<FieldChange> {
-    let describe = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
-    let both = settings(before).into_iter().zip(settings(after));
-    // An update keeps the trace context, which is not part of the definition.
-    both.filter(|((what, _), _)| !["traceparent", "tracestate"].contains(&&**what))
-        .filter(|(before, after)| before != after)
-        .map(|((what, before), (_, after))| FieldChange {
-            what,
-            before: describe(before),
-            after: describe(after),
-        })
-        .collect()
-}
-
-/// Formats changes, as in `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
-pub(crate) fn changed(changes: &[FieldChange]) -> String {
-    if changes.is_empty() {
-        return "no changes: the task already has these values".to_owned();
-    }
-    let describe = |change: &FieldChange| {
-        let has_default = ["notify", "retain"].contains(&&*change.what);
-        let [before, after] = [&change.before, &change.after]
-            .map(|value| if has_default && value == "none" { "cluster default" } else { value });
-        format!("{before} → {after}")
-    };
-    key_values(changes.iter().map(|change| (&change.what, Some(describe(change)))))
-}
-
 /// Says whether `what` is paused, and why.
 pub(crate) fn pause_state(what: &str, paused: Option<&v1::Pause>) -> String {
     match paused {
@@ -205,7 +175,7 @@ fn pause_note(pause: &v1::Pause) -> String {
 }
 
 /// The settings of a task, including defaults.
-fn settings(task: &v1::Task) -> Vec<LabelledValue> {
+pub(super) fn settings(task: &v1::Task) -> Vec<LabelledValue> {
     let recurring = task.every.is_some() || task.cron_expr.is_some();
     let only = |text: String| Some(text).filter(|text| recurring && !text.is_empty());
     let retries = format!(
@@ -234,9 +204,6 @@ fn settings(task: &v1::Task) -> Vec<LabelledValue> {
     ];
     lines.map(named).into_iter().chain(extra_fields::others(task)).collect()
 }
-
-/// A label and its value, if it has one.
-pub(crate) type LabelledValue = (Cow<'static, str>, Option<String>);
 
 fn named((name, value): (&'static str, Option<String>)) -> LabelledValue {
     (Cow::Borrowed(name), value)
@@ -289,7 +256,7 @@ pub(crate) fn execution(execution: &v1::Execution) -> String {
         ("attempt", Some(execution.attempt.to_string())),
         ("worker", Some(execution.worker_id.clone())),
         ("status", Some(name::<ExecutionStatus>(execution.status))),
-        ("progress", execution.progress.as_ref().map(crate::task::runs::format_progress)),
+        ("progress", execution.progress.as_ref().map(format_progress)),
         ("exit code", execution.exit_code.map(|code| code.to_string())),
         ("signal", execution.signal.map(|signal| signal.to_string())),
         ("error", Some(execution.error.clone()).filter(|text| !text.is_empty())),
@@ -428,6 +395,17 @@ fn payload(bytes: &[u8]) -> String {
     let line: String =
         text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
     if text.chars().count() > SHOWN { format!("{line}… ({} bytes)", bytes.len()) } else { line }
+}
+
+/// A task's display name, or nothing if it only repeats the id.
+pub(crate) fn own_name(id: &str, name: &str) -> String {
+    if name == id { String::new() } else { name.to_owned() }
+}
+
+/// Formats progress, as in `40% rows (2026-01-05T09:00:00Z)`.
+pub(crate) fn format_progress(progress: &v1::Progress) -> String {
+    let text = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
+    format!("{} ({})", text.trim_end(), format_time(Some(progress.at)))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
 use dtask_core::spec::secret;
 use dtask_proto::v1;
 
-use super::options::{duration_ms, enum_value, number};
+use super::parse::{duration_ms, enum_value, number};
 use crate::failure::Failure;
 
 /// Of `submit`, `run` and `task update`.

@@ -3,7 +3,7 @@
 use clap::Args;
 use dtask_proto::v1::{self, TaskStatus};
 
-use super::options;
+use super::parse;
 use super::runs::time_option;
 use crate::failure::Failure;
 
@@ -49,7 +49,7 @@ impl FilterArgs {
         let statuses = self.status.iter();
         Ok(v1::ListTasksRequest {
             status: statuses
-                .map(|word| options::enum_value::<TaskStatus>("status", Some(word)))
+                .map(|word| parse::enum_value::<TaskStatus>("status", Some(word)))
                 .collect::<Result<_, _>>()?,
             r#type: self.r#type.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),

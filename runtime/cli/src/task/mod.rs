@@ -9,6 +9,7 @@ pub(super) mod delivery;
 pub(super) mod filter;
 mod logs;
 pub(super) mod options;
+pub(super) mod parse;
 pub(super) mod run;
 pub(super) mod runs;
 mod steps;
@@ -87,7 +88,7 @@ impl TaskCommand {
                 steps::print_logs(client, out, id, *run).await
             }
             Self::Wait { id, run, timeout } => {
-                let timeout = options::duration_ms("timeout", timeout.as_ref())?;
+                let timeout = parse::duration_ms("timeout", timeout.as_ref())?;
                 let ended = wait::until_done(client, id, *run, timeout).await?;
                 out.show(&ended.task, |task| {
                     format!("{} {}", task.id, tables::status(ended.status()))
@@ -106,7 +107,7 @@ impl TaskCommand {
             }
             Self::Resume { many, missed } => {
                 let Some(id) = many.single_id(None)? else {
-                    let missed = options::enum_value::<v1::Missed>("missed", Some(missed))?;
+                    let missed = parse::enum_value::<v1::Missed>("missed", Some(missed))?;
                     let with = v1::ActOnTasksRequest { missed, ..bulk_request(Act::Resume) };
                     return many.run_bulk(client, out, with).await;
                 };
@@ -116,7 +117,7 @@ impl TaskCommand {
             Self::Cancel { many, run } => cancelling::run(client, out, many, *run).await,
             Self::Trigger { id, payload, overlap } => {
                 let payload = payload_override(payload.as_ref())?;
-                let overlap = options::enum_value::<v1::Overlap>("overlap", overlap.as_ref())?;
+                let overlap = parse::enum_value::<v1::Overlap>("overlap", overlap.as_ref())?;
                 // The request id keeps a resend after a lost reply from adding a second run (P8.3).
                 let request_id = fresh_id();
                 let request = |retry| v1::TriggerTaskRequest {
@@ -233,7 +234,7 @@ async fn pause(client: &Client, id: &str, note: &str) -> Result<v1::Task, Failur
 }
 
 async fn resume(client: &Client, id: &str, missed: &String) -> Result<v1::Task, Failure> {
-    let missed = options::enum_value::<v1::Missed>("missed", Some(missed))?;
+    let missed = parse::enum_value::<v1::Missed>("missed", Some(missed))?;
     let request = v1::ResumeTaskRequest { id: id.to_owned(), missed };
     client
         .call(ResendPolicy::SameId, async |mut to| to.tasks.resume_task(request.clone()).await)
@@ -320,5 +321,18 @@ async fn execution(
             format!("task {id} has no attempt {attempt} in that run"),
         )
         .hint(format!("list its attempts with `dtask task executions {id}`"))),
+    }
+}
+
+/// Fetches a task, or returns `None` if it does not exist.
+pub(crate) async fn fetch_task(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
+    let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+    let task = client
+        .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await)
+        .await;
+    match task {
+        Ok(task) => Ok(Some(task)),
+        Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
+        Err(failure) => Err(failure),
     }
 }

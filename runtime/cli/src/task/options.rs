@@ -5,16 +5,15 @@ use std::path::Path;
 use bytes::Bytes;
 use clap::Args;
 use dtask_core::limits;
-use dtask_core::spec::FieldError;
-use dtask_core::spec::text::{parse_duration_ms, parse_end_time, parse_time};
+use dtask_core::spec::text::{parse_end_time, parse_time};
 use dtask_core::time::Timestamp;
-use dtask_proto::json::{Named, names};
 use dtask_proto::v1;
 use dtask_server::convert;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::conditions::ConditionOptions;
+use super::parse::{duration_ms, enum_value, number, parse_ms};
 use crate::cron;
 use crate::failure::Failure;
 use crate::files::input;
@@ -399,31 +398,6 @@ pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
 pub(crate) fn read(option: &str, path: &str) -> Result<Vec<u8>, Failure> {
     input::read_bytes(Path::new(path), limits::PAYLOAD_BYTES_MAX)
         .map_err(|error| Failure::usage(format!("{option}: {error}")))
-}
-
-/// Parses an optional duration into milliseconds.
-pub(crate) fn duration_ms(field: &str, text: Option<&String>) -> Result<Option<i64>, FieldError> {
-    text.map(|text| parse_ms(field, text)).transpose()
-}
-
-fn parse_ms(field: &str, text: &str) -> Result<i64, FieldError> {
-    parse_duration_ms(field, text).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX))
-}
-
-/// Parses the name of an enum value into its protobuf number, or 0 if it is absent.
-pub(crate) fn enum_value<E: Named>(field: &str, word: Option<&String>) -> Result<i32, FieldError> {
-    let Some(word) = word else { return Ok(0) };
-    names::number::<E>(word).map_err(|detail| FieldError::invalid(field, detail, ""))
-}
-
-pub(crate) fn number(field: &str, text: Option<&str>, max: u32) -> Result<Option<u32>, FieldError> {
-    let parse = |text: &str| {
-        text.parse().map_err(|_| {
-            let hint = format!("use a value from 0 to {max}");
-            FieldError::invalid(field, format!("`{text}` is not a non-negative integer"), hint)
-        })
-    };
-    text.map(parse).transpose()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use dtask_core::client::ResendPolicy;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, ExecutionStatus};
 
-use super::options;
+use super::parse;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
@@ -128,7 +128,7 @@ impl ExecutionsArgs {
         let status = self
             .status
             .iter()
-            .map(|word| options::enum_value::<ExecutionStatus>("status", Some(word)))
+            .map(|word| parse::enum_value::<ExecutionStatus>("status", Some(word)))
             .collect::<Result<_, _>>()?;
         let request = v1::ListExecutionsRequest {
             status,
@@ -261,14 +261,8 @@ pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> S
         Some(format!(
             "\nprogress of execution {}: {}",
             it.id,
-            format_progress(it.progress.as_ref()?)
+            tables::format_progress(it.progress.as_ref()?)
         ))
     });
     lines.collect()
-}
-
-/// Formats progress, as in `40% rows (2026-01-05T09:00:00Z)`.
-pub(crate) fn format_progress(progress: &v1::Progress) -> String {
-    let text = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
-    format!("{} ({})", text.trim_end(), tables::format_time(Some(progress.at)))
 }

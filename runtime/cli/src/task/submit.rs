@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use dtask_client::api::exec::EXEC;
 use dtask_client::api::fields;
@@ -14,7 +13,8 @@ use dtask_proto::v1::{self, TaskStatus, WaitCode};
 use dtask_server::convert;
 use serde_json::Value;
 
-use super::options::{TaskOptions, duration_ms, payload};
+use super::options::{TaskOptions, payload};
+use super::parse::duration_ms;
 use super::wait;
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -295,19 +295,4 @@ fn finished_status(accepted: &v1::SubmitTaskResponse) -> Option<String> {
         | TaskStatus::Pending => false,
     };
     ended.then(|| tables::status(accepted.status()))
-}
-
-/// Prints a handler's result, followed by a newline.
-pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
-    let bytes = unquoted(output);
-    if bytes.is_empty() {
-        return Ok(());
-    }
-    out::raw(&bytes)?;
-    if bytes.ends_with(b"\n") { Ok(()) } else { out::raw(b"\n") }
-}
-
-/// Returns a handler's result, unquoted if it is a JSON string.
-pub(crate) fn unquoted(output: &Bytes) -> Bytes {
-    serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
 }

@@ -1,7 +1,5 @@
 //! `dtask task update`, which changes the given settings and prints their old and new values.
 
-use std::borrow::Cow;
-
 use clap::Args;
 use dtask_client::api::exec::EXEC;
 use dtask_core::client::ResendPolicy;
@@ -9,7 +7,6 @@ use dtask_core::spec::{NewTask, Schedule};
 use dtask_proto::v1;
 use dtask_server::convert::edit::{merge_update, spec_of};
 use dtask_server::convert::{spec, views};
-use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::options::{SpecOptions, payload};
@@ -17,7 +14,7 @@ use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
-use crate::show::{pitfalls, tables};
+use crate::show::{changes, pitfalls, tables};
 
 /// `dtask task update`
 #[derive(Args, Clone, Debug)]
@@ -52,15 +49,6 @@ pub(crate) struct UpdateArgs {
     command: Vec<String>,
 }
 
-/// A setting that an update changes.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct FieldChange {
-    /// The setting's label, as `dtask task get` shows it.
-    pub what: Cow<'static, str>,
-    pub before: String,
-    pub after: String,
-}
-
 impl UpdateArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let look = v1::GetTaskRequest { id: self.id.clone(), stale: false };
@@ -80,7 +68,7 @@ impl UpdateArgs {
                 out::note(&schedule::note(&wanted.id, &note));
             }
         };
-        let changes = tables::changes(&current, &views::from_spec(after));
+        let changes = changes::changes(&current, &views::from_spec(after));
         if self.dry_run {
             if is_immutable(&current) {
                 let why =
@@ -89,7 +77,7 @@ impl UpdateArgs {
             }
             note_backfill_end(&current, keeps_clock);
             announce(Timing::predicted(&wanted, crate::now(), current.paused.is_some()));
-            return out.show(&changes, |changes| tables::changed(changes));
+            return out.show(&changes, |changes| changes::changed(changes));
         }
         let task = client
             .call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
@@ -98,7 +86,7 @@ impl UpdateArgs {
         announce(Timing::changed(&task));
         pitfalls::warn_of_literal_secrets(&wanted);
         super::delivery::Delivery::of_tasks([&wanted]).warn(client).await;
-        out.show(&task, |_| tables::changed(&changes))?;
+        out.show(&task, |_| changes::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
             out::note(&format!("{} is now at revision {}", task.id, task.revision));
         }

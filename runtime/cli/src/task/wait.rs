@@ -3,13 +3,14 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::json::{duration, names};
 use dtask_proto::v1::{self, TaskStatus};
 use dtask_server::convert::failure_text;
 use tokio::time::sleep;
 
-use super::{logs, submit};
+use super::logs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
@@ -122,7 +123,7 @@ impl WaitOutcome {
     pub(crate) async fn show(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let execution = last_execution(client, &self.task.id, self.run).await?;
         match (&execution, out.is_table()) {
-            (Some(execution), true) => submit::show_output(&execution.output)?,
+            (Some(execution), true) => show_output(&execution.output)?,
             (Some(execution), false) => out.show(execution, tables::execution)?,
             (None, true) => {}
             (None, false) => out.show(&self.task, tables::task)?,
@@ -130,10 +131,8 @@ impl WaitOutcome {
         let outcome = self.outcome(execution.as_ref());
         if let (Err(_), Some(execution), true) = (&outcome, &execution, out.is_table()) {
             let log = logs::fetch_retained(client, execution).await;
-            let shown = log_without_output(
-                &String::from_utf8_lossy(&log),
-                &submit::unquoted(&execution.output),
-            );
+            let shown =
+                log_without_output(&String::from_utf8_lossy(&log), &unquoted(&execution.output));
             if !shown.is_empty() {
                 out::note(&shown);
             }
@@ -225,6 +224,21 @@ pub(crate) async fn executions(
         }
         request.page_token = page.next_page_token;
     }
+}
+
+/// Prints a handler's result, followed by a newline.
+fn show_output(output: &Bytes) -> Result<(), Failure> {
+    let bytes = unquoted(output);
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    out::raw(&bytes)?;
+    if bytes.ends_with(b"\n") { Ok(()) } else { out::raw(b"\n") }
+}
+
+/// Returns a handler's result, unquoted if it is a JSON string.
+fn unquoted(output: &Bytes) -> Bytes {
+    serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@ use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREV
 use dtask_core::spec::{Conditions, ConditionsDraft, FieldError, OnFailure};
 use dtask_proto::v1::{self, Delivery, OnUpstreamFailure};
 
-use super::spec::decode_enum;
-use super::views::millis;
+use super::scalars::{decode_enum, millis};
 
 /// Collects the unvalidated conditions of a spec. Unrecognized enum values are added to `unknown`.
 pub(super) fn draft<'a>(

@@ -1,6 +1,7 @@
 //! Converts between the API's protobuf messages and the requests, views and rejections of
 //! `dtask_core`. gRPC, HTTP and the CLI all use these functions, so they cannot drift apart.
 
+pub(crate) mod check;
 mod conditions;
 pub mod edit;
 pub mod history_lag;
@@ -9,6 +10,7 @@ pub mod outcome;
 #[cfg(all(test, not(madsim)))]
 mod payload_tests;
 mod rejection;
+mod scalars;
 pub mod spec;
 mod steps;
 pub mod trace;

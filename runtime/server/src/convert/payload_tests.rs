@@ -1,6 +1,6 @@
 //! Tests that malformed payloads of the built-in task types are refused.
 
-use super::spec::payload_error;
+use super::check::payload_error;
 
 #[test]
 fn a_malformed_payload_is_refused_at_submit() {

@@ -1,25 +1,19 @@
 //! Validates a submitted [`v1::TaskSpec`] and converts it to a [`NewTask`], and parses the filters
 //! of task lists. A validation error lists every invalid field.
 
-use std::collections::BTreeMap;
-
-#[cfg(not(madsim))]
-use dtask_client::api::http;
-use dtask_client::api::{ApiError, Reason, exec};
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::TaskFilter;
 use dtask_core::limits;
 use dtask_core::spec::draft::check_time;
 use dtask_core::spec::steps::KIND as STEPS;
-use dtask_core::spec::{
-    Backoff, DstFold, DstGap, FieldError, Misfire, NewTask, Overlap, TaskDraft,
-};
+use dtask_core::spec::{DstFold, DstGap, FieldError, NewTask};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use serde_json::value::RawValue;
 use tonic::Code;
 
-use super::conditions;
+use super::check::{check, fold, gap, non_empty};
+use super::scalars::decode_enum;
 
 /// Validates a spec. `fresh_id` generates the id if the spec has none (P8.3).
 pub fn new_task(
@@ -43,101 +37,6 @@ pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), Ap
         check(spec, &id)
     };
     task.map(|task| (task, id)).map_err(|errors| invalid_fields(&errors))
-}
-
-/// Validates a spec that has no steps.
-pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
-    let mut unknown = Vec::new();
-    unknown.extend(payload_error(&spec.r#type, &spec.payload));
-    let payload = std::mem::take(&mut spec.payload);
-    let draft = TaskDraft {
-        id,
-        name: &spec.name,
-        kind: &spec.r#type,
-        queue: &spec.queue,
-        payload,
-        priority: spec.priority,
-        at: spec.at.map(Timestamp::from_micros),
-        every_ms: spec.every,
-        starts_at: spec.starts_at.map(Timestamp::from_micros),
-        ends_at: spec.ends_at.map(Timestamp::from_micros),
-        except: &spec.except,
-        max_runs: spec.max_runs,
-        pause_after_failures: spec.pause_after_failures,
-        jitter_ms: spec.jitter,
-        from_finish: decode_enum("every_from", spec.every_from, from_finish, &mut unknown),
-        cron: non_empty(&spec.cron_expr),
-        timezone: non_empty(&spec.timezone),
-        dst_gap: decode_enum("dst_gap", spec.dst_gap, gap, &mut unknown),
-        dst_fold: decode_enum("dst_fold", spec.dst_fold, fold, &mut unknown),
-        misfire: decode_enum("misfire", spec.misfire, misfire, &mut unknown),
-        catch_up_ms: spec.catch_up,
-        overlap: decode_enum("overlap", spec.overlap, overlap, &mut unknown),
-        postpone_max_ms: spec.postpone_max,
-        max_retries: spec.max_retries,
-        backoff: decode_enum("backoff", spec.backoff, backoff, &mut unknown),
-        backoff_base_ms: spec.backoff_base,
-        backoff_max_ms: spec.backoff_max,
-        no_retry_exit: &spec.no_retry_exit,
-        run_timeout_ms: spec.timeout,
-        key: &spec.key,
-        owner: &spec.owner,
-        tags: conditions::pairs(&spec.tags),
-        conditions: conditions::draft(spec, &mut unknown),
-        traceparent: &spec.traceparent,
-        tracestate: &spec.tracestate,
-    };
-    match draft.check() {
-        Ok(task) if unknown.is_empty() => Ok(task),
-        Ok(_) => Err(unknown),
-        Err(mut errors) => {
-            errors.append(&mut unknown);
-            Err(errors)
-        }
-    }
-}
-
-/// Validates the payload of a built-in task type. An oversized payload is left to the size check.
-pub fn payload_error(kind: &str, payload: &[u8]) -> Option<FieldError> {
-    if payload.len() > limits::PAYLOAD_BYTES_MAX {
-        return None;
-    }
-    let (detail, what, example) = match kind {
-        exec::EXEC => (exec::parse(payload).err()?, "a command", exec::EXAMPLE),
-        #[cfg(not(madsim))]
-        http::HTTP => (http::parse(payload).err()?, "an HTTP request", http::EXAMPLE),
-        _ => return None,
-    };
-    let hint = format!("the payload of an {kind} task describes {what}, such as {example}");
-    Some(match first_non_string(payload) {
-        Some((path, value)) => FieldError::invalid(
-            "payload",
-            format!("{path} is {value}, but it must be a string"),
-            format!("quote it; {hint}"),
-        ),
-        None => FieldError::invalid("payload", detail, hint),
-    })
-}
-
-/// The first argument, variable or header that is not a string, with its path. YAML reads the bare
-/// `5` in `argv: [sleep, 5]` as a number.
-fn first_non_string(payload: &[u8]) -> Option<(String, String)> {
-    #[derive(serde::Deserialize)]
-    struct Texts<'a> {
-        #[serde(default, borrow)]
-        argv: Vec<&'a RawValue>,
-        #[serde(default, borrow)]
-        env: BTreeMap<String, &'a RawValue>,
-        #[serde(default, borrow)]
-        headers: BTreeMap<String, &'a RawValue>,
-    }
-    let Texts { argv, env, headers } = serde_json::from_slice(payload).ok()?;
-    let argv = argv.into_iter().enumerate().map(|(index, it)| (format!("argv[{index}]"), it));
-    let env = env.into_iter().map(|(name, it)| (format!("env.{name:.64}"), it));
-    let headers = headers.into_iter().map(|(name, it)| (format!("headers.{name:.64}"), it));
-    let (path, value) =
-        argv.chain(env).chain(headers).find(|(_, it)| !it.get().starts_with('"'))?;
-    Some((path, format!("{:.40}", value.get())))
 }
 
 /// Parses the policies for daylight saving changes. Unspecified means `Auto`.
@@ -239,92 +138,10 @@ pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), ApiError>
     }
 }
 
-fn non_empty(text: &str) -> Option<&str> {
-    if text.is_empty() { None } else { Some(text) }
-}
-
-/// Decodes a protobuf enum field. Returns `None` if it is unspecified or unrecognized, and adds an
-/// error to `unknown` in the second case.
-pub(super) fn decode_enum<W: TryFrom<i32>, T>(
-    field: &str,
-    number: i32,
-    convert: fn(W) -> Option<T>,
-    unknown: &mut Vec<FieldError>,
-) -> Option<T> {
-    match W::try_from(number) {
-        Ok(value) => convert(value),
-        Err(_) => {
-            let detail = format!("this node does not recognize the value {number}");
-            unknown.push(FieldError::invalid(
-                field,
-                detail,
-                "upgrade the node, or omit this field",
-            ));
-            None
-        }
-    }
-}
-
-const fn gap(value: v1::DstGap) -> Option<DstGap> {
-    match value {
-        v1::DstGap::Unspecified => None,
-        v1::DstGap::Auto => Some(DstGap::Auto),
-        v1::DstGap::Skip => Some(DstGap::Skip),
-        v1::DstGap::Next => Some(DstGap::Next),
-    }
-}
-
-const fn fold(value: v1::DstFold) -> Option<DstFold> {
-    match value {
-        v1::DstFold::Unspecified => None,
-        v1::DstFold::Auto => Some(DstFold::Auto),
-        v1::DstFold::First => Some(DstFold::First),
-        v1::DstFold::Second => Some(DstFold::Second),
-        v1::DstFold::Both => Some(DstFold::Both),
-    }
-}
-
-const fn misfire(value: v1::Misfire) -> Option<Misfire> {
-    match value {
-        v1::Misfire::Unspecified => None,
-        v1::Misfire::Skip => Some(Misfire::Skip),
-        v1::Misfire::FireOnce => Some(Misfire::FireOnce),
-        v1::Misfire::FireAll => Some(Misfire::FireAll),
-    }
-}
-
-const fn from_finish(value: v1::EveryFrom) -> Option<bool> {
-    match value {
-        v1::EveryFrom::Unspecified => None,
-        v1::EveryFrom::Start => Some(false),
-        v1::EveryFrom::Finish => Some(true),
-    }
-}
-
-const fn overlap(value: v1::Overlap) -> Option<Overlap> {
-    match value {
-        v1::Overlap::Unspecified => None,
-        v1::Overlap::Allow => Some(Overlap::Allow),
-        v1::Overlap::Skip => Some(Overlap::Skip),
-        v1::Overlap::BufferOne => Some(Overlap::BufferOne),
-        v1::Overlap::BufferLatest => Some(Overlap::BufferLatest),
-        v1::Overlap::BufferAll => Some(Overlap::BufferAll),
-        v1::Overlap::CancelRunning => Some(Overlap::CancelRunning),
-        v1::Overlap::TerminateRunning => Some(Overlap::TerminateRunning),
-    }
-}
-
-const fn backoff(value: v1::Backoff) -> Option<Backoff> {
-    match value {
-        v1::Backoff::Unspecified => None,
-        v1::Backoff::Fixed => Some(Backoff::Fixed),
-        v1::Backoff::Exponential => Some(Backoff::Exponential),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::convert::check::payload_error;
 
     fn spec() -> v1::TaskSpec {
         v1::TaskSpec { id: "a".into(), r#type: "resize".into(), ..v1::TaskSpec::default() }

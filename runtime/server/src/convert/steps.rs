@@ -9,7 +9,8 @@ use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{FieldError, NewTask, Schedule};
 use dtask_proto::v1::{self, Delivery};
 
-use super::spec::{check, decode_enum};
+use super::check::check;
+use super::scalars::decode_enum;
 use super::{conditions, views};
 
 /// The most invalid fields that one error lists. A thousand steps can all have the same mistake.

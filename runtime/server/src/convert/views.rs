@@ -19,6 +19,7 @@ use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, EveryFrom};
 
+use super::scalars::millis;
 use super::{conditions, steps};
 
 /// The time zone shown for a task without a cron expression.
@@ -459,11 +460,6 @@ const fn dst_fold(choice: DstFold) -> v1::DstFold {
 
 fn micros(at: Option<Timestamp>) -> Option<i64> {
     at.map(Timestamp::as_micros)
-}
-
-/// Converts milliseconds to the API's signed type. Validated durations are far below its maximum.
-pub(super) fn millis(ms: u64) -> i64 {
-    i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
 /// The id under which the API shows a worker process. It is a hash, because the real instance id would

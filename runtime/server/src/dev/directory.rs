@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::serve::config::ServeError;
+use crate::serve::ServeError;
 
 /// The marker file of a `dtask dev` directory. It records the number of nodes.
 const MARKER: &str = "dev.json";

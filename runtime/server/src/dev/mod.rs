@@ -20,7 +20,8 @@ use dtask_worker::{Handlers, WorkConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::serve::config::{HistoryChoice, Listen, ServeConfig, ServeError, connection_limit};
+use crate::serve::ServeError;
+use crate::serve::config::{HistoryChoice, Listen, ServeConfig, connection_limit};
 use crate::serve::manual_clock::ManualClock;
 use crate::serve::node;
 use crate::serve::node::RunningNode;

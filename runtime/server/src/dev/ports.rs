@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 use super::DevAddress;
-use crate::serve::config::ServeError;
+use crate::serve::ServeError;
 
 /// How many ports in use are skipped before giving up.
 const TRIES: u16 = 100;

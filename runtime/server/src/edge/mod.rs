@@ -15,5 +15,5 @@ pub mod context;
 pub mod listener;
 pub(crate) mod pacing;
 pub mod quota;
-#[cfg(not(madsim))]
+#[cfg_attr(madsim, path = "tls/simulated.rs")]
 pub mod tls;

@@ -21,17 +21,7 @@ use super::context::RequestContext;
 /// The address of one port of a node. It is bound when serving starts.
 pub type Socket = std::net::SocketAddr;
 
-/// Has no values, so a simulated node cannot be secured.
-#[derive(Debug)]
-pub enum ServerTls {}
-
-impl ServerTls {
-    pub(crate) const fn authorities(&self) -> &str {
-        match *self {}
-    }
-}
-
-pub(crate) fn fresh_token() -> Option<String> {
+pub(crate) fn generate_token() -> Option<String> {
     unreachable!("only a secured node creates access tokens")
 }
 

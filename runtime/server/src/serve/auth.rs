@@ -9,7 +9,8 @@ use std::sync::Arc;
 use dtask_client::credentials::node::CredentialSource;
 use dtask_client::{ClientConfig, admin_socket};
 
-use super::config::{ServeConfig, ServeError};
+use super::config::ServeConfig;
+use super::error::ServeError;
 use crate::edge::authn::Authenticator;
 use crate::edge::tls::{PublicCertConfig, ServerTls};
 

@@ -1,4 +1,4 @@
-//! The configuration of a scheduler node, its validation, and the errors that stop a node.
+//! The configuration of a scheduler node, and its validation.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -11,6 +11,7 @@ use dtask_core::id::NodeId;
 use crate::edge::connections;
 use crate::storage::{self, LogOptions};
 
+use super::error::{ServeError, option};
 pub use super::listen::Listen;
 use crate::http::origin::AllowedHosts;
 
@@ -72,78 +73,6 @@ pub struct ServeConfig {
     pub snapshot_log_bytes_min: Option<u64>,
 }
 
-/// Why a node failed to start or stopped by itself. Each message is one line and includes a remedy.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// An option is invalid, or conflicts with another.
-    #[error("{option}: {detail}")]
-    Option { option: &'static str, detail: String },
-    /// The data directory cannot be used.
-    #[error("{0}")]
-    Data(String),
-    /// A port cannot be bound.
-    #[error("{option} {address}: {source}{}", remedy(.source))]
-    Port { option: &'static str, address: String, source: std::io::Error },
-    /// The host name of a listen address does not resolve.
-    #[error(
-        "{option}: cannot resolve {address}: {source}; check the name, or start the node again \
-         when name resolution works"
-    )]
-    Unresolved { option: &'static str, address: String, source: std::io::Error },
-    /// The history database's options are invalid.
-    #[error("--history: {0}")]
-    History(String),
-    /// The node refuses to continue until an operator acts.
-    #[error("{0}")]
-    Halted(String),
-    /// The node was to found a cluster, but the cluster already exists.
-    #[error("the cluster was formed without this node; start the node again to join it")]
-    LeftOut,
-    /// A write to the Raft log failed, which stops the node by design (P4.4).
-    #[error(
-        "cannot write the Raft log in {data}; free up disk space or replace the disk, then restart \
-         the node"
-    )]
-    Disk { data: PathBuf },
-    /// A disk failure while the Raft log was being opened.
-    #[error("{0}")]
-    DiskAtStart(String),
-    /// The node's thread panicked.
-    #[error(
-        "node {0} stopped because of an internal error (see the panic message above); restart it \
-         to resume from its Raft log"
-    )]
-    Panicked(NodeId),
-    /// The open file limit is too low.
-    #[error(
-        "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
-         (`ulimit -Hn`, or LimitNOFILE in the systemd unit)"
-    )]
-    Files { files: usize, needed: usize },
-    /// A thread or a runtime could not be started.
-    #[error("cannot start: {0}")]
-    Start(#[from] std::io::Error),
-}
-
-impl ServeError {
-    /// The exit status for a service manager (P16.4): 2 for invalid options, 4 if an operator must
-    /// act, and 1 if a restart may help.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Option { .. } | Self::History(_) => 2,
-            // At boot, the network may come up later.
-            Self::Port { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => 1,
-            Self::Data(_) | Self::Port { .. } | Self::Halted(_) | Self::Files { .. } => 4,
-            Self::LeftOut
-            | Self::Unresolved { .. }
-            | Self::Disk { .. }
-            | Self::DiskAtStart(_)
-            | Self::Panicked(_)
-            | Self::Start(_) => 1,
-        }
-    }
-}
-
 /// Raises the open file limit, and returns the connection limit for each of `nodes` nodes in this
 /// process. `others` files are set aside for other uses.
 ///
@@ -154,17 +83,6 @@ pub fn connection_limit(nodes: usize, others: usize) -> Result<usize, ServeError
     let files = open_files::raise();
     connections::connection_limit(files.saturating_sub(others), nodes)
         .ok_or_else(|| ServeError::Files { files, needed: connections::files_min(nodes) + others })
-}
-
-fn remedy(error: &std::io::Error) -> &'static str {
-    match error.kind() {
-        ErrorKind::AddrInUse => " (another process is using this port; choose another one)",
-        ErrorKind::AddrNotAvailable => {
-            " (this address is not assigned to this machine, or its interface is not up yet)"
-        }
-        ErrorKind::PermissionDenied => " (ports below 1024 require root or CAP_NET_BIND_SERVICE)",
-        _ => "",
-    }
 }
 
 impl ServeConfig {
@@ -291,10 +209,6 @@ impl ServeConfig {
         let all = self.http_names.iter().chain(advertised).chain(own).chain(listens);
         AllowedHosts::new(all.map(String::as_str))
     }
-}
-
-pub(super) fn option(option: &'static str, detail: impl Into<String>) -> ServeError {
-    ServeError::Option { option, detail: detail.into() }
 }
 
 /// Whether an address names a specific host, unlike `0.0.0.0`.

@@ -12,19 +12,16 @@ use dtask_client::{ClientConfig, net};
 use dtask_core::id::{ClusterId, Incarnation, NodeId};
 use dtask_core::member::FeatureLevels;
 use dtask_proto::v1;
-use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::peer_service_client::PeerServiceClient;
 use futures_util::future;
 use tokio::time::{sleep, timeout};
 
-use super::config::{ServeConfig, ServeError};
-use super::node::opened;
+use super::config::ServeConfig;
+use super::error::{ServeError, opened};
+use super::probe::probe;
 use super::replace;
 use crate::storage;
 
-/// The timeout for asking a node about its cluster. A node that is down refuses the connection at
-/// once.
-pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a founding node checks whether the cluster has formed without it.
@@ -138,21 +135,6 @@ pub(super) async fn formed(client: &ClientConfig, others: &[String]) -> Vec<Stri
 pub(super) fn others(config: &ServeConfig) -> Vec<String> {
     let others = config.peers.iter().filter(|(peer, _)| *peer != config.id);
     others.map(|(_, address)| address.clone()).collect()
-}
-
-/// The cluster status of each node that responds in time.
-pub(super) async fn probe(
-    client: &ClientConfig,
-    addresses: &[String],
-) -> Vec<(String, v1::Cluster)> {
-    let looks = addresses.iter().map(async |address| {
-        let channel = client.connect(address).await.ok()?;
-        let mut node = ClusterServiceClient::new(channel);
-        let cluster = node.get_cluster(v1::GetClusterRequest {}).await.ok()?.into_inner();
-        Some((address.clone(), cluster))
-    });
-    let found = future::join_all(looks.map(|look| timeout(PROBE_TIMEOUT, look))).await;
-    found.into_iter().filter_map(|answer| answer.ok().flatten()).collect()
 }
 
 /// Resolves if the cluster turns out to have formed without this founding node, whose peers were

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 
 use dtask_client::address;
 
-use super::config::{ServeError, option};
+use super::error::{ServeError, option};
 
 /// Where a node listens for one protocol.
 #[derive(Debug)]

@@ -12,6 +12,8 @@ mod cgroup;
 #[cfg(not(madsim))]
 pub mod config;
 #[cfg(not(madsim))]
+mod error;
+#[cfg(not(madsim))]
 mod history;
 #[cfg(not(madsim))]
 mod join;
@@ -27,6 +29,8 @@ mod monitor;
 #[cfg(not(madsim))]
 pub mod node;
 #[cfg(not(madsim))]
+mod probe;
+#[cfg(not(madsim))]
 mod replace;
 #[cfg(not(madsim))]
 pub mod restore;
@@ -38,7 +42,9 @@ mod upgrade;
 #[cfg(not(madsim))]
 pub use crate::storage::has_log as is_known;
 #[cfg(not(madsim))]
-pub use config::{HistoryChoice, Listen, ServeConfig, ServeError};
+pub use config::{HistoryChoice, Listen, ServeConfig};
+#[cfg(not(madsim))]
+pub use error::ServeError;
 #[cfg(not(madsim))]
 pub use join::LostDirectory;
 #[cfg(not(madsim))]

@@ -12,7 +12,8 @@ use dtask_core::node::{Addresses, Input, Node, NodeConfig};
 use dtask_core::time::Timestamp;
 use tokio::sync::watch;
 
-use super::config::{HistoryChoice, ServeConfig, ServeError};
+use super::config::{HistoryChoice, ServeConfig};
+use super::error::{ServeError, opened};
 use super::join::{LostDirectory, StartRole};
 use super::lifecycle::{FLUSH_DELAY, NodeParts};
 use super::manual_clock::{ClockControl, ManualClock, ManualClockNode};
@@ -23,7 +24,7 @@ use crate::host::event_loop::StopReason;
 use crate::host::inbox::{Inbox, NodeHandle, inbox};
 use crate::http::origin::AllowedHosts;
 use crate::storage;
-use crate::storage::{LogOptions, OpenError, OpenedLog};
+use crate::storage::{LogOptions, OpenedLog};
 
 /// A handle to a running node.
 #[derive(Debug)]
@@ -212,19 +213,6 @@ fn open(config: &ServeConfig, log: &LogOptions, node: NodeHandle) -> Result<Open
         let _stopping = node.send_blocking(input);
     };
     opened(storage::open(&config.data, log, tell))
-}
-
-/// Converts an error from opening a data directory.
-pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
-    result.map_err(|error| match error {
-        OpenError::Disk(said) => ServeError::DiskAtStart(said),
-        OpenError::InUse(_)
-        | OpenError::NotEmpty(_)
-        | OpenError::HalfRestored(_)
-        | OpenError::Denied(_)
-        | OpenError::LegacySnapshot { .. }
-        | OpenError::Log { .. } => ServeError::Data(error.to_string()),
-    })
 }
 
 /// The values that move into a node's thread.

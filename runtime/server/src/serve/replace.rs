@@ -17,8 +17,8 @@ use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use tokio::time::{sleep, timeout};
 
-use super::config::ServeError;
-use super::join;
+use super::error::ServeError;
+use super::probe::probe;
 use crate::host::inbox::NodeHandle;
 
 /// The time between attempts.
@@ -110,7 +110,7 @@ async fn ask_leader(
 ) -> Option<(NodeId, String, v1::Cluster)> {
     let Ok(Reply::Cluster(own)) = node.request(Request::Cluster).await else { return None };
     let leader = own.nodes.iter().find(|member| Some(member.id) == own.leader)?;
-    let (address, found) = join::probe(client, &[leader.grpc.to_string()]).await.pop()?;
+    let (address, found) = probe(client, &[leader.grpc.to_string()]).await.pop()?;
     let is_same_cluster = found.cluster_id == format!("{:016x}", own.cluster?.0);
     (is_same_cluster && found.leader == Some(found.node_id)).then_some((own.node, address, found))
 }

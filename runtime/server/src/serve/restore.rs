@@ -15,7 +15,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::backup::{self, Backup};
-use super::{HistoryChoice, auth, join};
+use super::probe::{PROBE_TIMEOUT, probe};
+use super::{HistoryChoice, auth};
 use crate::history::survivor::SurvivingHistory;
 use crate::storage;
 
@@ -197,9 +198,9 @@ async fn running_members(
 ) -> Result<Vec<(String, v1::Cluster)>, String> {
     let addresses = state.members().filter_map(|node| Some(state.addresses(node)?.0.to_owned()));
     let addresses: Vec<String> = addresses.collect();
-    let mut found = join::probe(client, &addresses).await;
+    let mut found = probe(client, &addresses).await;
     for address in addresses.iter().filter(|it| found.iter().all(|(told, _)| told != *it)) {
-        if let Ok(Ok(_)) = timeout(join::PROBE_TIMEOUT, TcpStream::connect(address)).await {
+        if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
             return Err(format!(
                 "cannot identify the process listening at {address}, the address of a member of \
                  the old cluster; stop that process, or pass --cluster-key FILE if the cluster is \

@@ -2,8 +2,10 @@
 //!
 //! The two releases apply some log entries differently, so a mixed cluster would diverge.
 
-use super::config::{ServeConfig, ServeError};
+use super::config::ServeConfig;
+use super::error::ServeError;
 use super::join;
+use super::probe::probe;
 use crate::storage;
 
 /// Checks the peers if the node's directory has not been converted yet.
@@ -15,7 +17,7 @@ pub(super) async fn check_peers(config: &ServeConfig) -> Result<(), ServeError> 
         return Ok(());
     }
     // That release has no TLS.
-    let answers = join::probe(&dtask_client::ClientConfig::default(), &join::others(config)).await;
+    let answers = probe(&dtask_client::ClientConfig::default(), &join::others(config)).await;
     // Only a33e213 reports a cluster without a feature level.
     let old = answers.iter().filter(|(_, it)| !it.cluster_id.is_empty() && it.level == 0);
     let old: Vec<&str> = old.map(|(address, _)| address.as_str()).collect();

@@ -12,7 +12,8 @@ use dtask_core::state::State;
 use dtask_core::state::snapshot::legacy;
 
 use super::directory::{Directory, DiskError};
-use super::open::{LogOptions, OpenError};
+use super::error::OpenError;
+use super::options::LogOptions;
 
 /// The log of a data directory. `recovered.snapshot` is empty unless the snapshot file is still
 /// that of a33e213, in which case it holds the converted snapshot.

@@ -11,7 +11,11 @@ mod contents;
 #[cfg(not(madsim))]
 mod directory;
 #[cfg(not(madsim))]
+mod error;
+#[cfg(not(madsim))]
 mod open;
+#[cfg(not(madsim))]
+mod options;
 #[cfg(not(madsim))]
 mod restore;
 #[cfg(not(madsim))]
@@ -25,6 +29,10 @@ mod tests;
 #[cfg(not(madsim))]
 pub use contents::is_legacy;
 #[cfg(not(madsim))]
-pub use open::{LogOptions, LogStore, OpenError, OpenedLog, open, prepare_join, record_join};
+pub use error::OpenError;
+#[cfg(not(madsim))]
+pub use open::{LogStore, OpenedLog, open, prepare_join, record_join};
+#[cfg(not(madsim))]
+pub use options::LogOptions;
 #[cfg(not(madsim))]
 pub use restore::{PendingRestore, has_log, is_empty, read_offline, restore};

@@ -6,43 +6,20 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use dtask_core::id::{ClusterId, GroupId, Incarnation, NodeId};
+use dtask_core::id::{ClusterId, Incarnation, NodeId};
 use dtask_core::limits;
-use dtask_core::log::{
-    DataFile, LogIdentity, LogWriter, Persist, RecoverError, Recovered, RecoveredLog,
-};
+use dtask_core::log::{DataFile, LogIdentity, LogWriter, Persist, Recovered, RecoveredLog};
 use dtask_core::node::Input;
-use dtask_core::state::snapshot::SnapshotError;
 use tokio::sync::watch;
 
 use super::contents::Contents;
-use super::directory::{Directory, DiskError};
+use super::directory::Directory;
+use super::error::OpenError;
+use super::options::{FIRST_SEGMENT_BYTES, LogOptions, fresh_incarnation};
 use super::snapshots::{SnapshotJob, SnapshotReader};
 use super::thread::DurableSender;
 use super::{restore, snapshots, thread};
 use crate::ports::{Disk, SnapshotRead};
-
-/// The size of a new log's first segment. It is small, so that the first start does not wait for
-/// preallocation.
-pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
-
-/// The expected owner of a data directory, and its segment size.
-#[derive(Clone, Debug)]
-pub struct LogOptions {
-    pub group: GroupId,
-    /// The node's id, or 0 to accept the id that the directory has.
-    pub node: NodeId,
-    /// The other nodes that `--peer` lists. Opening the directory of one of them is an error.
-    pub others: Vec<NodeId>,
-    pub segment_bytes: u64,
-}
-
-impl LogOptions {
-    /// Uses the only Raft group and the default segment size.
-    pub const fn new(node: NodeId, others: Vec<NodeId>) -> Self {
-        Self { group: GroupId(1), node, others, segment_bytes: limits::SEGMENT_BYTES }
-    }
-}
 
 /// A data directory that is ready for writing, and the contents that were recovered from it.
 #[derive(Debug)]
@@ -54,47 +31,6 @@ pub struct OpenedLog {
     pub incarnation: Incarnation,
     /// The log and the snapshot. The number of this start of the node is already synced (P4.2).
     pub recovered: Recovered,
-}
-
-/// Why a data directory cannot be opened. Each message is one line and says what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    #[error("the data directory {} is in use by another DTask process; stop that process, or pass \
-             another directory to --data", .0.display())]
-    InUse(PathBuf),
-    #[error("{} already contains a node's data; use an empty directory", .0.display())]
-    NotEmpty(PathBuf),
-    #[error("a restore into {} was interrupted; run `dtask cluster restore` again. If `dtask \
-             cluster recover` was interrupted, restore the backup before-recovery.dtask that it \
-             left in that directory", .0.display())]
-    HalfRestored(PathBuf),
-    /// The disk failed or is full.
-    #[error("{0}")]
-    Disk(String),
-    /// This process lacks permission to use the directory.
-    #[error(
-        "{0}; make the user that runs this process the owner of the directory, or pass another \
-         directory to --data"
-    )]
-    Denied(String),
-    /// The log is damaged, or belongs to another node.
-    #[error("{}: {reason}", path.display())]
-    Log { path: PathBuf, reason: RecoverError },
-    /// A snapshot of release a33e213 is damaged.
-    #[error("cannot convert {}, a snapshot of release a33e213 (0.1.0): {reason}. The file is damaged \
-         and was not changed. Upgrade the other nodes first, then replace this one \
-         (docs/operations/membership.md)", path.display())]
-    LegacySnapshot { path: PathBuf, reason: SnapshotError },
-}
-
-impl From<DiskError> for OpenError {
-    fn from(error: DiskError) -> Self {
-        if error.is_denied() {
-            Self::Denied(error.to_string())
-        } else {
-            Self::Disk(error.to_string())
-        }
-    }
 }
 
 /// Opens or creates a data directory. Returns once the incarnation and the record of this start are
@@ -180,11 +116,6 @@ fn find(
 ) -> Result<Option<RecoveredLog>, OpenError> {
     let contents = Contents::read(directory, path, options)?;
     contents.map(|contents| contents.convert(directory, path, options)).transpose()
-}
-
-pub(super) fn fresh_incarnation() -> Incarnation {
-    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
-    Incarnation((high ^ low).max(1))
 }
 
 /// The handle to the log and snapshot threads. Dropping it waits for all submitted writes.

@@ -12,7 +12,8 @@ use dtask_core::log::{DataFile, LogIdentity, LogWriter, Recovered};
 
 use super::contents::Contents;
 use super::directory::Directory;
-use super::open::{FIRST_SEGMENT_BYTES, LogOptions, OpenError, fresh_incarnation};
+use super::error::OpenError;
+use super::options::{FIRST_SEGMENT_BYTES, LogOptions, fresh_incarnation};
 use super::snapshots;
 
 /// A marker file that exists during a restore, so that no node starts from a partial one.

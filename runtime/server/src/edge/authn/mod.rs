@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 pub use self::admit::{COOKIE, unauthenticated};
 use super::context::Holder;
-use super::listener::ServerTls;
+use super::tls::ServerTls;
 
 /// Checks the credentials of incoming requests against the replicated access tokens, and holds the
 /// node's own credentials.

@@ -16,7 +16,6 @@ pub(crate) use self::grpc::{grpc_context, grpc_router, request_releaser, serve_g
 pub(crate) use self::http::{admit_http, compress, serve_http};
 use super::authn::Authenticator;
 use super::connections::ConnectionLimiter;
-pub(super) use super::tls::ServerTls;
 
 /// One port of a node. It is bound early, so that a port in use is reported before anything starts.
 #[derive(Debug)]

@@ -15,7 +15,8 @@ use dtask_core::state::{RerunKind, RunInput};
 use dtask_proto::v1;
 use tonic::Code;
 
-use crate::convert::spec::{invalid_fields, payload_error};
+use crate::convert::check::payload_error;
+use crate::convert::spec::invalid_fields;
 use crate::convert::views;
 use crate::service::forward::TaskClient;
 use crate::service::reads::one::CATCH_UP_MAX;

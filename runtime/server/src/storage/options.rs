@@ -1,0 +1,31 @@
+//! The identity and segment sizes with which a Raft log is opened or created.
+
+use dtask_core::id::{GroupId, Incarnation, NodeId};
+use dtask_core::limits;
+
+/// The size of a new log's first segment. It is small, so that the first start does not wait for
+/// preallocation.
+pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
+
+/// The expected owner of a data directory, and its segment size.
+#[derive(Clone, Debug)]
+pub struct LogOptions {
+    pub group: GroupId,
+    /// The node's id, or 0 to accept the id that the directory has.
+    pub node: NodeId,
+    /// The other nodes that `--peer` lists. Opening the directory of one of them is an error.
+    pub others: Vec<NodeId>,
+    pub segment_bytes: u64,
+}
+
+impl LogOptions {
+    /// Uses the only Raft group and the default segment size.
+    pub const fn new(node: NodeId, others: Vec<NodeId>) -> Self {
+        Self { group: GroupId(1), node, others, segment_bytes: limits::SEGMENT_BYTES }
+    }
+}
+
+pub(super) fn fresh_incarnation() -> Incarnation {
+    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+    Incarnation((high ^ low).max(1))
+}
