@@ -139,7 +139,7 @@ fn output_of_every_attempt_is_printed() {
 #[test]
 fn submit_is_retried_with_the_same_id() {
     let submit_errors = [ApiError::no_leader(), ApiError::outcome_unknown(), ApiError::stopping()];
-    let submit_errors = submits.map(ApiError::into_status).into();
+    let submit_errors = submit_errors.map(ApiError::into_status).into();
     let (node, server) = MockNode::start(MockScript { submit_errors, ..MockScript::default() });
     let output = dtask(&server, &["submit", "x"]);
     assert!(output.status.success());

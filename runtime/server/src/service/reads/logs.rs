@@ -60,7 +60,7 @@ impl Api {
         };
         let (follow, offset) = (request.follow, request.offset);
         let reader =
-            |source| LogReader { source, follow, offset: offset, sent: (Instant::now(), 0) };
+            |source| LogReader { source, follow, offset, sent: (Instant::now(), 0) };
         let follow_request =
             Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
         let mut pieces =
@@ -197,7 +197,7 @@ fn stored_reader(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReade
     LogReader {
         source: LogSource::Stored(Some(piece)),
         follow: false,
-        offset: offset,
+        offset,
         sent: (Instant::now(), 0),
     }
 }
