@@ -38,7 +38,6 @@ pub enum WorkerFrame {
         /// The position of `data` in the attempt's output.
         offset: u64,
         data: Bytes,
-        /// True if this is the last chunk.
         end: bool,
         /// Set if the chunk is for an attached reader, which applies backpressure to the handler.
         attached: Option<AttachedChunk>,
@@ -196,7 +195,6 @@ pub enum LeaderFrame {
         /// and their reports count as acknowledged.
         extends: Vec<Token>,
     },
-    /// This node is not the leader.
     NotLeader {
         /// The leader's id and gRPC address, if known.
         leader: Option<(NodeId, Box<str>)>,

@@ -32,7 +32,6 @@ impl Role {
     pub const ALL: [Self; 6] =
         [Self::Worker, Self::Read, Self::Submit, Self::Operate, Self::Admin, Self::Metrics];
 
-    /// The role's name in the CLI and API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Worker => "worker",
@@ -141,7 +140,6 @@ impl TokenGrant {
         self.kinds.iter().any(|own| **own == *kind)
     }
 
-    /// Whether the token has not expired yet.
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.expires_at.is_none_or(|until| now < until)
     }

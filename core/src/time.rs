@@ -58,7 +58,6 @@ impl Timestamp {
         Self(micros)
     }
 
-    /// Clamps the timestamp to the valid range.
     #[must_use]
     pub fn clamped(self) -> Self {
         self.clamp(*Self::VALID_RANGE.start(), *Self::VALID_RANGE.end())

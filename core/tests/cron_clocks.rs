@@ -7,7 +7,7 @@ use dtask_core::spec::{DstFold, DstGap};
 /// The first fire times in Paris from `from` on, one line each.
 fn fires(expr: &str, gap: DstGap, fold: DstFold, from: &str, count: usize) -> Vec<String> {
     let calendar = CronSchedule::parse(expr, "Europe/Paris", gap, fold).expect(expr);
-    let from = parse_time("from", from, None).expect("a moment").plus_micros(-1);
+    let from = parse_time("from", from, None).expect("a valid time").plus_micros(-1);
     calendar.annotated(from).take(count).map(|fire| line(&fire)).collect()
 }
 

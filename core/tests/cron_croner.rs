@@ -141,7 +141,7 @@ fn rules_of(cron: &Cron) -> (DstGap, DstFold) {
 }
 
 #[test]
-fn both_engines_agree_at_each_change_of_clocks_of_each_zone() {
+fn both_engines_agree_at_each_dst_transition_of_each_zone() {
     let database = TimeZoneDatabase::bundled();
     let (start, end) = (stamp(1_704_067_200), stamp(1_830_297_600));
     // Zones with the same transition are compared once.

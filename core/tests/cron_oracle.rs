@@ -201,7 +201,7 @@ proptest! {
     }
 
     #[test]
-    fn fire_times_increase_from_any_moment(
+    fn fire_times_increase_from_any_start_time(
         micros in any::<i64>(),
         expr in prop::sample::select(vec!["* * * * * *", "0 0 29 2 1", "0 0 L * *", "@hourly"]),
         zone in prop::sample::select(vec!["UTC", "Pacific/Apia", "America/Sao_Paulo"]),

@@ -220,7 +220,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn each_missed_fire_time_is_run_or_skipped_once_and_the_policy_says_which(
+    fn misfire_policy_runs_or_skips_each_missed_fire_time_once(
         rule in rules(),
         misfire in prop::sample::select(vec![Misfire::Skip, Misfire::FireOnce, Misfire::FireAll]),
         catch_up_s in 0..3_000_u64,

@@ -126,7 +126,7 @@ fn each_limit_error_names_field_and_value() {
 }
 
 #[test]
-fn reasons_tell_a_bad_cron_a_bad_zone_and_a_large_payload_apart() {
+fn bad_cron_bad_zone_and_large_payload_have_distinct_reasons() {
     let error = only_error(TaskDraft { cron: Some("0 25 * * *"), ..draft() });
     assert_eq!((error.reason.as_str(), error.field.as_str()), ("CRON_INVALID", "cron_expr"));
     assert_eq!(error.detail, "hour (field 2): 25 is above 23");

@@ -128,7 +128,7 @@ pub struct ProgressView {
     pub at: Timestamp,
 }
 
-/// What a node needs to start as a new member of the cluster.
+/// The data that a node needs to start as a new member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub id: NodeId,

@@ -126,7 +126,7 @@ pub enum MembershipRequest {
     Join {
         /// Identifies the node's data directory, in which it is already synced.
         incarnation: Incarnation,
-        /// The id that the node believes it has, or zero. The join is refused while a member with
+        /// The id that the node had before, or zero. The join is refused while a member with
         /// another incarnation has that id.
         previous_id: NodeId,
         member: Box<NodeInfo>,

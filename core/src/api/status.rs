@@ -36,7 +36,6 @@ pub struct WorkerView {
 pub struct ClusterView {
     /// `None` until the cluster is formed.
     pub cluster: Option<ClusterId>,
-    /// The node that produced this view.
     pub node: NodeId,
     pub leader: Option<NodeId>,
     pub term: u64,

@@ -12,7 +12,6 @@ pub struct CallConfig {
     pub repeat: ResendPolicy,
     /// The time limit for the whole call.
     pub timeout: Duration,
-    /// The time limit for one try.
     pub try_timeout: Duration,
     /// The number of rounds over all servers after which the call fails if none is reachable. Zero
     /// means until the call times out.

@@ -48,7 +48,6 @@ pub(super) enum IntroductionResponse {
     Reply,
     /// Tell the sender to halt.
     Reject(String),
-    /// Log this warning for the operator.
     Warn(String),
 }
 
@@ -58,7 +57,6 @@ impl Bootstrap {
         Self { known, introduced_at: None, forming: None }
     }
 
-    /// Handles another voter's introduction.
     pub(super) fn on_introduction(
         &mut self,
         config: &ConsensusConfig,
@@ -122,7 +120,6 @@ impl Bootstrap {
         Some(self.known.iter().map(|(id, incarnation)| (*id, *incarnation)).collect())
     }
 
-    /// Returns the introductions that are due to be sent.
     pub(super) fn introductions(&mut self, config: &ConsensusConfig, tick: u64) -> Vec<Envelope> {
         if self.introduced_at.is_some_and(|at| tick < at + REPEAT_TICKS) {
             return Vec::new();

@@ -198,7 +198,6 @@ impl RaftGroup {
         }
     }
 
-    /// Whether all entries and snapshots are durable.
     pub(super) fn is_log_synced(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         log.persisted == log.last_index() && !self.unsynced.adds_to_log()
@@ -396,7 +395,6 @@ impl RaftGroup {
         RoleState { role, term: raft.term, leader }
     }
 
-    /// The operator's error message for `InvalidMessage::LostTail`.
     pub(super) fn lost_tail_message(why: &str) -> String {
         alloc::format!(
             "this node's disk has lost acknowledged log entries ({why}), so it must not vote \

@@ -20,7 +20,6 @@ pub struct Membership {
     pub changes: u64,
     /// The highest version that a majority of voters durably know to be committed (P13.3).
     pub confirmed: u64,
-    /// The highest node id that was ever assigned.
     pub highest: NodeId,
     /// The target number of voters.
     pub seats: u32,
@@ -55,10 +54,8 @@ pub enum MemberStatus {
 pub enum MembershipChange {
     /// Adds the node with this incarnation as a learner, under the next id.
     AddLearner(Incarnation),
-    /// Makes a learner a voter.
     Promote(NodeId),
     Remove(NodeId),
-    /// Sets the target number of voters.
     SetSeats(u32),
     /// Marks all earlier changes as confirmed once this entry commits.
     Confirm,
@@ -73,7 +70,6 @@ pub struct ConfChangeEntry {
     pub change: MembershipChange,
 }
 
-/// The size of a majority of `voters`.
 pub const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -215,7 +211,6 @@ impl Membership {
         }
     }
 
-    /// Decodes the output of [`Self::put`].
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let mut read = Self {
             changes: from.u64()?,

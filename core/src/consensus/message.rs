@@ -159,7 +159,6 @@ impl SnapshotMeta {
         Self { members, ..*self }
     }
 
-    /// Advances the metadata past `entry`.
     pub fn advance(&mut self, entry: &LogEntry) {
         (self.index, self.term) = (entry.index, entry.term);
         if entry.conf_change {

@@ -77,7 +77,6 @@ impl OutboundSnapshots {
         self.to.retain(|id, _| open(*id));
     }
 
-    /// Resends each `MsgSnapshot` that is due.
     pub(super) fn resend_due(&mut self, tick: u64, mut send: impl FnMut(NodeId, RaftMessage)) {
         for (to, outbound) in &mut self.to {
             if let Some((_, last)) = &mut outbound.delivered

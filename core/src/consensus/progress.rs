@@ -45,7 +45,6 @@ impl Consensus {
         self.group().map_or(0, |group| group.raw.store().snapshot_index())
     }
 
-    /// The newest snapshot, if there is one.
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.group().map(|group| group.raw.store().snapshot_meta()).filter(|meta| meta.index > 0)
     }

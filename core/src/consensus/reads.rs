@@ -20,7 +20,6 @@ pub(super) struct PendingReads {
     /// Part of each context, so that a response from before a restart never matches.
     boot_count: u64,
     next_read: u64,
-    /// The number of the latest request.
     last_request: u64,
     last_request_tick: u64,
     /// Each read, with the first request that can confirm it. Both are ascending.

@@ -56,7 +56,6 @@ impl Unsynced {
         self.0.iter().any(|record| record.adds().is_some())
     }
 
-    /// Whether any unsynced record installs a snapshot.
     pub(super) fn has_snapshot(&self) -> bool {
         self.0.iter().any(|record| record.adds() == Some(&Appended::Snapshot))
     }
@@ -66,7 +65,6 @@ impl Unsynced {
         self.0.iter().find_map(UnsyncedRecord::ready)
     }
 
-    /// The number of the newest `Persist` that came from a `Ready`.
     pub(super) fn newest_ready_persist(&self) -> Option<u64> {
         self.0.iter().rev().find(|record| record.ready().is_some()).map(|record| record.n)
     }

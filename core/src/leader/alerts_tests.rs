@@ -251,7 +251,7 @@ fn hanging_run_is_notified_once_per_streak() {
         (NotifyEvent::Overlap, Overlap::BufferOne, [0, 1, 1]),
         (NotifyEvent::Overlap, Overlap::BufferLatest, [0, 1, 1]),
         (NotifyEvent::Overlap, Overlap::Allow, [0, 0, 0]),
-        // The `late` URL hears of it after `late_after`, 10 minutes by default.
+        // The `late` URL is notified after `late_after`, 10 minutes by default.
         (NotifyEvent::Late, Overlap::Skip, [0, 1, 1]),
         (NotifyEvent::Failure, Overlap::Skip, [0, 0, 0]),
     ] {

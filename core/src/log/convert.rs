@@ -17,7 +17,7 @@ use super::writer::install_segment;
 /// A log of format 1, converted in memory. Its files are unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LegacyLog {
-    /// The converted contents. Do not pass this to `Writer::open`: perform [`conversion`] and
+    /// The converted contents. Do not pass this to `LogWriter::open`: perform [`conversion`] and
     /// recover the directory again.
     pub recovery: RecoveredLog,
 }

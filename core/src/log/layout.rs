@@ -29,7 +29,6 @@ pub(super) enum LogVersion {
 }
 
 impl LogVersion {
-    /// The format's number in a segment header.
     pub(super) const fn version(self) -> u32 {
         match self {
             Self::Legacy => 1,
@@ -58,6 +57,7 @@ mod entry_tag {
 pub struct LogIdentity {
     pub group: GroupId,
     pub node: NodeId,
+    /// Distinguishes this data directory from earlier ones of the same node (P4.1).
     pub incarnation: Incarnation,
 }
 
@@ -228,7 +228,6 @@ pub(super) fn put_record(
     crc
 }
 
-/// The encoded size of `persist` as a record.
 pub(super) fn record_len(persist: &Persist) -> u64 {
     let metadata = match &persist.metadata {
         None => 0,

@@ -27,12 +27,12 @@ pub struct ExpectedOwner {
     pub others: Vec<NodeId>,
 }
 
-/// A successfully recovered log, which `Writer::open` can continue.
+/// A successfully recovered log, which `LogWriter::open` can continue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecoveredLog {
     /// `snapshot` is left empty, and the host reads the snapshot file into it.
     pub recovered: Recovered,
-    /// Obsolete files, which `Writer::open` removes.
+    /// Obsolete files, which `LogWriter::open` removes.
     pub obsolete_files: Vec<DataFile>,
     pub(super) tail: LogTail,
 }

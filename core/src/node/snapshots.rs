@@ -146,7 +146,6 @@ impl Snapshots {
     }
 }
 
-/// Decodes the content of a snapshot file into the state at `index`.
 pub(super) fn decode(levels: FeatureLevels, index: u64, pieces: &[Bytes]) -> Result<State, String> {
     let mut loader = SnapshotLoader::with_levels(levels);
     for piece in pieces {

@@ -142,7 +142,7 @@ mod tests {
     use crate::leader::tests::one_attempt;
 
     #[test]
-    fn a_run_that_left_memory_is_over_and_a_later_one_is_waited_for() {
+    fn evicted_run_counts_as_finished_and_a_later_one_is_awaited() {
         let (mut waits, state) = (Waits::default(), one_attempt());
         let mut wait = |run: u32| waits.wait(Ticket(run.into()), "a", Some(RunNumber(run)), &state);
         assert!(matches!(wait(0), Some(Reply::Task(_))));

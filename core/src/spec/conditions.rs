@@ -145,12 +145,10 @@ impl Conditions {
         (self != NONE).then(|| Box::new(self))
     }
 
-    /// The notification URL for `event`.
     pub fn url(&self, event: NotifyEvent) -> Option<&str> {
         self.notify.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
 
-    /// Whether the cluster's default notifications apply.
     pub fn uses_default_notify(&self) -> bool {
         self.notify.is_empty() && !self.no_default_notify
     }

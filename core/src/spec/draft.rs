@@ -416,7 +416,6 @@ impl TaskDraft<'_> {
         }
     }
 
-    /// Rejects the fields that need a schedule, for a one-off task.
     fn reject_schedule_fields(&self, errors: &mut FieldErrors) {
         for (field, given) in [
             ("misfire", self.misfire.is_some()),

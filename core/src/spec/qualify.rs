@@ -9,7 +9,6 @@ use super::error::FieldError;
 use super::names::{check_id, check_name};
 use crate::{limits, namespace};
 
-/// Validates the name of a namespace.
 pub fn check_namespace(field: &str, name: &str) -> Result<(), FieldError> {
     let fits = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     let short = (1..=limits::NAMESPACE_CHARS_MAX).contains(&name.len());

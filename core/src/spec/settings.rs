@@ -64,7 +64,7 @@ pub struct SettingsDraft<'a> {
     pub node_fault_after_ms: Option<i64>,
     /// An empty URL changes nothing.
     pub ui_url: &'a str,
-    /// As a task's `retain`.
+    /// The default for a task's `retain`.
     pub retain_ms: Option<i64>,
     /// Valid only together with `retain_ms`.
     pub retain_existing: bool,
@@ -86,7 +86,6 @@ impl Default for ClusterSettings {
 }
 
 impl NotifyTargets {
-    /// The URL for an event of a task.
     pub fn url(&self, event: NotifyEvent) -> Option<&str> {
         self.tasks.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
@@ -119,7 +118,6 @@ fn read_url(from: &mut Cursor<'_>) -> Result<Box<str>, DecodeError> {
 }
 
 impl ClusterSettings {
-    /// Overwrites the fields that `update` sets.
     pub fn update(&mut self, update: &SettingsUpdate) {
         if let Some(notify) = &update.notify {
             self.notify.clone_from(notify);

@@ -15,9 +15,9 @@ use crate::limits;
 pub enum OnFailure {
     #[default]
     Skip,
-    /// It runs regardless of the failure.
+    /// The step or task runs regardless of the failure.
     Run,
-    /// It fails without running.
+    /// The step or task fails without running.
     Fail,
     /// It runs only in that case, as a cleanup.
     Only,

@@ -31,7 +31,6 @@ pub fn find(field: &str, name: &str) -> Result<TimeZone, FieldError> {
         .with_reason(InvalidReason::TimezoneUnknown))
 }
 
-/// The zone's name as the database spells it.
 pub fn canonical_name(zone: &TimeZone) -> &str {
     zone.iana_name().unwrap_or(UTC)
 }

@@ -37,7 +37,6 @@ const ALIASES: [(&[&str], &str); 22] = [
     (&["nzst", "nzdt"], "Pacific/Auckland"),
 ];
 
-/// The hint for an unknown zone name.
 pub(super) fn hint(name: &str) -> String {
     let general = || String::from("use an IANA name such as Europe/Paris or UTC");
     if name.len() > 64 {

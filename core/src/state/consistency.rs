@@ -331,7 +331,6 @@ impl State {
         Ok(())
     }
 
-    /// Recomputes the digest from all rows.
     fn verify_digest(&self) -> Result<(), String> {
         let mut digest = Digest::new(seed(self.key));
         for slot in 0..self.slab.end() {

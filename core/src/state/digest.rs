@@ -220,7 +220,7 @@ impl State {
         self.edit_conditions(slot, |courses| courses.set_head(run, head));
     }
 
-    /// Replaces a run's dependency at index `place`, or appends it.
+    /// Replaces a run's dependency at `index`, or appends it.
     pub(crate) fn set_dependency(&mut self, slot: u32, index: usize, part: Dependency) {
         self.keep_record_image(slot);
         let Some(conditions) = self.run_conditions.get(slot) else { return };

@@ -164,7 +164,6 @@ impl State {
         self
     }
 
-    /// The access token grants, by name.
     pub const fn grants(&self) -> &TokenGrants {
         &self.grants
     }

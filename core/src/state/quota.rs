@@ -36,7 +36,6 @@ impl State {
         self.usage_of(slot).bytes >= 2 * limits::NAMESPACE_QUOTA
     }
 
-    /// The usage of a record's namespace.
     pub(super) fn usage_of(&self, slot: u32) -> Cost {
         self.slab.get(slot).map(|record| self.usage_by_profile(record.profile)).unwrap_or_default()
     }
@@ -174,7 +173,6 @@ impl State {
         Some((record.profile, Cost { bytes, result_bytes }))
     }
 
-    /// Recomputes the usage of all namespaces, for the consistency check.
     pub(super) fn recompute_usage(&self) -> NamespaceUsage {
         let (mut usage, mut profiles, mut classes) =
             <(NamespaceUsage, BTreeSet<_>, BTreeSet<_>)>::default();

@@ -18,7 +18,6 @@ const AHEAD_PER_SECOND: u64 = 1_000_000;
 /// Why a backup cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The local clock is earlier than the backup.
     #[error(
         "this machine's clock ({now}) is earlier than the time of the backup ({then}); correct \
          the clock first"

@@ -65,7 +65,6 @@ impl TaskStatus {
         }
     }
 
-    /// Whether a task with this status has finished.
     pub const fn is_terminal(self) -> bool {
         match self {
             Self::Waiting | Self::Ready | Self::Running => false,
@@ -97,7 +96,6 @@ pub struct TaskView {
     pub runs_count: u32,
     pub last_success_at: Option<Timestamp>,
     pub last_failure_at: Option<Timestamp>,
-    /// Failures since the latest success.
     pub consecutive_failures: u32,
     /// When the first of 2 or more such failures happened, if known. See [`Self::failing_since`].
     pub streak_start: Option<Timestamp>,
@@ -112,7 +110,6 @@ pub struct TaskView {
     pub finished_at: Option<Timestamp>,
     /// While this is set, the task's runs are held and it does not fire.
     pub paused: Option<PauseView>,
-    /// The backfill in progress, if any.
     pub backfill: Option<BackfillView>,
     /// The trace context that was given with the submit.
     pub trace: TraceContext,
@@ -173,7 +170,6 @@ pub struct BackfillView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PauseView {
     pub since: Timestamp,
-    /// The reason that the operator gave.
     pub note: Box<str>,
 }
 
@@ -228,9 +224,7 @@ pub enum WaitCode {
     PausedTask,
     PausedQueue,
     PausedCluster,
-    /// The queue is at its concurrency limit.
     QueueLimit,
-    /// The queue is at its rate limit.
     RateLimit,
     /// Other runs with the same concurrency key are ahead.
     KeyLimit,
@@ -272,7 +266,6 @@ pub struct RunView {
     pub status: TaskStatus,
     /// Why the run was skipped or failed.
     pub reason: Box<str>,
-    /// The number of attempts so far.
     pub attempts: u16,
     /// The finished run that this manual retry repeats (P8.5).
     pub retry_of: Option<RunNumber>,
@@ -291,9 +284,7 @@ pub enum RunCause {
     Submit = 1,
     /// A fire time of a schedule.
     Schedule = 2,
-    /// A client triggered the task.
     Trigger = 3,
-    /// A client retried a finished run.
     Retry = 4,
     /// A past fire time that a backfill runs.
     Backfill = 5,

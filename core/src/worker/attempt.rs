@@ -223,7 +223,6 @@ impl RunningAttempt {
         self.stop.is_some()
     }
 
-    /// Builds the report for a handler that has finished.
     pub(super) fn report(
         &mut self,
         token: Token,
@@ -265,7 +264,7 @@ impl RunningAttempt {
         report
     }
 
-    /// What the operator should know about this attempt's `report`, if anything.
+    /// The problem to log for this attempt's `report`, if any.
     pub(super) fn problem(&self, report: &AttemptReport) -> Option<Box<AttemptProblem>> {
         let &AttemptReport { token, outcome, ref error, .. } = report;
         let is_problem = match outcome {
@@ -332,7 +331,6 @@ impl FinishedAttempt {
     }
 }
 
-/// The outcome of an attempt that is stopped for this reason.
 pub(super) const fn outcome_of(why: StopReason) -> AttemptOutcome {
     match why {
         StopReason::Cancelled | StopReason::Terminated => AttemptOutcome::Cancelled,

@@ -23,32 +23,58 @@ pub enum Input {
     /// The event-loop iteration ends, and pending messages are batched into frames (P1.2).
     Flush,
     /// The connection is established, and frames can be sent.
-    Connected { connection: ConnectionId },
+    Connected {
+        connection: ConnectionId,
+    },
     /// The connection failed or closed. This eventually follows every `Connect`, and is that
     /// connection's last input.
-    Disconnected { connection: ConnectionId },
+    Disconnected {
+        connection: ConnectionId,
+    },
     /// Bulk data is moving on the connection, so heartbeats and their replies may be waiting behind
     /// it. This keeps the session open, but never extends a lease (P7.4).
-    Transferring { connection: ConnectionId },
-    /// A frame arrived from the leader.
-    Frame { connection: ConnectionId, frame: LeaderFrame },
+    Transferring {
+        connection: ConnectionId,
+    },
+    Frame {
+        connection: ConnectionId,
+        frame: LeaderFrame,
+    },
     /// An attempt's handler has started. The host can omit this if the handler finishes at once.
-    Started { token: Token },
+    Started {
+        token: Token,
+    },
     /// The handler's output must be buffered for an attached reader (P7.9). This precedes its first
     /// output.
-    Attached { token: Token },
+    Attached {
+        token: Token,
+    },
     /// The handler wrote live output.
-    Output { token: Token, pipe: Pipe, data: Bytes },
-    /// The handler reported its progress.
-    Progress { token: Token, progress: Progress },
+    Output {
+        token: Token,
+        pipe: Pipe,
+        data: Bytes,
+    },
+    Progress {
+        token: Token,
+        progress: Progress,
+    },
     /// The handler saved a checkpoint for the run's next attempt, replacing any earlier one.
-    Saved { token: Token, data: Bytes },
+    Saved {
+        token: Token,
+        data: Bytes,
+    },
     /// The handler and everything that it started have exited. This follows every `StartHandler`
     /// once.
-    Finished { token: Token, exit: HandlerExit },
+    Finished {
+        token: Token,
+        exit: HandlerExit,
+    },
     /// Starts a graceful shutdown. The worker accepts no new attempts, and interrupts those still
     /// running after `within`. If this is repeated, the earlier deadline applies.
-    Drain { within: Duration },
+    Drain {
+        within: Duration,
+    },
 }
 
 /// How a handler finished, before the worker's own reasons for stopping it are considered.
@@ -105,8 +131,9 @@ pub enum Effect {
         server: Box<str>,
     },
     /// Close the connection and deliver no more of its frames. A late `Disconnected` is harmless.
-    Disconnect { connection: ConnectionId },
-    /// Send a frame to the leader.
+    Disconnect {
+        connection: ConnectionId,
+    },
     Send {
         connection: ConnectionId,
         /// `None` only for `Hello`.
@@ -115,23 +142,29 @@ pub enum Effect {
     },
     /// Arm the watchdog: no handler may outlive `until`, even if the worker hangs, unless a later
     /// effect moves the deadline (P7.4). This precedes the `StartHandler` that it covers.
-    ArmWatchdog { until: Instant },
+    ArmWatchdog {
+        until: Instant,
+    },
     /// Run the handler, and reply with one `Input::Finished`.
     StartHandler(Box<Assignment>),
     /// Ask the handler to stop, or kill it and everything that it started.
-    SignalHandler { token: Token, signal: HandlerSignal },
+    SignalHandler {
+        token: Token,
+        signal: HandlerSignal,
+    },
     /// Flow control: the handler's writes block once their total [`write_cost`](super::write_cost)
     /// reaches this limit. The initial limit is
     /// [`ATTACHED_HELD_MAX`](super::config::ATTACHED_HELD_MAX) for an attached handler, and none
     /// for others.
-    AllowOutput { token: Token, cost_limit: u64 },
-    /// Log an event for the operator.
+    AllowOutput {
+        token: Token,
+        cost_limit: u64,
+    },
     Log(WorkerEvent),
     /// The worker has shut down, and the process may exit. This is the last effect.
     Done(WorkerExit),
 }
 
-/// How a handler is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HandlerSignal {
     /// SIGTERM, which lets the handler clean up.
@@ -155,18 +188,30 @@ pub enum WorkerExit {
 /// An event that the host logs and counts for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkerEvent {
-    /// A session with the leader was established.
-    SessionStarted { server: Box<str>, session: SessionId },
+    SessionStarted {
+        server: Box<str>,
+        session: SessionId,
+    },
     /// The session ended, and the worker is looking for the leader again.
-    SessionEnded { server: Box<str>, why: &'static str },
+    SessionEnded {
+        server: Box<str>,
+        why: &'static str,
+    },
     /// The worker stopped a handler because its lease could not be renewed in time (P7.4).
-    Fenced { token: Token },
+    Fenced {
+        token: Token,
+    },
     /// The worker stopped a handler because the leader refused to renew its lease.
-    Aborted { token: Token },
+    Aborted {
+        token: Token,
+    },
     /// The cluster asked the worker to drain and exit.
     Dismissed,
     /// An attempt was returned to the leader without being started.
-    Declined { token: Token, why: &'static str },
+    Declined {
+        token: Token,
+        why: &'static str,
+    },
     /// An attempt failed, timed out or lost its lease, or it succeeded with an error text.
     Problem(Box<AttemptProblem>),
 }

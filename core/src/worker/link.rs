@@ -99,7 +99,6 @@ impl LeaderLink {
             && !matches!(self.state, LinkState::Waiting { .. } | LinkState::Closed)
     }
 
-    /// The established session, if there is one.
     pub(super) const fn session(&self) -> Option<(ConnectionId, SessionId)> {
         match &self.state {
             LinkState::Open(session) => Some((self.connection, session.id)),

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_is_what_was_written_last() {
+    fn tail_holds_the_newest_output() {
         let mut live = LiveOutput::default();
         live.write(&vec![b'a'; OUTPUT_TAIL_BYTES_MAX]);
         live.write(b"end");

@@ -111,7 +111,6 @@ impl Worker {
         self
     }
 
-    /// The number of running handlers.
     pub const fn running(&self) -> usize {
         self.attempts.running()
     }
@@ -121,7 +120,6 @@ impl Worker {
         self.attempts.tokens()
     }
 
-    /// Whether the worker has a session with the leader.
     pub const fn has_session(&self) -> bool {
         self.link.session().is_some()
     }

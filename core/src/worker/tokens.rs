@@ -79,7 +79,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_a_plain_set_while_there_is_room(tokens in prop::collection::vec(1u64..60, 0..80)) {
+        fn matches_a_plain_set_below_capacity(tokens in prop::collection::vec(1u64..60, 0..80)) {
             let mut seen = SeenTokens::new(64);
             let mut plain = BTreeSet::new();
             for token in tokens {

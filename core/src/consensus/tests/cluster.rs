@@ -194,7 +194,7 @@ impl RaftCluster {
             }
             self.run(2);
         }
-        panic!("{change:?} is not agreed");
+        panic!("{change:?} is not committed");
     }
 
     /// Adds and starts a learner with an empty disk.
@@ -424,7 +424,6 @@ impl RaftCluster {
         }
     }
 
-    /// Takes a snapshot of the node's applied state.
     pub(super) fn snapshot(&mut self, id: NodeId) {
         self.compact(id);
         self.flush(id);

@@ -115,7 +115,7 @@ fn removed_node_votes_until_removal_is_confirmed() {
     let ping = cluster.machine(four).empty_envelope(leader);
     cluster.send(ping);
     cluster.run(100);
-    let reason = cluster.member(four).halted.clone().expect("it is told");
+    let reason = cluster.member(four).halted.clone().expect("it is notified");
     assert!(reason.contains("node 4 was removed from the cluster"), "{reason}");
     assert!(cluster.leader().is_some());
 }

@@ -50,7 +50,7 @@ fn a_crash_after_the_snapshot_was_installed_recovers_from_it() {
 }
 
 #[test]
-fn a_compaction_in_the_turn_of_an_installation_does_not_undo_it() {
+fn compaction_in_the_same_turn_does_not_undo_a_snapshot_install() {
     let (mut cluster, leader) = RaftCluster::with_leader(23, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.propose(leader, "before");

@@ -34,7 +34,6 @@ struct DispatchFixture {
     index: u64,
 }
 
-/// A run that has started.
 struct StartedRun {
     id: Box<str>,
     worker: InstanceId,
@@ -177,7 +176,7 @@ fn every_17th_start_goes_to_the_oldest_run() {
 }
 
 #[test]
-fn the_share_of_the_oldest_is_the_same_when_one_plan_fills_many_slots() {
+fn share_for_oldest_runs_holds_when_one_plan_fills_many_slots() {
     let mut rig = DispatchFixture::new(&[(40, &[])]);
     rig.submit("slow", 0, 0..2);
     rig.submit("default", 9, 0..50);

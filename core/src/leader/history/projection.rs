@@ -53,7 +53,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CursorAction {
     Nothing,
-    /// Propose a `HistoryStored` command with this cursor.
     Propose(HistoryCursor),
     /// Run a new ReadIndex round, then call [`Projection::on_confirmed`] with this cursor.
     Confirm(HistoryCursor),

@@ -201,7 +201,7 @@ fn dropping_starts_at_95_percent_and_stops_at_90() {
 }
 
 #[test]
-fn a_backfill_waits_until_history_has_room() {
+fn backfill_waits_while_history_backlog_is_full() {
     let mut state = one_attempt();
     let second = Timestamp::from_seconds;
     let recurrence =

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quarter_is_kept_from_new_work() {
+    fn a_quarter_of_capacity_is_closed_to_new_work() {
         let mut admission = Admission::default();
         let delete = ask(Mutation::Delete { id: "some-task".into(), cancel: true, past: None });
         assert_eq!(admission.mutate(trigger(), share(2_900)), None);

@@ -74,12 +74,12 @@ pub(super) fn inputs_to_keep(
              task now"
         )));
     };
-    // The caller's payload wins, and the steps of a task take none.
+    // The caller's payload takes precedence, and a workflow takes no payload.
     if payload.is_some() || *task.profile.kind == *steps::KIND {
         input.payload = OwnPayload::Absent;
     }
     match &input.payload {
-        // `apply` refuses to retry a run that has not ended, with a better reason.
+        // `apply` refuses to retry an unfinished run, with a better reason.
         OwnPayload::Unrecorded if is_unfinished && state.level() >= LEVEL_2 => return Ok(None),
         OwnPayload::Unrecorded => {
             return Err(unknown(format!(
@@ -97,7 +97,7 @@ pub(super) fn inputs_to_keep(
                  type or queue has changed since; pass --payload"
             )));
         }
-        // Only an edited database holds these.
+        // These values occur only in a database that was edited by hand.
         OwnPayload::Given { bytes, .. }
             if bytes.len() > limits::PAYLOAD_BYTES_MAX || steps::is_table(bytes) =>
         {

@@ -31,7 +31,7 @@ impl Leader {
             return Err(Rejection::Invalid { field: "id".into(), detail: detail.into() });
         }
         let next = match recurrence.rule {
-            // A period without a start keeps its phase.
+            // An interval without a start time keeps its phase.
             RecurrenceRule::Every { start: None, .. } if !recurrence.details.from_finish => {
                 let fired = task.last_run.as_ref().filter(|run| run.cause == RunCause::Schedule);
                 let known = fired.map_or(task.created_at, |run| run.scheduled_for);

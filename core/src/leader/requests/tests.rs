@@ -256,7 +256,7 @@ fn update_in_a_paused_cluster_skips_due_fire_times() {
     rig.mutate(update(every(7)));
     rig.turn(at(150));
     let [Reply::Task(view)] = &rig.replies()[..] else { panic!("it does not wait") };
-    let last = view.last_run.as_ref().expect("what was due has a run");
+    let last = view.last_run.as_ref().expect("the due fire time has a run");
     assert_eq!(&*last.reason, "edited; 1 further fire time was missed");
     rig.mutate(pause("", None));
     rig.turn(at(156));

@@ -100,7 +100,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn crashes_keep_what_was_acknowledged(seed: u64) {
+    fn acknowledged_writes_survive_crashes(seed: u64) {
         run_boots(seed, 8);
     }
 }
@@ -121,7 +121,7 @@ fn repeatedly_interrupted_creation_leaves_a_valid_log() {
 }
 
 #[test]
-fn a_crash_after_each_single_operation_keeps_what_was_acknowledged() {
+fn acknowledged_writes_survive_a_crash_after_any_operation() {
     for seed in 0..6 {
         let mut first = CrashDisk::default();
         run_boot(&mut first, &mut Rng::new(seed), 0, usize::MAX);

@@ -1,4 +1,4 @@
-//! Which node counts an attempt, and what it measures.
+//! Tests of attempt samples: which node counts an attempt, and the durations that it measures.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -95,7 +95,6 @@ impl<C: Deref<Target = CronSchedule>> Iterator for AnnotatedFires<C> {
 }
 
 impl CronSchedule {
-    /// The annotated fire times after `after`.
     pub fn annotated(&self, after: Timestamp) -> AnnotatedFires<&Self> {
         AnnotatedFires::new(self, after)
     }

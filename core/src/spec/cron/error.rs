@@ -15,7 +15,6 @@ pub struct CronError {
     pub span: Range<usize>,
     /// The problem, including the field's name and position.
     pub detail: String,
-    /// Advice on how to fix the error.
     pub hint: String,
 }
 

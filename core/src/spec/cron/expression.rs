@@ -122,7 +122,6 @@ impl CronExpression {
         Ok(Self { source, second, minute, hour, days, month, year, clock })
     }
 
-    /// The expression's original text.
     pub fn source(&self) -> &str {
         &self.source
     }

@@ -142,12 +142,10 @@ impl CronField {
         Ok(Self { part, terms, starred })
     }
 
-    /// Whether the field matches every value.
     pub(super) fn is_any(&self) -> bool {
         self.terms.contains(&full_range(self.part))
     }
 
-    /// Whether a range term matches `value`.
     pub(super) fn contains(&self, value: u32) -> bool {
         self.terms.iter().any(|term| match *term {
             CronTerm::Every { from, to, step } => {

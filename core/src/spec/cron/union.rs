@@ -154,7 +154,6 @@ pub fn check(expr: &str) -> Result<(), CronError> {
     Ok(())
 }
 
-/// The number of expressions in `expr`.
 pub fn count(expr: &str) -> u32 {
     expr.split(SEPARATOR).count() as u32
 }

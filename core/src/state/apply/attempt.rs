@@ -117,7 +117,6 @@ impl State {
         self.close_open(open.ok_or(Refusal::StaleToken)?.slot, close, changes)
     }
 
-    /// Closes the open attempt of the run in `slot`.
     pub(super) fn close_open(
         &mut self,
         slot: u32,

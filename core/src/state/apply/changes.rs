@@ -12,7 +12,6 @@ use crate::state::view::TaskStatus;
 /// Why an entry could not be applied. The node halts (P5.1, P15.1).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The entry has an unknown frame version.
     #[error(
         "log entry {index} has frame version {version}, which this version does not support; \
          start the version of DTask that wrote it"
@@ -47,7 +46,6 @@ pub struct Changes {
     pub spawned: Vec<RecordRef>,
     /// How many dependencies were resolved. This counts against the entry's work limit.
     pub resolved_dependencies: usize,
-    /// Whether the token grants changed.
     pub grants_changed: bool,
 }
 

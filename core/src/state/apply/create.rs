@@ -109,7 +109,6 @@ impl State {
         if self.is_at_quota(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
     }
 
-    /// Checks the namespace quota of the task in this slot.
     pub(super) fn check_quota_of(&self, task: u32) -> Result<(), Refusal> {
         self.slab.get(task).map_or(Ok(()), |task| self.check_quota(task.profile))
     }
@@ -282,7 +281,6 @@ impl State {
         self.hash_spec(texts, record.priority, record.profile, &when)
     }
 
-    /// The hash of the spec that the task was accepted with.
     pub(super) fn first_spec_hash(&self, slot: u32, record: &Record) -> u64 {
         let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);
         first.unwrap_or_else(|| self.spec_hash(slot, record))

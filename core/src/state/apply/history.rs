@@ -103,7 +103,6 @@ impl State {
         self.free_if_stored(slot, serial, number);
     }
 
-    /// Frees a closed attempt.
     pub(super) fn drop_attempt(&mut self, token: u64) {
         self.keep_attempt_image(token);
         let Some(attempt) = self.attempts.take_closed(token) else { return };

@@ -61,9 +61,7 @@ pub enum Refusal {
     Terminal,
     /// An attempt is running, and the command does not ask to stop it.
     Running,
-    /// The worker instance is not registered.
     UnknownInstance,
-    /// The task has no run with this number.
     NoSuchRun,
     /// The request id was used before for a different request (P8.3).
     RequestReused,
@@ -73,7 +71,6 @@ pub enum Refusal {
     AlreadyStarted,
     /// A pause or a limit keeps the run from starting.
     Paused,
-    /// The task already has a backfill in progress.
     Backfilling,
     /// A trigger has a payload, but the task's only run is unfinished. Use an edit instead.
     OwnPayload,
@@ -85,13 +82,11 @@ pub enum Refusal {
     UpstreamUnknown,
     /// An upstream task already has the maximum number of dependents.
     TooManyDependents,
-    /// An edit changes the upstream tasks.
     UpstreamsChanged,
     /// The task is a workflow step, which is edited and rerun only with its workflow.
     IsStep,
     /// The client's access token is revoked or expired, or its role or scope is insufficient.
     Forbidden,
-    /// The namespace has reached its quota.
     NamespaceFull,
     /// A limit in `limits.rs` is reached.
     Full,

@@ -40,7 +40,7 @@ impl State {
             } else if !had_retention {
                 row.retain_since = at;
             }
-            // A URL that is set later must hear of the faults that still last.
+            // A URL that is set later must be notified of the faults that are still active.
             if row.values.notify.node.is_none() {
                 row.faults.clear();
             }

@@ -76,7 +76,6 @@ impl EntryBuilder {
         self.count - 1
     }
 
-    /// The number of commands so far.
     pub const fn commands(&self) -> usize {
         self.count as usize
     }
@@ -167,7 +166,6 @@ impl<'a> EntryRef<'a> {
         self.at
     }
 
-    /// The number of commands.
     pub const fn len(&self) -> usize {
         self.count as usize
     }

@@ -95,7 +95,6 @@ pub enum Command<'a> {
         target: RecordRef,
         note: &'a str,
     },
-    /// Ends the pause of a task.
     Resume {
         target: RecordRef,
         /// Skips the fire times missed during the pause. `None` leaves them to the misfire policy.
@@ -167,7 +166,6 @@ pub enum Command<'a> {
         fault: ClusterFault,
         /// False if the fault has ended.
         active: bool,
-        /// The text of the notification.
         text: &'a str,
     },
     /// Sets the principal for the entry's following commands. `None`, the default, is the leader.
@@ -190,7 +188,6 @@ pub enum Command<'a> {
 /// Identifies the authenticated client on whose behalf commands are applied (P12.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrincipalRef<'a> {
-    /// The name of the access token.
     pub name: &'a str,
     /// The SHA-256 of the access token, or `None` if the client used the cluster key.
     pub hash: Option<[u8; 32]>,
@@ -203,7 +200,6 @@ pub struct RaiseLevel<'a> {
     pub to: u32,
     /// The first release that supports the level. An older binary names it in its error.
     pub release: &'a str,
-    /// Every member of the cluster.
     pub members: Vec<NodeId>,
 }
 

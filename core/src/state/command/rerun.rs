@@ -29,7 +29,8 @@ impl<'a> Rerun<'a> {
     }
 }
 
-/// What a retry takes over from the run that it repeats. The leader finds it in memory or in history.
+/// The inputs that a retry inherits from the run that it repeats. The leader finds them in memory
+/// or in history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginalRun<'a> {
     /// The run's number. The retry is refused if it would repeat another run by now.

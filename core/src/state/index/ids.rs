@@ -51,7 +51,6 @@ impl IdIndex {
         self.live
     }
 
-    /// The number of tasks in memory.
     pub(crate) const fn tasks_len(&self) -> usize {
         self.live + self.released
     }
@@ -162,7 +161,6 @@ impl IdIndex {
                 .is_some_and(|ended| ended.is_out_of_window(at))
     }
 
-    /// Removes the oldest dedup entry.
     pub(crate) fn evict_oldest(&mut self) -> Option<(u64, DedupEntry)> {
         let number = self.finished.first();
         let ended = self.finished.pop()?;

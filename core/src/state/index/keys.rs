@@ -136,7 +136,6 @@ impl KeyIndex {
         }
     }
 
-    /// The number of waiting runs in each queue.
     pub(crate) const fn waiting(&self) -> &BTreeMap<QueueId, u64> {
         &self.waiting
     }

@@ -27,7 +27,6 @@ pub(crate) struct InternedProfile {
     pub(crate) hash: u128,
     /// The match class of its runs.
     pub(crate) class: ClassId,
-    /// The concurrency key of its runs.
     pub(crate) key: Option<KeyId>,
     /// Whether the profile has neither conditions nor steps.
     pub(crate) plain: bool,

@@ -190,7 +190,6 @@ impl Classes {
         self.get(class).map_or([NONE; PRIORITIES], |entry| entry.lists.map(|list| list.head))
     }
 
-    /// Whether a queue has a ready run.
     pub(crate) fn has_ready(&self, queue: QueueId) -> bool {
         let mut classes = self.queues.classes(queue).filter_map(|class| self.get(class));
         classes.any(|class| class.len > 0)
@@ -239,7 +238,6 @@ pub struct ReadyClass<'a> {
     pub kind: &'a str,
     /// The labels and slots that its runs require of a worker.
     pub needs: &'a WorkerRequirements,
-    /// The number of ready runs.
     pub len: usize,
     /// The oldest run of the highest priority.
     pub head: ReadyRun,
@@ -257,6 +255,5 @@ pub struct ReadyRun {
     pub sequence: u64,
     /// When the run became ready.
     pub since: Timestamp,
-    /// The run's concurrency key.
     pub key: Option<KeyId>,
 }

@@ -45,7 +45,6 @@ impl HashIndex {
         shard.place(hash as u32, same).map(|(line, place)| shard.lines[line].numbers[place])
     }
 
-    /// Prefetches the cache lines for these hashes.
     pub(crate) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
         for hash in hashes {
             let shard = &self.shards[shard(hash)];

@@ -42,7 +42,6 @@ impl BacklogSize {
 }
 
 impl State {
-    /// The number of finished tasks and runs that are still in memory.
     pub const fn finished_in_memory(&self) -> u64 {
         self.backlog.records
     }

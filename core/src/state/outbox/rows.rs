@@ -97,7 +97,6 @@ pub struct AttemptRow {
     /// The serial of the attempt's task.
     pub incarnation: u64,
     pub run: RunNumber,
-    /// The queue in which the attempt ran.
     pub queue: Box<str>,
     pub view: AttemptView,
 }

@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::state::rows::record::flag;
 
 impl State {
-    /// What a worker must know to run the open attempt `token` of a run.
+    /// Builds the assignment that a worker needs to run the open attempt `token` of a run.
     pub fn assignment(&self, run: RecordRef, token: Token) -> Option<Assignment> {
         let attempt = self.attempts.open(token.0)?;
         if attempt.slot != run.slot.0 || attempt.serial != run.serial.0 {

@@ -39,7 +39,6 @@ impl State {
         })
     }
 
-    /// The earliest fire time of all schedules.
     pub fn next_fire(&self) -> Option<Timestamp> {
         self.fires().next().map(|(due, _)| due)
     }

@@ -77,7 +77,6 @@ impl State {
         })
     }
 
-    /// The number that the next dedup entry gets.
     pub const fn next_dedup_number(&self) -> u64 {
         self.ids.dedup_range().1
     }
@@ -224,7 +223,6 @@ impl State {
         self.members.keys().copied()
     }
 
-    /// A node's gRPC and HTTP addresses.
     pub fn addresses(&self, node: NodeId) -> Option<(&str, &str)> {
         self.member(node).map(|member| (&*member.grpc, &*member.http))
     }

@@ -42,11 +42,11 @@ pub struct QueueView {
     pub blocked_by: Option<WaitCode>,
     /// The ready runs, by type.
     pub types: Vec<TypeView>,
-    /// What its ready runs require of a worker or, if none is ready, what its other tasks require.
+    /// The worker requirements of its ready runs or, if none is ready, of its other tasks.
     pub work: Vec<WorkView>,
 }
 
-/// What some tasks of a queue require of a worker.
+/// The worker requirements that some tasks of a queue share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkView {
     pub kind: Box<str>,
@@ -70,7 +70,6 @@ impl State {
         if self.pauses.is_empty() { None } else { self.pauses.get(queue) }
     }
 
-    /// Whether any queue has a pause or a limit, which is rare.
     pub(crate) fn has_pauses_or_limits(&self) -> bool {
         !(self.pauses.is_empty() && self.limits.is_empty())
     }
@@ -316,7 +315,6 @@ impl State {
     }
 }
 
-/// The wait reason for a pause.
 pub(super) fn paused(code: WaitCode, what: &str, pause: &PauseView) -> WaitView {
     let message = match &*pause.note {
         "" => format!("{what} is paused"),

@@ -71,7 +71,6 @@ impl State {
         }
     }
 
-    /// Whether a run is in its ready queue.
     pub fn is_ready(&self, run: RecordRef) -> bool {
         self.record(run).is_some_and(|record| matches!(record.phase, Phase::Ready { .. }))
     }

@@ -1,4 +1,4 @@
-//! What a manual retry needs to know about the run that it repeats, and which schedules can be revived.
+//! Reads the original run for a manual retry, and finds the schedules that can be revived.
 
 use alloc::boxed::Box;
 
@@ -42,7 +42,8 @@ pub enum OwnPayload {
 }
 
 impl RunInput {
-    /// The inputs of `run`. Only a manual run can have a payload of its own, so `recorded` counts for no other.
+    /// The inputs of `run`. Only a manual run can have its own payload, so `recorded` is ignored
+    /// for other runs.
     pub fn of(serial: u64, run: &RunView, recorded: OwnPayload) -> Self {
         let payload = match run.cause {
             RunCause::Trigger | RunCause::Retry => recorded,
@@ -58,7 +59,6 @@ impl RunInput {
 }
 
 impl OwnPayload {
-    /// The size of the payload in bytes.
     pub const fn bytes(&self) -> usize {
         match self {
             Self::Given { bytes, .. } => bytes.len(),
@@ -85,7 +85,7 @@ impl State {
         Some(RunInput::of(task.serial.0, &self.run_view(slot)?, payload))
     }
 
-    /// What a run's record says about its own payload.
+    /// The run's own payload, according to its record.
     pub(in crate::state) fn own_payload(&self, run: &Record) -> OwnPayload {
         let recorded = run.has(flag::RUN).then(|| run.body.run_head().own_payload).flatten();
         match recorded.zip(self.profiles.get(run.profile)) {

@@ -17,11 +17,10 @@ pub struct AttemptSample {
     pub token: Token,
     /// Has the queue and type of the attempt's run. It is shared, so a sample copies no text.
     pub profile: Arc<Profile>,
-    /// What happened to the attempt.
     pub event: AttemptEvent,
 }
 
-/// What an [`AttemptSample`] reports.
+/// The attempt event that an [`AttemptSample`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEvent {
     /// There is nothing to count, but the queue and type are in use.
@@ -57,7 +56,6 @@ impl State {
         })
     }
 
-    /// Samples an attempt that has just closed.
     pub(crate) fn sample_closed(&self, token: Token) -> Option<AttemptSample> {
         let attempt = self.attempts.get(token.0)?;
         let ending = attempt.result.as_deref()?;

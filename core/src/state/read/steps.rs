@@ -42,7 +42,6 @@ impl State {
             .map_or(0, BTreeSet::len)
     }
 
-    /// The number of steps in a run's workflow.
     pub fn steps_len(&self, run: RecordRef) -> usize {
         self.step_rows(run.slot.0).len()
     }

@@ -417,7 +417,6 @@ impl State {
     }
 }
 
-/// The public status of a phase.
 const fn status_of(phase: Phase) -> TaskStatus {
     match phase {
         Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Scheduled => {

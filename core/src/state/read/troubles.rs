@@ -158,7 +158,6 @@ impl State {
         }
     }
 
-    /// The id of a run's task.
     pub fn id_of(&self, run: RecordRef) -> Option<&str> {
         Some(self.record(self.task_of(run)?)?.body.id())
     }

@@ -79,7 +79,6 @@ impl AuditAction {
     }
 }
 
-/// Appends an audit entry with its change number.
 pub(crate) fn put_audit_entry(out: &mut Vec<u8>, number: u64, entry: &AuditEntry) {
     out.put_u64(number);
     out.put_time(entry.at);

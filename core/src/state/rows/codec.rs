@@ -237,7 +237,6 @@ fn is_detailed(schedule: &RunSeries) -> bool {
     schedule.recurrence.as_ref().is_some_and(|it| it.details != ScheduleDetails::default())
 }
 
-/// Appends a finished run.
 pub(crate) fn put_run(out: &mut Vec<u8>, run: &RunView) {
     out.put_u32(run.run.0);
     out.put_u8(run.cause as u8);

@@ -9,7 +9,6 @@ use crate::grant::{Role, TokenGrant};
 /// A flag in the role byte: the token is confined to a namespace.
 const INSIDE: u8 = 0x80;
 
-/// Appends a grant with its name.
 pub(crate) fn put_named_grant(out: &mut Vec<u8>, name: &str, grant: &TokenGrant) {
     out.put_text(name);
     put_grant(out, grant);

@@ -118,7 +118,6 @@ impl Record {
         if repeats { self.created_at } else { self.scheduled_for }
     }
 
-    /// The reference to this record, given its slot.
     pub(crate) const fn reference(&self, slot: u32) -> RecordRef {
         RecordRef { slot: Slot(slot), serial: Serial(self.serial) }
     }
@@ -189,7 +188,6 @@ impl PackedBody {
         self
     }
 
-    /// Adds a run's own payload to its body.
     pub(crate) fn with_own_payload(self, payload: &[u8]) -> Self {
         let (head, reason) = self.0.split_at(RUN_HEAD.min(self.0.len()));
         let mut out = Vec::with_capacity(self.0.len() + 4 + payload.len());

@@ -65,7 +65,6 @@ pub(crate) struct Dependency {
     pub(crate) task: Option<RecordRef>,
     /// The outcome and result, once the task has finished.
     pub(crate) outcome: Option<UpstreamResult>,
-    /// A short reason for the outcome.
     pub(crate) reason: Box<str>,
 }
 
@@ -128,7 +127,6 @@ impl RunConditions {
         out.put_list(&self.dependencies, |out, dependency| dependency.put(out));
     }
 
-    /// Reads what [`Self::put`] wrote.
     pub(crate) fn read(
         from: &mut Cursor<'_>,
     ) -> Result<(ConditionsHead, Vec<Dependency>), DecodeError> {
@@ -244,7 +242,7 @@ impl RunConditionsTable {
         conditions.head = head;
     }
 
-    /// Replaces the dependency at index `place`, or appends it.
+    /// Replaces the dependency at `index`, or appends it.
     pub(crate) fn set_dependency(&mut self, slot: u32, index: usize, dependency: Dependency) {
         self.unindex_dependency(slot, index);
         let Some(conditions) = self.by_slot.get_mut(&slot) else { return };

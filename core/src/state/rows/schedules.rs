@@ -15,7 +15,6 @@ use crate::time::Timestamp;
 pub(crate) struct RunSeries {
     /// `None` for a one-off task that was rerun (P8.5).
     pub(crate) recurrence: Option<Recurrence>,
-    /// The revision of the task's spec.
     pub(crate) revision: u32,
     /// The next fire time. `None` if there is none, or if it depends on the end of a run.
     pub(crate) next_run_at: Option<Timestamp>,
@@ -191,7 +190,6 @@ impl Schedules {
         ]
     }
 
-    /// Sets or clears the backfill cursor.
     pub(crate) fn set_backfill(&mut self, slot: u32, cursor: Option<BackfillView>) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.backfill = cursor;
@@ -241,7 +239,6 @@ impl Schedules {
         }
     }
 
-    /// Pauses or resumes a schedule's firing.
     pub(crate) fn set_paused(&mut self, slot: u32, serial: u64, is_paused: bool) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.is_paused = is_paused;

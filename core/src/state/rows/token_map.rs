@@ -56,7 +56,6 @@ impl<T> TokenMap<T> {
         Some(taken)
     }
 
-    /// The entries from this token on, in order.
     pub(crate) fn range_from(&self, token: u64) -> impl Iterator<Item = (u64, &T)> {
         let chunks = self.chunks.range(token / CHUNK..);
         let all = chunks.flat_map(|(&number, chunk)| {

@@ -336,7 +336,6 @@ fn load_conditions(state: &mut State, slot: u32, from: &mut Cursor<'_>) -> Resul
     Ok(())
 }
 
-/// Links child runs to their tasks.
 fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
     for &slot in runs {
         let Some(record) = state.slab.get(slot) else { continue };

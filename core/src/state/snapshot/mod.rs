@@ -35,7 +35,6 @@ const VERSION: u8 = 1;
 pub struct SnapshotStep {
     /// The next bytes of the stream, which may be empty.
     pub data: Bytes,
-    /// Whether the stream is complete.
     pub done: bool,
 }
 

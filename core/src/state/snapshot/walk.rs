@@ -29,7 +29,6 @@ pub struct SnapshotWalk {
     /// The digest of the encoded rows, which must equal `expected` at the end.
     digest: Digest,
     expected: u128,
-    /// The next slot to encode.
     slot: u32,
     slot_end: u32,
     /// Records from this serial on were created after the snapshot began.

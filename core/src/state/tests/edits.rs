@@ -290,7 +290,7 @@ fn edit_that_retains_too_many_payloads_is_refused() {
     loader.push(&step.data).expect("valid snapshot");
     let replica = loader.finish().expect("valid snapshot");
     assert_eq!(replica.digest(), rig.state.digest());
-    replica.check_consistency().expect("what was loaded is consistent");
+    replica.check_consistency().expect("the loaded state is consistent");
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn finished_task_in_memory_can_be_rerun() {
     rig.end(token, AttemptOutcome::Cancelled);
     let command = Command::Trigger { target: task, rerun: rerun(RerunKind::RetryLatest, None) };
     let (run, token) = fired(rig.one(command));
-    assert_ne!(run, task, "the ended run stays what it is");
+    assert_ne!(run, task, "the finished run is unchanged");
     let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.status, view.runs_count), (TaskStatus::Running, 2));
     let latest = view.last_run.expect("it runs");

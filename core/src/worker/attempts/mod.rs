@@ -105,7 +105,6 @@ impl WorkerAttempts {
         self.held.len()
     }
 
-    /// The number of running handlers.
     pub(in crate::worker) const fn running(&self) -> usize {
         self.running
     }
@@ -119,7 +118,6 @@ impl WorkerAttempts {
         self.running > 0 || self.attached.iter().any(unread)
     }
 
-    /// The earliest deadline of any attempt.
     pub(in crate::worker) fn next_due(&self) -> Option<Instant> {
         let due = self.due.first().map(|&(at, _)| at);
         due.into_iter().chain(self.next_reader_timeout()).min()

@@ -90,10 +90,10 @@ fn acknowledgements_raise_the_write_limit() {
         sent.extend(chunks(&write(&mut bench, Pipe::Stdout, mega.clone())));
     }
     let under_way: u64 = sent.iter().map(|(_, _, data)| data.len() as u64).sum();
-    assert!(under_way <= config::ATTACHED_SENT_BYTES, "heartbeats stand behind {under_way} bytes");
+    assert!(under_way <= config::ATTACHED_SENT_BYTES, "heartbeats queue behind {under_way} bytes");
     // Nothing was acknowledged so far, so the handler has used up its allowance.
     let effects = bench.receive(taken(2 << 20));
-    let more = allowed(&effects).expect("there is room again");
+    let more = allowed(&effects).expect("there is capacity again");
     assert_eq!(more, ATTACHED_HELD_MAX + 2 * write_cost(1 << 20));
     assert!(!chunks(&effects).is_empty(), "and the next pieces leave");
 }

@@ -97,13 +97,13 @@ fn a_drain_outlives_its_session() {
     assert!(hello.draining);
     bench.succeed(5);
     let effects = bench.receive(LeaderFrame::Acknowledged(vec![(Token(5), Token(5))]));
-    assert_eq!(exit_reason(&effects), None, "an attempt that was promised to it may be on its way");
+    assert_eq!(exit_reason(&effects), None, "an assigned attempt may be in flight");
     let effects = bench.receive(LeaderFrame::Renewed { seq: 2, extends: vec![] });
     assert_eq!(exit_reason(&effects), Some(WorkerExit::Drained));
 }
 
 #[test]
-fn a_dismissed_worker_finishes_what_it_runs_and_takes_nothing_new() {
+fn dismissed_worker_finishes_its_attempts_and_accepts_no_more() {
     let mut bench = WorkerHarness::joined(2);
     bench.open([5]);
     let effects = bench.receive(LeaderFrame::Dismiss);

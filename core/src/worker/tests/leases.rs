@@ -149,7 +149,7 @@ fn handlers_outlive_a_minute_without_schedulers_under_the_usual_lease() {
 }
 
 #[test]
-fn a_worker_keeps_to_the_shorter_of_its_own_lease_and_the_leaders() {
+fn worker_uses_the_shorter_of_its_own_and_the_leaders_lease() {
     let mut bench = WorkerHarness::new(1);
     bench.accept_connection();
     bench.receive(LeaderFrame::Welcome {

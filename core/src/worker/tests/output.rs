@@ -73,7 +73,7 @@ fn a_reader_of_an_ended_attempt_gets_the_tail_and_the_end() {
 }
 
 #[test]
-fn a_reader_of_an_unknown_attempt_is_told_that_nothing_comes() {
+fn reading_an_unknown_attempt_ends_without_output() {
     let mut bench = WorkerHarness::joined(1);
     let effects = bench.receive(follow(8, 7));
     assert_eq!(chunks(&effects), [(7, Bytes::new(), true)]);

@@ -91,7 +91,7 @@ fn a_session_whose_heartbeats_go_unanswered_is_left_before_the_fence() {
 }
 
 #[test]
-fn heartbeats_go_on_without_attempts() {
+fn heartbeats_continue_without_attempts() {
     let mut bench = WorkerHarness::joined(1);
     for seq in 1..=5 {
         assert_eq!(heartbeats(&bench.advance(secs(3))), [(seq, vec![])]);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_cancelled_handler_is_asked_then_killed_after_the_grace() {
+fn cancelled_handler_is_stopped_then_killed_after_the_grace_period() {
     let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
     let effects = bench.receive(LeaderFrame::Stop { token: Token(5), why: StopReason::Cancelled });
@@ -16,7 +16,7 @@ fn a_cancelled_handler_is_asked_then_killed_after_the_grace() {
 }
 
 #[test]
-fn a_repeated_stop_neither_asks_again_nor_moves_the_kill() {
+fn repeated_stop_is_not_resent_and_keeps_the_kill_deadline() {
     let mut bench = WorkerHarness::joined(1);
     bench.open([5]);
     let stop = LeaderFrame::Stop { token: Token(5), why: StopReason::Cancelled };

@@ -59,7 +59,7 @@ impl ModelChecker {
         match action {
             NodeAction::Receive(message) => {
                 let place = next.in_flight.iter().position(|it| *it == message);
-                next.in_flight.remove(place.expect("it is on its way"));
+                next.in_flight.remove(place.expect("it is in flight"));
             }
             NodeAction::Crash => {
                 next.crashed = true;

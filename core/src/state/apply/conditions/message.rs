@@ -23,7 +23,7 @@ pub(super) struct Notice {
     pub(super) serial: Serial,
 }
 
-/// What feature level 2 adds to a notification about a run.
+/// The details that feature level 2 adds to a notification about a run.
 pub(super) struct MessageContext<'a> {
     /// The web UI's URL, or empty.
     pub(super) ui_url: &'a str,

@@ -17,7 +17,7 @@ use crate::state::view::RunView;
 use crate::state::{Fire, State};
 use crate::time::Timestamp;
 
-/// What a fire time means for the streaks of its schedule.
+/// The effect of a fire time on the streaks of its schedule.
 pub(in crate::state::apply) struct StreakEvent {
     task: RecordRef,
     fire_time: Timestamp,
@@ -105,7 +105,7 @@ impl State {
         let late_after = self
             .defaults_for(skip.task)
             .map_or(conditions.late_after(), |row| Duration::from_millis(row.values.late_after_ms));
-        // A run that overruns a short period now and then is not what `late` asks to hear about.
+        // An occasional overrun of a short period does not warrant a `late` notification.
         let is_late =
             event == NotifyEvent::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
         let fallback = self.notify_url(skip.task, NotifyEvent::Late).filter(|_| is_late);

@@ -124,7 +124,6 @@ impl State {
         self.schedules.set_paused(slot, serial, false);
     }
 
-    /// The schedule's next fire time, if it is due.
     pub(in crate::state::apply) fn due_fire_time(&self, slot: u32) -> Option<Timestamp> {
         self.schedules.get(slot)?.next_run_at.filter(|next| *next <= self.meta.at)
     }

@@ -297,7 +297,6 @@ impl State {
     }
 }
 
-/// The task id and the request id that a command reserves.
 fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
     let (task, key) = match command {
         Command::Claim { request, .. } => return [None, Some(request)],

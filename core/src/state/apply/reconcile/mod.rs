@@ -65,7 +65,6 @@ pub struct ReconcileReport {
 #[derive(Debug)]
 pub struct Reconciler {
     state: State,
-    /// When the backup was taken.
     backup_at: Timestamp,
     /// The newest change number in the backup.
     after: u64,

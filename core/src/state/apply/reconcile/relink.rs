@@ -180,7 +180,6 @@ impl State {
         ended > self.slab.get(slot).map(|run| run.created_at)
     }
 
-    /// The task serial and run number of an unfinished run.
     fn run_identity(&self, slot: u32) -> Option<(Serial, RunNumber)> {
         let run = self.run_view(slot).filter(|run| !run.status.is_terminal())?;
         Some((self.task_of(self.reference(slot))?.serial, run.run))

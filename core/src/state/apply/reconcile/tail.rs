@@ -33,7 +33,6 @@ impl Watermark {
 pub struct UncommittedTail(Vec<Watermark>);
 
 impl UncommittedTail {
-    /// Starts an empty tail after the committed state.
     pub fn starting_after(committed: &State) -> Self {
         Self(alloc::vec![Watermark::of(committed)])
     }

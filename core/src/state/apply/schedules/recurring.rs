@@ -204,7 +204,6 @@ impl State {
         schedule.live.values().next().map(|&run| self.reference(run))
     }
 
-    /// Checks the limit on records in memory.
     pub(in crate::state::apply) fn check_record_limit(&self) -> Result<(), Refusal> {
         let full = self.slab.len() as u64 >= 2 * limits::LIVE_TASKS_MAX;
         if full { Err(Refusal::Full) } else { Ok(()) }
