@@ -40,7 +40,6 @@ const SERVICES: i32 = 6;
 const PARTS: i32 = 2;
 
 impl ApiSchema {
-    /// Builds the schema of the client API.
     pub fn client_api() -> Self {
         // The embedded descriptors always decode; a test checks that.
         let files = FileDescriptorSet::decode(crate::DESCRIPTORS).unwrap_or_default().file;

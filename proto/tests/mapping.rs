@@ -46,7 +46,7 @@ fn deeply_nested_json_is_sent_as_base64() {
 }
 
 #[test]
-fn wrong_values_say_what_to_write() {
+fn errors_for_invalid_values_name_the_expected_form() {
     let cases = [
         (r#"{"at":"2026-01-05 09:00"}"#, "not an RFC 3339 time"),
         (r#"{"every":"5"}"#, "not a duration"),

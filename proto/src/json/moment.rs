@@ -118,7 +118,7 @@ mod tests {
     fn out_of_range_timestamps_are_clamped() {
         assert_eq!(format(0), "1970-01-01T00:00:00Z");
         for micros in [i64::MIN, i64::MAX] {
-            let end = parse(&format(micros)).expect("what is written is read");
+            let end = parse(&format(micros)).expect("a formatted time parses");
             assert_eq!(end < 0, micros < 0);
         }
     }

@@ -204,7 +204,7 @@ fn counts_of_fires() {
 }
 
 #[test]
-fn who_belongs_to_the_cluster() {
+fn cluster_membership_maps_to_json() {
     golden("RemoveNodeRequest", &RemoveNodeRequest { id: 3 });
     golden("TransferLeaderRequest", &TransferLeaderRequest { id: Some(2) });
     golden("SetSeatsRequest", &SetSeatsRequest { seats: 5 });

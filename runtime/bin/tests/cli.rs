@@ -306,7 +306,7 @@ fn worker_without_cluster_stops_on_sigterm() {
     // SIGTERM would kill the worker until it has installed its handler.
     let status = format!("/proc/{}/status", child.id());
     let catches_term = || {
-        let text = std::fs::read_to_string(&status).expect("the process lives");
+        let text = std::fs::read_to_string(&status).expect("the process is running");
         let mask = text.lines().find_map(|line| line.strip_prefix("SigCgt:")).expect("a mask");
         u64::from_str_radix(mask.trim(), 16).expect("hexadecimal") & (1 << 14) != 0
     };
@@ -314,7 +314,7 @@ fn worker_without_cluster_stops_on_sigterm() {
         std::thread::yield_now();
     }
     let pid = rustix::process::Pid::from_child(&child);
-    rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it lives");
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it is running");
     assert_eq!(child.wait().expect("it ends").code(), Some(0));
 }
 

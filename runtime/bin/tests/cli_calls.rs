@@ -106,7 +106,7 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
     let failed = v1::Execution { exit_code: Some(3), ..execution_with(ExecutionStatus::Failed) };
     let output = run(failed);
     assert_eq!(output.status.code(), Some(3), "the command's own code");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("92 bytes"), "and still it is told");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("92 bytes"), "it is still reported");
 }
 
 #[test]
@@ -441,7 +441,7 @@ fn update_sends_given_fields_and_prints_the_diff() {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.code() == Some(2) && said.contains(says), "{wrong:?}: {said}");
     }
-    assert_eq!(node.script().updated.len(), 3, "what is wrong is not sent");
+    assert_eq!(node.script().updated.len(), 3, "invalid input is not sent");
 }
 
 #[test]

@@ -90,7 +90,6 @@ struct CompletionQuery {
     config: ClientConfig,
 }
 
-/// Generates the completion script for a shell.
 pub(super) fn script(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CommandLine::command(), "dtask", &mut script);

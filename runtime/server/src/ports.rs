@@ -288,7 +288,7 @@ pub struct RejectedRow {
     pub kind: RowKind,
 }
 
-/// What a rejected row describes.
+/// The kind of record that a rejected row describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowKind {
     Task {

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewals_of_others_do_not_cover_a_function_that_outlives_its_kill() {
+    fn other_lease_renewals_do_not_cover_a_function_that_outlives_its_kill() {
         let (tell, told) = std::sync::mpsc::channel();
         let mut alarm =
             LeaseAlarm::new(Box::new(move |at| tell.send(at).expect("the test listens")));

@@ -37,7 +37,6 @@ pub struct WorkConfig {
 /// The error with which a worker stops.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkError {
-    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
     /// The leader has rejected the worker permanently.
@@ -53,7 +52,6 @@ pub struct Drained {
     pub unacknowledged: usize,
 }
 
-/// Generates a value for [`WorkConfig::instance`].
 pub fn random_instance() -> InstanceId {
     InstanceId(uuid::Uuid::new_v4().as_u64_pair().0.max(1))
 }

@@ -1,4 +1,5 @@
-//! The worker that sdk/conformance/README.md asks for. It also runs the tasks of `dtask bench`.
+//! The conformance worker that sdk/conformance/README.md specifies. It also runs the tasks of
+//! `dtask bench`.
 
 use std::fs::File;
 use std::io::{self, Write as _};

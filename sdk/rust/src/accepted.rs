@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Accepted {
-    /// The task's id.
+    /// The id of the accepted task.
     pub id: String,
     /// False if the cluster had already accepted the same task with this id.
     pub created: bool,

@@ -200,7 +200,7 @@ fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_result_that_is_missing_is_told_from_an_upstream_that_failed() {
+    fn missing_result_is_distinguished_from_failed_upstream() {
         let all = br#"{"a":{"status":"succeeded","output":"[7]"},"b":{"status":"failed"},
             "c":{"status":"succeeded","execution":17}}"#;
         let of = |name| super::output_among(all, name);

@@ -42,7 +42,7 @@ pub enum ErrorKind {
     OutcomeUnknown,
     /// The access token is invalid or does not allow the request.
     Denied,
-    /// The task failed.
+    /// The task finished with a failure.
     TaskFailed,
     /// The task was cancelled.
     TaskCancelled,

@@ -23,13 +23,13 @@ pub enum Status {
     Ready,
     /// An attempt is running.
     Running,
-    /// Finished successfully.
+    /// The task or run finished successfully.
     Succeeded,
     /// Failed, and will not be retried automatically.
     Failed,
     /// Cancelled before it finished.
     Cancelled,
-    /// Finished without running.
+    /// The task or run finished without running.
     Skipped,
     /// A status that this version of the SDK does not know.
     Unknown,
@@ -79,9 +79,9 @@ impl fmt::Display for Status {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TaskInfo {
-    /// The task's id.
+    /// The id that identifies the task in every call.
     pub id: String,
-    /// The display name.
+    /// The task's name, for display.
     pub name: String,
     /// The task type, which is `steps` for a workflow.
     pub task_type: String,

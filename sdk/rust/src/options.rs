@@ -43,13 +43,13 @@ choices! {
 choices! {
     /// What happens to a step or task if one of its dependencies does not succeed.
     OnUpstreamFailure {
-        /// It is skipped. This is the default.
+        /// The step or task is skipped. This is the default.
         Skip = "skip",
-        /// It runs anyway.
+        /// The step or task runs anyway.
         Run = "run",
-        /// It fails without running.
+        /// The step or task fails without running.
         Fail = "fail",
-        /// It runs only in this case.
+        /// The step or task runs only if a dependency does not succeed.
         Only = "only",
     }
 }

@@ -221,7 +221,6 @@ async fn drain(client: &Client, out: &Printer, name: &str, wait: bool) -> Result
     })
 }
 
-/// Describes a queue's limits in one line.
 fn describe_limits(queue: &v1::Queue) -> String {
     let limits = [
         queue.concurrency.map(|most| format!("concurrency limit {most}")),

@@ -21,7 +21,6 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of upcoming fire times in a backup's summary.
 const FIRE_TIMES_SHOWN: usize = 5;
 
-/// Streams a backup of a running cluster into `file`.
 pub(super) async fn back_up_cluster(client: &Client, file: &Path) -> Result<(), Failure> {
     let mut writer = BackupWriter::new(file).map_err(Failure::usage)?;
     let mut chunks = client

@@ -245,7 +245,6 @@ fn print_pause_state(out: &Printer, cluster: &v1::Cluster) -> Result<(), Failure
     out.show(cluster, |cluster| tables::pause_state("the cluster", cluster.paused.as_ref()))
 }
 
-/// Describes the number of voters and learners.
 fn describe_voters(cluster: &v1::Cluster) -> String {
     let learner = |node: &&v1::Node| node.role() == v1::Role::Learner;
     let learners = cluster.nodes.iter().filter(learner).count();
@@ -257,7 +256,6 @@ fn describe_voters(cluster: &v1::Cluster) -> String {
     format!("the cluster has {} (target: {}){waits}", out::counted(vote, "voter"), cluster.seats)
 }
 
-/// The instructions for joining a new machine to the cluster.
 fn join_instructions(cluster: &v1::Cluster) -> String {
     let known = cluster.nodes.iter().filter(|node| !node.grpc.is_empty());
     let join: Vec<&str> = known.map(|node| &*node.grpc).collect();

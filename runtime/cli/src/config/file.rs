@@ -12,7 +12,6 @@ use crate::files::input;
 /// The size limit of a configuration file. The TOML parser limits nesting itself.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Reads and decodes an open configuration file.
 pub(super) fn read_text(file: std::fs::File) -> std::io::Result<String> {
     input::decode(input::read_file(file, MAX_BYTES)?).map_err(std::io::Error::other)
 }
@@ -38,11 +37,9 @@ pub struct Value {
 /// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
-    /// The path of the file.
     pub path: PathBuf,
     /// The line, counted from 1, or 0 if the file could not be read.
     pub line: usize,
-    /// A description of the problem.
     pub detail: String,
     /// How to fix the problem. May be empty.
     pub hint: String,

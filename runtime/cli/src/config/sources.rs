@@ -17,24 +17,19 @@ pub struct Setting {
     pub section: String,
     /// The key in the file: the flag's name with underscores for dashes.
     pub key: String,
-    /// The option's environment variable.
     pub env: String,
     /// The values: one, several for a list, or none if the option is not set.
     pub values: Vec<String>,
-    /// Where the value came from.
     pub source: String,
 }
 
 /// The source of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingSource {
-    /// A flag on the command line.
     Flag,
     /// A `DTASK_` environment variable.
     Environment,
-    /// The configuration file in use.
     File,
-    /// The option's built-in default.
     Default,
 }
 
@@ -50,7 +45,6 @@ pub fn known_keys(root: &Command) -> Vec<(String, String)> {
     known
 }
 
-/// Makes the file's values the defaults of the command's options.
 pub fn with_file_defaults(root: Command, file: &File) -> Command {
     let mut root = set_defaults(root, "", file);
     for section in SECTIONS {

@@ -13,7 +13,6 @@ pub(crate) const MAX_DEPTH: usize = 128;
 pub(super) struct Error {
     /// The line of the problem, counted from 1.
     pub line: Option<usize>,
-    /// A description of the problem.
     pub detail: String,
     /// Whether the parser refused the text. Its description then includes the line.
     pub is_syntax: bool,

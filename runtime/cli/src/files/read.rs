@@ -342,7 +342,7 @@ mod tests {
     fn errors_of_all_files_are_reported_together() {
         let good = source("b.yaml", "id: b\ntype: x\n");
         let texts = [source("a.yaml", "id: b\ntype: x\n"), good, source("c.json", "{\"id\": }")];
-        let failure = tasks(&texts).expect_err("an id stands twice");
+        let failure = tasks(&texts).expect_err("a duplicate id");
         assert!(failure.message.contains("found 2 errors"), "{failure}");
         let twice = "b.yaml:1: the id \"b\" is already used by the task at a.yaml:1";
         assert!(failure.message.contains(twice), "{failure}");

@@ -47,7 +47,6 @@ pub(super) fn placeholder(spec: &v1::TaskSpec) -> Result<v1::TaskSpec, Failure> 
     })
 }
 
-/// Pauses a task and returns it.
 pub(super) async fn pause(client: &Client, id: &str) -> Result<v1::Task, Failure> {
     let request = v1::PauseTaskRequest { id: id.to_owned(), note: NOTE.to_owned() };
     client

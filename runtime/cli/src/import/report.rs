@@ -33,7 +33,6 @@ pub(super) struct Entry {
     pub comments: Vec<String>,
     /// Fields that are not carried over, and differences in behavior.
     pub notes: Vec<String>,
-    /// Whether the schedule is created paused.
     pub paused: bool,
     /// How many other jobs became steps of this task.
     pub merged: usize,
@@ -70,10 +69,10 @@ pub(super) struct Report {
     min_output_bytes: usize,
 }
 
-/// A rendered [`Report`].
+/// A [`Report`] formatted as text for output.
 #[derive(Debug)]
 pub(super) struct Rendered {
-    /// The task file.
+    /// The contents of the generated task file.
     pub file: String,
     /// The lines for standard error. The last one counts the entries.
     pub messages: Vec<String>,

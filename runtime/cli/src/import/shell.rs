@@ -1,5 +1,5 @@
-//! Inspects a shell command line: what to call it, and whether it leaves processes running. This is
-//! a heuristic for ids and notes. The command itself is always copied unchanged.
+//! Inspects a shell command line to derive a name, and to detect whether it leaves processes
+//! running. This is a heuristic for ids and notes. The command itself is always copied unchanged.
 
 use std::mem::take;
 

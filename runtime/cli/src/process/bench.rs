@@ -118,7 +118,6 @@ impl BenchArgs {
         self.local.is_some()
     }
 
-    /// Runs the benchmark and prints the results.
     pub(crate) async fn run(
         &self,
         servers: &[String],

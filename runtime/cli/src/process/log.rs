@@ -38,10 +38,11 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// Begins to log.
+/// Initializes logging.
 ///
 /// # Errors
-/// A filter that means nothing.
+///
+/// The log filter is invalid.
 pub(crate) fn start(options: &LogOptions) -> Result<(), Failure> {
     start_at(&options.log, options.log_format)
 }

@@ -21,7 +21,6 @@ pub(crate) struct Timing {
     pub now: Timestamp,
     /// The next fire time, in microseconds.
     pub next: Option<i64>,
-    /// Whether the task is paused.
     pub paused: bool,
 }
 

@@ -43,7 +43,7 @@ async fn confirm_schedules(client: &Client, ids: &[String]) -> Result<(), Failur
             .await;
         let task = match task {
             Ok(task) => task,
-            // The cancel itself reports it.
+            // The cancel request reports the error itself.
             Err(failure) if failure.code == crate::failure::code::NOT_FOUND => continue,
             Err(failure) => return Err(failure),
         };

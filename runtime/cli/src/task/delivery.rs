@@ -25,7 +25,7 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    /// For the notifications of these tasks.
+    /// Collects the notifications of these tasks.
     pub(crate) fn of_tasks<'a>(specs: impl IntoIterator<Item = &'a v1::TaskSpec>) -> Self {
         let mut delivery = Self::default();
         for spec in specs {
@@ -37,7 +37,7 @@ impl Delivery {
         delivery
     }
 
-    /// For the default notifications in these settings.
+    /// Collects the default notifications in these settings.
     pub(crate) fn of_settings(settings: &v1::Settings) -> Self {
         let queue = (!settings.notify.is_empty()).then(|| NOTIFY_QUEUE.to_owned());
         Self { queues: queue.into_iter().collect(), uses_defaults: false }

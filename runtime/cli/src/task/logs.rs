@@ -86,7 +86,6 @@ pub(crate) async fn fetch_retained(client: &Client, execution: &v1::Execution) -
     tokio::time::timeout(FETCH_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
 }
 
-/// Whether a task has finished.
 pub(crate) async fn is_finished(client: &Client, id: &str) -> Result<bool, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let status = client

@@ -338,7 +338,6 @@ impl SpecOptions {
         given.into_iter().find(|(_, given)| *given).map(|(name, _)| name)
     }
 
-    /// Builds the payload of an `exec` task.
     pub(crate) fn exec_payload(&self, argv: &[String]) -> Result<Map<String, Value>, Failure> {
         let mut payload = Map::new();
         payload.insert("argv".to_owned(), argv.into());

@@ -90,7 +90,6 @@ impl PageArgs {
         if self.oldest_first { column.to_owned() } else { format!("{column} desc") }
     }
 
-    /// Whether this page includes the oldest row.
     fn includes_oldest(&self, next_page_token: &str) -> bool {
         if self.oldest_first { self.page_token.is_empty() } else { next_page_token.is_empty() }
     }

@@ -263,7 +263,6 @@ async fn is_in_history(client: &Client, id: &str) -> bool {
     !asked.is_err_and(|failure| failure.code == code::NOT_FOUND)
 }
 
-/// The note for a submit whose id belongs to a finished task.
 fn finished_note(id: &str, how: &str, known: bool) -> String {
     let remedy = if known {
         format!(

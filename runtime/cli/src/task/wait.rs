@@ -111,7 +111,6 @@ impl WaitOutcome {
         Self { task, run: None }
     }
 
-    /// The final status of the run.
     pub(crate) fn status(&self) -> TaskStatus {
         let latest = self.task.last_run.as_ref();
         let of_run = latest.filter(|last| self.run.is_none_or(|run| last.run == run));

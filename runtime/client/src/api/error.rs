@@ -36,7 +36,6 @@ impl ApiError {
         self
     }
 
-    /// An error for one invalid field of the request.
     pub fn invalid(field: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
         let detail = detail.into();
         let mut fault =

@@ -74,7 +74,6 @@ impl ClusterKeys {
         })
     }
 
-    /// Generates a key and returns it as PEM.
     pub fn generate_pem() -> Result<String, rcgen::Error> {
         new_key().map(|key| key.serialize_pem())
     }

@@ -1,4 +1,5 @@
-//! When a connection last moved bulk data, so that its user can tell a busy link from a dead peer.
+//! Tracks when a connection last moved bulk data, so that its user can tell a busy link from a dead
+//! peer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -36,7 +36,6 @@ pub const SWITCH: (&str, &str) = ("DTASK_PLATFORM", "portable");
 pub(crate) const OPEN_FILES_MAX: Option<u64> =
     if cfg!(target_vendor = "apple") { Some(10_240) } else { None };
 
-/// Whether this process uses the portable implementation.
 pub fn is_portable() -> bool {
     static SELECTED: LazyLock<bool> =
         LazyLock::new(|| std::env::var_os(SWITCH.0).is_some_and(|value| value == SWITCH.1));
@@ -57,7 +56,6 @@ pub(crate) fn lease_clock() -> Instant {
     instant(time.tv_sec as u64, time.tv_nsec as u64)
 }
 
-/// The machine's host name, if it has one.
 pub fn host_name() -> Option<String> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Some(name).filter(|name| !name.is_empty())

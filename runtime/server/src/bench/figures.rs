@@ -15,9 +15,9 @@ use crate::bench::percentiles::Percentiles;
 pub struct BenchResults {
     /// Tasks submitted and completed.
     pub tasks: u64,
-    /// Tasks per request.
+    /// The number of tasks in each request.
     pub batch: usize,
-    /// Concurrent requests.
+    /// The number of concurrent requests.
     pub clients: usize,
     /// Accepted tasks per second.
     pub submitted_per_s: f64,

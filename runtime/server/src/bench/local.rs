@@ -114,7 +114,6 @@ impl LocalCluster {
         self.nodes.iter().filter_map(|node| node.grpc.clone()).collect()
     }
 
-    /// Waits until every worker is connected.
     pub(crate) async fn wait_for_workers(&self, client: &ClientConfig, leader: &str) -> Result<()> {
         let mut admin = WorkerAdminServiceClient::new(connect(client, leader).await?);
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -138,7 +137,6 @@ impl LocalCluster {
         }
     }
 
-    /// CPU time of each process so far.
     pub(crate) fn cpu_times(&self) -> BTreeMap<String, Duration> {
         let own = self.nodes.iter().chain(&self.workers);
         let own = own.filter_map(|p| Some((p.name.clone(), usage::cpu_time(p.child.id()).ok()?)));

@@ -1,9 +1,9 @@
-//! `dtask bench`: a load generator that uses the public interface alone, so that what it measures is
-//! what a user gets.
+//! `dtask bench`: a load generator that uses only the public API, so that it measures the
+//! performance that users get.
 //!
-//! It submits no-op tasks in a closed loop (or at a rate), waits until their completion is committed
-//! and until history has them, and prints rates, latencies and the CPU time of each process. With
-//! `--local N` it first starts N schedulers and a worker as processes of their own.
+//! It submits no-op tasks in a closed loop or at a fixed rate, waits until their completion is
+//! committed and stored in history, and prints rates, latencies and the CPU time of each process.
+//! With `--local N` it first starts N schedulers and a worker as separate processes.
 
 mod figures;
 mod load;
@@ -33,7 +33,7 @@ pub struct BenchConfig {
     pub tasks: u64,
     /// The number of concurrent requests.
     pub clients: usize,
-    /// Tasks per request.
+    /// The number of tasks in each request.
     pub batch: usize,
     /// Tasks per second in an open loop. With `None`, each client submits again as soon as it has a
     /// response.

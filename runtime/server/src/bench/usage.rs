@@ -39,13 +39,11 @@ fn fields(stat: &str, first: usize) -> impl Iterator<Item = u64> {
     after.split(' ').skip(first).map_while(|field| field.parse().ok())
 }
 
-/// The id of the parent process.
 pub(crate) fn parent(pid: u32) -> Option<u32> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     fields(&stat, 1).next().and_then(|pid| u32::try_from(pid).ok())
 }
 
-/// The process's command name.
 pub(crate) fn name(pid: u32) -> Option<String> {
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
     Some(name.trim_end().to_owned())

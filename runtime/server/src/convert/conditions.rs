@@ -37,7 +37,6 @@ pub(super) fn draft<'a>(
     }
 }
 
-/// Copies the conditions into the fields of `task`.
 pub(super) fn fill_task(conditions: &Conditions, task: &mut v1::Task) {
     let Conditions { needs, after, notify, .. } = conditions;
     task.queue_timeout = conditions.queue_timeout_ms.map(millis);

@@ -125,7 +125,6 @@ impl Caller {
 }
 
 impl Credential {
-    /// Parses the value of [`CALLER_HEADER`].
     pub(super) fn parse(value: &str) -> Option<Self> {
         if value == KEY {
             return Some(Self::ClusterKey);

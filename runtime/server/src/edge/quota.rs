@@ -119,7 +119,6 @@ impl MemoryCharge {
         self.bytes
     }
 
-    /// Raises the charge to `bytes` if it is lower.
     pub(crate) fn raise_to(&mut self, bytes: usize) {
         let Some(quota) = self.quota.as_ref().filter(|_| bytes > self.bytes) else { return };
         let more = bytes - std::mem::replace(&mut self.bytes, bytes);

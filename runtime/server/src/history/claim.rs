@@ -9,7 +9,6 @@ pub(super) fn cluster_text(cluster: ClusterId) -> String {
     format!("{:016x}", cluster.0)
 }
 
-/// Parses the output of [`cluster_text`].
 pub(super) fn read_cluster(text: &str) -> Option<ClusterId> {
     u64::from_str_radix(text, 16).ok().map(ClusterId)
 }

@@ -28,7 +28,8 @@ use crate::ports::{
 
 /// The initial interval for polling the cursor.
 const COVERS_POLL: Duration = Duration::from_millis(10);
-/// The pause grows up to this, so that waiting readers do not load a database that is behind.
+/// The longest interval for polling the cursor. The backoff keeps waiting readers from loading a
+/// database that is behind.
 const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 
 /// How long a query waits for its access token's quota. While the database is unavailable, each
@@ -49,7 +50,6 @@ pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
 
     fn query(&self, statement: Sql) -> impl Future<Output = QueryResult> + Send;
 
-    /// Runs queries one after the other.
     fn query_each(&self, queries: Vec<Sql>) -> impl Future<Output = QueryResults> + Send {
         async move {
             let mut tables = Vec::with_capacity(queries.len());
@@ -105,7 +105,6 @@ impl<S: ReadBackend> HistoryReader<S> {
         Ok(Self { source, shared, quota: None })
     }
 
-    /// Runs a read on the reader's own threads.
     fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
         if let Some(runtime) = &self.shared.runtime {
             runtime.spawn(read);

@@ -27,7 +27,6 @@ pub trait Columns {
     fn time(&self, column: &str) -> Result<Option<Timestamp>>;
 }
 
-/// Decodes a row of `tasks`.
 pub(super) fn task(row: &dyn Columns) -> Result<TaskView> {
     Ok(TaskView { payload: bytes(row, "payload")?, ..task_brief(row)? })
 }
@@ -64,7 +63,6 @@ pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
     })
 }
 
-/// Decodes a row of `runs`.
 pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
     Ok(RunRow {
         number: number(row, "change")?,
@@ -101,7 +99,6 @@ pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
     Ok(RunRow { payload, ..run(row)? })
 }
 
-/// Decodes a row of `execution_logs`.
 pub(super) fn attempt(row: &dyn Columns) -> Result<AttemptRow> {
     let mut whole = attempt_brief(row)?;
     (whole.view.output, whole.view.tail) = (bytes(row, "output")?, bytes(row, "log_tail")?);

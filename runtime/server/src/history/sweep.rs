@@ -15,7 +15,6 @@ pub(super) trait SweepBackend {
     /// The expression for a task's `retain`, exactly as in the index `tasks_to_forget`.
     const RETAIN: &'static str;
 
-    /// Formats a timestamp as an SQL literal.
     fn time_literal(at: Timestamp) -> String;
 
     /// Runs a query that returns a single number.

@@ -190,7 +190,6 @@ impl TableSchema {
         self.names(|column| !column.rare)
     }
 
-    /// The ON CONFLICT clause of the table's upsert.
     pub(super) fn on_conflict(&self) -> String {
         let is_key = |name: &str| self.key.split(", ").any(|key| key == name);
         let others = self.columns.iter().map(|column| column.name).filter(|name| !is_key(name));
@@ -336,7 +335,6 @@ fn schedule<'v, 'r, V: BindRow<'r>>(row: &'v mut V, recurrence: &'r Recurrence) 
         .text(word(&keywords::OVERLAP, &recurrence.overlap))
 }
 
-/// Binds a row of [`RUNS`].
 pub(super) fn run<'r>(row: &mut impl BindRow<'r>, run: &'r RunRow) {
     let view = &run.view;
     row.text(&run.task_id).number(run.incarnation).number(view.run.0).number(run.number);
@@ -352,7 +350,6 @@ pub(super) fn run<'r>(row: &mut impl BindRow<'r>, run: &'r RunRow) {
     };
 }
 
-/// Binds a row of [`ATTEMPTS`].
 pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {
     let view = &attempt.view;
     row.number(view.token.0).number(attempt.number).unique_text(&attempt.task_id);
@@ -365,7 +362,6 @@ pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {
     row.maybe_time(view.started_at).maybe_time(view.finished_at);
 }
 
-/// Binds a row of the audit log.
 pub(super) fn audit_entry<'r>(
     row: &mut impl BindRow<'r>,
     AuditRow { number, entry }: &'r AuditRow,

@@ -37,7 +37,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(60);
 const SLICE_PAUSE: Duration = Duration::from_millis(100);
 /// How long the node reports a rejected row, so that one rejected at night is seen the next day.
 const REPORT_REJECTED_FOR: Duration = Duration::from_secs(24 * 3_600);
-/// What `dtask troubles` and `dtask cluster doctor` show during that time.
+/// The message that `dtask troubles` and `dtask cluster doctor` show during that time.
 const REJECTED: &str = "the history database rejected rows within the last 24 hours, and they are \
                         missing from history; the table dtask_rejected lists them with the reason";
 

@@ -35,7 +35,6 @@ const SETTLE_MAX: Duration = Duration::from_millis(300);
 /// Why the event loop stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// A shutdown was requested.
     ShutDown,
     /// The node cannot continue. The message says why and what to do.
     Halted(String),

@@ -71,7 +71,6 @@ impl StreamSender {
 }
 
 impl ReplySender {
-    /// Whether the client has stopped waiting.
     pub fn is_closed(&self) -> bool {
         match self {
             Self::Once(sender) => sender.is_closed(),

@@ -51,7 +51,6 @@ impl Troubles {
         self.current(Instant::now()).retain(|text, _| !text.starts_with(prefix));
     }
 
-    /// Returns the messages of the current problems.
     pub fn list(&self) -> Vec<String> {
         self.current(Instant::now()).keys().cloned().collect()
     }

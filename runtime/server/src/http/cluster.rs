@@ -92,7 +92,7 @@ pub(super) async fn seats(api: Api, body: Body) -> HttpResult {
     json_response(&api, &api.set_seats(request).await?)
 }
 
-/// The liveness probe.
+/// Answers the liveness probe, which always succeeds.
 pub(super) async fn healthz() -> &'static str {
     "ok\n"
 }

@@ -17,7 +17,7 @@ use super::response::Problem;
 /// A route's size limit and error texts for its body.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BodyRules {
-    /// In bytes.
+    /// The size limit in bytes.
     pub(super) max: usize,
     /// The error reason for a larger body.
     pub(super) too_large: Reason,

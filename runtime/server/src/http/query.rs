@@ -232,7 +232,7 @@ mod tests {
                 .expect("every field is known");
         assert_eq!((list.to, list.view()), (Some(1_767_603_600_000_000), v1::View::Full));
         assert!(list.from.is_some_and(|from| from < when::now().as_micros()));
-        assert_eq!(list.queue, "-1h", "a name is no moment");
+        assert_eq!(list.queue, "-1h", "a name is not a time");
     }
 
     #[test]

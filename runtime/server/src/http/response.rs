@@ -65,7 +65,7 @@ pub(super) fn json_response(api: &Api, message: &(impl Serialize + Clone + 'stat
     json_response_with(api, StatusCode::OK, message)
 }
 
-/// Like [`answer`], with another status.
+/// Like [`json_response`], with another status.
 pub(super) fn json_response_with(
     api: &Api,
     status: StatusCode,

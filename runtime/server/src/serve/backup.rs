@@ -81,7 +81,6 @@ pub(super) fn read_committed(data: &Path) -> Result<(Recovered, Backup), String>
     Ok((found, backup))
 }
 
-/// Encodes a snapshot of `state` in pieces.
 pub(super) fn snapshot_pieces(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
     state.begin_snapshot();
     let mut done = false;
@@ -110,7 +109,7 @@ pub struct BackupWriter {
 impl BackupWriter {
     /// # Errors
     ///
-    /// `place` is unsafe to overwrite, or another backup is being written to it.
+    /// `path` is unsafe to overwrite, or another backup is being written to it.
     pub fn new(path: &Path) -> Result<Self, String> {
         // For a symbolic link, replace its target and keep the link. Another user's link could
         // point anywhere.

@@ -108,13 +108,11 @@ pub enum ServeError {
     /// A disk failure while the Raft log was being opened.
     #[error("{0}")]
     DiskAtStart(String),
-    /// The node's thread panicked.
     #[error(
         "node {0} stopped because of an internal error (see the panic message above); restart it \
          to resume from its Raft log"
     )]
     Panicked(NodeId),
-    /// The open file limit is too low.
     #[error(
         "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
          (`ulimit -Hn`, or LimitNOFILE in the systemd unit)"
@@ -259,7 +257,6 @@ impl ServeConfig {
         }
     }
 
-    /// The options for opening the Raft log.
     pub(super) fn log_options(&self) -> LogOptions {
         let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
         LogOptions::new(self.id, others.collect())
@@ -403,6 +400,6 @@ mod tests {
         std::fs::write(&file, "spoilt since").expect("it writes");
         std::fs::create_dir(&data).expect("it is made");
         std::fs::write(data.join("log"), "").expect("it writes");
-        assert!(config.check().is_ok(), "a node that has run goes on");
+        assert!(config.check().is_ok(), "an existing node restarts");
     }
 }

@@ -35,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The role in which a node starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartRole {
-    /// It already belongs to a cluster.
+    /// The node already belongs to a cluster.
     Member,
     /// It will found a cluster with its peers.
     Founder,
@@ -44,7 +44,7 @@ pub(super) enum StartRole {
 /// What a node does if its data directory is empty and the cluster still lists the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LostDirectory {
-    /// It exits until an operator has removed the old member.
+    /// The node exits until an operator has removed the old member.
     Refuse,
     /// It joins under a new id and removes the old member itself (`--auto-replace`).
     Replace,

@@ -30,7 +30,6 @@ pub(super) const FLUSH_DELAY: Duration = Duration::from_millis(100);
 /// Everything that a node needs in order to run.
 pub struct NodeParts<M, C, D, H> {
     pub id: NodeId,
-    /// The node's state machine.
     pub machine: M,
     pub clock: C,
     /// The opened Raft log and snapshots.

@@ -11,7 +11,6 @@ use super::config::{ServeError, option};
 pub enum Listen {
     /// A `host:port`. Port 0 picks any free port.
     Address(String),
-    /// A socket that is already bound.
     Bound(TcpListener),
 }
 
@@ -48,7 +47,6 @@ impl Listen {
         }
     }
 
-    /// Fails if the port is in use.
     pub(super) fn check_free(&self, option: &'static str) -> Result<(), ServeError> {
         match self {
             Self::Address(address) => Self::Address(address.clone()).bind(option).map(drop),

@@ -16,7 +16,6 @@ use tonic::{Code, Response, Status};
 
 use crate::host::inbox::NodeHandle;
 
-/// A client of the leader's `TaskService`.
 pub(super) type TaskClient = TaskServiceClient<Channel>;
 
 /// The most cached connections. Elections are rare, so more than this means that some are stale.

@@ -58,7 +58,6 @@ pub struct Service {
     successes: overview::gauges::SuccessCache,
     leaders: LeaderPool,
     pacer: Pacer,
-    /// Permits for event streams.
     event_readers: Arc<Semaphore>,
 }
 

@@ -112,7 +112,6 @@ pub(super) fn fingerprint(request: &impl Message) -> u32 {
 }
 
 impl PagePosition {
-    /// Encodes the position as a page token.
     pub(super) fn token(&self, fingerprint: u32) -> String {
         match self {
             Self::Task(at, id) => format!("{fingerprint:08x}.t.{}.{id}", at.as_micros()),
@@ -155,8 +154,9 @@ impl PagePosition {
         Self::parse(rest).map(Some).ok_or_else(foreign)
     }
 
-    /// Like [`Place::read`], for a list with views. The view does not change the order of a list, so a
-    /// page token is valid in all of them. `fingerprint` gives the request's fingerprint in a view.
+    /// Like [`Self::read`], for a list with views. The view does not change the order of a list, so
+    /// a page token is valid in all of them. `fingerprint` gives the request's fingerprint in a
+    /// view.
     pub(super) fn read_in_any_view(
         token: &str,
         fingerprint: impl Fn(i32) -> u32,

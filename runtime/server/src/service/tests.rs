@@ -302,7 +302,8 @@ async fn list_of_running_tasks_omits_one_that_just_finished() {
 #[tokio::test]
 async fn list_is_partial_if_the_database_fails_midway() {
     let history = RacingHistory { fails_later: true, ..RacingHistory::default() };
-    let page = api(history).tasks(v1::ListTasksRequest::default()).await.expect("what is live");
+    let page =
+        api(history).tasks(v1::ListTasksRequest::default()).await.expect("live tasks are listed");
     assert_eq!((page.tasks, page.partial), (vec![], true));
 }
 
@@ -323,7 +324,7 @@ async fn rows_of_another_cluster_are_not_shown_as_ours() {
     let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
     let fault = calls.execution(request).await.expect_err("nor our execution");
     assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
-    let page = calls.tasks(v1::ListTasksRequest::default()).await.expect("what is live");
+    let page = calls.tasks(v1::ListTasksRequest::default()).await.expect("live tasks are listed");
     assert_eq!((page.tasks, page.partial), (vec![], true));
 }
 
@@ -331,7 +332,7 @@ async fn rows_of_another_cluster_are_not_shown_as_ours() {
 async fn database_of_an_earlier_epoch_does_not_report_not_found() {
     let calls = api(RacingHistory { earlier: true, ..RacingHistory::default() });
     let request = v1::GetTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = calls.task(request).await.expect_err("nobody knows");
+    let fault = calls.task(request).await.expect_err("the outcome is unknown");
     assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
     assert!(fault.0.detail.contains("--history"), "{}", fault.0.detail);
 }
@@ -353,9 +354,9 @@ async fn wait_fails_if_the_outcome_is_lost_in_a_history_gap() {
         ..RacingHistory::default()
     };
     let wait = v1::WaitTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = api(lost()).wait_task(wait).await.expect_err("nobody knows");
+    let fault = api(lost()).wait_task(wait).await.expect_err("the outcome is unknown");
     assert_eq!(fault.0.reason, "HISTORY_GAP");
-    let (row, before_gap) = api(lost()).finished_row("a", 9).await.expect("the leader judges it");
+    let (row, before_gap) = api(lost()).finished_row("a", 9).await.expect("the leader checks it");
     assert_eq!((row.status, before_gap), (TaskStatus::Running, true));
 }
 

@@ -18,7 +18,6 @@ use super::snapshots;
 /// A marker file that exists during a restore, so that no node starts from a partial one.
 const RESTORING: &str = "restoring";
 
-/// Whether the directory contains an unfinished restore.
 pub(super) fn is_restore_unfinished(path: &Path) -> bool {
     path.join(RESTORING).exists()
 }
@@ -76,7 +75,6 @@ pub fn restore(
     Ok(PendingRestore { cluster, path: path.to_owned(), _locked: directory })
 }
 
-/// Removes the log and the snapshots.
 fn clear(path: &Path) -> std::io::Result<()> {
     for file in fs::read_dir(path)? {
         let file = file?;

@@ -145,7 +145,6 @@ impl SnapshotRead for SnapshotReader {
     }
 }
 
-/// Reads a snapshot file in pieces of `piece` bytes.
 pub(super) fn read_all(path: &Path, index: u64, piece: usize) -> Result<Vec<Bytes>, DiskError> {
     let name: PathBuf = path.join(DataFile::Snapshot(index).name());
     let failed = |error| DiskError::new("cannot read", &name, error);

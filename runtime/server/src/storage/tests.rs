@@ -247,7 +247,7 @@ fn write_to_a_deleted_log_is_not_acknowledged() {
     log.store.persist(persist(2, 2, 700));
     let until = std::time::Instant::now() + Duration::from_secs(20);
     while log.durable.has_changed().is_ok() {
-        assert!(std::time::Instant::now() < until, "the log thread goes on");
+        assert!(std::time::Instant::now() < until, "the log thread continues");
         std::thread::yield_now();
     }
     assert!(*log.durable.borrow() < 2, "a lost write was reported as durable");

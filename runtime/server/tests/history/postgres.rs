@@ -177,7 +177,7 @@ async fn frozen_server_times_out() {
     let read = reader.task("task-000001").await;
     assert!(read.is_err(), "{read:?}");
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
-    server.thaw().expect("goes on");
+    server.thaw().expect("the process resumes");
     // The frozen transaction may or may not have committed. The cursor shows which.
     let cursor = writer.open(CLUSTER).await.expect("opens");
     if cursor.through == 3 {
@@ -397,7 +397,7 @@ async fn rare_tag_uses_the_tag_index() {
     let plan = reader.explain(ExplainQuery::Tasks(query)).await.expect("explained").join("\n");
     assert!(plan.contains("tasks_by_tag"), "{plan}");
     // With an estimate of 1% of the rows, the planner would switch to a scan as the table grows.
-    assert!(plan.contains("rows=1 width=0"), "nobody knows how rare it is:\n{plan}");
+    assert!(plan.contains("rows=1 width=0"), "its selectivity is unknown:\n{plan}");
 }
 
 #[tokio::test]

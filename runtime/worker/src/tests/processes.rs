@@ -107,7 +107,7 @@ fn is_alive(pid: &str) -> bool {
 pub(super) async fn wait_for_exit(pid: &str) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while is_alive(pid) {
-        assert!(Instant::now() < deadline, "process {pid} lives on");
+        assert!(Instant::now() < deadline, "process {pid} is still running");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -153,11 +153,11 @@ async fn attached_command_blocks_at_its_output_limit() {
     let script = "echo begun >&2; head -c 20000000 /dev/zero; echo done >&2";
     let mut attempt = attached(script, 1);
     while attempt.log.len() as u64 <= ATTACHED_HELD_MAX * 9 / 10 {
-        assert!(attempt.next().await, "it waits for room");
+        assert!(attempt.next().await, "it waits for capacity");
     }
     // Output that is in flight still arrives, and then the command blocks.
     while let Ok(more) = tokio::time::timeout(Duration::from_millis(300), attempt.next()).await {
-        assert!(more, "it waits for room");
+        assert!(more, "it waits for capacity");
     }
     let held = attempt.log.len() as u64;
     assert!(held <= ATTACHED_HELD_MAX + (256 << 10), "{held} bytes were written");

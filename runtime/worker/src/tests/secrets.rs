@@ -1,4 +1,4 @@
-//! How `exec` and `http` attempts get their secrets, and that they never report them.
+//! Tests that `exec` and `http` attempts get their secrets and never report them.
 
 use std::fs;
 use std::path::Path;

@@ -136,7 +136,7 @@ fn work(
 
 async fn next(sessions: &mut mpsc::Receiver<FakeSession>) -> FakeSession {
     let session = tokio::time::timeout(Duration::from_secs(30), sessions.recv()).await;
-    session.expect("a session within 30 s").expect("the server lives")
+    session.expect("a session within 30 s").expect("the server is running")
 }
 
 #[tokio::test]
@@ -154,7 +154,7 @@ async fn attempt_is_run_and_acknowledged_and_the_worker_drains() {
     assert_eq!(&reports[0].output[..], b"\"hi\"");
     assert_eq!(&reports[0].tail[..], b"hi\n");
     session.acknowledge(&reports).await;
-    stop.send(()).expect("the worker lives");
+    stop.send(()).expect("the worker is running");
     session.renew_until_end().await;
     let drained = worker.await.expect("no panic").expect("no error");
     assert_eq!(drained, Drained { unacknowledged: 0 });

@@ -20,7 +20,7 @@ const ID_COMMENT: &str = "dtask-id:";
 /// The longest readable part of an id. It leaves space for a prefix and the hash.
 const NAME_CHARS_MAX: usize = 80;
 
-/// What the id of an entry is derived from.
+/// The inputs from which the id of an entry is derived.
 #[derive(Debug, Default)]
 pub(super) struct Identity {
     explicit: Option<String>,

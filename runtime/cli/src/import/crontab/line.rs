@@ -28,12 +28,11 @@ pub(super) struct Job<'a> {
     rest: &'a str,
 }
 
-/// What a job runs.
+/// The shell command that a crontab job runs.
 #[derive(Debug)]
 pub(super) struct Command<'a> {
     /// The user of a system crontab's entry.
     pub user: Option<&'a str>,
-    /// The shell command.
     pub text: String,
     /// The text after the first `%`.
     pub stdin: Option<String>,

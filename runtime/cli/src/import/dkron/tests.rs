@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::import::report::Imported;
 
-/// 2026-01-05T09:00:00Z.
+/// The fixed time of these tests, 2026-01-05T09:00:00Z.
 fn now() -> Timestamp {
     Timestamp::from_seconds(1_767_603_600)
 }

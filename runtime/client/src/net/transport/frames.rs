@@ -56,7 +56,7 @@ impl FrameScanner {
             && !self.in_header_block
     }
 
-    /// Advances over `bytes`.
+    /// Advances over the next bytes of the stream, and reports the frames that they contain.
     pub(super) fn scan(&mut self, bytes: &[u8]) -> FramesSeen {
         self.scan_vectored(&[IoSlice::new(bytes)], bytes.len())
     }

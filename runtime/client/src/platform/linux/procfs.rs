@@ -16,7 +16,7 @@ const PASSES_MAX: usize = 8;
 enum Membership {
     /// It is running in the group, with this program name.
     Running(String),
-    /// It has exited, and it was or may have been in the group.
+    /// The process has exited, and it was or may have been in the group.
     Exited,
     OtherGroup,
 }
@@ -72,7 +72,6 @@ fn inspect(pid: i32, group: Pid) -> io::Result<Membership> {
     })
 }
 
-/// Whether a running child of this process has the given name.
 pub(in crate::platform) fn has_child_named(name: &str) -> bool {
     let Ok(entries) = std::fs::read_dir("/proc") else { return false };
     entries.flatten().any(|entry| {

@@ -50,7 +50,6 @@ impl Authenticator {
         })
     }
 
-    /// The authenticator of a secured cluster.
     pub fn secured(tls: ServerTls, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
         Arc::new(Self { tls: Some(tls), client, known, changed })
@@ -64,7 +63,6 @@ impl Authenticator {
         self.tls.as_ref()
     }
 
-    /// Replaces the set of valid access tokens.
     pub(crate) fn set_grants(&self, grants: TokenGrants) {
         let holder = |name: &str, grant: &TokenGrant| {
             let principal = Arc::new(Principal { name: name.into(), hash: Some(grant.hash) });

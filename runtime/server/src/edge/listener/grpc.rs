@@ -39,7 +39,8 @@ pub(crate) fn grpc_router<F: Future<Output = String> + Send + 'static>(
         (StatusCode::MISDIRECTED_REQUEST, text).into_response()
     };
     let routes = tonic::service::Routes::from(axum::Router::new().fallback(fallback));
-    // `Watch` sends every HTTP/1 request to the fallback, because any web page can send one.
+    // `AdmissionLayer` sends every HTTP/1 request to the fallback, because any web page can send
+    // one.
     server.layer(AdmissionLayer).accept_http1(true).add_routes(routes)
 }
 

@@ -28,7 +28,6 @@ pub struct Socket {
     pub limiter: Arc<ConnectionLimiter>,
 }
 
-/// The authenticator of the node that owns `socket`.
 pub fn authenticator(socket: &Socket) -> Arc<Authenticator> {
     socket.limiter.authenticator().clone()
 }

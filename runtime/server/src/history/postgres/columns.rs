@@ -123,7 +123,6 @@ pub(super) fn arguments(values: Vec<SqlValue>) -> Result<PgArguments> {
     Ok(arguments)
 }
 
-/// The SQLSTATE of an error that the server reported.
 pub(super) fn sqlstate(error: &Error) -> Option<Cow<'_, str>> {
     error.as_database_error()?.code()
 }

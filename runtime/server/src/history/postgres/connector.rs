@@ -17,14 +17,13 @@ use super::url::PostgresUrl;
 const PROBE: &str = "SELECT pg_backend_pid(), pg_is_in_recovery(), \
                      current_setting('transaction_read_only') = 'on'";
 
-/// What a connection is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionPurpose {
     Read,
     Write,
 }
 
-/// What a server can do at the moment.
+/// The current ability of a server to serve a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServerStatus {
     Writable,
@@ -37,7 +36,7 @@ enum ServerStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Suitability {
     Good,
-    /// It is used if no other server is good.
+    /// The server is used if no other server is good.
     Fallback,
     Unusable,
 }

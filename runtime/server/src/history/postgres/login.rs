@@ -47,7 +47,7 @@ impl LoginRefusal {
     }
 }
 
-/// What the server sent after authentication, up to its first `ReadyForQuery`.
+/// The messages that the server sent after authentication, up to its first `ReadyForQuery`.
 pub(super) struct Greeting {
     pub(super) messages: Vec<u8>,
     /// The process id for cancel requests. A pooler reports one of its own.

@@ -22,7 +22,7 @@ const COLUMNS: &str = "version BIGINT PRIMARY KEY, description TEXT NOT NULL, \
                        checksum BYTEA NOT NULL, execution_time BIGINT NOT NULL";
 /// How long one migration may take. It may have to index a year of history.
 const MIGRATION_MAX: Duration = Duration::from_secs(3_600);
-/// The SQLSTATE `duplicate_table`.
+/// PostgreSQL's SQLSTATE code for `duplicate_table`.
 const DUPLICATE_TABLE: &str = "42P07";
 
 /// Applies the missing migrations, each in a transaction. Those of a newer release are left alone.

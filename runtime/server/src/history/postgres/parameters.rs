@@ -57,7 +57,7 @@ const ALIASES: [(&str, &str); 5] = [
 /// `sslkey` may hold the private key itself instead of its path.
 const SECRET: [&str; 3] = ["password", "sslpassword", "sslkey"];
 
-/// The effective parameters.
+/// The effective connection parameters, from the URL and the environment.
 #[derive(Default)]
 pub(super) struct Parameters {
     values: BTreeMap<&'static str, ParameterValue>,
@@ -67,7 +67,7 @@ pub(super) struct Parameters {
 
 struct ParameterValue {
     text: String,
-    /// See [`Parameter::form_value`].
+    /// The text that [`Parameter::form_value`] describes.
     form_text: String,
     /// The environment variable that it came from.
     variable: Option<&'static str>,

@@ -18,7 +18,7 @@ use crate::ports::{
     BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery,
 };
 
-/// The SQLSTATE `untranslatable_character`.
+/// PostgreSQL's SQLSTATE code for `untranslatable_character`.
 const UNTRANSLATABLE: &str = "22P05";
 
 pub type PostgresReader = HistoryReader<PostgresBackend>;

@@ -16,7 +16,7 @@ pub(super) fn looks_like_tls(name: &str, value: &str) -> bool {
         || matches!(&*value.replace('_', "-"), "require" | "verify-ca" | "verify-full")
 }
 
-/// A decoded parameter.
+/// One decoded parameter of a PostgreSQL connection string.
 pub(super) struct Parameter {
     pub(super) name: String,
     pub(super) value: String,

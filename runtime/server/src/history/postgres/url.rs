@@ -34,7 +34,6 @@ pub struct PostgresUrl {
 }
 
 impl PostgresUrl {
-    /// Whether `text` has a PostgreSQL URL scheme.
     pub fn has_scheme(text: &str) -> bool {
         text.starts_with("postgres://") || text.starts_with("postgresql://")
     }

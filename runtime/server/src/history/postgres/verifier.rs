@@ -28,7 +28,7 @@ pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// What a certificate must satisfy.
+/// The conditions that a server's certificate must satisfy.
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Roots,

@@ -353,7 +353,6 @@ fn is_migrated(path: &Path) -> bool {
     done.is_ok_and(|done| done >= migrations::SQLITE.iter().count() as i64)
 }
 
-/// Creates or upgrades the tables.
 async fn migrate(path: &Path) -> Result<(), WriteError> {
     let mut connection = migration_options(path).connect().await.map_err(unavailable)?;
     migrations::SQLITE

@@ -20,7 +20,6 @@ impl Format {
         if classic.0 > 0.0 && classic > open { Self::Classic } else { Self::OpenMetrics }
     }
 
-    /// The value of the response's `Content-Type` header.
     pub const fn content_type(self) -> &'static str {
         match self {
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",

@@ -75,7 +75,7 @@ async fn ids_are_acted_on_one_by_one_and_a_repeat_retries_nothing_twice() {
 }
 
 #[tokio::test]
-async fn schedules_are_paused_once_and_what_ended_is_deleted() {
+async fn schedules_are_paused_once_and_finished_tasks_are_deleted() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;

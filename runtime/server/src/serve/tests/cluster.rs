@@ -65,7 +65,7 @@ async fn request_id_creates_one_task_across_nodes() {
 }
 
 #[tokio::test]
-async fn every_node_says_why_a_task_waits() {
+async fn every_node_reports_wait_reasons() {
     let cluster = TestCluster::start(3, None);
     submit(&mut cluster.tasks(cluster.leader().await).await, task("lonely", "resize")).await;
     for at in 0..3 {

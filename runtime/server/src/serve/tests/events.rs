@@ -18,7 +18,7 @@ async fn follow(
     stream.write_all(request.as_bytes()).await.expect("it reads");
     let mut lines = BufReader::new(stream).lines();
     let mut events = Vec::new();
-    while let Some(line) = lines.next_line().await.expect("it goes on") {
+    while let Some(line) = lines.next_line().await.expect("the stream continues") {
         let Some(data) = line.strip_prefix("data: ") else { continue };
         let event: v1::Event = serde_json::from_str(data).expect("an event");
         let done = last(&event);
@@ -64,7 +64,8 @@ async fn grpc_streams_the_same_events() {
     let seen = follow(&cluster, 0, "?after=0 HTTP/1.1\r\nHost: localhost", ended).await;
     let last = seen.last().expect("there is one");
     let stream = client.watch_events(v1::WatchEventsRequest { after: Some(last.cursor - 1) }).await;
-    let first = stream.expect("it has history").into_inner().message().await.expect("it goes on");
+    let first =
+        stream.expect("it has history").into_inner().message().await.expect("the stream continues");
     assert_eq!(first.expect("it has not ended").events.first(), Some(last));
     cluster.stop_all().await;
 }

@@ -62,7 +62,7 @@ const READS_OF_B: [&str; 11] = [
 ];
 
 #[tokio::test]
-async fn database_below_what_has_left_memory_is_unavailable_and_lists_show_live_tasks() {
+async fn database_missing_evicted_tasks_is_unavailable_and_lists_show_live_tasks() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     run(&cluster, task("b", "hello")).await;

@@ -229,7 +229,7 @@ async fn busy_loop_notices_shutdown() {
     let running = start_with(RecordingNode { busy: true, ..RecordingNode::default() });
     running.node.request(Request::Barrier).await.expect("the host runs");
     running.stop.send_replace(true);
-    let ended = tokio::time::timeout(TIMEOUT, running.ended).await.expect("it is heard");
+    let ended = tokio::time::timeout(TIMEOUT, running.ended).await.expect("it is received");
     assert_eq!(ended.expect("the host does not panic"), StopReason::ShutDown);
 }
 

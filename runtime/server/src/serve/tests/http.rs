@@ -132,7 +132,7 @@ async fn resend_of_a_deleted_task_gets_410_and_a_new_submit_creates_it() {
 }
 
 #[tokio::test]
-async fn cancel_of_a_run_that_is_not_there_says_so() {
+async fn cancel_of_a_missing_run_reports_it() {
     let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let task = json!({"id": "e", "type": "noop", "every": "1h"}).to_string();
@@ -193,7 +193,7 @@ async fn task_with_the_id_batch_is_a_task() {
 
 /// An empty result would suggest that the run exists and did nothing.
 #[tokio::test]
-async fn run_that_is_not_there_is_not_found_by_any_call() {
+async fn missing_run_is_not_found_by_any_call() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
@@ -272,7 +272,7 @@ async fn health_lists_and_metrics_answer() {
 }
 
 #[tokio::test]
-async fn metrics_tell_what_waits_and_when_a_schedule_last_succeeded() {
+async fn metrics_report_waiting_runs_and_last_schedule_success() {
     let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     for body in [

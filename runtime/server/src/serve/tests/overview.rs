@@ -140,7 +140,7 @@ async fn latest_and_unsuccessful_runs_are_listed() {
 }
 
 #[tokio::test]
-async fn troubles_name_the_tasks_and_what_to_do_on_every_node() {
+async fn troubles_name_the_tasks_and_a_remedy_on_every_node() {
     let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     cluster.leader().await;

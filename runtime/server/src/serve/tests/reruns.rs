@@ -75,7 +75,7 @@ async fn archived_task_is_retried_triggered_and_deleted() {
     assert_eq!(runs, [(1, None, good), (2, Some(1), good), (3, None, good)]);
 
     let delete = v1::DeleteTaskRequest { id: "a".to_owned(), cancel: false };
-    let was = client.delete_task(delete).await.expect("what has ended is removed").into_inner();
+    let was = client.delete_task(delete).await.expect("the finished task is removed").into_inner();
     assert_eq!((was.id.as_str(), was.runs_count), ("a", 3));
     // Check before and after history has stored the deletion.
     for _ in 0..2 {
@@ -89,7 +89,7 @@ async fn archived_task_is_retried_triggered_and_deleted() {
 
 /// P8.3: a request id keeps its meaning whatever happens to its task.
 #[tokio::test]
-async fn request_id_is_recognised_when_its_task_is_in_memory_no_more() {
+async fn request_id_is_recognised_after_its_task_has_left_memory() {
     let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -145,9 +145,9 @@ async fn unreadable_database_gives_unavailable_instead_of_not_found() {
     let trigger = v1::TriggerTaskRequest { id: "a".to_owned(), ..Default::default() };
     let delete = v1::DeleteTaskRequest { id: "a".to_owned(), cancel: false };
     for away in [
-        client.trigger_task(trigger).await.expect_err("nobody can tell what it was"),
-        client.retry_task(retry("a", None, "")).await.expect_err("nobody can tell what it was"),
-        client.delete_task(delete).await.expect_err("nobody can tell what it was"),
+        client.trigger_task(trigger).await.expect_err("the outcome is unknown"),
+        client.retry_task(retry("a", None, "")).await.expect_err("the outcome is unknown"),
+        client.delete_task(delete).await.expect_err("the outcome is unknown"),
     ] {
         assert_eq!(
             (away.code(), reason(&away).as_str()),

@@ -10,7 +10,7 @@ use super::reruns::{ended, reason, retry, stored};
 
 type Tasks = TaskServiceClient<Channel>;
 
-/// 2020-01-01T00:00:00 in Tokyo.
+/// 2020-01-01T00:00:00 in Tokyo, in microseconds since the Unix epoch.
 const NEW_YEAR_2020: i64 = 1_577_804_400_000_000;
 
 fn yearly(id: &str) -> v1::TaskSpec {

@@ -137,7 +137,7 @@ async fn runs_come_newest_first_in_pages_and_one_by_its_number() {
 }
 
 #[tokio::test]
-async fn running_attempt_says_since_when() {
+async fn running_attempt_reports_its_start_time() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;

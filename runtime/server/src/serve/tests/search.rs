@@ -23,7 +23,7 @@ async fn ids(cluster: &TestCluster, query: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn schedules_are_listed_by_what_runs_next_and_paused_ones_last() {
+async fn schedules_are_listed_by_next_fire_time_with_paused_ones_last() {
     let cluster = TestCluster::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;

@@ -40,7 +40,7 @@ async fn drained_worker_gets_nothing_new_finishes_and_ends() {
 }
 
 #[tokio::test]
-async fn every_node_tells_the_progress_of_an_attempt_while_it_runs() {
+async fn every_node_reports_the_progress_of_a_running_attempt() {
     let cluster = TestCluster::start(3, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(cluster.leader().await).await;

@@ -34,7 +34,6 @@ impl Api {
         self.local_cluster_after(self.or_forward_over(removed, forward).await).await
     }
 
-    /// Sets the number of voting nodes.
     pub async fn set_seats(&self, request: v1::SetSeatsRequest) -> Result<v1::Cluster, ApiError> {
         let change = MembershipRequest::Seats { count: request.seats };
         let set = self.change_members(Request::Members(change)).await;

@@ -39,7 +39,6 @@ impl Api {
         }
     }
 
-    /// Stops a queue from starting runs.
     pub async fn pause_queue(
         &self,
         mut request: v1::PauseQueueRequest,
@@ -64,7 +63,6 @@ impl Api {
         self.or_forward_over(resumed, forward).await
     }
 
-    /// Sets a queue's concurrency and rate limits.
     pub async fn limit_queue(
         &self,
         mut request: v1::LimitQueueRequest,

@@ -12,7 +12,6 @@ use crate::convert::spec::invalid_fields;
 use crate::service::{Api, NotServed, unexpected_reply};
 
 impl Api {
-    /// Returns the settings.
     pub async fn settings(&self) -> Result<v1::Settings, ApiError> {
         match self.ask_local(Request::Settings { stale: false }).await? {
             Reply::Settings(row) => Ok(view(&row)),

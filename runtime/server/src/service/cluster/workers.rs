@@ -20,7 +20,6 @@ const ACK_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Api {
-    /// Lists the workers that the leader knows.
     pub async fn workers(&self) -> Result<v1::ListWorkersResponse, ApiError> {
         self.list_workers(self.context.forwarded).await
     }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::fires::UpcomingTasks;
 use crate::service::Api;
 
-/// In milliseconds.
+/// One minute in milliseconds.
 const MINUTE: i64 = 60_000;
 /// The most intervals in one response: a week of minutes.
 const INTERVALS_MAX: i64 = 10_080;

@@ -10,9 +10,9 @@ use dtask_proto::v1;
 use crate::ports::{MINUTES_KEPT, StatsQuery, StatsRow};
 use crate::service::Api;
 
-/// In microseconds.
+/// One minute in microseconds.
 const MINUTE: i64 = 60_000_000;
-/// In microseconds.
+/// One hour in microseconds.
 const HOUR: i64 = 3_600_000_000;
 /// The most rows that one request reads: enough for a year by status, or a day of 1,000 queues.
 const ROWS_MAX: usize = 50_000;

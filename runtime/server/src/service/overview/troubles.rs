@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dead_node_is_one_trouble_since_it_was_last_heard() {
+    fn dead_node_is_one_trouble_dated_from_its_last_contact() {
         let (alive, silent) = (Some(false), Some(40_000));
         let dead = v1::Node { id: 2, grpc: "b:7100".into(), alive, silent, ..v1::Node::default() };
         let troubles = ["node 2 at b:7100: connection refused", "the disk is slow"];

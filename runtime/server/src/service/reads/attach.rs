@@ -39,7 +39,6 @@ pub enum Attachment {
 }
 
 impl Api {
-    /// Attaches a client to an attempt's output.
     pub async fn attach(
         &self,
         mut said: Streaming<v1::AttachLogsRequest>,

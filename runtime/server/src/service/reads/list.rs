@@ -116,7 +116,8 @@ impl Api {
         self.page_of_rows(history, rows.collect(), &unstored, walk).await
     }
 
-    /// The history database and what it lacks. `None` when a list must come from memory alone.
+    /// The history database and the tasks that it lacks. `None` when a list must come from memory
+    /// alone.
     pub(super) async fn listable(
         &self,
         walk: &ListParams,

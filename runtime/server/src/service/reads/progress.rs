@@ -13,7 +13,6 @@ use crate::service::forward::{ForwardKind, TaskClient};
 type ByExecution = BTreeMap<u64, v1::Progress>;
 
 impl Api {
-    /// Fills in the progress of executions of one task.
     pub(super) async fn add_progress(&self, id: &str, all: &mut [v1::Execution], stale: bool) {
         if all.iter().all(|execution| execution.status() != ExecutionStatus::Running) {
             return;

@@ -22,7 +22,7 @@ pub(super) struct Unstored {
 }
 
 impl Api {
-    /// Finds out what the database lacks. `None` when it cannot be read.
+    /// Finds the tasks that the database lacks. `None` when it cannot be read.
     pub(super) async fn unstored(
         &self,
         history: &dyn HistoryRead,
@@ -50,8 +50,8 @@ impl Api {
         let mut rows: BTreeMap<K, TaskView> = rows.into_iter().collect();
         let ids = (!unstored.behind).then(|| Vec::from_iter(unstored.rejected.iter().cloned()));
         let (mut next, begun) = (Some(0), Instant::now());
-        // Memory is in no order, so each page walks all of it. A page that runs out of time is
-        // already marked as partial.
+        // Tasks in memory are unordered, so each page scans them all. A page that runs out of time
+        // is already marked as partial.
         while let Some(cursor) = next.filter(|_| begun.elapsed() <= SCAN_MAX) {
             let mut filter = Box::new(walk.filter.clone());
             narrow(

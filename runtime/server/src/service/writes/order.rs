@@ -50,7 +50,6 @@ struct Relay {
 type Responses = Box<(Streaming<v1::SubmitTasksResponse>, StreamConnection)>;
 
 impl BatchOrder {
-    /// The turn of the stream's next batch.
     pub(crate) fn next_turn(&mut self) -> BatchTurn {
         let (next, last) = oneshot::channel();
         BatchTurn { previous: self.last.replace(last), route: ForwardPath::Local, next: Some(next) }

@@ -25,7 +25,6 @@ use crate::service::{Api, NotServed, unexpected_reply};
 const HISTORY_READS_MAX: u32 = 3;
 
 impl Api {
-    /// Cancels a task, or one of its runs.
     pub async fn cancel_task(
         &self,
         mut request: v1::CancelTaskRequest,

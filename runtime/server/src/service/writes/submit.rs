@@ -306,7 +306,6 @@ impl Api {
         }
     }
 
-    /// Counts a refusal in the metrics.
     pub(in crate::service) fn count_refusal(&self, fault: ApiError) -> ApiError {
         self.status.metrics().refused(&fault.0.reason);
         fault

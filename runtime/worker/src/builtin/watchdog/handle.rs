@@ -37,7 +37,6 @@ pub(crate) struct Watchdog {
 #[derive(Debug)]
 struct WatchdogState {
     process: Child,
-    /// The pipe that the watchdog reads.
     pipe: PipeWriter,
     /// The pipes of dead watchdogs. A launcher may still open one by its descriptor number, so that
     /// number must not be reused.
