@@ -1,4 +1,4 @@
 #![no_main]
-//! The target `apply` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `apply` in `fuzz/targets`.
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| dtask_fuzz::run("apply", data));

@@ -1,4 +1,4 @@
 #![no_main]
-//! The target `cluster` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `cluster` in `fuzz/targets`.
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| dtask_fuzz::run("cluster", data));

@@ -1,4 +1,4 @@
 #![no_main]
-//! The target `frames` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `frames` in `fuzz/targets`.
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| dtask_fuzz::run("frames", data));

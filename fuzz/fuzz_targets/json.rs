@@ -1,4 +1,4 @@
 #![no_main]
-//! The target `json` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `json` in `fuzz/targets`.
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| dtask_fuzz::run("json", data));

@@ -1,4 +1,4 @@
 #![no_main]
-//! The target `node_peer` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `node_peer` in `fuzz/targets`.
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| dtask_fuzz::run("node_peer", data));

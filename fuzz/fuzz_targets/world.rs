@@ -1,4 +1,4 @@
 #![no_main]
-//! The target `world` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `world` in `fuzz/targets`.
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| dtask_fuzz::run("world", data));

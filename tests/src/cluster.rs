@@ -54,7 +54,6 @@ pub struct ProcessOptions {
     pub peers: BTreeMap<usize, String>,
     /// The gRPC address that the node advertises, if it differs from its own.
     pub advertise: Option<String>,
-    /// Additional command-line arguments.
     pub args: Vec<String>,
     /// A shell command to run in the process before it starts, such as `ulimit`.
     pub shell_prelude: Option<String>,
@@ -150,7 +149,6 @@ impl Cluster {
         self.ids().map(|id| self.client_address(id)).collect::<Vec<_>>().join(",")
     }
 
-    /// The data directory of node `id`.
     pub fn data(&self, id: usize) -> PathBuf {
         let place = &self.nodes[id - 1].place;
         place.data.clone().unwrap_or_else(|| self.folder().join(format!("node{id}")))
@@ -400,7 +398,7 @@ impl Cluster {
         })
     }
 
-    /// A node that does not lead.
+    /// The id of a node that is not the leader.
     pub fn follower(&self) -> Result<usize> {
         let leader = self.leader()?;
         self.ids().find(|id| *id != leader).context("the cluster has one node")
@@ -419,7 +417,8 @@ impl Cluster {
         self.ids().map(|id| self.http(id, "/v1/cluster")).collect()
     }
 
-    /// Polls until `ready` yields, or fails naming `what`, with the end of every log.
+    /// Polls until `ready` returns a value. On timeout, the error names `what` and includes the
+    /// tail of every log.
     pub fn until<T>(
         &self,
         what: &str,
@@ -453,7 +452,6 @@ impl Cluster {
         std::fs::read_to_string(path).unwrap_or_default()
     }
 
-    /// The last lines of every process's log.
     pub fn logs(&self) -> String {
         let mut text = String::new();
         let mut paths: Vec<_> = std::fs::read_dir(self.folder())

@@ -63,7 +63,6 @@ impl CommitProxy {
         self.plan.next.store(cut as u8, Ordering::SeqCst);
     }
 
-    /// How many connections were cut.
     pub fn cuts(&self) -> u32 {
         self.plan.cuts.load(Ordering::SeqCst)
     }

@@ -1,4 +1,4 @@
-//! A small file system in memory for one node, so that its disk can be full.
+//! A small tmpfs for one node, so that a test can fill the node's disk.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -11,9 +11,9 @@ use tempfile::TempDir;
 /// The prefix of a mount's name. The test's process id follows it.
 const SOURCE: &str = "dtask-test-";
 
-/// Room for a log's first segment (4 MiB) and several others (64 MiB).
+/// Enough for a log's first segment (4 MiB) and several others (64 MiB).
 const ROOMY_MIB: u64 = 256;
-/// Room for a log's first segment.
+/// Enough for a log's first segment.
 const SMALL_MIB: u64 = 24;
 
 /// A mounted tmpfs; unmounted when dropped.
@@ -52,7 +52,7 @@ impl SmallDisk {
         }
     }
 
-    /// Undoes [`Self::fill`].
+    /// Frees the space that [`Self::fill`] took.
     pub fn free(&self) -> Result<()> {
         std::fs::remove_file(self.ballast())?;
         self.resize(ROOMY_MIB)
@@ -75,7 +75,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Unmounts what a test that was killed left behind.
+/// Unmounts the file systems that a killed test left behind.
 fn sweep() {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     for line in mounts.lines() {

@@ -36,8 +36,9 @@ pub fn clients(servers: &[String]) -> Result<Vec<TaskServiceClient<Channel>>> {
         .collect()
 }
 
-/// `callers` callers that each submit one task after another, in turn to every node, until `stop`.
-/// A refused or unanswered submit is repeated with the same id at the next node.
+/// Runs `callers` concurrent clients that each submit one task after another, round-robin over the
+/// nodes, until `stop`. A refused or unanswered submit is retried with the same id at the next
+/// node.
 pub async fn submit_until(
     servers: Vec<String>,
     callers: usize,

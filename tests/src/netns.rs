@@ -79,7 +79,7 @@ impl NetNamespaces {
         ip(&["-n", self.name(from), "route", "add", "blackhole", &to])
     }
 
-    /// Undoes [`Self::silence`].
+    /// Restores the link that [`Self::silence`] cut.
     pub fn unsilence(&self, from: usize, to: usize) -> Result<()> {
         let to = format!("{}/32", self.address(to));
         ip(&["-n", self.name(from), "route", "del", "blackhole", &to])
@@ -98,7 +98,7 @@ impl Drop for NetNamespaces {
     }
 }
 
-/// Removes what a test that was killed left behind.
+/// Removes the namespaces that a killed test left behind.
 fn sweep() {
     let dead = |name: &str| {
         let pid: String = name

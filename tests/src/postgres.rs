@@ -27,7 +27,7 @@ use crate::process::{alive, parent, run, run_for_bytes};
 const USER: &str = "dtask";
 /// Distinctive enough to detect in any output, and with a character that a URL must escape.
 pub const PASSWORD: &str = "s3cret/word";
-/// The password as a URL writes it.
+/// The password, percent-encoded for a URL.
 const PASSWORD_IN_URL: &str = "s3cret%2Fword";
 
 /// The name of a restored database until it replaces the original.
@@ -54,7 +54,6 @@ kill $watcher
 if [ -e "$FOLDER/orphaned" ]; then rm -rf "$FOLDER"; fi
 "#;
 
-/// PostgreSQL's shutdown modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownMode {
     /// Waits for the clients to disconnect.

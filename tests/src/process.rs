@@ -15,7 +15,7 @@ use crate::root;
 /// its node restarts.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-/// The program under test, as `cargo xtask test build` left it.
+/// A command for the `dtask` binary that `cargo xtask test build` built.
 pub fn dtask() -> Command {
     Command::new(binary("dtask"))
 }
@@ -68,7 +68,7 @@ pub fn spawn(mut command: Command, log: &Path) -> Result<Child> {
         .with_context(|| format!("cannot start {command:?}"))
 }
 
-/// A port that nobody listens on, never given twice by this process.
+/// An unused port. This process never returns the same one twice.
 pub fn free_port() -> Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let len = PORTS.end - PORTS.start;

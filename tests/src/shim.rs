@@ -76,12 +76,10 @@ impl ShimControl {
         self.write(4, i64::try_from(by.as_millis())?)
     }
 
-    /// Syncs that the process has made.
     pub fn syncs(&self) -> Result<i64> {
         self.read(2)
     }
 
-    /// Syncs that have failed.
     pub fn failed(&self) -> Result<i64> {
         self.read(3)
     }

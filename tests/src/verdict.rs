@@ -33,7 +33,7 @@ pub struct Evidence<'a> {
     pub entries: &'a CallLog,
     pub effects: &'a HandlerExecutions,
     pub rows: &'a StoredRows,
-    /// Changes that the database held and has lost: it was restored from an older dump.
+    /// Changes that the database lost when it was restored from an older dump.
     pub undone: &'a RolledBack,
     /// Each node's final cluster status.
     pub views: &'a [Value],

@@ -264,7 +264,7 @@ fn resolved_peer_problem_is_no_longer_shown() -> Result<()> {
 }
 
 #[test]
-fn the_address_of_another_cluster_is_told_apart() -> Result<()> {
+fn address_of_another_cluster_is_detected() -> Result<()> {
     let (one, other) = (free_port()?, free_port()?);
     let mut stage = ProcessSet::new()?;
     stage.node("other", 1, other, &[(1, other)])?;

@@ -91,7 +91,7 @@ fn cluster_is_restored_from_a_backup() -> Result<()> {
 /// P14.4, P14.7: all disks are lost, and an older backup is restored with the current database. The
 /// old nodes then come back.
 #[test]
-fn history_brings_back_what_the_backup_lacks() -> Result<()> {
+fn restore_recovers_changes_after_the_backup_from_history() -> Result<()> {
     let postgres = Postgres::start()?;
     let url = postgres.create_database("survivor")?;
     let mut old = Cluster::new(3)?;

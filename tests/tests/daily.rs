@@ -65,7 +65,7 @@ fn schedule_is_updated_paused_and_resumed() -> Result<()> {
     let shown = ok(&cluster, &[&later[..], &["--dry-run"]].concat())?;
     ensure!(shown.contains("at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)"), "{shown}");
     ensure!(task(&cluster, "nightly")? == before, "a dry run changes nothing");
-    ensure!(ok(&cluster, &later)? == shown, "what was shown is what was done");
+    ensure!(ok(&cluster, &later)? == shown, "the preview matches the change");
     let after = task(&cluster, "nightly")?;
     ensure!(after["next_run_at"] != before["next_run_at"] && after["revision"] == 2, "{after}");
     ensure!(after["payload"] == before["payload"], "{after}");

@@ -87,7 +87,7 @@ fn deleted_id_can_be_reused_without_history() -> Result<()> {
 }
 
 #[test]
-fn resubmit_of_a_finished_task_says_that_nothing_runs() -> Result<()> {
+fn resubmit_of_a_finished_task_reports_that_nothing_runs() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.start_worker("w", 1)?;

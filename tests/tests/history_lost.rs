@@ -88,8 +88,7 @@ fn three_nodes(history: Option<String>) -> Result<Cluster> {
 }
 
 #[test]
-fn a_deleted_sqlite_file_is_noticed_while_nothing_happens_and_history_goes_on_in_a_new_one()
--> Result<()> {
+fn idle_node_detects_a_deleted_sqlite_file_and_continues_in_a_new_one() -> Result<()> {
     let cluster = three_nodes(None)?;
     let file = cluster.history();
     // The WAL and shared-memory files stay, as when an operator deletes only the main file.
@@ -123,7 +122,7 @@ fn restart_with(cluster: &mut Cluster, file: &Path) -> Result<()> {
 }
 
 #[test]
-fn an_earlier_database_is_refused_with_the_remedy_and_told_by_status_and_readiness() -> Result<()> {
+fn outdated_database_is_refused_and_reported_by_status_and_readiness() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let (first, second) = (cluster.history(), cluster.folder().join("second.db"));
     cluster.start_all()?;

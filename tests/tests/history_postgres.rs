@@ -229,7 +229,7 @@ fn monotonic_ns() -> u64 {
 }
 
 #[test]
-fn while_postgresql_is_stopped_runs_go_on_and_its_history_outlives_the_leader() -> Result<()> {
+fn runs_continue_while_postgresql_is_stopped_and_history_outlives_the_leader() -> Result<()> {
     let mut fixture = PostgresFixture::new(&[])?;
     fixture.finished("before")?;
     fixture.load();
@@ -310,7 +310,7 @@ fn kill_one(fixture: &PostgresFixture, sql: &str) -> Result<()> {
 }
 
 #[test]
-fn while_postgresql_is_frozen_or_locked_runs_go_on() -> Result<()> {
+fn runs_continue_while_postgresql_is_frozen_or_locked() -> Result<()> {
     let mut fixture = PostgresFixture::new(&[])?;
     fixture.finished("before")?;
     fixture.load();
@@ -364,7 +364,7 @@ fn after_an_older_dump_is_restored_the_gap_is_named_and_current_tasks_are_writte
     }
     // A task that is in neither memory nor history is reported as not found.
     let status = fixture.get(1, "/v1/tasks/undone")?.status;
-    ensure!(status == 404, "what the restore has undone is {status}");
+    ensure!(status == 404, "the rolled-back task is {status}");
     let leader = fixture.cluster.leader()?;
     println!("restored at change {old} of {new}: {gaps}; node {leader} said so");
     Ok(())

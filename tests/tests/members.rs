@@ -94,7 +94,7 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     let (code, said) = ask(&["cluster", "add"])?;
     let join = said.split("--join ").nth(1).and_then(|rest| rest.split_whitespace().next());
     ensure!(code == 0 && said.contains("--cluster-key"), "{said}");
-    let join = join.context("it says whom to join")?.to_owned();
+    let join = join.context("it names the node to join")?.to_owned();
     cluster.start_joining(4, &join)?;
     let status = |cluster: &Cluster| -> Result<Value> {
         let words = ["--cluster-key", &key, "-o", "json", "cluster", "status"];

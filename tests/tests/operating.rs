@@ -133,7 +133,7 @@ impl Drop for Machines {
 }
 
 #[test]
-fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
+fn documented_commands_run_on_the_machine_in_their_prompt() -> Result<()> {
     let read = |name: &str| std::fs::read_to_string(root().join(name));
     let page = read("docs/operations/deploy.md")? + &read("docs/operations/troubleshooting.md")?;
     let mut machines = Machines::new()?;

@@ -163,7 +163,7 @@ fn stored_log_reports_its_truncation() -> Result<()> {
 }
 
 #[test]
-fn a_command_whose_reader_is_killed_goes_on() -> Result<()> {
+fn command_continues_after_its_reader_is_killed() -> Result<()> {
     let cluster = cluster_of(1)?;
     let (file, _) = noise(cluster.folder())?;
     let mut child = run(&cluster, "dump", &file)?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dtask_tests::postgres::{Postgres, ShutdownMode};
 
 #[test]
-fn a_server_keeps_what_was_committed_through_every_way_of_stopping() {
+fn committed_rows_survive_every_shutdown_mode() {
     let mut server = Postgres::start().expect("PostgreSQL starts");
     server.psql("dtask", "CREATE TABLE kept (n integer)").expect("creates");
     let insert = |server: &Postgres, n: u32| {
@@ -27,7 +27,7 @@ fn a_server_keeps_what_was_committed_through_every_way_of_stopping() {
 }
 
 #[test]
-fn a_dump_brings_back_what_was_there_and_nothing_later() {
+fn restoring_a_dump_discards_later_rows() {
     let server = Postgres::start().expect("PostgreSQL starts");
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("dump");
@@ -49,7 +49,7 @@ fn a_frozen_server_answers_nothing_until_it_thaws() {
             begin.elapsed()
         });
         std::thread::sleep(Duration::from_millis(300));
-        server.thaw().expect("goes on");
+        server.thaw().expect("the process resumes");
         asking.join().expect("it answers")
     });
     assert!(thawed >= Duration::from_millis(300), "answered after {thawed:?}");

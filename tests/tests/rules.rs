@@ -9,7 +9,7 @@ use dtask_tests::{files, root, text};
 const FOLDERS: &[&str] = &["core", "runtime", "sim", "proto", "tests", "xtask", "fuzz/targets"];
 
 #[test]
-fn what_is_cited_has_an_entry() {
+fn every_cited_id_has_an_entry() {
     let entries = entries();
     assert!(entries.len() > 80, "the documents have only {entries:?}");
     let mut wrong = Vec::new();
@@ -26,7 +26,7 @@ fn what_is_cited_has_an_entry() {
 }
 
 #[test]
-fn what_has_an_entry_is_cited() {
+fn every_entry_is_cited() {
     let mut uncited = entries();
     for (_, source) in code() {
         for id in ids(&source) {

@@ -16,7 +16,7 @@ fn leads(cluster: &Cluster) -> Result<()> {
 
 /// Without a history database, finished runs are still counted in the metrics.
 #[test]
-fn metrics_count_what_ran_without_history_too() -> Result<()> {
+fn metrics_count_attempts_without_history() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.set_history_url("none".to_owned());
     cluster.start_alone(1)?;
@@ -44,7 +44,7 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
     })?;
     let log = cluster.log_of(1);
     let told = |line: &str| line.contains("INFO") && line.contains("task failed");
-    ensure!(log.lines().any(told), "nobody is told of the failure: {log}");
+    ensure!(log.lines().any(told), "the failure is not logged: {log}");
     let refusal = |words: &str| {
         let output =
             dtask().args(["--server", &cluster.address(1)]).args(words.split(' ')).output()?;
@@ -63,14 +63,14 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
 
 /// docs/reference/performance.md gives the build time.
 #[test]
-fn the_program_is_small() -> Result<()> {
+fn binary_stays_small() -> Result<()> {
     let bytes = dtask_tests::cluster::binary("dtask").metadata()?.len();
     ensure!(bytes <= 32_000_000, "it has {bytes} bytes");
     Ok(())
 }
 
 #[test]
-fn exit_code_says_whether_a_restart_may_help() -> Result<()> {
+fn exit_code_shows_whether_a_restart_may_help() -> Result<()> {
     let mut cluster = Cluster::new(2)?;
     let shim = Shim::build(cluster.folder())?;
     let faults = shim.faults(cluster.folder().join("faults"), cluster.data(1))?;

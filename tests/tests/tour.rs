@@ -179,7 +179,7 @@ fn restart_keeps_tasks(mut dev: TourServer, folder: &Path) -> Result<()> {
 }
 
 #[test]
-fn benchmark_that_the_docs_name_measures() -> Result<()> {
+fn documented_benchmark_command_reports_results() -> Result<()> {
     let words = ["bench", "--local", "1", "--tasks", "2000", "--clients", "8", "--batch", "100"];
     let ended = dtask().args(words).output()?;
     let (said, why) = (String::from_utf8(ended.stdout)?, String::from_utf8(ended.stderr)?);

@@ -245,7 +245,7 @@ fn a_drained_worker_leaves_no_watchdog() {
 }
 
 #[test]
-fn a_killed_watchdog_is_replaced_and_knows_what_runs() {
+fn killed_watchdog_is_replaced_and_learns_the_running_commands() {
     let mut fixture = WatchdogFixture::new();
     let worker = fixture.worker("w1", SHORTEST);
     fixture.dtask(&["submit", "sleep", "--id", "long"]);

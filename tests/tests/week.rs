@@ -27,7 +27,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// In microseconds.
+/// One second in microseconds.
 const SECOND: i64 = 1_000_000;
 
 fn cluster() -> Result<Cluster> {
@@ -208,7 +208,7 @@ fn each_fire_time_ran_once_as_told(cluster: &Cluster, versions: &[ScheduleVersio
             bail!("fire time {at} has other attempts than two: {attempts:?}")
         };
         let asked_for = in_effect(versions, *at, *at).iter().any(|it| it.fires_at(*at));
-        ensure!(asked_for, "nobody asked for fire time {at}: {first:?}");
+        ensure!(asked_for, "unexpected fire time {at}: {first:?}");
         // A run that has started keeps its payload for every attempt.
         let may = in_effect(versions, *at, first.start).iter().any(|it| it.word == first.label);
         ensure!(may && first.label == second.label, "a wrong payload: {attempts:?}");

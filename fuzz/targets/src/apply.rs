@@ -123,7 +123,7 @@ impl ApplyHarness {
             return;
         }
         let mut replica = load(&stream, 61).expect("it was just walked");
-        replica.check_consistency().expect("what was loaded is consistent");
+        replica.check_consistency().expect("the loaded state is consistent");
         for (index, entry) in &self.entries[begun..] {
             let mut changes = Changes::default();
             replica.apply(*index, entry, &mut changes).expect("it was applied before");

@@ -42,7 +42,7 @@ fn calendar(choice: u8, expr: &str, zone: &str) {
     let folds = [DstFold::Auto, DstFold::First, DstFold::Second, DstFold::Both];
     let fold = folds[usize::from(choice) / 3 % 4];
     let parsed = CronExpression::parse(expr);
-    assert_eq!(parsed.is_ok(), explain(expr).is_ok(), "what is taken is explained");
+    assert_eq!(parsed.is_ok(), explain(expr).is_ok(), "a valid expression is explained");
     if let Err(error) = &parsed {
         assert!(!error.detail.is_empty() && !error.hint.is_empty());
         assert!(expr.get(error.span.clone()).is_some(), "{error:?} points into the expression");

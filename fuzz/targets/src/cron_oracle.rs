@@ -17,7 +17,7 @@ struct OracleField {
     starred: bool,
 }
 
-/// A day-of-week field.
+/// A generated day-of-week field of a cron expression.
 enum Weekday {
     Plain(OracleField),
     /// The n-th such weekday of the month.
@@ -26,7 +26,7 @@ enum Weekday {
     Last(i64),
 }
 
-/// A day-of-month field.
+/// A generated day-of-month field of a cron expression.
 enum Day {
     Plain(OracleField),
     /// The last day of the month, or some days before it.
@@ -70,7 +70,7 @@ pub(crate) fn run(data: &[u8]) {
     assert_eq!(found, expected, "{text} in {name}, {gap:?}, {fold:?}, from {}", case.from);
 }
 
-/// A step is at most as long as the field, as `Calendar::parse` demands.
+/// A step is at most as long as the field, as `CronSchedule::parse` requires.
 fn field(u: &mut Unstructured<'_>, low: i64, high: i64) -> Result<OracleField> {
     let (text, values): (String, Vec<i64>) = match u.int_in_range(0..=4)? {
         0 => ("*".to_owned(), (low..=high).collect()),

@@ -70,7 +70,7 @@ fn assert_round_trip<T>(message: &T)
 where
     T: DeserializeOwned + Serialize + PartialEq + std::fmt::Debug,
 {
-    let written = serde_json::to_vec(message).expect("what was read can be written");
+    let written = serde_json::to_vec(message).expect("a parsed value serializes");
     assert_eq!(json::read::<T>(&written).as_ref(), Ok(message));
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn run(data: &[u8]) {
         run_round(&mut host, &mut time, 1_000 + round);
     }
     if let Some(node) = host.node() {
-        node.state().check_consistency().expect("what it goes on with is consistent");
+        node.state().check_consistency().expect("the recovered state is consistent");
     }
 }
 

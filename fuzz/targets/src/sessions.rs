@@ -95,7 +95,7 @@ impl SessionHarness {
                     let first = *self.given.entry(assignment.token).or_insert(instance);
                     assert_eq!(first, instance, "P7.2: {} has two owners", assignment.token);
                     let open = self.node().state().open_attempt(assignment.token);
-                    let open = open.expect("P7.2: agreed before the worker hears of it");
+                    let open = open.expect("P7.2: committed before it is sent");
                     assert_eq!(open.instance, instance);
                 }
             }

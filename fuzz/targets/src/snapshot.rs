@@ -43,7 +43,7 @@ pub(crate) fn run(data: &[u8]) {
             }
             let mut stream = stream.to_vec();
             stream[digest..digest + 16].copy_from_slice(&walked.to_le_bytes());
-            (load(&stream, usize::MAX).expect("its digest is mended"), true)
+            (load(&stream, usize::MAX).expect("its digest is repaired"), true)
         }
         Err(_) => return,
     };
@@ -111,7 +111,7 @@ fn check_usable(mut state: State) {
     for state in [&mut state, &mut replica] {
         let mut changes = Changes::default();
         state.apply(index, &entry, &mut changes).expect("the level is ours");
-        state.check_consistency().expect("what was applied keeps it consistent");
+        state.check_consistency().expect("the state is consistent after apply");
     }
     assert_eq!(replica.digest(), state.digest());
 }

@@ -123,7 +123,8 @@ impl WorkerFuzzer {
                 self.running.insert(token, false);
             }
             Effect::SignalHandler { token, signal } => {
-                let killed = self.running.get_mut(&token.0).expect("it signals what runs");
+                let killed =
+                    self.running.get_mut(&token.0).expect("only running handlers are signalled");
                 *killed |= signal == HandlerSignal::Kill;
             }
             Effect::AllowOutput { .. } | Effect::Log(_) => {}

@@ -14,7 +14,7 @@ use dtask_fuzz::{FuzzTarget, TARGETS};
 const EDGES: [&str; 3] = ["config", "json", "requests"];
 
 fn fuzz() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("it stands in fuzz/").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in fuzz/").to_owned()
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {

@@ -1,4 +1,4 @@
-//! The tasks that clients submit, as the wire has them.
+//! Generates the random task specs that simulated clients submit, as protobuf messages.
 
 use bytes::Bytes;
 use dtask_core::rng::Rng;
@@ -9,18 +9,17 @@ use crate::world::config::log_uniform;
 /// The task types of the workload. The last one is for the liveness phase.
 pub(super) const KINDS: [&str; 4] = ["alpha", "beta", "gamma", "fresh"];
 
-/// When a task runs.
+/// The timing of a generated task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// At once.
     Now,
-    /// About this moment, in microseconds since 1970.
+    /// Runs once, from 1 s before to 5 s after this time, in microseconds since the Unix epoch.
     About(i64),
-    /// Again and again.
+    /// Runs on an interval or a cron schedule. An interval may start at this time.
     Recurring(i64),
 }
 
-/// A task of client `client`, its `number`th.
+/// Generates the spec of a client's task. `client` and `number` form its id.
 pub fn draw(
     rng: &mut Rng,
     client: usize,
@@ -69,7 +68,7 @@ fn recur(rng: &mut Rng, wall: i64, spec: &mut v1::TaskSpec) {
     spec.catch_up = Some(log_uniform(rng, 1_000, 86_400_000) as i64);
 }
 
-/// One of the liveness phase's fresh tasks.
+/// The spec of a task that is submitted in the liveness phase, after all faults have healed.
 pub fn fresh(number: usize) -> v1::TaskSpec {
     v1::TaskSpec {
         id: format!("fresh-{number}"),

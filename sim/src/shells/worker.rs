@@ -1,5 +1,5 @@
-//! One life of a worker process: the runtime's worker shell with scripted handlers, which take
-//! time, fail, hang, ignore being asked to stop, and leave effects in a store outside.
+//! A simulated worker process: the real worker host with scripted handlers. The handlers take time,
+//! fail, hang, ignore stop requests and write effects to an external store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::check::Violation;
 use crate::check::effects::RunKey;
 use crate::world::config::{around, log_uniform};
 
-/// How long a worker that drains waits for its handlers.
+/// How long a draining worker waits for its handlers.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// Lives until it has drained or was refused.
+/// Runs one incarnation of the worker at `place`, until it has drained or is refused.
 pub async fn life(cluster: Arc<SimCluster>, place: usize) {
     let witness = cluster.monitor.clone();
     let number = {
@@ -89,7 +89,7 @@ pub async fn life(cluster: Arc<SimCluster>, place: usize) {
     books.note(101 + place as u32, "ends", [0, 0, 0]);
 }
 
-/// What handlers of one instance do.
+/// The scripted handler of one worker instance.
 #[derive(Clone)]
 struct Script {
     cluster: Arc<SimCluster>,
@@ -97,7 +97,7 @@ struct Script {
     rng: Rng,
 }
 
-/// A handler that runs; dropped, nothing of it is left.
+/// A guard that records the end of a running handler when it is dropped.
 struct Live {
     witness: MonitorHandle,
     key: RunKey,

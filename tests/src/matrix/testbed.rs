@@ -34,7 +34,7 @@ pub enum Topology {
     Loopback,
     /// Each node and the first worker in a network namespace of its own.
     Namespaces,
-    /// Loopback, with a proxy between every two nodes and before every node.
+    /// Loopback, with a proxy between each pair of nodes and in front of each node.
     Proxies,
 }
 
@@ -85,9 +85,9 @@ pub struct Testbed {
     pub namespaces: Option<NetNamespaces>,
     /// With [`Topology::Proxies`]: `(from, to)` between nodes, and `(0, to)` in front of each node.
     pub proxies: BTreeMap<(usize, usize), Proxy>,
-    /// With `shim`: the faults of nodes 1 to 3.
+    /// The fault controls of nodes 1 to 3, if `shim` is set.
     pub faults: Vec<ShimControl>,
-    /// With `small_disks`: those of nodes 1 to 3.
+    /// The disks of nodes 1 to 3, if `small_disks` is set.
     pub disks: Vec<SmallDisk>,
     /// With `postgres`: the server and the proxy in front of it.
     pub database: Option<(Postgres, CommitProxy)>,
@@ -243,7 +243,7 @@ impl Testbed {
         self.sleep(seconds);
         let after = load.counts();
         ensure!(after.acknowledged == before.acknowledged, "S4: a write is acknowledged");
-        ensure!(after.refused > before.refused, "nobody is told anything for {seconds} s");
+        ensure!(after.refused > before.refused, "no request is answered for {seconds} s");
         Ok(())
     }
 

@@ -44,7 +44,7 @@ fn failed_workflow_cleans_up_and_is_retried_under_a_new_leader() -> Result<()> {
     ok(&cluster, &["apply", "-f", &file])?;
     std::fs::write(&file, line(&cluster, "export")?)?;
     ok(&cluster, &["apply", "-f", &file])?;
-    ensure!(task(&cluster, "nightly")?["revision"] == 1, "what was exported is what is there");
+    ensure!(task(&cluster, "nightly")?["revision"] == 1, "the export matches the cluster");
     line(&cluster, "queue limit default --concurrency 1")?;
     line(&cluster, "task trigger nightly")?;
     ensure!(end_of(&cluster, "nightly")?.starts_with("failed step load"));

@@ -57,7 +57,7 @@ pub(super) fn can_call_raft(cluster: &Cluster, file: &str) -> Result<bool> {
 }
 
 #[test]
-fn only_a_certificate_with_the_name_makes_a_node() -> Result<()> {
+fn peer_needs_a_certificate_with_the_node_name() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     let folder = &cluster.folder().to_owned();
     openssl(folder, &format!("req -x509 {NEW_KEY} -keyout ca.key -out ca.pem -subj /CN=Acme"))?;

@@ -111,7 +111,7 @@ fn secured_cluster_requires_credentials() -> Result<()> {
 
 fn unauthenticated(secured: &SecuredCluster) -> Result<()> {
     let said = secured.refused(&[], &["task", "list"])?;
-    ensure!(said.contains("--access"), "it says what to do: {said}");
+    ensure!(said.contains("--access"), "the error has a hint: {said}");
     // Every method and spelling of a path requires authentication.
     let browser = Browser::start("Europe/Paris")?;
     browser.open(&format!("https://127.0.0.1:{}/", secured.cluster.http_port(1)))?;

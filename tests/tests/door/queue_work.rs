@@ -1,4 +1,5 @@
-//! What an operator of queues sees: named attempts, error groups, statistics, workers and the audit log.
+//! Tests of the views for queue operators: named attempts, error groups, statistics, workers and
+//! the audit log.
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ fn token_is_held_to_its_quotas() -> Result<()> {
     team_that_fills_its_namespace(&secured, &shop).with_context(|| secured.cluster.logs())?;
     for node in secured.cluster.ids() {
         let (status, said) = secured.http(node, &[&bank], r#"POST /v1/tasks {"type":"t"}"#)?;
-        ensure!(status == 201, "another team is told {said}");
+        ensure!(status == 201, "another team got {said}");
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ const READ_PREFIXES: [&str; 8] =
 /// One gRPC method or HTTP route, with the name of its call.
 struct ApiEndpoint {
     call: String,
-    /// Empty for gRPC.
+    /// The HTTP method, or empty for gRPC.
     method: String,
     path: String,
 }

@@ -122,7 +122,7 @@ fn stranger(secured: &SecuredCluster) -> Result<()> {
     let cookie = reader.replace("authorization: Bearer ", "cookie: __Host-dtask=");
     let [page, call] = &secured.curl(&[&cookie], &asks)?[..] else { bail!("two answers") };
     ensure!((page.status, call.status) == (403, 401), "{page:?}, {call:?}");
-    ensure!(secured.cluster.log_of(1).contains("request denied"), "nobody hears of it");
+    ensure!(secured.cluster.log_of(1).contains("request denied"), "it is not reported");
     let data = secured.cluster.folder().join("open").display().to_string();
     let open = ["serve", "--join", "127.0.0.1:1", "--grpc", "0.0.0.0:0", "--data", &data];
     ensure!(secured.refused(&[], &open)?.contains("--cluster-key"), "it listens without a key");
