@@ -177,7 +177,6 @@ impl ServeConfig {
         }
     }
 
-    /// The options for opening the Raft log.
     pub(super) fn log_options(&self) -> LogOptions {
         let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
         LogOptions::new(self.id, others.collect())
@@ -317,6 +316,6 @@ mod tests {
         std::fs::write(&file, "spoilt since").expect("it writes");
         std::fs::create_dir(&data).expect("it is made");
         std::fs::write(data.join("log"), "").expect("it writes");
-        assert!(config.check().is_ok(), "a node that has run goes on");
+        assert!(config.check().is_ok(), "an existing node restarts");
     }
 }
