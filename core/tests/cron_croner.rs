@@ -120,7 +120,7 @@ fn ours(expr: &str, zone: &str, rules: (DstGap, DstFold), from: i64, to: i64) ->
     CronSchedule::parse(expr, zone, rules.0, rules.1)
         .expect(expr)
         .after(Timestamp::from_seconds(from))
-        .map(|moment| moment.as_micros() / 1_000_000)
+        .map(|time| time.as_micros() / 1_000_000)
         .take_while(|second| *second < to)
         .collect()
 }

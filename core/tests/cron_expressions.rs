@@ -8,7 +8,7 @@ use dtask_core::time::Timestamp;
 fn fires(expr: &str, count: usize) -> Vec<String> {
     let calendar = CronSchedule::parse(expr, "UTC", DstGap::Auto, DstFold::Auto).expect(expr);
     let after = Timestamp::from_seconds(1_767_225_600);
-    calendar.after(after).take(count).map(|moment| moment.to_string()).collect()
+    calendar.after(after).take(count).map(|time| time.to_string()).collect()
 }
 
 /// Like `fires`, but only the month and day.

@@ -164,14 +164,14 @@ fn fire_times_around_transitions_match_the_oracle() {
             let calendar = CronSchedule::parse(&rule.text, name, gap, fold).expect(&rule.text);
             let found: Vec<i64> = calendar
                 .after(Timestamp::from_seconds(from - 1))
-                .map(|moment| moment.as_micros() / 1_000_000)
-                .take_while(|moment| *moment < to)
+                .map(|time| time.as_micros() / 1_000_000)
+                .take_while(|time| *time < to)
                 .collect();
             prop_assert_eq!(&found, &expected, "{} in {} {:?} {:?}", rule.text, name, gap, fold);
             // A search can start at any time, not only at a fire time.
             for start in (from..to - 86_400).step_by(47 * 60 + 13) {
                 let next = calendar.next_after(Timestamp::from_seconds(start));
-                let first = expected.iter().find(|moment| **moment > start);
+                let first = expected.iter().find(|time| **time > start);
                 if let Some(first) = first {
                     prop_assert_eq!(next, Some(Timestamp::from_seconds(*first)), "after {}", start);
                 }
@@ -209,7 +209,7 @@ proptest! {
         let after = Timestamp::from_micros(micros);
         let calendar = CronSchedule::parse(expr, zone, DstGap::Next, DstFold::Both).expect("valid");
         let times: Vec<_> = calendar.after(after).take(3).collect();
-        prop_assert!(times.iter().all(|moment| *moment > after));
+        prop_assert!(times.iter().all(|time| *time > after));
         prop_assert!(times.is_sorted_by(|a, b| a < b));
     }
 }

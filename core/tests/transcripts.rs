@@ -4,12 +4,12 @@
 //! is idle again. `UPDATE_TRANSCRIPTS=1 cargo test -p dtask-core --test transcripts` rewrites the
 //! expected output.
 
-#[path = "transcripts/chance.rs"]
-mod chance;
 #[path = "transcripts/lines.rs"]
 mod lines;
 #[path = "transcripts/member.rs"]
 mod member;
+#[path = "transcripts/random_scripts.rs"]
+mod random_scripts;
 #[path = "transcripts/script.rs"]
 mod script;
 #[path = "transcripts/words.rs"]
@@ -81,7 +81,7 @@ fn voter_with_a_hung_disk_does_not_count_towards_quorum_for_a_removal() {
 fn every_accepted_task_finishes_after_random_faults() {
     let seeds = std::env::var("SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(12);
     for seed in 0..seeds {
-        chance::play(seed);
+        random_scripts::play(seed);
     }
 }
 

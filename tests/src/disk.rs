@@ -90,7 +90,7 @@ fn sweep() {
 
 fn run(command: &mut Command) -> Result<()> {
     let output = command.output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?} says: {}", said.trim());
+    let text = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?} says: {}", text.trim());
     Ok(())
 }

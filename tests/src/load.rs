@@ -49,7 +49,7 @@ pub async fn submit_until(
     for caller in 0..callers {
         let (mut clients, spec, stop) = (clients(&servers)?, spec.clone(), stop.clone());
         running.push(tokio::spawn(async move {
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             for number in 0.. {
                 if stop.load(Ordering::Relaxed) {
                     break;
@@ -77,9 +77,9 @@ pub async fn submit_until(
                         }
                     }
                 }
-                told.push(AckedSubmit { id, took: begin.elapsed(), tries: tries as u32 });
+                reported.push(AckedSubmit { id, took: begin.elapsed(), tries: tries as u32 });
             }
-            Ok(told)
+            Ok(reported)
         }));
     }
     let mut all = Vec::new();

@@ -123,7 +123,7 @@ fn sweep() {
 
 fn ip(words: &[&str]) -> Result<()> {
     let output = Command::new("ip").args(words).output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "`ip {}` says: {}", words.join(" "), said.trim());
+    let text = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`ip {}` says: {}", words.join(" "), text.trim());
     Ok(())
 }

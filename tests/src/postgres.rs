@@ -151,8 +151,8 @@ impl Postgres {
         guardian.stdin(Stdio::piped()).stdout(Stdio::piped()).current_dir("/");
         let mut guardian = guardian.spawn().context("cannot start /bin/sh")?;
         let mut line = String::new();
-        let said = guardian.stdout.take().context("its output is a pipe")?;
-        BufReader::new(said).read_line(&mut line)?;
+        let text = guardian.stdout.take().context("its output is a pipe")?;
+        BufReader::new(text).read_line(&mut line)?;
         let server = Pid::from_raw(line.trim().parse()?).context("a process id")?;
         self.running = Some(RunningServer { guardian, server });
         self.until_it_answers()

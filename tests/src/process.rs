@@ -103,7 +103,7 @@ pub(crate) fn run(command: Command) -> Result<String> {
 pub(crate) fn run_for_bytes(mut command: Command) -> Result<Vec<u8>> {
     let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
     let program = Path::new(command.get_program()).display();
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program} ended with {}: {said}", output.status);
+    let text = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{program} ended with {}: {text}", output.status);
     Ok(output.stdout)
 }

@@ -36,8 +36,8 @@ impl Shim {
             .arg(root().join("tests/shim/faults.c"))
             .output()
             .context("no C compiler: `cc` cannot be started")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "cc says: {said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "cc says: {text}");
         Ok(Self { library })
     }
 

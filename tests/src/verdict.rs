@@ -56,9 +56,9 @@ impl Evidence<'_> {
         self.check_forged_gaps()?;
 
         let mut entries = self.entries.clone();
-        let mut told = entries.acks.last().context("an acknowledgement")?.clone();
-        told.accepted.id = "nobody-knows".to_owned();
-        entries.acks.push(told);
+        let mut reported = entries.acks.last().context("an acknowledgement")?.clone();
+        reported.accepted.id = "nobody-knows".to_owned();
+        entries.acks.push(reported);
         let evidence = Evidence { entries: &entries, disks: disks(), ..*self };
         forged("an acknowledged task that is lost", evidence)?;
 
@@ -121,9 +121,9 @@ impl Evidence<'_> {
             let (disk, view) = (&self.disks[who], &self.views[who]);
             let applied = view["applied_index"].as_u64().context("an applied index")?;
             let from = disk.meta.as_ref().map_or(0, |meta| meta.index);
-            let mut said = WrittenEntries::default();
-            said.restart(&disk.entries);
-            chain.applied(who, &said, from, applied, promises).map_err(|v| anyhow!("{v}"))?;
+            let mut text = WrittenEntries::default();
+            text.restart(&disk.entries);
+            chain.applied(who, &text, from, applied, promises).map_err(|v| anyhow!("{v}"))?;
         }
         for (who, view) in self.views.iter().enumerate() {
             let index = view["digest"]["index"].as_u64().context("a digest's index")?;

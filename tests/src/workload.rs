@@ -278,8 +278,9 @@ impl WorkloadClient {
             retry = true;
             match self.client().submit_task(request).await {
                 Ok(answer) => {
-                    let told = SubmitAck { accepted: answer.into_inner(), took: begin.elapsed() };
-                    return self.log().acks.push(told);
+                    let reported =
+                        SubmitAck { accepted: answer.into_inner(), took: begin.elapsed() };
+                    return self.log().acks.push(reported);
                 }
                 Err(status) => {
                     if !self.should_retry(&spec.id, begin, &status).await {
@@ -305,8 +306,8 @@ impl WorkloadClient {
                     let mut left = Vec::new();
                     for (spec, result) in specs.drain(..).zip(results) {
                         if let Some(accepted) = result.accepted {
-                            let told = SubmitAck { accepted, took: begin.elapsed() };
-                            self.log().acks.push(told);
+                            let reported = SubmitAck { accepted, took: begin.elapsed() };
+                            self.log().acks.push(reported);
                         } else {
                             let reason = result.error.unwrap_or_default().reason;
                             let code = match reason.as_str() {

@@ -115,8 +115,8 @@ fn exported_tasks_apply_as_unchanged() -> Result<()> {
     for submit in submits {
         let words: Vec<_> = submit.split(' ').map(|word| word.replace('_', " ")).collect();
         let output = dtask().args(words).args(["--server", &cluster.servers()]).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`{submit}` ended with {}: {said}", output.status);
+        let message = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "`{submit}` ended with {}: {message}", output.status);
     }
 
     let (text, _) = run(&cluster, "export", 0)?;
@@ -162,8 +162,8 @@ fn ended_schedules_are_not_reported_as_healthy_or_left_half_made() -> Result<()>
     run(&cluster, "task resume --status cancelled --yes", 0)?;
     ensure!(run(&cluster, "apply -f tasks.yaml", 0)?.0 == "= 1 unchanged\n");
 
-    let past = "id: over\ntype: x\nevery: 1h\nends_at: 2020-01-01T00:00:00Z\npaused: true\n";
-    fs::write(&file, past)?;
+    let archived = "id: over\ntype: x\nevery: 1h\nends_at: 2020-01-01T00:00:00Z\npaused: true\n";
+    fs::write(&file, archived)?;
     run(&cluster, "apply -f tasks.yaml", 0)?;
     ensure!(task(&cluster, "over")?["starts_at"].is_null());
     Ok(())

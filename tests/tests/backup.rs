@@ -20,9 +20,9 @@ fn until_ran(cluster: &Cluster, task: &str, runs: usize) -> Result<()> {
 }
 
 fn ok(cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let (code, said) = run_cli(&cluster.servers(), words)?;
-    ensure!(code == 0, "{words:?}: {said}\n{}", cluster.logs());
-    Ok(said)
+    let (code, text) = run_cli(&cluster.servers(), words)?;
+    ensure!(code == 0, "{words:?}: {text}\n{}", cluster.logs());
+    Ok(text)
 }
 
 fn refused(cluster: &Cluster, words: &[&str], why: &str) -> Result<()> {
@@ -44,24 +44,24 @@ fn cluster_is_restored_from_a_backup() -> Result<()> {
 
     let file = cluster.folder().join("all.dtask");
     let file = file.to_str().context("a path of letters")?.to_owned();
-    let said = ok(&cluster, &["cluster", "backup", &file])?;
-    ensure!(said.contains(" tasks and ") && said.contains("next fire time: tick"), "{said}");
+    let text = ok(&cluster, &["cluster", "backup", &file])?;
+    ensure!(text.contains(" tasks and ") && text.contains("next fire time: tick"), "{text}");
     let mut spoilt = std::fs::read(&file)?;
     let middle = spoilt.len() / 2;
     spoilt[middle] ^= 1;
     let other = format!("{file}.spoilt");
     std::fs::write(&other, spoilt)?;
-    let (code, said) = run_cli(&cluster.servers(), &["cluster", "verify", &other])?;
-    ensure!(code != 0, "a spoilt file passes for a backup: {said}");
+    let (code, text) = run_cli(&cluster.servers(), &["cluster", "verify", &other])?;
+    ensure!(code != 0, "a spoilt file passes for a backup: {text}");
 
     let data = cluster.data(1);
     let data = data.to_str().context("a path of letters")?.to_owned();
     let restore = ["cluster", "restore", &file, "--data", &data, "--history", "none"];
-    let (code, said) = run_cli(&cluster.servers(), &restore)?;
-    ensure!(code != 0, "a directory in use is written over: {said}");
+    let (code, text) = run_cli(&cluster.servers(), &restore)?;
+    ensure!(code != 0, "a directory in use is written over: {text}");
     cluster.kill_all();
-    let (code, said) = run_cli(&cluster.servers(), &restore)?;
-    ensure!(code != 0, "a directory with a log is written over: {said}");
+    let (code, text) = run_cli(&cluster.servers(), &restore)?;
+    ensure!(code != 0, "a directory with a log is written over: {text}");
     for id in cluster.ids() {
         std::fs::remove_dir_all(cluster.data(id))?;
     }
@@ -77,8 +77,8 @@ fn cluster_is_restored_from_a_backup() -> Result<()> {
 
     let before = effects::read(&cluster.effects())?;
     cluster.start_worker("w2", 8)?;
-    let said = ok(&cluster, &["task", "list"])?;
-    ensure!(said.contains("tick") && said.contains("late"), "{said}");
+    let text = ok(&cluster, &["task", "list"])?;
+    ensure!(text.contains("tick") && text.contains("late"), "{text}");
     std::thread::sleep(Duration::from_secs(2));
     let since = effects::read(&cluster.effects())?;
     ensure!(!since.contains_key("late"), "it runs before anybody has looked");
@@ -110,8 +110,8 @@ fn restore_recovers_changes_after_the_backup_from_history() -> Result<()> {
     postgres.psql("survivor", "UPDATE tasks SET priority = 77 WHERE id = 'accepted'")?;
     refused(&new, &restore, "task accepted")?;
     postgres.psql("survivor", "UPDATE tasks SET priority = 5 WHERE id = 'accepted'")?;
-    let said = ok(&new, &restore)?;
-    ensure!(said.contains(&format!("4 tasks finished, {} new", MANY + 2)), "{said}");
+    let text = ok(&new, &restore)?;
+    ensure!(text.contains(&format!("4 tasks finished, {} new", MANY + 2)), "{text}");
 
     new.start_all()?;
     new.start_worker("w2", 8)?;
@@ -124,21 +124,22 @@ fn restore_recovers_changes_after_the_backup_from_history() -> Result<()> {
     ensure!(since.keys().eq(["accepted", "tick"]), "{since:?}");
     let last = before["tick"].iter().map(|it| it.run).max();
     ensure!(since["tick"].iter().all(|it| Some(it.run) > last), "{before:?} {since:?}");
-    let said = line(&new, "task get resting")?;
-    ensure!(said.contains("not-yet"), "its pause is over: {said}");
-    let told = "SELECT (SELECT status FROM tasks WHERE id = 'accepted') || ' ' || \
+    let text = line(&new, "task get resting")?;
+    ensure!(text.contains("not-yet"), "its pause is over: {text}");
+    let reported = "SELECT (SELECT status FROM tasks WHERE id = 'accepted') || ' ' || \
                 (SELECT status FROM tasks WHERE id = 'ended') || ' ' || \
                 (SELECT count(*) FROM execution_logs WHERE task_id = 'running') || ' ' || \
                 (SELECT count(*) - count(DISTINCT scheduled_for) FROM runs) || ' ' || \
                 (SELECT count(*) FROM dtask_gaps)";
     new.until("history goes on", Duration::from_secs(30), |_| {
-        Ok((postgres.psql("survivor", told)?.trim() == "succeeded succeeded 1 0 0").then_some(()))
+        Ok((postgres.psql("survivor", reported)?.trim() == "succeeded succeeded 1 0 0")
+            .then_some(()))
     })?;
 
     old.start_all()?;
     old.until("the old cluster gives place", Duration::from_secs(30), |old| {
-        let (_, said) = run_cli(&old.servers(), &["cluster", "doctor"])?;
-        Ok(said.contains("was restored from its backup and has replaced it").then_some(()))
+        let (_, text) = run_cli(&old.servers(), &["cluster", "doctor"])?;
+        Ok(text.contains("was restored from its backup and has replaced it").then_some(()))
     })?;
     ensure!(new.http(1, "/v1/cluster")?["paused"].is_null(), "the new one has paused");
     Ok(())

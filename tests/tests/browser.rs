@@ -2,12 +2,12 @@
 //! text, and accessibility by axe-core. After each scenario the browser's log must have no script
 //! error, policy violation or missing file.
 
-#[path = "browser/anybody.rs"]
-mod anybody;
 #[path = "browser/queue_page.rs"]
 mod queue_page;
 #[path = "browser/queue_work.rs"]
 mod queue_work;
+#[path = "browser/safety.rs"]
+mod safety;
 
 use std::process::Command;
 use std::time::Duration;
@@ -113,10 +113,10 @@ fn web_ui_scenarios() -> Result<()> {
         ("an edit", edit),
         ("keyboard alone", keyboard),
         ("the shown command does the same", command),
-        ("texts that try to be more", anybody::hostile),
-        ("a page of somebody else", anybody::cross_site_request),
+        ("texts that try to be more", safety::hostile),
+        ("a page of somebody else", safety::cross_site_request),
         ("everything rests", cluster_pause),
-        ("every page, for everybody", anybody::accessibility),
+        ("every page, for everybody", safety::accessibility),
         ("twelve tabs", twelve_tabs),
         ("the database is away", database_away),
         ("a log outlives its node's leader", leader_dies),
@@ -380,8 +380,8 @@ fn command(ui: &UiFixture) -> Result<()> {
     let path = format!("{}:{}", folder.display(), std::env::var("PATH")?);
     let shell = |line: &str, code: i32| {
         let output = Command::new("sh").args(["-c", line]).env("PATH", &path).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(code), "`{line}` is shown, and says {said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(code), "`{line}` is shown, and says {text}");
         Ok(())
     };
     for page in PAGES {

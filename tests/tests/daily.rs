@@ -72,8 +72,8 @@ fn schedule_is_updated_paused_and_resumed() -> Result<()> {
 
     // A submit with the same id and another spec is refused with a hint to use `task update`.
     let taken = run_cli(&cluster, &[&NIGHTLY[..8], &["false"]].concat())?;
-    let said = String::from_utf8_lossy(&taken.stderr).into_owned();
-    ensure!(taken.status.code() == Some(4) && said.contains("dtask task update"), "{said}");
+    let text = String::from_utf8_lossy(&taken.stderr).into_owned();
+    ensure!(taken.status.code() == Some(4) && text.contains("dtask task update"), "{text}");
 
     ok(&cluster, &["task", "pause", "nightly", "--note", "stocktaking"])?;
     let listed = ok(&cluster, &["task", "list"])?;

@@ -139,9 +139,9 @@ fn outdated_database_is_refused_and_reported_by_status_and_readiness() -> Result
         let status = run(cluster, &["cluster", "status"])?;
         Ok((status.status.code() == Some(4)).then_some(status))
     })?;
-    let said = String::from_utf8_lossy(&status.stderr).into_owned();
+    let text = String::from_utf8_lossy(&status.stderr).into_owned();
     let remedy =
-        said.split("run this in it: ").nth(1).with_context(|| format!("no remedy: {said}"))?;
+        text.split("run this in it: ").nth(1).with_context(|| format!("no remedy: {text}"))?;
     let statement = remedy.split(['\n', ';']).next().unwrap_or_default().trim().to_owned();
     // The node still serves requests, so it stays ready.
     let ready = http::text(&cluster, 1, "/readyz")?;

@@ -66,16 +66,16 @@ impl PostgresFixture {
     fn settle(&mut self) -> Result<(Vec<AckedSubmit>, effects::HandlerExecutions)> {
         self.stop.store(true, Ordering::Relaxed);
         let load = self.load.take().context("it was started")?;
-        let told = self.runtime.block_on(load)??;
+        let reported = self.runtime.block_on(load)??;
         self.cluster.until("all tasks have run", Duration::from_secs(60), |cluster| {
             let effects = effects::read(&cluster.effects())?;
             let ran = |id: &str| effects.get(id).is_some_and(|e| e.iter().any(|e| e.end.is_some()));
-            Ok(told.iter().all(|task| ran(&task.id)).then_some(()))
+            Ok(reported.iter().all(|task| ran(&task.id)).then_some(()))
         })?;
         self.cluster.converged()?;
         let effects = effects::read(&self.cluster.effects())?;
         never_two_at_once(&effects)?;
-        Ok((told, effects))
+        Ok((reported, effects))
     }
 
     /// S18: each attempt that a handler saw has exactly one finished row, there are no other rows,
@@ -391,8 +391,8 @@ fn the_database_of_another_cluster_is_refused_and_left_alone() -> Result<()> {
     })?;
     // It does not serve the first cluster's tasks.
     let TestResponse { status, body, .. } = http::get(&stranger, 1, "/v1/tasks/ours")?;
-    let said = body["detail"].as_str().unwrap_or_default();
-    let refused = status == 503 && said.contains("belongs to a different cluster");
+    let text = body["detail"].as_str().unwrap_or_default();
+    let refused = status == 503 && text.contains("belongs to a different cluster");
     ensure!(refused, "a task of the other cluster is {status}, {body}");
     let body = http::get(&stranger, 1, "/v1/tasks")?.body;
     let hidden = body["partial"] == true && !body.to_string().contains("ours");

@@ -150,8 +150,8 @@ fn limits_have_their_numbers() {
     let rows: Vec<Vec<&str>> = rows(&page).filter(|row| row[0] != "Limit").collect();
     assert_eq!(rows.len(), LIMITS.len(), "each limit has a row, and each row a limit");
     for (row, (what, number)) in rows.iter().zip(LIMITS) {
-        let (said, number) = (row[1].replace(',', ""), number.to_string());
-        let has = said.split(|c: char| !c.is_ascii_digit()).any(|said| said == number);
+        let (text, number) = (row[1].replace(',', ""), number.to_string());
+        let has = text.split(|c: char| !c.is_ascii_digit()).any(|text| text == number);
         assert!(row[0] == what && has, "{what}: {number}, not {row:?}");
     }
 }

@@ -63,17 +63,17 @@ fn every_machine_is_replaced_under_load() -> Result<()> {
         until_voting(&cluster, &ids)?;
     }
     stop.store(true, Ordering::Relaxed);
-    let told = runtime.block_on(load)??;
+    let reported = runtime.block_on(load)??;
     cluster.until("every acknowledged task has run", Duration::from_secs(60), |cluster| {
         let effects = effects::read(&cluster.effects())?;
         let ran = |id: &str| effects.get(id).is_some_and(|all| all.iter().any(|e| e.end.is_some()));
-        Ok(told.iter().all(|task| ran(&task.id)).then_some(()))
+        Ok(reported.iter().all(|task| ran(&task.id)).then_some(()))
     })?;
     never_two_at_once(&effects::read(&cluster.effects())?)?;
     let (code, said) = run_cli(&cluster.servers(), &["cluster", "doctor"])?;
     ensure!(code == 0, "{said}");
-    let slowest = told.iter().map(|task| task.took).max().context("some were submitted")?;
-    println!("{} tasks, the slowest submit took {} ms", told.len(), slowest.as_millis());
+    let slowest = reported.iter().map(|task| task.took).max().context("some were submitted")?;
+    println!("{} tasks, the slowest submit took {} ms", reported.len(), slowest.as_millis());
     Ok(())
 }
 

@@ -111,10 +111,10 @@ impl Machines {
             dead.wait()?;
         }
         let output = self.command(machine, line)?.output()?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        println!("{said}");
+        let text = String::from_utf8_lossy(&output.stdout);
+        println!("{text}");
         let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{machine}# {line}\n{}: {said}{stderr}", output.status);
+        ensure!(output.status.success(), "{machine}# {line}\n{}: {text}{stderr}", output.status);
         Ok(())
     }
 }
@@ -162,8 +162,8 @@ fn documented_commands_run_on_the_machine_in_their_prompt() -> Result<()> {
         if status.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&status.stdout);
-        ensure!(Instant::now() < deadline, "the cluster is still ill:\n{said}");
+        let text = String::from_utf8_lossy(&status.stdout);
+        ensure!(Instant::now() < deadline, "the cluster is still ill:\n{text}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }
@@ -171,13 +171,13 @@ fn documented_commands_run_on_the_machine_in_their_prompt() -> Result<()> {
 /// Waits until `cluster doctor` prints all these texts and exits with the matching status.
 fn doctor_says(cluster: &Cluster, all: &[&str]) -> Result<()> {
     let mut last = String::new();
-    let said = cluster.until(&format!("{all:?}"), Duration::from_secs(60), |cluster| {
+    let text = cluster.until(&format!("{all:?}"), Duration::from_secs(60), |cluster| {
         let code;
         (code, last) = run_cli(&cluster.servers(), &["cluster", "doctor"])?;
         let right = code == if all == [HEALTHY] { 0 } else { 4 };
         Ok((right && all.iter().all(|words| last.contains(words))).then_some(()))
     });
-    said.context(last)
+    text.context(last)
 }
 
 const HEALTHY: &str = "no problems found";

@@ -53,17 +53,17 @@ fn run(cluster: &Cluster, id: &str, file: &Path) -> Result<Child> {
 fn ends_with(mut child: Child, expected: &[u8]) -> Result<()> {
     let mut got = Vec::with_capacity(expected.len());
     child.stdout.take().context("a pipe")?.read_to_end(&mut got)?;
-    let mut said = String::new();
-    child.stderr.take().context("a pipe")?.read_to_string(&mut said)?;
+    let mut text = String::new();
+    child.stderr.take().context("a pipe")?.read_to_string(&mut text)?;
     let status = child.wait()?;
     let differs = got.iter().zip(expected).position(|(got, expected)| got != expected);
     ensure!(
         got.len() == expected.len() && differs.is_none(),
-        "{} of {} bytes came, the first difference is at {differs:?}; {status}: {said}",
+        "{} of {} bytes came, the first difference is at {differs:?}; {status}: {text}",
         got.len(),
         expected.len()
     );
-    ensure!(said == "begun\ndone\n", "stderr has {said:?}");
+    ensure!(text == "begun\ndone\n", "stderr has {text:?}");
     ensure!(status.success(), "{status}");
     Ok(())
 }
@@ -150,8 +150,8 @@ fn stored_log_reports_its_truncation() -> Result<()> {
     let text = read("table")?;
     let missing = 300_004 - text.stdout.len();
     ensure!(text.stdout.ends_with(b"xxxend\n") && missing > 200_000, "{missing} are missing");
-    let said = String::from_utf8_lossy(&text.stderr).into_owned();
-    ensure!(said == format!("note: {missing} bytes of output were not retained\n"), "{said}");
+    let message = String::from_utf8_lossy(&text.stderr).into_owned();
+    ensure!(message == format!("note: {missing} bytes of output were not retained\n"), "{message}");
     let piece: serde_json::Value = serde_json::from_slice(&read("json")?.stdout)?;
     ensure!(piece["missing"] == missing && piece["offset"] == missing, "{piece}");
     // The HTTP response reports the missing bytes in its text.
@@ -187,7 +187,7 @@ fn interrupted_wait_reports_that_the_task_was_accepted() -> Result<()> {
     child.stderr.as_mut().context("a pipe")?.read_exact(&mut [0])?;
     cluster.kill_all();
     let ended = child.wait_with_output()?;
-    let said = String::from_utf8_lossy(&ended.stderr);
-    ensure!(ended.status.code() == Some(6) && said.contains("pay was accepted"), "{ended:?}");
+    let text = String::from_utf8_lossy(&ended.stderr);
+    ensure!(ended.status.code() == Some(6) && text.contains("pay was accepted"), "{ended:?}");
     Ok(())
 }

@@ -60,8 +60,8 @@ fn check_serving(cluster: &Cluster) -> Result<()> {
         &["run", "--", "true"],
     ] {
         let output = dtask().args(["--server", &server]).args(words).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{words:?}: {said}\n{}", cluster.logs());
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{words:?}: {text}\n{}", cluster.logs());
     }
     Ok(())
 }

@@ -43,21 +43,24 @@ fn metrics_count_attempts_without_history() -> Result<()> {
         Ok((counted.iter().all(|line| page.contains(line)) && !has_zero).then_some(()))
     })?;
     let log = cluster.log_of(1);
-    let told = |line: &str| line.contains("INFO") && line.contains("task failed");
-    ensure!(log.lines().any(told), "the failure is not logged: {log}");
+    let reported = |line: &str| line.contains("INFO") && line.contains("task failed");
+    ensure!(log.lines().any(reported), "the failure is not logged: {log}");
     let refusal = |words: &str| {
         let output =
             dtask().args(["--server", &cluster.address(1)]).args(words.split(' ')).output()?;
         anyhow::Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    let said = refusal("stats")?;
-    ensure!(said.contains("runs with --history none") && !said.contains("unavailable"), "{said}");
+    let message = refusal("stats")?;
+    ensure!(
+        message.contains("runs with --history none") && !message.contains("unavailable"),
+        "{message}"
+    );
     refusal("submit --id long -- sleep 30")?;
     cluster.until("it runs", Duration::from_secs(30), |cluster| {
         Ok((cluster.http(1, "/v1/tasks/long")?["status"] == "running").then_some(()))
     })?;
-    let said = refusal("task trigger long")?;
-    ensure!(said.contains("wait for the current run to finish or cancel it"), "{said}");
+    let message = refusal("task trigger long")?;
+    ensure!(message.contains("wait for the current run to finish or cancel it"), "{message}");
     Ok(())
 }
 

@@ -38,8 +38,8 @@ impl DevProcess {
     fn call(&self, words: &[&str]) -> Result<String> {
         let server = format!("127.0.0.1:{}", self.grpc);
         let output = dtask().args(["--server", &server]).args(words).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{words:?} ended with {}: {said}", output.status);
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{words:?} ended with {}: {text}", output.status);
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }

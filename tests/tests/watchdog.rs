@@ -74,8 +74,8 @@ impl WatchdogFixture {
             if output.status.success() {
                 return String::from_utf8_lossy(&output.stdout).into_owned();
             }
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            assert!(Instant::now() < deadline, "{words:?}: {said}");
+            let text = String::from_utf8_lossy(&output.stderr).into_owned();
+            assert!(Instant::now() < deadline, "{words:?}: {text}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }

@@ -419,8 +419,8 @@ fn backfill_runs_each_fire_time_once_beside_the_live_schedule() -> Result<()> {
     let fired = by_fire_time(&records);
     let twice = fired.values().find(|runs| runs.len() > 1);
     ensure!(twice.is_none(), "a fire time ran twice: {twice:?}");
-    let past: Vec<_> = records.iter().filter(is_past).collect();
-    let (days, most) = (past.len(), max_concurrency(past));
+    let archived: Vec<_> = records.iter().filter(is_past).collect();
+    let (days, most) = (archived.len(), max_concurrency(archived));
     ensure!(days == DAYS as usize && most == 3, "{days} days, {most} at once");
     let listed = rows(&cluster, "/v1/tasks/figures/runs?page_size=1000", "runs")?;
     let again = listed.iter().filter(|run| run["cause"] == "backfill").count();

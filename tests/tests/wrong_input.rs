@@ -13,13 +13,13 @@ use serde_json::Value;
 /// Runs a command, and checks its exit status and that its error contains `words`.
 fn refused(mut command: Command, code: i32, words: &[&str]) -> Result<()> {
     let output = command.output()?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let shown = format!("{command:?} -> {:?}\n{said}", output.status);
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    let shown = format!("{command:?} -> {:?}\n{text}", output.status);
     ensure!(output.status.code() == Some(code), "expected exit code {code}: {shown}");
-    ensure!(said.starts_with("error: "), "no error line: {shown}");
-    ensure!(!said.contains("panicked") && !said.contains("backtrace"), "a panic: {shown}");
+    ensure!(text.starts_with("error: "), "no error line: {shown}");
+    ensure!(!text.contains("panicked") && !text.contains("backtrace"), "a panic: {shown}");
     for word in words {
-        ensure!(said.contains(word), "does not say `{word}`: {shown}");
+        ensure!(text.contains(word), "does not say `{word}`: {shown}");
     }
     Ok(())
 }
@@ -125,9 +125,9 @@ fn node_refuses_a_foreign_directory_or_a_used_port() -> Result<()> {
     cluster.kill(1)?;
     // The directory belongs to node 1.
     let output = cluster.serve_alone(2, 1).output()?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(!output.status.success() && said.contains("node 1"), "{said}");
-    ensure!(!said.contains("panicked"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(!output.status.success() && text.contains("node 1"), "{text}");
+    ensure!(!text.contains("panicked"), "{text}");
     // A taken port is named.
     let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
     let port = taken.local_addr()?.port().to_string();
@@ -137,8 +137,8 @@ fn node_refuses_a_foreign_directory_or_a_used_port() -> Result<()> {
         .args(["--history", "none", "--data"])
         .arg(cluster.folder().join("node9"));
     let output = command.output()?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(!output.status.success() && said.contains(&port), "{said}");
-    ensure!(!said.contains("panicked"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(!output.status.success() && text.contains(&port), "{text}");
+    ensure!(!text.contains("panicked"), "{text}");
     Ok(())
 }

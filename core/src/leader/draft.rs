@@ -259,9 +259,14 @@ fn rerun_size(rerun: &Rerun<'_>) -> usize {
         + rerun.archived_upstreams.len()
 }
 
-fn archived_size(past: &ArchivedTaskRef<'_>) -> usize {
-    let reason = past.last_run.as_ref().map_or(0, |run| run.reason.len());
-    TASK_OVERHEAD + past.id.len() + past.name.len() + past.payload.len() + past.trace.len() + reason
+fn archived_size(archived: &ArchivedTaskRef<'_>) -> usize {
+    let reason = archived.last_run.as_ref().map_or(0, |run| run.reason.len());
+    TASK_OVERHEAD
+        + archived.id.len()
+        + archived.name.len()
+        + archived.payload.len()
+        + archived.trace.len()
+        + reason
 }
 
 /// The allowance for a task's profile and recurrence.

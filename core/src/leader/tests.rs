@@ -180,14 +180,16 @@ fn schedule_with_unknown_time_zone_waits_and_is_reported() {
         .collect();
     let [far, near] = ["far", "near"].map(|id| state.find(id).expect("the task exists"));
     assert_eq!(fired, [near], "the other schedule must not fire");
-    let told: Vec<_> = out
+    let reported: Vec<_> = out
         .drain()
         .filter_map(|effect| match effect {
             Effect::Note(LogEvent::Warning { text }) => Some(text),
             _ => None,
         })
         .collect();
-    assert!(told.len() == 1 && told[0].contains("far") && told[0].contains("Mars/Phobos"));
+    assert!(
+        reported.len() == 1 && reported[0].contains("far") && reported[0].contains("Mars/Phobos")
+    );
     let wait = leader.task_view(far, &state).and_then(|view| view.wait).expect("a reason");
     assert_eq!(wait.code, WaitCode::UnknownCalendar);
     assert_eq!(leader.blocked_schedules(), 1);

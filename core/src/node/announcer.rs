@@ -60,10 +60,10 @@ impl Announcer {
 
     /// Sends the replicated token grants to the host (P12.1).
     pub(super) fn publish_grants(&mut self, state: &State, out: &mut Outbox<Effect>) {
-        let passes = state.grants();
+        let grants = state.grants();
         // A host starts without grants, so an empty first set need not be sent.
-        if self.grants_published || !passes.is_empty() {
-            out.push(Effect::SetTokenGrants(Box::new(passes.clone())));
+        if self.grants_published || !grants.is_empty() {
+            out.push(Effect::SetTokenGrants(Box::new(grants.clone())));
         }
         self.grants_published = true;
     }

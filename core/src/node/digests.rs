@@ -127,13 +127,13 @@ impl DigestChecker {
     /// trailing zero bits. Under load, two members may never send the same newest index, but they
     /// choose the same round index for several messages.
     pub(super) fn outgoing(&self) -> Vec<DigestCheckpoint> {
-        let mut told: Vec<DigestCheckpoint> =
+        let mut reported: Vec<DigestCheckpoint> =
             self.own.iter().rev().take(SENT_MAX - 1).copied().collect();
         let roundest = self.own.iter().max_by_key(|mark| mark.index.trailing_zeros());
-        if let Some(mark) = roundest.filter(|mark| !told.contains(mark)) {
-            told.push(*mark);
+        if let Some(mark) = roundest.filter(|mark| !reported.contains(mark)) {
+            reported.push(*mark);
         }
-        told
+        reported
     }
 
     pub(super) fn record_peer(&mut self, from: NodeId, marks: &[DigestCheckpoint]) {

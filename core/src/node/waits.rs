@@ -159,9 +159,9 @@ mod tests {
         assert_eq!(waits.take_all_finished(&state), [], "the task is still running");
         // A snapshot replaces the state and does not contain the task.
         let other = State::new(crate::id::IndexKey([7; 16]));
-        let told: Vec<Ticket> =
+        let reported: Vec<Ticket> =
             waits.take_all_finished(&other).into_iter().map(|it| it.0).collect();
-        assert_eq!(told, [Ticket(2)]);
+        assert_eq!(reported, [Ticket(2)]);
         assert!(waits.is_empty());
     }
 }

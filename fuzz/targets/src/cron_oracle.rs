@@ -63,8 +63,8 @@ pub(crate) fn run(data: &[u8]) {
     let expected = case.expected_fire_times();
     let found: Vec<i64> = calendar
         .after(Timestamp::from_seconds(case.from - 1))
-        .map(|moment| moment.as_micros() / 1_000_000)
-        .take_while(|moment| *moment < case.to)
+        .map(|time| time.as_micros() / 1_000_000)
+        .take_while(|time| *time < case.to)
         .collect();
     let (name, gap, fold) = (&case.name, case.gap, case.fold);
     assert_eq!(found, expected, "{text} in {name}, {gap:?}, {fold:?}, from {}", case.from);

@@ -331,12 +331,12 @@ fn frames() -> Vec<Seed> {
         LeaderFrame::Unfollow { token: Token(3), attached: false },
     ];
     let first = |byte: u8, rest: Vec<u8>| [vec![byte], rest].concat();
-    let said = worker
+    let text = worker
         .into_iter()
         .map(|frame| first(0, encode_worker_frame(Some(SessionId(1)), frame).encode_to_vec()));
     let heard =
         leader.into_iter().map(|frame| first(1, encode_leader_frame(frame).encode_to_vec()));
-    said.chain(heard).map(|seed| ("frames", seed)).collect()
+    text.chain(heard).map(|seed| ("frames", seed)).collect()
 }
 
 fn texts() -> Vec<Seed> {

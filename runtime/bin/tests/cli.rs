@@ -109,8 +109,8 @@ fn command_without_dashes_gets_a_corrected_example() {
 #[test]
 fn out_of_range_values_are_reported() {
     for option in ["--in", "--catch-up", "--timeout", "--backoff-base"] {
-        let told = format!("{option}: -5s is negative");
-        assert_fails(&["submit", option, "-5s", "x"], 2, &[&told, "zero or more"]);
+        let reported = format!("{option}: -5s is negative");
+        assert_fails(&["submit", option, "-5s", "x"], 2, &[&reported, "zero or more"]);
     }
     assert_fails(&["submit", "--in=-5s", "x"], 2, &["in: ", "is negative", "zero or more"]);
     assert_fails(&["task", "list", "--page-size", "-1"], 2, &["--page-size: -1 is negative"]);

@@ -105,9 +105,9 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
     };
     let output = run(execution_with(ExecutionStatus::Succeeded));
     assert_eq!(String::from_utf8_lossy(&output.stdout), "out\n");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.starts_with("err\n"), "{said}");
-    assert!(said.contains("92 bytes of output were lost"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(text.starts_with("err\n"), "{text}");
+    assert!(text.contains("92 bytes of output were lost"), "{text}");
     assert_eq!(output.status.code(), Some(123));
     let failed = v1::Execution { exit_code: Some(3), ..execution_with(ExecutionStatus::Failed) };
     let output = run(failed);
@@ -156,9 +156,9 @@ fn rejection_is_reported_and_not_retried() {
     let (node, server) = MockNode::start(MockScript { submit_errors, ..MockScript::default() });
     let output = dtask(&server, &["submit", "--id", "a", "x"]);
     assert_eq!(output.status.code(), Some(4));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
     let hint = "hint: to change an existing task, use `dtask task update ID`";
-    assert_eq!(said, format!("error: the id \"a\" is taken\n{hint}\n"));
+    assert_eq!(text, format!("error: the id \"a\" is taken\n{hint}\n"));
     assert_eq!(node.script().submitted.len(), 1);
     assert_eq!(dtask(&server, &["task", "get", "nobody"]).status.code(), Some(3));
 }
@@ -213,14 +213,14 @@ fn bulk_action_is_previewed_before_it_runs() {
     let (node, server) = MockNode::start(MockScript { bulk_replies, ..MockScript::default() });
     let words = ["task", "retry", "--status", "failed", "--queue", "mail"];
     let asked = dtask(&server, &words);
-    let said = String::from_utf8_lossy(&asked.stderr).into_owned();
-    assert!(asked.status.code() == Some(2) && said.contains("--yes"), "{said}");
-    assert!(said.contains("1204 tasks (m-0, m-1, m-2, m-3, m-4, …) to be retried"), "{said}");
+    let text = String::from_utf8_lossy(&asked.stderr).into_owned();
+    assert!(asked.status.code() == Some(2) && text.contains("--yes"), "{text}");
+    assert!(text.contains("1204 tasks (m-0, m-1, m-2, m-3, m-4, …) to be retried"), "{text}");
 
     let done = dtask(&server, &[&words[..], &["--yes"]].concat());
-    let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    let text = String::from_utf8_lossy(&done.stdout).into_owned();
     assert!(
-        done.status.success() && said.starts_with("1203 retried, 1 left unchanged"),
+        done.status.success() && text.starts_with("1203 retried, 1 left unchanged"),
         "{done:?}"
     );
     assert!(
@@ -228,9 +228,9 @@ fn bulk_action_is_previewed_before_it_runs() {
         "{done:?}"
     );
     let acted = node.script().bulk_requests.clone();
-    let told: Vec<_> = acted.iter().map(|it| (it.dry_run, it.as_of, &*it.page_token)).collect();
+    let reported: Vec<_> = acted.iter().map(|it| (it.dry_run, it.as_of, &*it.page_token)).collect();
     assert_eq!(
-        told,
+        reported,
         [(true, None, ""), (true, None, ""), (false, Some(7), ""), (false, Some(7), "=on")]
     );
     assert!(acted[2].request_id == acted[3].request_id && !acted[2].request_id.is_empty());
@@ -309,8 +309,8 @@ fn wait_returns_on_completion_or_timeout() {
     let (_, server) = MockNode::start(MockScript { wait: Some(wait), ..MockScript::default() });
     let output = dtask(&server, &["task", "wait", "a", "--timeout", "100ms"]);
     assert_eq!(output.status.code(), Some(7));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("100ms") && said.contains("no worker runs x"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(text.contains("100ms") && text.contains("no worker runs x"), "{text}");
 
     // A command's log also contains its standard output.
     let logs = [vec![chunk_at(0, "found\nno such file\n", true)]].into();
@@ -324,8 +324,8 @@ fn wait_returns_on_completion_or_timeout() {
     let output = dtask(&server, &["submit", "--wait", "--id", "a", "x"]);
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(String::from_utf8_lossy(&output.stdout), "found\n");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.starts_with("no such file\nerror: task a failed: exit code 2"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(text.starts_with("no such file\nerror: task a failed: exit code 2"), "{text}");
 
     let result =
         v1::Execution { output: "{\"n\":1}".into(), ..execution_with(ExecutionStatus::Succeeded) };
@@ -352,9 +352,9 @@ fn unhandled_type_suggests_submitting_a_command() {
         MockNode::start(MockScript { accepted, wait: Some(wait), ..MockScript::default() });
     let output = dtask(&server, &["submit", "--id", "a", "date"]);
     assert_eq!((output.status.code(), &*output.stdout), (Some(0), &b"a\n"[..]));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("no connected worker handles type date"), "{said}");
-    assert!(said.contains("dtask submit -- date"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(text.contains("no connected worker handles type date"), "{text}");
+    assert!(text.contains("dtask submit -- date"), "{text}");
 }
 
 #[test]
@@ -365,8 +365,8 @@ fn truncated_history_is_noted() {
         MockNode::start(MockScript { runs, last_attempt: end, ..MockScript::default() });
     for list in ["runs", "executions"] {
         let output = dtask(&server, &["task", list, "a"]);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("runs before run 7 are no longer in the history"), "{list}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(text.contains("runs before run 7 are no longer in the history"), "{list}: {text}");
         let json = dtask(&server, &["task", list, "a", "-o", "json"]);
         assert!(json.status.success() && json.stderr.is_empty(), "{json:?}");
     }
@@ -421,9 +421,9 @@ fn update_sends_given_fields_and_prints_the_diff() {
     let later = ["task", "update", "report", "--cron", "0 4 * * *", "--priority", "7"];
     for (more, sent) in [(&["--dry-run"][..], 0), (&[], 1)] {
         let output = dtask(&server, &[&later[..], more].concat());
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(said.contains("at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)"), "{output:?}");
-        assert!(said.contains("priority  5 → 7") && said.lines().count() == 3, "{said}");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(text.contains("at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)"), "{output:?}");
+        assert!(text.contains("priority  5 → 7") && text.lines().count() == 3, "{text}");
         assert_eq!(node.script().updated.len(), sent);
     }
     let task = v1::TaskSpec {
@@ -452,8 +452,8 @@ fn update_sends_given_fields_and_prints_the_diff() {
         (&[], "no changes specified"),
     ] {
         let output = dtask(&server, &[&["task", "update", "report"][..], wrong].concat());
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.code() == Some(2) && said.contains(says), "{wrong:?}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.code() == Some(2) && text.contains(says), "{wrong:?}: {text}");
     }
     assert_eq!(node.script().updated.len(), 3, "invalid input is not sent");
 }
@@ -471,8 +471,8 @@ fn submit_reports_a_pause_and_how_to_resume() {
         let accepted = v1::SubmitTaskResponse { created: true, status, ..Default::default() };
         let (_, server) = MockNode::start(MockScript { accepted, task, ..MockScript::default() });
         let output = dtask(&server, &["submit", "x"]);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success() && said.contains("the relay is down"), "{said}");
-        assert!(said.contains(ends), "{said}");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success() && text.contains("the relay is down"), "{text}");
+        assert!(text.contains(ends), "{text}");
     }
 }

@@ -90,27 +90,27 @@ impl fmt::Display for Failure {
 
 impl From<ApiError> for Failure {
     /// Maps an API error to an exit code and a hint.
-    fn from(fault: ApiError) -> Self {
-        let exit = match (fault.code(), fault.reason()) {
+    fn from(api_error: ApiError) -> Self {
+        let exit = match (api_error.code(), api_error.reason()) {
             (_, Some(Reason::OutcomeUnknown)) => code::UNKNOWN,
             (_, Some(Reason::NoLeader)) => code::UNREACHABLE,
             (Code::InvalidArgument | Code::OutOfRange, _) => code::USAGE,
             (Code::NotFound, _) => code::NOT_FOUND,
             _ => code::REFUSED,
         };
-        let hints: Vec<_> = fault
+        let hints: Vec<_> = api_error
             .0
             .errors
             .iter()
             .filter(|error| !error.hint.is_empty())
-            .map(|error| match fault.0.errors.len() {
+            .map(|error| match api_error.0.errors.len() {
                 1 => error.hint.clone(),
                 _ => format!("{}: {}", error.field, error.hint),
             })
             .collect();
-        let hint = match fault.reason() {
+        let hint = match api_error.reason() {
             // Without `retry_after`, a retry would get the same reply.
-            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_none() => {
+            Some(Reason::OutcomeUnknown) if api_error.0.retry_after.is_none() => {
                 "run `dtask task get ID` to check whether it ran; to run it again, use a new --id"
                     .to_owned()
             }
@@ -123,7 +123,7 @@ impl From<ApiError> for Failure {
             Some(Reason::Deleted) => "run the command again to submit it as a new task".to_owned(),
             _ => hints.join("; "),
         };
-        Self::new(exit, fault.message()).hint(hint)
+        Self::new(exit, api_error.message()).hint(hint)
     }
 }
 

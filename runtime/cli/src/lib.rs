@@ -300,7 +300,7 @@ mod tests {
     /// Every `dtask WORD` in a text, with the word after it; "another dtask process" is prose.
     fn named(text: &str) -> Vec<(&str, &str)> {
         let prose = |before: &str| {
-            before.strip_suffix(' ').is_some_and(|said| said.ends_with(char::is_alphabetic))
+            before.strip_suffix(' ').is_some_and(|message| message.ends_with(char::is_alphabetic))
         };
         text.match_indices("dtask ")
             // After a period it is the extension of a backup file.

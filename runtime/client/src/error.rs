@@ -72,18 +72,18 @@ impl SendError {
 
 /// Converts a status into the input for the retry state machine and the error for the caller.
 pub(crate) fn classify(status: &Status) -> (TryResult, SendError) {
-    if let Some(fault) = ApiError::from_status(status) {
-        let retry_after = fault.0.retry_after.unwrap_or_default();
-        let verdict = match fault.reason() {
+    if let Some(error) = ApiError::from_status(status) {
+        let retry_after = error.0.retry_after.unwrap_or_default();
+        let verdict = match error.reason() {
             Some(Reason::NoLeader) => TryResult::NotLeader { leader: None },
             // Without `retry_after` it is final: the cluster may have forgotten the request's id.
-            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => TryResult::Unknown,
+            Some(Reason::OutcomeUnknown) if error.0.retry_after.is_some() => TryResult::Unknown,
             Some(Reason::Unavailable | Reason::QueueFull) => {
                 TryResult::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
             }
             _ => TryResult::Replied,
         };
-        return (verdict, SendError::Api(fault));
+        return (verdict, SendError::Api(error));
     }
     if net::requires_authentication(status) {
         return (TryResult::Replied, SendError::AuthenticationRequired);
@@ -115,8 +115,8 @@ pub(crate) fn classify(status: &Status) -> (TryResult, SendError) {
 mod tests {
     use super::*;
 
-    fn verdict(fault: ApiError) -> TryResult {
-        classify(&fault.into_status()).0
+    fn verdict(error: ApiError) -> TryResult {
+        classify(&error.into_status()).0
     }
 
     #[test]

@@ -34,10 +34,10 @@ fn measure(
     use dtask_core::id::NodeId;
     use dtask_core::log::Persist;
     use dtask_server::ports::Disk as _;
-    use dtask_server::storage::{LogOptions, open};
+    use dtask_server::storage::{RaftLogOptions, open};
 
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let mut log = open(path, &LogOptions::new(NodeId(1), Vec::new()), |_| ())?;
+    let mut log = open(path, &RaftLogOptions::new(NodeId(1), Vec::new()), |_| ())?;
     let data = bytes::Bytes::from(vec![7; size]);
     let began = Instant::now();
     let (mut sent, mut durable) = (0, 0);

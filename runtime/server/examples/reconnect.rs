@@ -211,9 +211,9 @@ mod crowd {
                 stream.read_exact(&mut body).await?;
                 match (head[3], head[4]) {
                     (DATA, _) if session == 0 => {
-                        let said = v1::LeaderToWorker::decode(body.get(5..).unwrap_or_default())?;
-                        let Some(leader_to_worker::Frame::Welcome(welcome)) = said.frame else {
-                            bail!("{said:?}")
+                        let text = v1::LeaderToWorker::decode(body.get(5..).unwrap_or_default())?;
+                        let Some(leader_to_worker::Frame::Welcome(welcome)) = text.frame else {
+                            bail!("{text:?}")
                         };
                         (session, every) =
                             (welcome.session, Duration::from_millis(welcome.heartbeat_ms));
@@ -254,8 +254,8 @@ mod crowd {
         [&(body.len() as u32).to_be_bytes()[1..], &head, body].concat()
     }
 
-    fn message(session: u64, said: Frame) -> Vec<u8> {
-        let body = v1::WorkerToLeader { session, frame: Some(said) }.encode_to_vec();
+    fn message(session: u64, text: Frame) -> Vec<u8> {
+        let body = v1::WorkerToLeader { session, frame: Some(text) }.encode_to_vec();
         frame(DATA, 0, &[&[0], &(body.len() as u32).to_be_bytes()[..], &body].concat())
     }
 }

@@ -33,15 +33,15 @@ const INBOX_MAX: usize = 1_024;
 /// into one frame.
 const TURN_INPUTS_MAX: usize = 1_024;
 
-/// Runs until `shutdown` resolves and the drain has finished. With `heir`, it only reports the
+/// Runs until `shutdown` resolves and the drain has finished. With `is_reporter`, it only reports the
 /// death of a worker, and returns once a leader has the report.
 pub(super) async fn run(
     config: WorkConfig,
-    heir: bool,
+    is_reporter: bool,
     shutdown: impl Future<Output = ()>,
 ) -> Result<Drained, WorkError> {
     let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
-    let mut host = WorkerHost::new(config, heir, sender);
+    let mut host = WorkerHost::new(config, is_reporter, sender);
     let mut shutdown = pin!(shutdown);
     let mut draining = false;
     loop {

@@ -72,7 +72,7 @@ impl LeaderSearch {
     /// session.
     pub(super) fn warn_if_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
-        let due = self.warned_at.map_or(self.since? + WARN_AFTER, |said| said + WARN_EVERY);
+        let due = self.warned_at.map_or(self.since? + WARN_AFTER, |text| text + WARN_EVERY);
         if due > now {
             return Some(due - now);
         }

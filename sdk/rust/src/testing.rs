@@ -53,12 +53,12 @@ impl Scheduler {
     /// # Errors
     /// `FIELD_INVALID` if `moment` is not a valid time, or `SETUP` if the scheduler or the worker
     /// cannot start.
-    pub async fn start(moment: &str, worker: Worker) -> Result<Self, Error> {
-        let moment = parse_time("moment", moment, None).map_err(Error::field)?;
+    pub async fn start(time: &str, worker: Worker) -> Result<Self, Error> {
+        let time = parse_time("moment", time, None).map_err(Error::field)?;
         let node = TempNode::new();
         let config = node.config().map_err(Error::setup)?;
         let (running, calendar) =
-            node::start_with_manual_clock(config, moment).map_err(Error::setup)?;
+            node::start_with_manual_clock(config, time).map_err(Error::setup)?;
         let servers = vec![running.grpc.to_string()];
         let mut client = Client::with_config(&servers, ClientConfig::default())?;
         client.calendar = Some(calendar.clone());

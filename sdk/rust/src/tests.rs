@@ -163,13 +163,13 @@ fn readme_quickstart_matches_the_example() {
 }
 
 /// Starts a scheduler whose worker halves even numbers. The receiver gets each attempt's context.
-async fn start(moment: &str) -> Result<(Scheduler, mpsc::Receiver<Context>), Error> {
+async fn start(time: &str) -> Result<(Scheduler, mpsc::Receiver<Context>), Error> {
     let (tell, ran) = mpsc::channel();
     let worker = Worker::new().handle(HALVE, move |number, context| {
         tell.send(context.clone()).expect("the test listens");
         halve(number, context)
     });
-    Ok((Scheduler::start(moment, worker).await?, ran))
+    Ok((Scheduler::start(time, worker).await?, ran))
 }
 
 async fn halve(number: u32, context: Context) -> Result<u32, Failure> {

@@ -62,10 +62,10 @@ pub async fn run(witness: MonitorHandle, draw: Arc<RunParams>, sabotage: Sabotag
 
 /// The main task of the clients' machine: generates load, submits the fresh tasks and reads back.
 async fn clients(cluster: Arc<SimCluster>) {
-    let told = SharedReplyChecker::default();
+    let reported = SharedReplyChecker::default();
     let witness = cluster.monitor.clone();
     for who in 0..cluster.draw.load.clients {
-        madsim::task::spawn_local(load::client(cluster.clone(), told.clone(), who));
+        madsim::task::spawn_local(load::client(cluster.clone(), reported.clone(), who));
     }
     let latest = loop {
         if let Some(latest) = witness.books().fresh_until {
@@ -73,7 +73,7 @@ async fn clients(cluster: Arc<SimCluster>) {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    let all = (0..FRESH_TASKS).map(|number| fresh(&cluster, &told, number, latest));
+    let all = (0..FRESH_TASKS).map(|number| fresh(&cluster, &reported, number, latest));
     for verdict in join_all(all).await {
         let mut books = witness.books();
         books.fresh_done += usize::from(verdict.is_ok());
@@ -82,7 +82,7 @@ async fn clients(cluster: Arc<SimCluster>) {
     while !witness.books().read_back {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    read_back(&cluster, &told).await;
+    read_back(&cluster, &reported).await;
     // An idle node takes no step, and so would not be audited.
     for place in cluster.draw.node_places() {
         request::by_grpc(place, &ClientRequest::Get("fresh-0".to_owned())).await;
@@ -166,7 +166,7 @@ async fn until(
 /// Checks L2: a fresh task is accepted, runs and is reported as successful.
 async fn fresh(
     cluster: &Arc<SimCluster>,
-    told: &SharedReplyChecker,
+    reported: &SharedReplyChecker,
     number: usize,
     latest: u64,
 ) -> Verdict {
@@ -175,7 +175,7 @@ async fn fresh(
     let id = spec.id.clone();
     let mut question = ClientRequest::Submit(Box::new(spec));
     loop {
-        match load::send_once(cluster, told, 90, &mut rng, &question).await {
+        match load::send_once(cluster, reported, 90, &mut rng, &question).await {
             ClientReply::Accepted(results) if results.iter().all(Result::is_ok) => {
                 question = ClientRequest::Wait(id.clone(), 5_000);
             }
@@ -197,14 +197,14 @@ async fn fresh(
 }
 
 /// Checks S7 and S19 by reading acknowledged tasks through random interfaces.
-async fn read_back(cluster: &Arc<SimCluster>, told: &SharedReplyChecker) {
+async fn read_back(cluster: &Arc<SimCluster>, reported: &SharedReplyChecker) {
     let mut rng = Rng::new(cluster.draw.seed).fork("read back");
     let ids: Vec<String> = {
-        let edge = told.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let edge = reported.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         edge.accepted().take(READ_BACK).cloned().collect()
     };
     for id in ids {
-        load::send_once(cluster, told, 91, &mut rng, &ClientRequest::Get(id)).await;
+        load::send_once(cluster, reported, 91, &mut rng, &ClientRequest::Get(id)).await;
     }
 }
 

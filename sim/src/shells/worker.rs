@@ -98,13 +98,13 @@ struct Script {
 }
 
 /// A guard that records the end of a running handler when it is dropped.
-struct Live {
+struct RunningHandler {
     witness: MonitorHandle,
     key: RunKey,
     token: Token,
 }
 
-impl Drop for Live {
+impl Drop for RunningHandler {
     fn drop(&mut self) {
         let mut books = self.witness.books();
         books.outside.ended(&self.key, self.token);
@@ -125,7 +125,7 @@ impl Script {
             books.note(100, "handler starts", [token.0, u64::from(assignment.attempt), 0]);
             books.healed
         };
-        let _live = Live { witness: witness.clone(), key: key.clone(), token };
+        let _live = RunningHandler { witness: witness.clone(), key: key.clone(), token };
         let mut rng = self.rng.fork(&format!("token {token}"));
         let most = if healed { 20_000 } else { draw.handler_max };
         let half = Duration::from_micros(log_uniform(&mut rng, 1_000, most.max(1_000)) / 2);

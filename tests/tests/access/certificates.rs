@@ -52,8 +52,8 @@ pub(super) fn can_call_raft(cluster: &Cluster, file: &str) -> Result<bool> {
     );
     let output =
         Command::new("curl").args(line.split(' ')).current_dir(cluster.folder()).output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    Ok(said.contains("HTTP/2 200") && !said.contains("grpc-status: 16"))
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text.contains("HTTP/2 200") && !text.contains("grpc-status: 16"))
 }
 
 #[test]
@@ -86,15 +86,15 @@ fn peer_needs_a_certificate_with_the_node_name() -> Result<()> {
         ("wild", "*.dtask.internal", DAY),
         ("former", NODE, -DAY),
     ] {
-        let said = closed.refused(&issue(folder, file, name, ends)?, &["token", "list"])?;
-        ensure!(said.contains("--node-cert") && said.contains(NODE), "{said}");
+        let text = closed.refused(&issue(folder, file, name, ends)?, &["token", "list"])?;
+        ensure!(text.contains("--node-cert") && text.contains(NODE), "{text}");
         ensure!(!can_call_raft(&closed.cluster, file)?, "{file} is taken for a node");
     }
 
     let doctor_says = |what: &str| {
         closed.cluster.until(what, Duration::from_secs(30), |_| {
-            let said = closed.run_cli(&closed.node_options, &["cluster", "doctor"])?.stdout;
-            Ok(String::from_utf8_lossy(&said).contains(what).then_some(()))
+            let text = closed.run_cli(&closed.node_options, &["cluster", "doctor"])?.stdout;
+            Ok(String::from_utf8_lossy(&text).contains(what).then_some(()))
         })
     };
     let page_opens = |id| -> Result<bool> {

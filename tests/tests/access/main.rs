@@ -61,10 +61,10 @@ impl SecuredCluster {
     /// Runs a command that must succeed, and returns its standard output.
     fn run_ok(&self, credentials: &[String], words: &[&str]) -> Result<String> {
         let output = self.run_cli(credentials, words)?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let text = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
-            "{credentials:?} {words:?} ended with {}: {said}",
+            "{credentials:?} {words:?} ended with {}: {text}",
             output.status
         );
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -110,8 +110,8 @@ fn secured_cluster_requires_credentials() -> Result<()> {
 }
 
 fn unauthenticated(secured: &SecuredCluster) -> Result<()> {
-    let said = secured.refused(&[], &["task", "list"])?;
-    ensure!(said.contains("--access"), "the error has a hint: {said}");
+    let text = secured.refused(&[], &["task", "list"])?;
+    ensure!(text.contains("--access"), "the error has a hint: {text}");
     // Every method and spelling of a path requires authentication.
     let browser = Browser::start("Europe/Paris")?;
     browser.open(&format!("https://127.0.0.1:{}/", secured.cluster.http_port(1)))?;
@@ -130,8 +130,8 @@ fn unauthenticated(secured: &SecuredCluster) -> Result<()> {
     // The key of another cluster is refused.
     let other = secured.cluster.folder().join("other.key");
     ensure!(dtask().args(["cluster", "key"]).arg(&other).status()?.success(), "it makes a key");
-    let said = secured.refused(&file_option("--cluster-key", &other), &["task", "list"])?;
-    ensure!(said.contains("another cluster"), "{said}");
+    let text = secured.refused(&file_option("--cluster-key", &other), &["task", "list"])?;
+    ensure!(text.contains("another cluster"), "{text}");
     // A node that was secured refuses to start without its key.
     let place = secured.cluster.folder().join("elsewhere");
     std::fs::create_dir(&place)?;
@@ -139,8 +139,8 @@ fn unauthenticated(secured: &SecuredCluster) -> Result<()> {
     let mut open = dtask();
     open.args(["serve", "--id", "1", "--grpc", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
     let output = open.args(["--peer", "1=127.0.0.1:1"]).arg("--data").arg(&place).output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(2) && said.contains("--cluster-key"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(2) && text.contains("--cluster-key"), "{text}");
     Ok(())
 }
 
@@ -157,8 +157,8 @@ fn roles(secured: &SecuredCluster) -> Result<()> {
             if place < allowed {
                 secured.run_ok(&credentials, words)?;
             } else {
-                let said = secured.refused(&credentials, words)?;
-                ensure!(said.contains(&format!("has the {role} role")), "{said}");
+                let text = secured.refused(&credentials, words)?;
+                ensure!(text.contains(&format!("has the {role} role")), "{text}");
             }
         }
     }
@@ -192,8 +192,8 @@ fn scopes(secured: &SecuredCluster) -> Result<()> {
     let key = secured.with_key();
     let submit = |id| ["submit", "effect", "--in", "1h", "--id", id];
     // The node that is called checks the request. The leader checks the task that it affects.
-    let is_out_of_scope = |said: &str| {
-        said.contains("token mailer is limited to") || said.contains("not allow the queue or type")
+    let is_out_of_scope = |text: &str| {
+        text.contains("token mailer is limited to") || text.contains("not allow the queue or type")
     };
     let mail = secured.token(
         "mailer",
@@ -213,20 +213,20 @@ fn scopes(secured: &SecuredCluster) -> Result<()> {
         &["task", "list"],
         &["troubles"],
     ] {
-        let said = secured.refused(&mail, words)?;
-        ensure!(is_out_of_scope(&said), "{words:?}: {said}");
+        let text = secured.refused(&mail, words)?;
+        ensure!(is_out_of_scope(&text), "{words:?}: {text}");
     }
     let list = secured.run_ok(&mail, &["task", "list", "--type", "effect"])?;
     ensure!(list.contains("letter") && !list.contains("foreign"), "{list}");
     secured.run_ok(&key, &["task", "update", "letter", "--queue", "default"])?;
-    let said = secured.refused(&mail, &["task", "delete", "letter"])?;
-    ensure!(is_out_of_scope(&said), "it has left the queue: {said}");
-    let told = secured.run_ok(&key, &["audit", "letter"])?;
+    let text = secured.refused(&mail, &["task", "delete", "letter"])?;
+    ensure!(is_out_of_scope(&text), "it has left the queue: {text}");
+    let reported = secured.run_ok(&key, &["audit", "letter"])?;
     let acts: Vec<Vec<&str>> =
-        told.lines().skip(1).map(|line| line.split_whitespace().rev().collect()).collect();
-    ensure!(acts.len() == 2, "{told}");
-    ensure!(acts[0].contains(&"key") && acts[0].contains(&"update"), "{told}");
-    ensure!(acts[1].contains(&"mailer") && acts[1].contains(&"submit"), "{told}");
+        reported.lines().skip(1).map(|line| line.split_whitespace().rev().collect()).collect();
+    ensure!(acts.len() == 2, "{reported}");
+    ensure!(acts[0].contains(&"key") && acts[0].contains(&"update"), "{reported}");
+    ensure!(acts[1].contains(&"mailer") && acts[1].contains(&"submit"), "{reported}");
     Ok(())
 }
 

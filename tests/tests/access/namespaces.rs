@@ -71,15 +71,15 @@ fn two_teams_use_the_same_names() -> Result<()> {
 fn over_cli(secured: &SecuredCluster, team: &str) -> Result<()> {
     let say = |line: &str| secured.line(&secured.team(team), line);
     ensure!(say(&format!("submit whose --id a --queue mail --payload {team}"))? == "a\n", "its id");
-    let said = say("run --after-task a -- sh -c cat<$DTASK_TASK_UPSTREAMS")?;
-    ensure!(said.starts_with(r#"{"a":"#) && said.contains(&format!("at-{team}-alone")), "{said}");
+    let text = say("run --after-task a -- sh -c cat<$DTASK_TASK_UPSTREAMS")?;
+    ensure!(text.starts_with(r#"{"a":"#) && text.contains(&format!("at-{team}-alone")), "{text}");
 
     let file = secured.cluster.folder().join("nightly.yaml");
     std::fs::write(&file, FILE)?;
     let apply = format!("apply -f {} --owner git --prune", file.display());
     say("submit whose --id old --every 1h --owner git")?;
-    let said = say(&apply)?;
-    ensure!(said == "+ nightly\n- old\n", "{said}");
+    let text = say(&apply)?;
+    ensure!(text == "+ nightly\n- old\n", "{text}");
     say(&format!("{apply} --dry-run --exit-code"))?;
     say("task trigger nightly")?;
     say("task wait nightly")?;
@@ -113,9 +113,9 @@ fn over_cli(secured: &SecuredCluster, team: &str) -> Result<()> {
 }
 
 /// Whether the output has no qualified name and nothing of the other team.
-fn has_only_local_names(team: &str, said: &str) -> bool {
-    let is_foreign = |it: &&str| *it != team && said.contains(&format!("-{it}-"));
-    !TEAMS.iter().any(|it| said.contains(&format!("\"{it}/")) || is_foreign(it))
+fn has_only_local_names(team: &str, text: &str) -> bool {
+    let is_foreign = |it: &&str| *it != team && text.contains(&format!("-{it}-"));
+    !TEAMS.iter().any(|it| text.contains(&format!("\"{it}/")) || is_foreign(it))
 }
 
 /// Uses every node, so that requests are also forwarded. Both teams use the same idempotency keys.
@@ -190,8 +190,8 @@ fn submitter_of_another_namespace(secured: &SecuredCluster, bearer: &str) -> Res
         let (_, body) = secured.http(1, &[bearer], &format!("GET /v1/{list}"))?;
         ensure!(body.contains(r#"s":[],"next_page_token":"""#), "{list}: {body}");
     }
-    let said = secured.refused(&secured.team("shop"), &["--namespace", "shop2", "task", "list"])?;
-    ensure!(said.contains("cannot access namespace shop2"), "{said}");
+    let text = secured.refused(&secured.team("shop"), &["--namespace", "shop2", "task", "list"])?;
+    ensure!(text.contains("cannot access namespace shop2"), "{text}");
     // A token for queues outside all namespaces uses qualified names, and `apply` refuses these.
     let mailer = secured.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
     let claim = r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned();
@@ -217,17 +217,17 @@ fn submitter_of_another_namespace(secured: &SecuredCluster, bearer: &str) -> Res
 /// in it.
 fn administrator(secured: &SecuredCluster) -> Result<()> {
     let key = secured.with_key();
-    let said = secured.line(&key, "task list")?;
-    ensure!(said.contains("shop/later") && said.contains("shop2/later"), "{said}");
+    let text = secured.line(&key, "task list")?;
+    ensure!(text.contains("shop/later") && text.contains("shop2/later"), "{text}");
     let own = secured.json(&secured.team("shop2"), "executions")?;
     ensure!(
         secured.json(&key, "--namespace shop2 executions")? == own,
         "the administrator sees different executions"
     );
     let folder = secured.cluster.folder().display();
-    let said =
+    let text =
         secured.line(&key, &format!("apply -f {folder}/nightly.yaml --owner git --prune"))?;
-    ensure!(said == "+ nightly\n", "{said}");
+    ensure!(text == "+ nightly\n", "{text}");
     secured.line(&key, &format!("export --dir {folder}/all"))?;
     secured
         .line(&key, &format!("apply -f {folder}/all/shop2%2Fnightly.yaml --dry-run --exit-code"))?;
@@ -239,11 +239,11 @@ fn administrator(secured: &SecuredCluster) -> Result<()> {
     for (who, expected) in
         [(&key, "+ shop/moved\n- moved\n"), (&secured.team("shop"), "= 1 unchanged\n")]
     {
-        let said = secured.line(who, &apply)?;
-        ensure!(said == expected, "{said}");
+        let text = secured.line(who, &apply)?;
+        ensure!(text == expected, "{text}");
     }
-    let said = secured.refused(&key, &["--namespace", "shop", "cluster", "pause"])?;
-    ensure!(said.contains("whole cluster"), "{said}");
+    let text = secured.refused(&key, &["--namespace", "shop", "cluster", "pause"])?;
+    ensure!(text.contains("whole cluster"), "{text}");
     let both =
         ["token", "create", "both", "--role", "read", "--queue", "shop/*", "--queue", "mail"];
     ensure!(secured.refused(&key, &both)?.contains("another namespace"), "it has two");

@@ -36,9 +36,9 @@ fn client_that_never_reads(secured: &SecuredCluster, bearer: &str) -> Result<()>
         &file,
         json!({"id": "a", "type": "t", "payload": "x".repeat(1_000_000)}).to_string(),
     )?;
-    let (status, said) =
+    let (status, text) =
         secured.http(1, &[bearer], &format!("POST /v1/tasks @{}", file.display()))?;
-    ensure!(status == 201, "{said}");
+    ensure!(status == 201, "{text}");
     let headers = [
         (":method", "POST"),
         (":scheme", "https"),
@@ -49,18 +49,18 @@ fn client_that_never_reads(secured: &SecuredCluster, bearer: &str) -> Result<()>
     let literal = |word: &str| [&[word.len() as u8], word.as_bytes()].concat();
     let headers =
         headers.map(|(name, value)| [vec![0], literal(name), literal(value)].concat()).concat();
-    let mut said =
+    let mut text =
         [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[0, 4, 0, 0, 0, 0])].concat();
     for stream in (1..2_000).step_by(2) {
-        said.extend(frame(1, 4, stream, &headers));
-        said.extend(frame(0, 1, stream, b"\0\0\0\0\x03\x0a\x01a"));
+        text.extend(frame(1, 4, stream, &headers));
+        text.extend(frame(0, 1, stream, b"\0\0\0\0\x03\x0a\x01a"));
     }
     let mut line = Command::new("openssl");
     line.args(["s_client", "-quiet", "-alpn", "h2", "-connect", &secured.cluster.address(1)]);
     let mut line =
         line.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     // The node may close the connection before everything is written.
-    let _ = line.stdin.as_mut().context("a pipe")?.write_all(&said);
+    let _ = line.stdin.as_mut().context("a pipe")?.write_all(&text);
     let cut =
         secured.cluster.until("the client is disconnected", Duration::from_secs(20), |cluster| {
             Ok(cluster.log_of(1).contains("exceeded its memory quota").then_some(()))
@@ -75,13 +75,13 @@ fn team_that_fills_its_namespace(secured: &SecuredCluster, bearer: &str) -> Resu
     let tasks: Vec<_> =
         (0..5_400).map(|n| json!({"type": "t", "queue": format!("q{n}")})).collect();
     std::fs::write(&file, json!({ "tasks": tasks }).to_string())?;
-    let (_, said) =
+    let (_, text) =
         secured.http(2, &[bearer], &format!("POST /v1/tasks/batch @{}", file.display()))?;
-    let refused = said.matches("the namespace has used its memory quota of 512 MiB").count();
+    let refused = text.matches("the namespace has used its memory quota of 512 MiB").count();
     ensure!((100..400).contains(&refused), "{refused} are refused");
     secured.cluster.until("the doctor names it", Duration::from_secs(30), |_| {
-        let said = secured.run_cli(&secured.node_options, &["cluster", "doctor"])?.stdout;
-        Ok(String::from_utf8_lossy(&said)
+        let text = secured.run_cli(&secured.node_options, &["cluster", "doctor"])?.stdout;
+        Ok(String::from_utf8_lossy(&text)
             .contains("namespace shop has reached its quota")
             .then_some(()))
     })

@@ -15,9 +15,9 @@ use super::SecuredCluster;
 /// Runs a command, and checks its exit status and that its output contains `word`.
 fn expect_exit(command: &mut Command, code: i32, word: &str) -> Result<()> {
     let output = command.output()?;
-    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     let status = output.status;
-    ensure!(status.code() == Some(code) && said.contains(word), "{command:?}, {status}: {said}");
+    ensure!(status.code() == Some(code) && text.contains(word), "{command:?}, {status}: {text}");
     Ok(())
 }
 

@@ -43,7 +43,7 @@ impl SecuredCluster {
             curl.args(headers.iter().flat_map(|header| ["-H", header])).args(request.split(' '));
         }
         let output = curl.output()?;
-        let answer = |said: &str| match said.split('\u{1}').collect::<Vec<_>>()[..] {
+        let answer = |text: &str| match text.split('\u{1}').collect::<Vec<_>>()[..] {
             [_, "200", "16"] => Some(CurlResponse { status: 401, body: String::new() }),
             [_, "200", "7"] => Some(CurlResponse { status: 403, body: String::new() }),
             [_, "000", _] => None,
@@ -52,8 +52,8 @@ impl SecuredCluster {
             }
             _ => None,
         };
-        let said = String::from_utf8_lossy(&output.stdout);
-        let answers: Vec<CurlResponse> = said.split('\u{2}').map_while(answer).collect();
+        let text = String::from_utf8_lossy(&output.stdout);
+        let answers: Vec<CurlResponse> = text.split('\u{2}').map_while(answer).collect();
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(answers.len() == requests.len(), "{:?}: {stderr}", requests.get(answers.len()));
         Ok(answers)
@@ -206,10 +206,10 @@ fn id_reuser(secured: &SecuredCluster) -> Result<()> {
 /// A command inherits no credentials, and a worker that can read the cluster key refuses to run
 /// any.
 fn handler(secured: &SecuredCluster) -> Result<()> {
-    let said = secured.run_ok(&secured.node_options, &["run", "--", "env"])?;
-    ensure!(said.contains("DTASK_TASK_ID") && !said.contains("DTASK_ACCESS"), "{said}");
-    let said = secured.refused(&secured.node_options, &["work", "--allow-exec"])?;
-    ensure!(said.contains("can open this key"), "{said}");
+    let text = secured.run_ok(&secured.node_options, &["run", "--", "env"])?;
+    ensure!(text.contains("DTASK_TASK_ID") && !text.contains("DTASK_ACCESS"), "{text}");
+    let text = secured.refused(&secured.node_options, &["work", "--allow-exec"])?;
+    ensure!(text.contains("can open this key"), "{text}");
     Ok(())
 }
 
@@ -249,8 +249,8 @@ fn thief(mut secured: SecuredCluster) -> Result<()> {
     ensure!(!can_call_raft(&secured.cluster, "thief")?, "the old key still makes a node");
 
     secured.cluster.until("history has the revoke", Duration::from_secs(30), |_| {
-        let told = secured.run_cli(&secured.node_options, &["audit", "planted"])?.stdout;
-        Ok(String::from_utf8_lossy(&told).contains("revoke").then_some(()))
+        let reported = secured.run_cli(&secured.node_options, &["audit", "planted"])?.stdout;
+        Ok(String::from_utf8_lossy(&reported).contains("revoke").then_some(()))
     })?;
     secured.cluster.kill_all();
     std::fs::remove_dir_all(secured.cluster.data(1))?;

@@ -70,8 +70,8 @@ fn member_keeps_running_when_a_duplicate_of_it_is_rejected() {
     cluster.machine(member).step_peer(now, answer);
     let mut turn = Turn::default();
     cluster.machine(member).drain(now, &mut turn);
-    let said = turn.warnings.join("\n");
-    assert!(said.contains(&alloc::format!("in contact with another node {member}")), "{said}");
+    let text = turn.warnings.join("\n");
+    assert!(text.contains(&alloc::format!("in contact with another node {member}")), "{text}");
     assert!(turn.halt.is_none());
 }
 

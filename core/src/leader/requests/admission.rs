@@ -261,7 +261,7 @@ fn task_size(task: &NewTask) -> usize {
 
 fn mutation_size(pending: &PendingMutation) -> usize {
     const OVERHEAD: usize = 64;
-    let past = pending.mutation.archived().map_or(0, |past| past.view.payload.len());
+    let archived = pending.mutation.archived().map_or(0, |archived| archived.view.payload.len());
     let content = match &pending.mutation {
         Mutation::Update { task, .. } => task_size(task),
         Mutation::Pause { note, .. } | Mutation::SetQueuePause { pause: Some(note), .. } => {
@@ -283,7 +283,7 @@ fn mutation_size(pending: &PendingMutation) -> usize {
         | Mutation::Resume { .. }
         | Mutation::Delete { .. } => 0,
     };
-    OVERHEAD + pending.mutation.subject().len() + past + content
+    OVERHEAD + pending.mutation.subject().len() + archived + content
 }
 
 #[cfg(test)]

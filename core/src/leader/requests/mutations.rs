@@ -237,8 +237,8 @@ impl Leader {
                 };
                 let original =
                     input.as_ref().zip(retried.as_ref()).map(|(input, task)| original(input, task));
-                let mut told = Vec::new();
-                put_archived_upstreams(&mut told, upstreams);
+                let mut reported = Vec::new();
+                put_archived_upstreams(&mut reported, upstreams);
                 let starts = *ignore_overlap || state.would_start(target);
                 let profile = state.profile_of(target).filter(|_| starts);
                 let open = profile.and_then(|profile| self.reserve_for_new_run(profile, state));
@@ -251,7 +251,7 @@ impl Leader {
                     open,
                     concurrent: *ignore_overlap,
                     payload,
-                    archived_upstreams: &told,
+                    archived_upstreams: &reported,
                     original,
                 };
                 self.drafts.push(at, &Command::Trigger { target, rerun }, origin);

@@ -25,9 +25,9 @@ fn reconnecting_worker_is_admitted_at_the_session_limit() {
         assert!(sessions.hello(now, SessionId(worker), hello(worker), &mut out));
     }
     assert!(!sessions.hello(now, SessionId(full), hello(full), &mut out), "one too many");
-    let said: Vec<Effect> = out.drain().collect();
+    let text: Vec<Effect> = out.drain().collect();
     assert_eq!(
-        said,
+        text,
         [Effect::CloseSession { session: SessionId(full) }],
         "the refusal is not permanent"
     );
@@ -36,8 +36,8 @@ fn reconnecting_worker_is_admitted_at_the_session_limit() {
     out.drain();
     // The leader has not yet noticed that worker 7's old session has ended.
     assert!(sessions.hello(now, SessionId(full + 1), hello(7), &mut out));
-    let said: Vec<Effect> = out.drain().collect();
-    assert_eq!(said, [Effect::CloseSession { session: SessionId(7) }]);
+    let text: Vec<Effect> = out.drain().collect();
+    assert_eq!(text, [Effect::CloseSession { session: SessionId(7) }]);
     assert_eq!(sessions.iter().count(), limits::WORKERS_MAX);
 }
 
@@ -119,9 +119,9 @@ fn invalid_hello_is_refused_with_a_reason() {
         let (mut sessions, mut out) = (Sessions::default(), Outbox::new());
         let odd = Hello { kinds, ..hello(1) };
         assert!(!sessions.hello(Instant::from_micros(0), SessionId(1), odd, &mut out));
-        let said: Vec<Effect> = out.drain().collect();
-        let Effect::ToWorker { frame: LeaderFrame::Refused { reason }, .. } = &said[0] else {
-            panic!("{said:?}")
+        let text: Vec<Effect> = out.drain().collect();
+        let Effect::ToWorker { frame: LeaderFrame::Refused { reason }, .. } = &text[0] else {
+            panic!("{text:?}")
         };
         assert!(reason.contains(why), "{reason}");
     }

@@ -50,10 +50,10 @@ fn step_down_distinguishes_proposed_from_queued_requests() {
     let mut out = Outbox::new();
     sole.node.step_down(&mut out);
     let effects: Vec<_> = out.drain().collect();
-    let mut told = answers(&effects);
-    told.sort_by_key(|(ticket, _)| *ticket);
+    let mut reported = answers(&effects);
+    reported.sort_by_key(|(ticket, _)| *ticket);
     let [unknown, not_done] = [Rejection::OutcomeUnknown, Rejection::NoLeader].map(Reply::Rejected);
-    assert_eq!(told, [(1, &unknown), (2, &not_done)]);
+    assert_eq!(reported, [(1, &unknown), (2, &not_done)]);
 }
 
 #[test]

@@ -225,33 +225,33 @@ fn put_start(out: &mut Vec<u8>, start: &Start) {
 /// Encodes a command on an archived task. The operation's tag and fields follow the id and serial.
 fn put_archived(
     out: &mut Vec<u8>,
-    past: &ArchivedTaskRef<'_>,
+    archived: &ArchivedTaskRef<'_>,
     tag: u8,
     put_operation: impl FnOnce(&mut Vec<u8>),
 ) {
     out.put_u8(command::ARCHIVED);
-    out.put_text(past.id);
-    out.put_u64(past.serial.0);
+    out.put_text(archived.id);
+    out.put_u64(archived.serial.0);
     out.put_u8(tag);
     put_operation(out);
-    out.put_text(past.name);
-    out.put_bytes(past.payload);
-    out.put_u16(past.profile);
-    out.put_u8(past.priority);
-    out.put_option(past.at, Vec::put_time);
-    out.put_option(past.recurrence.as_deref(), put_recurrence);
-    out.put_time(past.created_at);
-    out.put_time(past.finished_at);
-    out.put_u8(past.status as u8);
-    out.put_u32(past.revision);
-    out.put_u32(past.runs);
-    out.put_option(past.last_success_at, Vec::put_time);
-    out.put_option(past.last_failure_at, Vec::put_time);
-    out.put_u32(past.failures);
-    out.put_option(past.last_run.as_ref(), put_run);
-    out.put_u64(past.as_of);
-    if !past.trace.is_empty() {
-        out.put_text(past.trace);
+    out.put_text(archived.name);
+    out.put_bytes(archived.payload);
+    out.put_u16(archived.profile);
+    out.put_u8(archived.priority);
+    out.put_option(archived.at, Vec::put_time);
+    out.put_option(archived.recurrence.as_deref(), put_recurrence);
+    out.put_time(archived.created_at);
+    out.put_time(archived.finished_at);
+    out.put_u8(archived.status as u8);
+    out.put_u32(archived.revision);
+    out.put_u32(archived.runs);
+    out.put_option(archived.last_success_at, Vec::put_time);
+    out.put_option(archived.last_failure_at, Vec::put_time);
+    out.put_u32(archived.failures);
+    out.put_option(archived.last_run.as_ref(), put_run);
+    out.put_u64(archived.as_of);
+    if !archived.trace.is_empty() {
+        out.put_text(archived.trace);
     }
 }
 

@@ -258,7 +258,10 @@ impl State {
             let why = skipped.map_or("", |(_, debounce)| debounce.reason());
             (RunNumber(1), RunCause::Submit, None, why)
         };
-        let why = self.run_conditions.get(slot).and_then(|course| course.head.finish_reason);
+        let why = self
+            .run_conditions
+            .get(slot)
+            .and_then(|run_conditions| run_conditions.head.finish_reason);
         let reason = why.map_or(reason, |why| why.code());
         let latest = match status {
             TaskStatus::Waiting | TaskStatus::Ready => None,

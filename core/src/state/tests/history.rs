@@ -47,8 +47,8 @@ fn rewritten_row_keeps_the_failure_reason() {
     let task = rig.submit("a");
     let token = rig.start(task, 1);
     let failed = super::close(token, AttemptOutcome::Failed);
-    let told = crate::state::Close { retryable: false, error: "no disk", ..failed };
-    rig.one(Command::Close(told));
+    let reported = crate::state::Close { retryable: false, error: "no disk", ..failed };
+    rig.one(Command::Close(reported));
     let through = rig.state.changes();
     let delete = Command::Delete { target: task, cancel: false };
     rig.run(&[delete, Command::HistoryStored { epoch: 5, through }]);

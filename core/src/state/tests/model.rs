@@ -236,8 +236,8 @@ impl ReferenceModel {
     }
 
     fn create(&mut self, create: &Create<'_>, retries: &[u16]) -> Result<Applied, Refusal> {
-        let said = (create.name, create.payload, create.profile, create.priority);
-        let spec = spec_of(said, &create.start);
+        let text = (create.name, create.payload, create.profile, create.priority);
+        let spec = spec_of(text, &create.start);
         let held = self.named(create.id);
         let (known, live) = match held {
             Some(serial) => (Some(&self.records[&serial]), Some(self.reference(serial))),

@@ -195,7 +195,7 @@ fn rerun_is_refused_after_the_id_is_reused() {
 fn only_an_existing_finished_run_can_be_retried() {
     let mut rig = StateFixture::new();
     let target = rig.submit("a");
-    let retry = |wish| Command::Trigger { target, rerun: rerun(wish, None) };
+    let retry = |requested| Command::Trigger { target, rerun: rerun(requested, None) };
     assert_eq!(rig.one(retry(RerunKind::RetryLatest)), Applied::Refused(Refusal::Running));
     let token = rig.start(target, 1);
     assert_eq!(rig.one(retry(RerunKind::RetryLatest)), Applied::Refused(Refusal::Running));

@@ -171,7 +171,7 @@ impl WorkerAttempts {
         self.running += 1;
         // Upholds S11: the watchdog learns the deadline before it can learn of the process.
         let until = context.lease_from + self.fence.watchdog;
-        if self.watchdog_deadline.is_none_or(|told| until < told) {
+        if self.watchdog_deadline.is_none_or(|reported| until < reported) {
             self.watchdog_deadline = Some(until);
             out.push(Effect::ArmWatchdog { until });
         }

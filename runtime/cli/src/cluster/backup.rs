@@ -112,8 +112,8 @@ impl RestoreArgs {
     }
 
     fn report(&self, done: Result<Restored, String>) -> Result<(), Failure> {
-        let Restored { node, recalled } = done.map_err(|why| Failure::new(code::REFUSED, why))?;
-        let (known, database) = match &recalled {
+        let Restored { node, reconciled } = done.map_err(|why| Failure::new(code::REFUSED, why))?;
+        let (known, database) = match &reconciled {
             Some(it) => {
                 let known = format!(
                     "Newer changes recovered from the history database: {} finished, {} new and \
@@ -145,7 +145,7 @@ impl RestoreArgs {
             self.data.display(),
             now(),
         ));
-        for warning in recalled.iter().flat_map(|it| &it.warnings) {
+        for warning in reconciled.iter().flat_map(|it| &it.warnings) {
             out::note(&format!("check before resuming: {warning}"));
         }
         Ok(())

@@ -133,7 +133,7 @@ pub(crate) enum ClusterCommand {
         file: PathBuf,
         /// Where
         #[command(flatten)]
-        anew: backup::RestoreArgs,
+        target: backup::RestoreArgs,
     },
     /// Rebuild a cluster from one surviving node after a permanent loss of quorum
     ///
@@ -149,7 +149,7 @@ pub(crate) enum ClusterCommand {
         lost: Vec<u64>,
         /// Where
         #[command(flatten)]
-        anew: backup::RestoreArgs,
+        target: backup::RestoreArgs,
     },
     /// Show or change the default notifications, the web UI's URL and the default retention
     ///
@@ -200,8 +200,8 @@ impl ClusterCommand {
             Self::Backup { file, data: None } => backup::back_up_cluster(client, file).await,
             Self::Backup { file, data: Some(data) } => backup::back_up_directory(data, file),
             Self::Verify { file } => backup::verify(file),
-            Self::Restore { file, anew } => anew.restore(client.config(), file).await,
-            Self::Recover { lost, anew } => anew.recover(client.config(), lost).await,
+            Self::Restore { file, target } => target.restore(client.config(), file).await,
+            Self::Recover { lost, target } => target.recover(client.config(), lost).await,
             Self::Remove { id } => {
                 let request = v1::RemoveNodeRequest { id: *id };
                 let removed = client.call_with_wait(

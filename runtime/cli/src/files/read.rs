@@ -35,7 +35,7 @@ pub(crate) fn declared(sources: &[SourceFile]) -> Result<Vec<Declared>, Failure>
         let blank = declared::blank_keys(&source.text);
         let read = for_each_task(source, |place, json| {
             match task(json, &blank) {
-                Err(fault) => wrong.extend(locate_errors(place, fault)),
+                Err(error) => wrong.extend(locate_errors(place, error)),
                 Ok(task) => match known.get(&task.spec.id) {
                     Some(first) => wrong.push(TaskFileError {
                         location: place.describe(Some("id")),
@@ -84,7 +84,7 @@ pub(crate) fn one(source: &SourceFile) -> Result<Declared, Failure> {
         );
     };
     Declared::read(&json, &declared::blank_keys(&source.text))
-        .map_err(|fault| to_failure(&locate_errors(place, fault)))
+        .map_err(|error| to_failure(&locate_errors(place, error)))
 }
 
 /// Calls `visit` with the JSON form of each task of a text, until it returns false. Only one
@@ -217,11 +217,11 @@ fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, ApiError> {
 }
 
 /// Splits an API error into one error for each invalid field, with its line.
-fn locate_errors(place: TaskLocation<'_>, fault: ApiError) -> Vec<TaskFileError> {
-    if fault.0.errors.is_empty() {
+fn locate_errors(place: TaskLocation<'_>, api_error: ApiError) -> Vec<TaskFileError> {
+    if api_error.0.errors.is_empty() {
         return vec![TaskFileError {
             location: place.describe(None),
-            detail: fault.0.detail,
+            detail: api_error.0.detail,
             hint: String::new(),
         }];
     }
@@ -233,7 +233,7 @@ fn locate_errors(place: TaskLocation<'_>, fault: ApiError) -> Vec<TaskFileError>
         };
         TaskFileError { location: place.describe(top), detail, hint: error.hint }
     };
-    fault.0.errors.into_iter().map(wrong).collect()
+    api_error.0.errors.into_iter().map(wrong).collect()
 }
 
 fn to_failure(wrong: &[TaskFileError]) -> Failure {

@@ -123,8 +123,8 @@ mod tests {
     #[test]
     fn tasks_of_another_owner_are_neither_claimed_nor_changed() {
         let spec = |owner: &str| v1::TaskSpec { owner: owner.into(), ..v1::TaskSpec::default() };
-        for said in ["", "ops"] {
-            let mut task = spec(said);
+        for text in ["", "ops"] {
+            let mut task = spec(text);
             claim(&mut task, "ops").expect("it is theirs");
             assert_eq!(task.owner, "ops");
         }

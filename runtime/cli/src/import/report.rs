@@ -197,8 +197,8 @@ fn summary(total: usize, left_out: usize, tasks: usize) -> String {
 }
 
 /// The validation error of a task, with its remedy, in one line.
-pub(super) fn describe(fault: ApiError) -> String {
-    let Failure { message, hint, .. } = fault.into();
+pub(super) fn describe(error: ApiError) -> String {
+    let Failure { message, hint, .. } = error.into();
     if hint.is_empty() { message } else { format!("{message} ({hint})") }
 }
 

@@ -221,8 +221,9 @@ impl WorkArgs {
             requests = signed.map_err(|why| Failure::usage(format!("--http-secret: {why}")))?;
         }
         if let Some(path) = &self.http_authority {
-            let told = read(path).and_then(|text| requests.trusting(&text));
-            requests = told.map_err(|why| Failure::usage(format!("--http-authority: {why}")))?;
+            let reported = read(path).and_then(|text| requests.trusting(&text));
+            requests =
+                reported.map_err(|why| Failure::usage(format!("--http-authority: {why}")))?;
         }
         Ok(requests)
     }

@@ -180,7 +180,7 @@ async fn stream(client: &Client, id: &str) -> Result<OutputStats, Failure> {
 async fn next_attempt(
     client: &Client,
     id: &str,
-    past: Option<u64>,
+    archived: Option<u64>,
 ) -> Result<Option<u64>, Failure> {
     loop {
         let request =
@@ -190,7 +190,8 @@ async fn next_attempt(
             .await?;
         // List after the wait, so that an attempt that finished the task is not missed.
         let all = wait::executions(client, id, None).await?;
-        let later = all.iter().map(|execution| execution.id).filter(|id| Some(*id) > past).min();
+        let later =
+            all.iter().map(|execution| execution.id).filter(|id| Some(*id) > archived).min();
         if later.is_some() || answer.done {
             return Ok(later);
         }

@@ -140,7 +140,7 @@ impl SubmitArgs {
                 ));
             }
         }
-        let said = match accepted.created && accepted.status() == TaskStatus::Ready {
+        let text = match accepted.created && accepted.status() == TaskStatus::Ready {
             true => self.note_wait(client, &accepted.id).await,
             false => None,
         };
@@ -153,7 +153,7 @@ impl SubmitArgs {
             ended = wait::until_done(client, id, None, timeout) => {
                 ended.map_err(|it| wait::after_accepted(id, it))?
             }
-            never = wait::report_wait_reason(client, id, said.unwrap_or_default()) => match never {},
+            never = wait::report_wait_reason(client, id, text.unwrap_or_default()) => match never {},
         };
         ended.show(client, out).await.map_err(|it| wait::after_accepted(id, it))
     }
@@ -174,11 +174,11 @@ impl SubmitArgs {
             return Err(Failure::usage("paused: `dtask submit` cannot create a paused task")
                 .hint("use `dtask apply -f FILE`"));
         }
-        let mut said = fields::of_spec(&read)?;
-        said.extend(fields::of_spec(&self.options.what.spec(crate::now())?)?);
+        let mut text = fields::of_spec(&read)?;
+        text.extend(fields::of_spec(&self.options.what.spec(crate::now())?)?);
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
-        let spec = v1::TaskSpec { id, payload: read.payload, ..fields::to_spec(&said)? };
+        let spec = v1::TaskSpec { id, payload: read.payload, ..fields::to_spec(&text)? };
         convert::spec::new_task(spec.clone(), String::new)?;
         self.options.what.warn_of_empty_values(false);
         notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));

@@ -38,11 +38,11 @@ impl ApiError {
 
     pub fn invalid(field: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
         let detail = detail.into();
-        let mut fault =
+        let mut error =
             Self::new(Code::InvalidArgument, Reason::FieldInvalid, format!("{field}: {detail}"));
         let hint = hint.into();
-        fault.0.errors.push(v1::FieldError { field: field.to_owned(), detail, hint });
-        fault
+        error.0.errors.push(v1::FieldError { field: field.to_owned(), detail, hint });
+        error
     }
 
     pub fn not_found(what: &str, id: &str) -> Self {
@@ -223,8 +223,8 @@ impl From<v1::Error> for ApiError {
 }
 
 impl From<ApiError> for Status {
-    fn from(fault: ApiError) -> Self {
-        fault.into_status()
+    fn from(error: ApiError) -> Self {
+        error.into_status()
     }
 }
 
@@ -334,10 +334,10 @@ mod tests {
 
     #[test]
     fn error_round_trips_through_a_status() {
-        let fault = ApiError::invalid("queue", "is too long", "at most 128 characters");
-        let status = fault.clone().into_status();
+        let error = ApiError::invalid("queue", "is too long", "at most 128 characters");
+        let status = error.clone().into_status();
         assert_eq!(status.code(), Code::InvalidArgument);
-        assert_eq!(ApiError::from_status(&status), Some(fault));
+        assert_eq!(ApiError::from_status(&status), Some(error));
     }
 
     #[test]

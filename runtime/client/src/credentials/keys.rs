@@ -107,9 +107,9 @@ impl ClusterKeys {
     pub fn public_certificate(&self, names: &[String]) -> Result<CertificateAndKey, rcgen::Error> {
         let mut params = CertificateParams::new(names)?;
         let day = |days: i64| {
-            let moment = when::now().plus_micros(days * DAY_MICROS).as_micros();
-            let moment = jiff::Timestamp::from_microsecond(moment).unwrap_or_default();
-            let date = moment.to_zoned_datetime(TimeZone::UTC).date();
+            let time = when::now().plus_micros(days * DAY_MICROS).as_micros();
+            let time = jiff::Timestamp::from_microsecond(time).unwrap_or_default();
+            let date = time.to_zoned_datetime(TimeZone::UTC).date();
             let (month, day) = (date.month().unsigned_abs(), date.day().unsigned_abs());
             date_time_ymd(i32::from(date.year()), month, day)
         };

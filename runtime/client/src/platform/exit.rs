@@ -7,10 +7,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Watches one child process of this process.
 #[derive(Debug)]
-pub struct ExitWatch(Source);
+pub struct ExitWatch(ExitSource);
 
 #[derive(Debug)]
-enum Source {
+enum ExitSource {
     /// Becomes readable when the process exits.
     #[cfg(target_os = "linux")]
     Pidfd(tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>),
@@ -26,17 +26,19 @@ impl ExitWatch {
         if !super::is_portable()
             && let Ok(pidfd) = super::linux::pidfd(child)
         {
-            return Ok(Self(Source::Pidfd(pidfd)));
+            return Ok(Self(ExitSource::Pidfd(pidfd)));
         }
-        Ok(Self(Source::Sigchld(child, signal(SignalKind::child())?)))
+        Ok(Self(ExitSource::Sigchld(child, signal(SignalKind::child())?)))
     }
 
     /// Resolves once the child has exited. It is cancel safe, and can be called repeatedly.
     pub async fn exited(&mut self) -> io::Result<()> {
         match &mut self.0 {
             #[cfg(target_os = "linux")]
-            Source::Pidfd(pidfd) => pidfd.readable().await.map(|mut ready| ready.retain_ready()),
-            Source::Sigchld(child, sigchld) => {
+            ExitSource::Pidfd(pidfd) => {
+                pidfd.readable().await.map(|mut ready| ready.retain_ready())
+            }
+            ExitSource::Sigchld(child, sigchld) => {
                 // The listener exists before the first check, so no exit is missed.
                 while !has_exited(*child)? {
                     sigchld.recv().await;

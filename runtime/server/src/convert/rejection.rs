@@ -117,21 +117,21 @@ mod tests {
 
     #[test]
     fn unknown_outcome_is_503_over_http_and_unknown_over_grpc() {
-        let fault = rejected(Rejection::OutcomeUnknown);
-        assert_eq!((fault.code(), fault.http_status()), (Code::Unknown, 503));
+        let error = rejected(Rejection::OutcomeUnknown);
+        assert_eq!((error.code(), error.http_status()), (Code::Unknown, 503));
     }
 
     #[test]
     fn id_conflict_suggests_what_to_do() {
-        let fault = rejected(Rejection::IdConflict { id: "a".into() });
-        let detail = &fault.0.detail;
+        let error = rejected(Rejection::IdConflict { id: "a".into() });
+        let detail = &error.0.detail;
         assert!(detail.contains("update or delete") && detail.contains("another id"), "{detail}");
     }
 
     #[test]
     fn full_queue_has_a_retry_delay() {
         let full = Rejection::Full { what: "in-flight bytes 64 MiB".into(), retry_after_ms: 1_500 };
-        let fault = rejected(full);
-        assert_eq!((fault.http_status(), fault.0.retry_after), (429, Some(1_500)));
+        let error = rejected(full);
+        assert_eq!((error.http_status(), error.0.retry_after), (429, Some(1_500)));
     }
 }

@@ -42,12 +42,12 @@ pub enum Caller {
     /// A node or administrator that has the cluster key or a node certificate.
     ClusterKey,
     /// A client with a valid access token.
-    Token(Arc<Holder>),
+    Token(Arc<TokenIdentity>),
 }
 
 /// An access token's identity and permissions, as this node knows them.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct TokenIdentity {
     pub(crate) principal: Arc<Principal>,
     pub(crate) grant: TokenGrant,
 }
@@ -82,7 +82,7 @@ impl RequestContext {
     }
 
     /// The caller's access token, if it presented one.
-    pub(crate) fn token(&self) -> Option<&Holder> {
+    pub(crate) fn token(&self) -> Option<&TokenIdentity> {
         match &self.caller {
             Caller::Token(holder) => Some(holder),
             Caller::Anonymous | Caller::ClusterKey => None,

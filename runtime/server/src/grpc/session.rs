@@ -219,15 +219,15 @@ impl Stream for OutgoingFrames {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(refused) = &mut self.refused
-            && let Poll::Ready(said) = Pin::new(refused).poll(context)
+            && let Poll::Ready(text) = Pin::new(refused).poll(context)
         {
             self.refused = None;
-            if let Ok(frame) = said {
+            if let Ok(frame) = text {
                 return Poll::Ready(Some(Ok(codec::encode_leader_frame(frame))));
             }
         }
-        let said = self.frames.poll_recv(context);
-        said.map(|frame| frame.map(|frame| Ok(codec::encode_leader_frame(frame))))
+        let text = self.frames.poll_recv(context);
+        text.map(|frame| frame.map(|frame| Ok(codec::encode_leader_frame(frame))))
     }
 }
 

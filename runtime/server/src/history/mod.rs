@@ -33,6 +33,8 @@ mod queries;
 mod reader;
 #[cfg(not(madsim))]
 mod rejected;
+#[cfg(not(madsim))]
+pub mod restore_source;
 mod retention;
 #[cfg(not(madsim))]
 mod rows;
@@ -44,8 +46,6 @@ mod sql;
 pub mod sqlite;
 #[cfg(not(madsim))]
 mod stats;
-#[cfg(not(madsim))]
-pub mod survivor;
 #[cfg(not(madsim))]
 mod sweep;
 #[cfg(not(madsim))]

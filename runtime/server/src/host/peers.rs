@@ -60,7 +60,7 @@ pub struct Peers {
 
 /// The queues of the streams to one peer. Dropping it closes them.
 struct PeerLink {
-    addresses: Arc<Addresses>,
+    addresses: Arc<AddressRotation>,
     append: mpsc::Sender<Envelope>,
     vote: mpsc::Sender<Envelope>,
     backlog: LogStreamState,
@@ -68,7 +68,7 @@ struct PeerLink {
 
 /// The known addresses of a peer, most likely first. Connection attempts rotate through them.
 #[derive(Debug, Default)]
-struct Addresses(Mutex<Vec<Arc<str>>>);
+struct AddressRotation(Mutex<Vec<Arc<str>>>);
 
 /// Which of a peer's two permanent streams carries a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ enum Lane {
     Vote,
 }
 
-impl Addresses {
+impl AddressRotation {
     fn list(&self) -> Vec<Arc<str>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -174,7 +174,7 @@ impl Peers {
 
 /// Spawns the tasks that keep the streams to a peer connected.
 fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> PeerLink {
-    let addresses = Arc::new(Addresses::default());
+    let addresses = Arc::new(AddressRotation::default());
     let (append, append_queue) = mpsc::channel(APPEND_ENVELOPES_MAX);
     let (vote, vote_queue) = mpsc::channel(VOTE_ENVELOPES_MAX);
     let appending = Activity::default();
@@ -211,7 +211,7 @@ const fn is_vote(message: &RaftMessage) -> bool {
 async fn run_lane(
     lane: Lane,
     to: NodeId,
-    addresses: Arc<Addresses>,
+    addresses: Arc<AddressRotation>,
     queue: LaneStream,
     activity: Activity,
     node: NodeHandle,

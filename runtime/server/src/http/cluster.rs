@@ -70,7 +70,7 @@ pub(super) async fn backup(api: Api) -> HttpResult {
     let pieces = stream::unfold(reader, |mut reader| async move {
         let piece = reader.next().await?;
         // An error aborts the response, so that a truncated file does not look complete.
-        Some((piece.map_err(|fault| std::io::Error::other(fault.0.detail)), reader))
+        Some((piece.map_err(|error| std::io::Error::other(error.0.detail)), reader))
     });
     let kind = [(CONTENT_TYPE, "application/octet-stream")];
     // The compression layer polls the stream again after its end.

@@ -111,7 +111,7 @@ async fn read_logs(
         () = tokio::time::sleep(SILENCE_MAX), if may_start_early => {
             return Ok(event_stream(stream::once(open).flat_map(|reader| match reader {
                 Ok(reader) => events(None, reader).left_stream(),
-                Err(fault) => stream::iter([Ok(error_event(&fault))]).right_stream(),
+                Err(error) => stream::iter([Ok(error_event(&error))]).right_stream(),
             })));
         }
     };
@@ -141,8 +141,8 @@ fn event_stream(
     Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
 }
 
-fn error_event(fault: &ApiError) -> Event {
-    Event::default().event("error").json_data(&fault.0).unwrap_or_default()
+fn error_event(error: &ApiError) -> Event {
+    Event::default().event("error").json_data(&error.0).unwrap_or_default()
 }
 
 /// Appends a chunk, after a notice if output is missing before it.
@@ -175,7 +175,7 @@ fn events(
                 let event = if chunk.end { event.event("end") } else { event.event("output") };
                 (event.json_data(&chunk).unwrap_or_default(), !chunk.end)
             }
-            Err(fault) => (error_event(&fault), false),
+            Err(error) => (error_event(&error), false),
         };
         Some((Ok(event), (None, more.then_some(reader))))
     })

@@ -258,8 +258,8 @@ mod tests {
     #[test]
     fn empty_or_oversized_key_is_refused_by_the_headers_name() {
         for key in ["", "\"\"", &"k".repeat(KEY_BYTES_MAX + 1)] {
-            let fault = id_of(key, 128).expect_err("it is no key");
-            assert_eq!(fault.0.errors[0].field, "Idempotency-Key");
+            let error = id_of(key, 128).expect_err("it is no key");
+            assert_eq!(error.0.errors[0].field, "Idempotency-Key");
         }
     }
 
@@ -275,7 +275,7 @@ mod tests {
             assert_eq!(marks(&headers), Ok(mark));
         }
         headers.insert("idempotency-retry", "yes".parse().expect("a header"));
-        let fault = marks(&headers).expect_err("neither");
-        assert_eq!(fault.0.errors[0].field, "Idempotency-Retry");
+        let error = marks(&headers).expect_err("neither");
+        assert_eq!(error.0.errors[0].field, "Idempotency-Retry");
     }
 }

@@ -64,7 +64,7 @@ pub(super) async fn guard(
 ) -> Response {
     match check(&surface.names, &request) {
         Ok(()) => next.run(request).await,
-        Err(fault) => Problem(fault).into_response(),
+        Err(error) => Problem(error).into_response(),
     }
 }
 
@@ -146,9 +146,9 @@ fn not_json(headers: &HeaderMap) -> ApiError {
 }
 
 fn refusal(code: Code, reason: Reason, header: &str, detail: String, hint: &str) -> ApiError {
-    let mut fault = ApiError::new(code, reason, format!("{header}: {detail}; {hint}"));
-    fault.0.errors = ApiError::invalid(header, detail, hint).0.errors;
-    fault
+    let mut error = ApiError::new(code, reason, format!("{header}: {detail}; {hint}"));
+    error.0.errors = ApiError::invalid(header, detail, hint).0.errors;
+    error
 }
 
 /// The host of `host`, `host:port` or `[address]:port`.
@@ -195,10 +195,10 @@ mod tests {
 
     #[track_caller]
     fn refused(method: &str, headers: &[(&str, &str)], reason: &str, status: u16, remedy: &str) {
-        let fault = checked(method, headers).expect_err("a page must not do this");
-        assert_eq!((&*fault.0.reason, fault.http_status()), (reason, status), "{fault:?}");
-        assert!(fault.0.detail.contains(remedy), "{fault:?}");
-        assert!(fault.0.errors[0].hint.contains(remedy), "{fault:?}");
+        let error = checked(method, headers).expect_err("a page must not do this");
+        assert_eq!((&*error.0.reason, error.http_status()), (reason, status), "{error:?}");
+        assert!(error.0.detail.contains(remedy), "{error:?}");
+        assert!(error.0.errors[0].hint.contains(remedy), "{error:?}");
     }
 
     #[test]

@@ -243,10 +243,10 @@ mod tests {
             ("created_after=soon", "created_after", "is not a time"),
             ("status=done", "status", "`done` is not one of"),
         ] {
-            let fault = query::<v1::ListTasksRequest>(&pairs(text), &[]).expect_err(text);
-            let wrong = &fault.0.errors[0];
-            assert_eq!(wrong.field, field, "{fault:?}");
-            assert!(wrong.detail.contains(detail), "{fault:?}");
+            let error = query::<v1::ListTasksRequest>(&pairs(text), &[]).expect_err(text);
+            let wrong = &error.0.errors[0];
+            assert_eq!(wrong.field, field, "{error:?}");
+            assert!(wrong.detail.contains(detail), "{error:?}");
         }
     }
 
@@ -264,9 +264,9 @@ mod tests {
 
     #[test]
     fn unknown_query_field_is_refused_with_the_nearest() {
-        let fault = query::<v1::ListTasksRequest>(&pairs("queu=x"), &[]).expect_err("no queu");
-        assert_eq!(fault.0.errors[0].field, "queu");
-        assert!(fault.0.errors[0].hint.contains("queue"), "{fault:?}");
+        let error = query::<v1::ListTasksRequest>(&pairs("queu=x"), &[]).expect_err("no queu");
+        assert_eq!(error.0.errors[0].field, "queu");
+        assert!(error.0.errors[0].hint.contains("queue"), "{error:?}");
     }
 
     #[test]

@@ -31,8 +31,8 @@ const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compr
 pub struct Problem(pub(super) ApiError);
 
 impl From<ApiError> for Problem {
-    fn from(fault: ApiError) -> Self {
-        Self(fault)
+    fn from(error: ApiError) -> Self {
+        Self(error)
     }
 }
 
@@ -125,19 +125,19 @@ pub(super) async fn finish_response(
     let compression = compression(request.headers());
     let mut response = match check_condition(&request) {
         Ok(()) => next.run(request).await,
-        Err(fault) => Problem(fault).into_response(),
+        Err(error) => Problem(error).into_response(),
     };
-    if let Some(Problem(mut fault)) = response.extensions_mut().remove::<Problem>() {
+    if let Some(Problem(mut error)) = response.extensions_mut().remove::<Problem>() {
         // Plain JSON that is wrongly labelled as compressed is still accepted.
-        if let Some(name) = compression.filter(|_| fault.0.reason == Reason::JsonInvalid.word()) {
+        if let Some(name) = compression.filter(|_| error.0.reason == Reason::JsonInvalid.word()) {
             let detail = format!(
                 "Content-Encoding: {name} is not supported in requests; send uncompressed JSON"
             );
-            fault = ApiError::new(Code::InvalidArgument, Reason::MediaTypeUnsupported, detail);
+            error = ApiError::new(Code::InvalidArgument, Reason::MediaTypeUnsupported, detail);
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
-        render(&mut response, &fault, &request_id);
+        render(&mut response, &error, &request_id);
     }
     let status = surface.service.status();
     let leader = status.leader().map_or_else(String::new, |id| id.to_string());
@@ -172,8 +172,8 @@ fn compression(headers: &HeaderMap) -> Option<&'static str> {
     })
 }
 
-fn render(response: &mut Response, fault: &ApiError, request_id: &str) {
-    let mut problem = json::problem(fault, request_id);
+fn render(response: &mut Response, error: &ApiError, request_id: &str) {
+    let mut problem = json::problem(error, request_id);
     problem["status"] = response.status().as_u16().into();
     *response.body_mut() = problem.to_string().into();
     if response.status() == StatusCode::UNAUTHORIZED {
@@ -183,7 +183,7 @@ fn render(response: &mut Response, fault: &ApiError, request_id: &str) {
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
     headers.remove(axum::http::header::CONTENT_LENGTH);
-    if let Some(millis) = fault.0.retry_after {
+    if let Some(millis) = error.0.retry_after {
         // The header takes whole seconds. Never send 0.
         let seconds = u64::try_from(millis).unwrap_or(0).div_ceil(1_000).max(1);
         headers.insert(RETRY_AFTER, HeaderValue::from(seconds));

@@ -9,7 +9,7 @@ use dtask_client::{address, open_files};
 use dtask_core::id::NodeId;
 
 use crate::edge::connections;
-use crate::storage::{self, LogOptions};
+use crate::storage::{self, RaftLogOptions};
 
 use super::error::{ServeError, option};
 pub use super::listen::Listen;
@@ -177,9 +177,9 @@ impl ServeConfig {
         }
     }
 
-    pub(super) fn log_options(&self) -> LogOptions {
+    pub(super) fn log_options(&self) -> RaftLogOptions {
         let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
-        LogOptions::new(self.id, others.collect())
+        RaftLogOptions::new(self.id, others.collect())
     }
 
     /// The gRPC address that others should use, as far as it is known before the port is bound.

@@ -52,7 +52,7 @@ impl LostDirectory {
     ///
     /// # Errors
     /// The directory was created for a node with another `--id`.
-    pub(super) fn log(self, config: &ServeConfig) -> Result<storage::LogOptions, ServeError> {
+    pub(super) fn log(self, config: &ServeConfig) -> Result<storage::RaftLogOptions, ServeError> {
         let mut options = config.log_options();
         if self == Self::Replace && replace::is_own_directory(&config.data, config.id)? {
             // A replacement's id may be one that `--peer` later gives to an added node.
@@ -173,7 +173,7 @@ async fn request_join(
     addresses: &[String],
     request: &v1::JoinRequest,
 ) -> Result<v1::JoinResponse, ServeError> {
-    let mut said = String::new();
+    let mut text = String::new();
     loop {
         for address in addresses {
             let asked = async {
@@ -183,21 +183,21 @@ async fn request_join(
             let why = match timeout(JOIN_TIMEOUT, asked).await {
                 Ok(Ok(joined)) => return Ok(joined.into_inner()),
                 Ok(Err(status)) => match ApiError::from_status(&status) {
-                    Some(fault) if fault.code() == tonic::Code::InvalidArgument => {
-                        return Err(ServeError::Halted(fault.0.detail));
+                    Some(error) if error.code() == tonic::Code::InvalidArgument => {
+                        return Err(ServeError::Halted(error.0.detail));
                     }
-                    Some(fault) => fault.0.detail,
+                    Some(error) => error.0.detail,
                     None => match net::status_text(&status) {
                         "" => cause(&status),
-                        said => said.to_owned(),
+                        text => text.to_owned(),
                     },
                 },
                 Err(_) => "the request timed out".to_owned(),
             };
             let line = format!("{address}: {why}");
-            if line != said {
+            if line != text {
                 tracing::info!(%address, why, "waiting to join the cluster");
-                said = line;
+                text = line;
             }
         }
         sleep(RETRY_DELAY).await;

@@ -57,7 +57,7 @@ pub struct NodeParts<M, C, D, H> {
 ///
 /// A runtime or thread cannot be created.
 pub async fn run_node<M, C, D, H>(
-    life: NodeParts<M, C, D, H>,
+    parts: NodeParts<M, C, D, H>,
     shutdown: watch::Receiver<bool>,
 ) -> io::Result<StopReason>
 where
@@ -66,20 +66,20 @@ where
     D: Disk,
     H: HistorySink,
 {
-    let NodeParts { id, machine, clock, disk, durable, mut history, read, .. } = life;
-    let (handle, inbox) = (life.handle, life.inbox);
-    let status = Arc::new(NodeStatus::with_authenticator(listener::authenticator(&life.grpc), id));
+    let NodeParts { id, machine, clock, disk, durable, mut history, read, .. } = parts;
+    let (handle, inbox) = (parts.handle, parts.inbox);
+    let status = Arc::new(NodeStatus::with_authenticator(listener::authenticator(&parts.grpc), id));
     let reporter = status.clone();
     history.report_to(Box::new(move |trouble| reporter.troubles().report_now(trouble)));
-    let streams = listener::proxy_permits(&life.grpc);
+    let streams = listener::proxy_permits(&parts.grpc);
     let service = || {
         let service = Service::new(handle.clone(), status.clone(), read.clone());
         Arc::new(service.with_streams(streams.clone()))
     };
-    let http = serve_http(life.http, life.names, service())?;
-    let server = tokio::spawn(port::serve(life.grpc, service()));
+    let http = serve_http(parts.http, parts.names, service())?;
+    let server = tokio::spawn(port::serve(parts.grpc, service()));
     #[cfg(not(madsim))]
-    tokio::spawn(super::monitor::watch(handle.clone(), status.clone(), life.history_unspecified));
+    tokio::spawn(super::monitor::watch(handle.clone(), status.clone(), parts.history_unspecified));
     let ended = event_loop::run(HostParts {
         node: machine,
         clock,

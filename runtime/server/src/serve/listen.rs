@@ -104,7 +104,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("it is bound").to_string();
         let error = Listen::Address(address.clone()).bind("--grpc").expect_err("it is taken");
-        let said = error.to_string();
-        assert!(said.contains(&format!("--grpc {address}")) && said.contains("another"), "{said}");
+        let text = error.to_string();
+        assert!(text.contains(&format!("--grpc {address}")) && text.contains("another"), "{text}");
     }
 }

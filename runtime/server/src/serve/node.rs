@@ -24,7 +24,7 @@ use crate::host::event_loop::StopReason;
 use crate::host::inbox::{Inbox, NodeHandle, inbox};
 use crate::http::origin::AllowedHosts;
 use crate::storage;
-use crate::storage::{LogOptions, OpenedLog};
+use crate::storage::{OpenedLog, RaftLogOptions};
 
 /// A handle to a running node.
 #[derive(Debug)]
@@ -140,7 +140,7 @@ pub fn start_with_manual_clock(
 
 fn start_with(
     config: ServeConfig,
-    log: &LogOptions,
+    log: &RaftLogOptions,
     (handle, inbox): (NodeHandle, Inbox),
     clock_control: Option<ClockControl>,
 ) -> Result<RunningNode, ServeError> {
@@ -208,7 +208,11 @@ impl RunningNode {
     }
 }
 
-fn open(config: &ServeConfig, log: &LogOptions, node: NodeHandle) -> Result<OpenedLog, ServeError> {
+fn open(
+    config: &ServeConfig,
+    log: &RaftLogOptions,
+    node: NodeHandle,
+) -> Result<OpenedLog, ServeError> {
     let tell = move |input| {
         let _stopping = node.send_blocking(input);
     };

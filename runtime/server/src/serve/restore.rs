@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::backup::{self, Backup};
 use super::probe::{PROBE_TIMEOUT, probe};
 use super::{HistoryChoice, auth};
-use crate::history::survivor::SurvivingHistory;
+use crate::history::restore_source::SurvivingHistory;
 use crate::storage;
 
 /// The backup of a data directory's previous contents that a recovery leaves in it.
@@ -31,7 +31,7 @@ pub struct Restored {
     /// The id of the new cluster's only node.
     pub node: NodeId,
     /// The changes that were taken from history, if a database was given.
-    pub recalled: Option<ReconcileReport>,
+    pub reconciled: Option<ReconcileReport>,
 }
 
 /// Turns the empty directory `data` into the only node of a new cluster with a backup's state.
@@ -151,7 +151,7 @@ async fn create_cluster(
         HistoryChoice::Sqlite(path) => Some(SurvivingHistory::sqlite(path)),
         HistoryChoice::Postgres(url) => Some(SurvivingHistory::postgres(url)),
     };
-    let (mut recalled, mut read) = (None, None);
+    let (mut reconciled, mut read) = (None, None);
     match survivor.transpose().map_err(|error| wrong(error.into()))? {
         Some(mut survivor) => {
             let seen = survivor.open(head.cluster, state.history_epoch()).await.map_err(wrong)?;
@@ -168,7 +168,7 @@ async fn create_cluster(
             }
             let recall = survivor.reconcile(seen, state, now).await.map_err(wrong)?;
             let (whole, told) = recall.finish(&note).map_err(|error| wrong(error.into()))?;
-            (state, recalled, read) = (whole, Some(told), Some((survivor, seen)));
+            (state, reconciled, read) = (whole, Some(told), Some((survivor, seen)));
         }
         None => state.restore(now, &note).map_err(|error| error.to_string())?,
     }
@@ -186,7 +186,7 @@ async fn create_cluster(
         survivor.transfer(seen, half.cluster).await.map_err(wrong)?;
     }
     half.finish().map_err(|error| error.to_string())?;
-    Ok(Restored { node, recalled })
+    Ok(Restored { node, reconciled })
 }
 
 /// The nodes of `cluster` that still respond at the members' addresses. Fails if a process listens

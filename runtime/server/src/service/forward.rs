@@ -115,8 +115,8 @@ impl LeaderPool {
             Ok(response) => return Ok(response.into_inner()),
             Err(status) => status,
         };
-        if let Some(fault) = ApiError::from_status(&status) {
-            return Err(fault);
+        if let Some(api_error) = ApiError::from_status(&status) {
+            return Err(api_error);
         }
         // The error comes from the connection and not from the leader, so a write may have reached
         // the log.
@@ -146,12 +146,12 @@ impl LeaderPool {
         if own.cluster.is_some_and(|own| format!("{:016x}", own.0) == there) {
             return Ok(channel);
         }
-        let mut fault = ApiError::no_leader();
-        fault.0.detail = format!(
+        let mut error = ApiError::no_leader();
+        error.0.detail = format!(
             "the leader advertises the address {address}, but a node of another cluster is \
              listening there; fix the leader's --advertise-grpc or --peer"
         );
-        Err(fault)
+        Err(error)
     }
 
     async fn channel(&self, address: &str) -> Result<Channel, ApiError> {

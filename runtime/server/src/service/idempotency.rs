@@ -103,8 +103,8 @@ mod tests {
     fn batch_key_must_leave_space_for_the_index() {
         let key = "k".repeat(REQUEST_ID_OF_BATCH_MAX + 1);
         assert!(IdempotencyKey::check(&key, ID_MAX).is_ok());
-        let fault =
+        let error =
             IdempotencyKey::check(&key, REQUEST_ID_OF_BATCH_MAX).err().expect("it is too long");
-        assert_eq!(fault.0.errors[0].field, "request_id");
+        assert_eq!(error.0.errors[0].field, "request_id");
     }
 }

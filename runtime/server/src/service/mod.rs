@@ -87,8 +87,8 @@ enum NotServed {
 }
 
 impl From<ApiError> for NotServed {
-    fn from(fault: ApiError) -> Self {
-        Self::Refused(fault)
+    fn from(error: ApiError) -> Self {
+        Self::Refused(error)
     }
 }
 

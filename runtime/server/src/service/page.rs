@@ -245,8 +245,8 @@ mod tests {
     fn page_token_for_other_filters_is_refused() {
         let token = PagePosition::Scan(3).token(17);
         for (token, fingerprint) in [(token.as_str(), 18), ("nonsense", 17), ("00000011.x.1", 17)] {
-            let fault = PagePosition::read(token, fingerprint).expect_err(token);
-            assert_eq!(fault.0.errors[0].field, "page_token");
+            let error = PagePosition::read(token, fingerprint).expect_err(token);
+            assert_eq!(error.0.errors[0].field, "page_token");
         }
     }
 }

@@ -318,12 +318,12 @@ async fn execution_that_left_memory_shows_its_outcome() {
 async fn rows_of_another_cluster_are_not_shown_as_ours() {
     let calls = api(RacingHistory { other: Some(ClusterId(0xbeef)), ..RacingHistory::default() });
     let request = || v1::GetTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = calls.task(request()).await.expect_err("it is not our task");
-    assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
-    assert!(fault.0.detail.contains("different cluster (000000000000beef)"), "{}", fault.0.detail);
+    let error = calls.task(request()).await.expect_err("it is not our task");
+    assert_eq!(error.0.reason, "HISTORY_UNAVAILABLE");
+    assert!(error.0.detail.contains("different cluster (000000000000beef)"), "{}", error.0.detail);
     let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
-    let fault = calls.execution(request).await.expect_err("nor our execution");
-    assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
+    let error = calls.execution(request).await.expect_err("nor our execution");
+    assert_eq!(error.0.reason, "HISTORY_UNAVAILABLE");
     let page = calls.tasks(v1::ListTasksRequest::default()).await.expect("live tasks are listed");
     assert_eq!((page.tasks, page.partial), (vec![], true));
 }
@@ -332,9 +332,9 @@ async fn rows_of_another_cluster_are_not_shown_as_ours() {
 async fn database_of_an_earlier_epoch_does_not_report_not_found() {
     let calls = api(RacingHistory { earlier: true, ..RacingHistory::default() });
     let request = v1::GetTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = calls.task(request).await.expect_err("the outcome is unknown");
-    assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
-    assert!(fault.0.detail.contains("--history"), "{}", fault.0.detail);
+    let error = calls.task(request).await.expect_err("the outcome is unknown");
+    assert_eq!(error.0.reason, "HISTORY_UNAVAILABLE");
+    assert!(error.0.detail.contains("--history"), "{}", error.0.detail);
 }
 
 #[test]
@@ -354,8 +354,8 @@ async fn wait_fails_if_the_outcome_is_lost_in_a_history_gap() {
         ..RacingHistory::default()
     };
     let wait = v1::WaitTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = api(lost()).wait_task(wait).await.expect_err("the outcome is unknown");
-    assert_eq!(fault.0.reason, "HISTORY_GAP");
+    let error = api(lost()).wait_task(wait).await.expect_err("the outcome is unknown");
+    assert_eq!(error.0.reason, "HISTORY_GAP");
     let (row, before_gap) = api(lost()).finished_row("a", 9).await.expect("the leader checks it");
     assert_eq!((row.status, before_gap), (TaskStatus::Running, true));
 }
@@ -374,9 +374,9 @@ async fn repeated_cancel_succeeds_after_the_task_left_memory() {
 
 #[tokio::test]
 async fn cancel_of_a_finished_task_reports_its_status() {
-    let fault = cancel(TaskStatus::Succeeded).await.expect_err("it has ended");
-    assert_eq!(fault.0.reason, "TERMINAL");
-    assert!(fault.0.detail.contains("succeeded"), "{}", fault.0.detail);
+    let error = cancel(TaskStatus::Succeeded).await.expect_err("it has ended");
+    assert_eq!(error.0.reason, "TERMINAL");
+    assert!(error.0.detail.contains("succeeded"), "{}", error.0.detail);
 }
 
 /// This happens if the cluster was restored or recreated since the reader's last event.

@@ -13,7 +13,7 @@ use dtask_core::state::snapshot::legacy;
 
 use super::directory::{Directory, DiskError};
 use super::error::OpenError;
-use super::options::LogOptions;
+use super::options::RaftLogOptions;
 
 /// The log of a data directory. `recovered.snapshot` is empty unless the snapshot file is still
 /// that of a33e213, in which case it holds the converted snapshot.
@@ -27,7 +27,7 @@ impl Contents {
     pub(super) fn read(
         directory: &Directory,
         path: &Path,
-        options: &LogOptions,
+        options: &RaftLogOptions,
     ) -> Result<Option<Self>, OpenError> {
         let (segments, others) = directory.read()?;
         let owner = ExpectedOwner {
@@ -69,7 +69,7 @@ impl Contents {
         self,
         directory: &mut Directory,
         path: &Path,
-        options: &LogOptions,
+        options: &RaftLogOptions,
     ) -> Result<RecoveredLog, OpenError> {
         let (log, recovered) = match &self {
             Self::Current(found) if found.recovered.snapshot.is_empty() => {

@@ -33,6 +33,6 @@ pub use error::OpenError;
 #[cfg(not(madsim))]
 pub use open::{LogStore, OpenedLog, open, prepare_join, record_join};
 #[cfg(not(madsim))]
-pub use options::LogOptions;
+pub use options::RaftLogOptions;
 #[cfg(not(madsim))]
 pub use restore::{PendingRestore, has_log, is_empty, read_offline, restore};

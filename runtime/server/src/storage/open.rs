@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::contents::Contents;
 use super::directory::Directory;
 use super::error::OpenError;
-use super::options::{FIRST_SEGMENT_BYTES, LogOptions, fresh_incarnation};
+use super::options::{FIRST_SEGMENT_BYTES, RaftLogOptions, fresh_incarnation};
 use super::snapshots::{SnapshotJob, SnapshotReader};
 use super::thread::DurableSender;
 use super::{restore, snapshots, thread};
@@ -37,7 +37,7 @@ pub struct OpenedLog {
 /// synced. The snapshot thread calls `notify` to report its progress.
 pub fn open(
     path: &Path,
-    options: &LogOptions,
+    options: &RaftLogOptions,
     notify: impl Fn(Input) + Send + 'static,
 ) -> Result<OpenedLog, OpenError> {
     let (mut directory, found) = read_or_create(path, options)?;
@@ -56,7 +56,10 @@ pub fn open(
 
 /// Prepares a directory for joining a cluster, and creates it if needed. Returns its incarnation,
 /// or `None` if it already belongs to a cluster.
-pub fn prepare_join(path: &Path, options: &LogOptions) -> Result<Option<Incarnation>, OpenError> {
+pub fn prepare_join(
+    path: &Path,
+    options: &RaftLogOptions,
+) -> Result<Option<Incarnation>, OpenError> {
     // A log with a snapshot or a second segment belongs to a cluster, and may take long to read.
     let files = std::fs::read_dir(path).into_iter().flatten().flatten();
     let mut files = files.filter_map(|file| DataFile::parse(file.file_name().to_str()?));
@@ -71,7 +74,7 @@ pub fn prepare_join(path: &Path, options: &LogOptions) -> Result<Option<Incarnat
 /// Records that the node has joined a cluster: its id, the cluster's id and the founding members.
 pub fn record_join(
     path: &Path,
-    options: &LogOptions,
+    options: &RaftLogOptions,
     node: NodeId,
     formed: (ClusterId, Vec<(NodeId, Incarnation)>),
 ) -> Result<(), OpenError> {
@@ -82,7 +85,7 @@ pub fn record_join(
 
 fn read_or_create(
     path: &Path,
-    options: &LogOptions,
+    options: &RaftLogOptions,
 ) -> Result<(Directory, RecoveredLog), OpenError> {
     let mut directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
     if restore::is_restore_unfinished(path) {
@@ -112,7 +115,7 @@ fn read_or_create(
 fn find(
     directory: &mut Directory,
     path: &Path,
-    options: &LogOptions,
+    options: &RaftLogOptions,
 ) -> Result<Option<RecoveredLog>, OpenError> {
     let contents = Contents::read(directory, path, options)?;
     contents.map(|contents| contents.convert(directory, path, options)).transpose()

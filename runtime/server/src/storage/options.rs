@@ -9,7 +9,7 @@ pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 
 /// The expected owner of a data directory, and its segment size.
 #[derive(Clone, Debug)]
-pub struct LogOptions {
+pub struct RaftLogOptions {
     pub group: GroupId,
     /// The node's id, or 0 to accept the id that the directory has.
     pub node: NodeId,
@@ -18,7 +18,7 @@ pub struct LogOptions {
     pub segment_bytes: u64,
 }
 
-impl LogOptions {
+impl RaftLogOptions {
     /// Uses the only Raft group and the default segment size.
     pub const fn new(node: NodeId, others: Vec<NodeId>) -> Self {
         Self { group: GroupId(1), node, others, segment_bytes: limits::SEGMENT_BYTES }

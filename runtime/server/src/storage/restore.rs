@@ -13,7 +13,7 @@ use dtask_core::log::{DataFile, LogIdentity, LogWriter, Recovered};
 use super::contents::Contents;
 use super::directory::Directory;
 use super::error::OpenError;
-use super::options::{FIRST_SEGMENT_BYTES, LogOptions, fresh_incarnation};
+use super::options::{FIRST_SEGMENT_BYTES, RaftLogOptions, fresh_incarnation};
 use super::snapshots;
 
 /// A marker file that exists during a restore, so that no node starts from a partial one.
@@ -55,7 +55,7 @@ pub fn restore(
     pieces: impl Iterator<Item = Bytes>,
 ) -> Result<PendingRestore, OpenError> {
     let mut directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
-    let options = LogOptions::new(node, Vec::new());
+    let options = RaftLogOptions::new(node, Vec::new());
     let failed = |error: std::io::Error| OpenError::Disk(format!("{}: {error}", path.display()));
     if !in_place
         && !is_restore_unfinished(path)
@@ -96,7 +96,7 @@ pub fn read_offline(path: &Path) -> Result<Option<Recovered>, OpenError> {
     if is_restore_unfinished(path) {
         return Err(OpenError::HalfRestored(path.to_owned()));
     }
-    let found = Contents::read(&directory, path, &LogOptions::new(NodeId(0), Vec::new()))?;
+    let found = Contents::read(&directory, path, &RaftLogOptions::new(NodeId(0), Vec::new()))?;
     let Some(mut recovered) = found.map(|found| found.into_found().recovered) else {
         return Ok(None);
     };

@@ -9,11 +9,11 @@ use dtask_core::id::{ClusterId, Incarnation, NodeId};
 use dtask_core::log::{LogMetadata, Persist};
 use dtask_core::node::Input;
 
-use super::{LogOptions, OpenError, OpenedLog, open};
+use super::{OpenError, OpenedLog, RaftLogOptions, open};
 use crate::ports::Disk as _;
 
-fn options() -> LogOptions {
-    LogOptions { segment_bytes: 64 << 10, ..LogOptions::new(NodeId(1), Vec::new()) }
+fn options() -> RaftLogOptions {
+    RaftLogOptions { segment_bytes: 64 << 10, ..RaftLogOptions::new(NodeId(1), Vec::new()) }
 }
 
 fn opened(path: &std::path::Path) -> (OpenedLog, Receiver<Input>) {
@@ -193,7 +193,7 @@ fn directory_cannot_be_opened_twice() {
 fn another_nodes_directory_is_refused_in_one_line() {
     let dir = tempfile::tempdir().expect("a directory");
     opened(dir.path());
-    let other = LogOptions { node: NodeId(2), others: vec![NodeId(1)], ..options() };
+    let other = RaftLogOptions { node: NodeId(2), others: vec![NodeId(1)], ..options() };
     let error = open(dir.path(), &other, |_| ()).expect_err("foreign").to_string();
     assert!(error.contains("belongs to node 1, not to node 2"), "{error}");
     assert!(!error.contains('\n'));
@@ -203,7 +203,7 @@ fn another_nodes_directory_is_refused_in_one_line() {
 #[test]
 fn a_directory_that_joins_keeps_its_incarnation_and_is_given_an_id() {
     let dir = tempfile::tempdir().expect("a directory");
-    let options = LogOptions::new(NodeId(0), Vec::new());
+    let options = RaftLogOptions::new(NodeId(0), Vec::new());
     let begin = || super::prepare_join(dir.path(), &options).expect("the directory opens");
     let incarnation = begin().expect("it belongs to no cluster");
     assert_eq!(begin(), Some(incarnation));

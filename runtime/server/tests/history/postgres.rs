@@ -224,9 +224,9 @@ async fn errors_do_not_contain_the_password() {
     let url: PostgresUrl = wrong.parse().expect("a URL");
     let error = PostgresWriter::new(url.clone()).open(CLUSTER).await.expect_err("wrong password");
     let read = PostgresReader::new(url).expect("a thread").task("x").await.expect_err("wrong");
-    for said in [error.to_string(), format!("{error:?}"), read.to_string()] {
-        assert!(!said.contains("s3cret") && !said.contains(PASSWORD), "{said}");
-        assert!(said.contains("password authentication failed"), "{said}");
+    for text in [error.to_string(), format!("{error:?}"), read.to_string()] {
+        assert!(!text.contains("s3cret") && !text.contains(PASSWORD), "{text}");
+        assert!(text.contains("password authentication failed"), "{text}");
     }
 }
 

@@ -45,13 +45,13 @@ impl State {
             work += 1 + self
                 .run_conditions
                 .get(slot)
-                .map_or(0, |course| course.dependencies().len() / 16);
-            let told = changes.resolved_dependencies;
+                .map_or(0, |run_conditions| run_conditions.dependencies().len() / 16);
+            let reported = changes.resolved_dependencies;
             self.edit_conditions_head(slot, |head| head.alarm = None);
             self.check_conditions(slot, changes);
             self.promote_touched_keys();
             self.set_alarm(slot);
-            work += self.dirty.len() - watched + changes.resolved_dependencies - told;
+            work += self.dirty.len() - watched + changes.resolved_dependencies - reported;
         }
     }
 
@@ -132,7 +132,7 @@ impl State {
         let run = self.slab.get(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
         let profile = &self.profiles.get(run.profile)?.profile;
         let conditions = profile.conditions();
-        let head = self.run_conditions.get(slot).map(|course| &course.head);
+        let head = self.run_conditions.get(slot).map(|run_conditions| &run_conditions.head);
         // During a resume the run can be `Held` without a cause, until its predecessor is admitted.
         let queues = || {
             run.is_runnable()

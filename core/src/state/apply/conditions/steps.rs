@@ -63,7 +63,10 @@ impl State {
         self.unlink(slot);
         let token = self.start_attempt(slot, InstanceId::SCHEDULER, changes);
         self.alarm_now(slot);
-        let first = self.run_conditions.get(slot).map_or(0, |course| course.dependencies().len());
+        let first = self
+            .run_conditions
+            .get(slot)
+            .map_or(0, |run_conditions| run_conditions.dependencies().len());
         for (index, part) in (first..).zip(parts) {
             self.set_dependency(slot, index, part);
         }
@@ -80,12 +83,15 @@ impl State {
     /// attempt after the last step. Upholds S36.
     pub(super) fn advance_workflow(&mut self, slot: u32, token: u64, changes: &mut Changes) {
         let own = self.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
-        let (Some(stop), Some(course)) = (own.map(|open| open.stop), self.run_conditions.get(slot))
+        let (Some(stop), Some(run_conditions)) =
+            (own.map(|open| open.stop), self.run_conditions.get(slot))
         else {
             return;
         };
-        let first = course.upstreams().len();
-        for (step, action) in step_actions(&self.step_rows(slot), course.steps(), stop.is_some()) {
+        let first = run_conditions.upstreams().len();
+        for (step, action) in
+            step_actions(&self.step_rows(slot), run_conditions.steps(), stop.is_some())
+        {
             match action {
                 StepAction::Start(work) => {
                     self.begin_step((slot, first + step), Token(token), &work, changes)

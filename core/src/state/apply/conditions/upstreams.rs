@@ -51,8 +51,8 @@ impl State {
         archived: &ArchivedUpstreams,
     ) -> Result<Dependency, Refusal> {
         let Some(task) = self.find(id) else {
-            let told = archived.iter().find(|(own, _)| **own == *id && !self.is_deleted(id));
-            let (_, outcome) = told.ok_or(Refusal::UpstreamUnknown)?;
+            let reported = archived.iter().find(|(own, _)| **own == *id && !self.is_deleted(id));
+            let (_, outcome) = reported.ok_or(Refusal::UpstreamUnknown)?;
             return Ok(Dependency { outcome: Some(outcome.clone()), ..Dependency::named(id) });
         };
         if self.dependents_len(task) >= limits::DEPENDENTS_MAX {

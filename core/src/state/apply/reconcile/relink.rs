@@ -129,7 +129,8 @@ impl State {
                 continue;
             }
             let after = profile.conditions().after.clone();
-            let waited = before.map_or(!after.is_empty(), |course| course.head.waits);
+            let waited =
+                before.map_or(!after.is_empty(), |run_conditions| run_conditions.head.waits);
             let (waits, before) =
                 (waited && !links.released.contains(&run.0), before.unwrap_or(&none));
             self.drop_conditions(slot);

@@ -50,27 +50,27 @@ impl ReferenceModel {
 
     pub(super) fn rerun_archived(
         &mut self,
-        past: &ArchivedTaskRef<'_>,
+        archived: &ArchivedTaskRef<'_>,
         rerun: Rerun<'_>,
     ) -> Result<Applied, Refusal> {
         if let Some(answer) = self.repeated_request(rerun.key) {
             return answer;
         }
-        let target = self.load_archived(past, Some(rerun.kind))?;
+        let target = self.load_archived(archived, Some(rerun.kind))?;
         self.rerun(target, rerun)
     }
 
     pub(super) fn load_archived(
         &mut self,
-        past: &ArchivedTaskRef<'_>,
-        wish: Option<RerunKind>,
+        archived: &ArchivedTaskRef<'_>,
+        requested: Option<RerunKind>,
     ) -> Result<RecordRef, Refusal> {
-        let serial = past.serial.0;
-        match self.named(past.id) {
+        let serial = archived.serial.0;
+        match self.named(archived.id) {
             Some(held) if held != serial => return Err(Refusal::Stale),
             Some(_) => {}
             None => {
-                let Some((known, gone, entry)) = self.archived.get(past.id) else {
+                let Some((known, gone, entry)) = self.archived.get(archived.id) else {
                     return Err(Refusal::Stale);
                 };
                 // A task that left memory in this entry did so after its row was read.
@@ -85,12 +85,12 @@ impl ReferenceModel {
                 if back.runs == 0 && back.overlap.is_none() {
                     back.become_task_of_runs();
                 }
-                if let Some(RerunKind::Retry(run)) = wish
+                if let Some(RerunKind::Retry(run)) = requested
                     && (run.0 == 0 || run.0 > back.runs)
                 {
                     return Err(Refusal::NoSuchRun);
                 }
-                if wish == Some(RerunKind::RetryLatest) && back.runs == 0 {
+                if requested == Some(RerunKind::RetryLatest) && back.runs == 0 {
                     return Err(Refusal::NoSuchRun);
                 }
                 self.records.insert(serial, back);
@@ -158,8 +158,8 @@ impl ReferenceModel {
     }
 
     /// Checks that the run to retry exists and has finished.
-    fn check_retry(&self, wish: RerunKind, serial: u64, runs: u32) -> Result<(), Refusal> {
-        let run = match wish {
+    fn check_retry(&self, requested: RerunKind, serial: u64, runs: u32) -> Result<(), Refusal> {
+        let run = match requested {
             RerunKind::Trigger => return Ok(()),
             RerunKind::RetryLatest => runs,
             RerunKind::Retry(run) => run.0,

@@ -40,9 +40,9 @@ fn partial_prune_is_reported_when_cluster_becomes_unreachable() {
     let args = ApplyArgs { file, owner, prune, yes: false, dry_run: false, exit_code: false };
     let rows = ["a", "b"].map(|id| ApplyRow::new(id.to_owned(), ApplyResult::Removed));
     let away = Failure::new(code::UNREACHABLE, "a node did not answer");
-    let told = args.outcome(&rows, 1, Some(away)).expect_err("others may be there");
+    let reported = args.outcome(&rows, 1, Some(away)).expect_err("others may be there");
     let why = "some schedules may not have been pruned: a node did not answer";
-    assert_eq!((told.code, &*told.message), (code::TASK_FAILED, why));
+    assert_eq!((reported.code, &*reported.message), (code::TASK_FAILED, why));
 }
 
 #[test]

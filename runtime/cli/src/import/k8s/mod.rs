@@ -44,7 +44,7 @@ const BACKOFF_MAX_MS: i64 = 360_000;
 pub(super) fn import(text: &str, timezone: &str) -> Result<Report, Failure> {
     let documents = documents(text)?;
     let error = fields::api_error(&documents);
-    let mut found = Found::default();
+    let mut found = InputObjects::default();
     for document in documents {
         found.add(document, "");
     }
@@ -95,14 +95,14 @@ fn documents(text: &str) -> Result<Vec<Value>, Failure> {
 
 /// The objects of the input, with lists flattened.
 #[derive(Default)]
-struct Found {
+struct InputObjects {
     cron_jobs: Vec<Map<String, Value>>,
     /// The kind and name of every other object.
     others: Vec<String>,
     has_list: bool,
 }
 
-impl Found {
+impl InputObjects {
     /// The items of a typed list such as `CronJobList` have no `kind`, so the list supplies it.
     fn add(&mut self, mut value: Value, default_kind: &str) {
         let kind = value["kind"].as_str().unwrap_or(default_kind).to_owned();

@@ -42,9 +42,9 @@ pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), ApiError
     let (given, mut reset) = split_nulls(body)?;
     let task = read_task(&given)?;
     // A message cannot tell an empty list from an absent one.
-    let told = fields::of_spec(&task)?;
+    let reported = fields::of_spec(&task)?;
     let named = read_raw(&given)?.into_keys();
-    reset.extend(named.filter(|name| name != "payload" && !told.contains_key(name)));
+    reset.extend(named.filter(|name| name != "payload" && !reported.contains_key(name)));
     Ok((task, reset))
 }
 
@@ -66,12 +66,12 @@ fn split_nulls(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), ApiError> {
 }
 
 /// An error as `application/problem+json` (RFC 9457).
-pub fn problem(fault: &ApiError, request_id: &str) -> serde_json::Value {
-    let v1::Error { code, reason, detail, errors, retry_after: _ } = &fault.0;
+pub fn problem(error: &ApiError, request_id: &str) -> serde_json::Value {
+    let v1::Error { code, reason, detail, errors, retry_after: _ } = &error.0;
     serde_json::json!({
         "type": format!("urn:dtask:error:{}", reason.to_ascii_lowercase()),
         "title": title(reason),
-        "status": fault.http_status(),
+        "status": error.http_status(),
         "detail": detail,
         "code": code,
         "reason": reason,

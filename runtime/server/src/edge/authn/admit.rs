@@ -8,7 +8,7 @@ use tonic::Code;
 
 use super::Authenticator;
 use crate::edge::authz::{Permission, out_of_scope};
-use crate::edge::context::{CALLER_HEADER, Caller, Credential, Holder};
+use crate::edge::context::{CALLER_HEADER, Caller, Credential, TokenIdentity};
 use crate::edge::listener;
 
 /// The cookie in which the web UI keeps its access token. The prefix binds it to this host and to
@@ -107,7 +107,7 @@ pub fn unauthenticated() -> ApiError {
     )
 }
 
-fn role_too_low(Holder { principal, grant }: &Holder, required: Role) -> ApiError {
+fn role_too_low(TokenIdentity { principal, grant }: &TokenIdentity, required: Role) -> ApiError {
     let (name, has, needs) = (&principal.name, grant.role.name(), required.name());
     let detail = format!(
         "access token {name} has the {has} role, but this request requires the {needs} role"

@@ -14,7 +14,7 @@ use dtask_core::grant::{Principal, TokenGrant, TokenGrants};
 use tokio::sync::watch;
 
 pub use self::admit::{COOKIE, unauthenticated};
-use super::context::Holder;
+use super::context::TokenIdentity;
 use super::tls::ServerTls;
 
 /// Checks the credentials of incoming requests against the replicated access tokens, and holds the
@@ -34,7 +34,7 @@ pub struct Authenticator {
 #[derive(Debug, Default)]
 struct KnownTokens {
     by_name: TokenGrants,
-    by_hash: HashMap<[u8; 32], Arc<Holder>>,
+    by_hash: HashMap<[u8; 32], Arc<TokenIdentity>>,
     /// False until the node has loaded the tokens for the first time.
     loaded: bool,
 }
@@ -66,7 +66,7 @@ impl Authenticator {
     pub(crate) fn set_grants(&self, grants: TokenGrants) {
         let holder = |name: &str, grant: &TokenGrant| {
             let principal = Arc::new(Principal { name: name.into(), hash: Some(grant.hash) });
-            (grant.hash, Arc::new(Holder { principal, grant: grant.clone() }))
+            (grant.hash, Arc::new(TokenIdentity { principal, grant: grant.clone() }))
         };
         let known = KnownTokens {
             by_hash: grants.iter().map(|(name, grant)| holder(name, grant)).collect(),
@@ -91,7 +91,7 @@ impl Authenticator {
     }
 
     /// Looks up an access token by its hash. It may have expired.
-    pub(crate) fn holder(&self, hash: &[u8; 32]) -> Option<Arc<Holder>> {
+    pub(crate) fn holder(&self, hash: &[u8; 32]) -> Option<Arc<TokenIdentity>> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.by_hash.get(hash).cloned()
     }

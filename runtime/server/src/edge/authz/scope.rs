@@ -7,11 +7,11 @@ use dtask_core::namespace;
 use dtask_core::state::view::TaskView;
 use tonic::Code;
 
-use crate::edge::context::{Holder, RequestContext};
+use crate::edge::context::{RequestContext, TokenIdentity};
 
 impl RequestContext {
     /// The caller's access token, if it is limited to some queues or task types.
-    pub(crate) fn scoped_token(&self) -> Option<&Holder> {
+    pub(crate) fn scoped_token(&self) -> Option<&TokenIdentity> {
         self.token().filter(|holder| holder.grant.is_scoped())
     }
 
@@ -88,7 +88,10 @@ impl RequestContext {
 }
 
 /// The error for a request outside a token's scope. It names the scope, followed by `why`.
-pub(in crate::edge) fn out_of_scope(Holder { principal, grant }: &Holder, why: &str) -> ApiError {
+pub(in crate::edge) fn out_of_scope(
+    TokenIdentity { principal, grant }: &TokenIdentity,
+    why: &str,
+) -> ApiError {
     let list = |what: &str, words: &[Box<str>]| {
         (!words.is_empty()).then(|| format!("{what} {}", words.join(", ")))
     };

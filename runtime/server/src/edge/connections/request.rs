@@ -438,12 +438,12 @@ where
         });
         let call = match call {
             Ok(call) => call,
-            Err(fault) => {
+            Err(error) => {
                 connection.count_unauthenticated();
                 let call =
                     AdmittedRequest::with(connection, kind, RequestContext::anonymous(), None);
                 return Box::pin(async move {
-                    let response = fault.into_status().into_http();
+                    let response = error.into_status().into_http();
                     Ok(response.map(|body| ResponseBody::new(body, call, 0)))
                 });
             }

@@ -8,7 +8,7 @@ use crate::edge::quota::MemoryCharge;
 fn holder(name: &str, role: Role) -> Caller {
     let (door, (kinds, queues, created_at, expires_at)) =
         (Authenticator::unauthenticated(), Default::default());
-    let pass = TokenGrant {
+    let grant = TokenGrant {
         hash: [1; 32],
         role,
         kinds,
@@ -17,7 +17,7 @@ fn holder(name: &str, role: Role) -> Caller {
         created_at,
         expires_at,
     };
-    door.set_grants([(name.into(), pass)].into());
+    door.set_grants([(name.into(), grant)].into());
     Caller::Token(door.holder(&[1; 32]).expect("the token was just added"))
 }
 

@@ -213,8 +213,8 @@ mod tests {
             match text.parse::<PostgresUrl>() {
                 Ok(url) => {
                     assert!(!format!("{url} {url:?}").contains("s3cret"), "{url:?}");
-                    let said = url.hide("password s3cret%2Fword or s3cret/word failed");
-                    assert!(!text.contains("%2F") || !said.contains("s3cret"), "{said}");
+                    let message = url.hide("password s3cret%2Fword or s3cret/word failed");
+                    assert!(!text.contains("%2F") || !message.contains("s3cret"), "{message}");
                 }
                 Err(error) => assert!(!error.to_string().contains("s3cret"), "{error}"),
             }
@@ -250,9 +250,9 @@ mod tests {
     fn short_password_is_masked_only_inside_urls() {
         let url: PostgresUrl = "postgres://me:a@db.example/history".parse().expect("a URL");
         assert_eq!(url.to_string(), "postgres://me:***@db.example/history");
-        let said = "database \"a\" at postgres://me:a@db.example/history is away";
+        let text = "database \"a\" at postgres://me:a@db.example/history is away";
         let shown = "database \"a\" at postgres://me:***@db.example/history is away";
-        assert_eq!(url.hide(said), shown);
+        assert_eq!(url.hide(text), shown);
     }
 
     #[test]

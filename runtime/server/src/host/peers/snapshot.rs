@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{Addresses, CloneHead as _};
+use super::{AddressRotation, CloneHead as _};
 use crate::ports::SnapshotRead;
 
 /// Pieces read ahead for a snapshot stream.
@@ -36,7 +36,7 @@ async fn verify_peer(node: NodeId, channel: Channel) -> Result<Channel, Status> 
 /// Sends a snapshot file, and waits until the receiver has accepted its last piece.
 pub(super) async fn transfer(
     client: &ClientConfig,
-    addresses: &Addresses,
+    addresses: &AddressRotation,
     head: Envelope,
     index: u64,
     term: u64,

@@ -149,8 +149,8 @@ async fn ambiguous_or_empty_selection_is_refused() {
         (json!({"filter": {"queue": "a"}, "page_token": "7"}), "page_token"),
         (json!({"filter": {"queu": "a"}}), "filter.queu"),
     ] {
-        let said = post(&cluster, 0, "cancel", &body).await;
-        assert_eq!((said.status, &said.body["errors"][0]["field"]), (400, &json!(field)), "{body}");
+        let text = post(&cluster, 0, "cancel", &body).await;
+        assert_eq!((text.status, &text.body["errors"][0]["field"]), (400, &json!(field)), "{body}");
     }
     assert_eq!(post(&cluster, 0, "cancel", &json!({"all": true})).await.body["count"], 0);
     assert_eq!(post(&cluster, 0, "burn", &json!({})).await.status, 405);

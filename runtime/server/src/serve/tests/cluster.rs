@@ -55,10 +55,10 @@ async fn request_id_creates_one_task_across_nodes() {
             [keyed(task("", "other"), "order-17"), keyed(task("own-2", "noop"), "order-18")]
         {
             let refused = ask(other).await.expect_err("another request");
-            let fault =
+            let error =
                 dtask_client::api::ApiError::from_status(&refused).expect("a node's own word");
             assert_eq!(refused.code(), tonic::Code::AlreadyExists);
-            assert_eq!(fault.0.reason, "IDEMPOTENCY_KEY_REUSED");
+            assert_eq!(error.0.reason, "IDEMPOTENCY_KEY_REUSED");
         }
     }
     cluster.stop_all().await;

@@ -19,8 +19,8 @@ async fn nightly(cluster: &TestCluster) {
 }
 
 #[track_caller]
-fn refused(said: &HttpReply, status: u16, reason: &str) {
-    assert_eq!((said.status, &said.body["reason"]), (status, &json!(reason)), "{}", said.text);
+fn refused(text: &HttpReply, status: u16, reason: &str) {
+    assert_eq!((text.status, &text.body["reason"]), (status, &json!(reason)), "{}", text.text);
 }
 
 #[tokio::test]
@@ -68,9 +68,9 @@ async fn put_replaces_the_spec_and_creates_no_task() {
         ("PATCH", r#"{"cron_expr":"0 25 * * *"}"#, "cron_expr"),
         ("PATCH", r#"{"at":"2030-01-01T00:00:00Z"}"#, "schedule"),
     ] {
-        let said = call(&cluster, 0, &format!("{line} {TASK}"), "", body).await;
-        let found = said.body["errors"][0]["field"].as_str().unwrap_or_default();
-        assert_eq!((said.status, found), (400, field), "{body}: {}", said.text);
+        let text = call(&cluster, 0, &format!("{line} {TASK}"), "", body).await;
+        let found = text.body["errors"][0]["field"].as_str().unwrap_or_default();
+        assert_eq!((text.status, found), (400, field), "{body}: {}", text.text);
     }
     cluster.stop_all().await;
 }
@@ -147,8 +147,8 @@ async fn paused_queue_or_cluster_starts_nothing_until_resumed() {
     assert_eq!(mail["paused"]["note"], json!("the relay is down"));
 
     let nameless = queues.pause_queue(v1::PauseQueueRequest::default()).await;
-    let fault = ApiError::from_status(&nameless.expect_err("that would be the cluster"));
-    assert_eq!(fault.map(|fault| fault.0.errors[0].field.clone()).as_deref(), Some("name"));
+    let error = ApiError::from_status(&nameless.expect_err("that would be the cluster"));
+    assert_eq!(error.map(|error| error.0.errors[0].field.clone()).as_deref(), Some("name"));
 
     let line = "POST /v1/cluster/pause";
     let all = call(&cluster, follower, line, "", r#"{"note":"we move"}"#).await;
@@ -210,11 +210,11 @@ async fn concurrent_updates_all_apply() {
     nightly(&cluster).await;
     let edits = [r#"{"priority":7}"#, r#"{"max_retries":9}"#, r#"{"timeout":"5m"}"#];
     let patch = format!("PATCH {TASK}");
-    let said = futures_util::future::join_all(
+    let text = futures_util::future::join_all(
         edits.iter().enumerate().map(|(at, edit)| call(&cluster, at, &patch, "", edit)),
     );
-    for said in said.await {
-        assert_eq!(said.status, 200, "{}", said.text);
+    for text in text.await {
+        assert_eq!(text.status, 200, "{}", text.text);
     }
     let look = call(&cluster, 0, &format!("GET {TASK}"), "", "").await.body;
     assert_eq!((&look["priority"], &look["max_retries"]), (&json!(7), &json!(9)));
@@ -228,8 +228,8 @@ async fn input_that_would_be_ignored_is_refused() {
     nightly(&cluster).await;
     let condition = "If-Match: \"1.77\"\r\n";
     for line in [format!("DELETE {TASK}"), format!("POST {TASK}/pause")] {
-        let said = call(&cluster, 0, &line, condition, "").await;
-        refused(&said, 400, "FIELD_INVALID");
+        let text = call(&cluster, 0, &line, condition, "").await;
+        refused(&text, 400, "FIELD_INVALID");
     }
     // An empty expression, as from an unset template variable, must not make the task run at once.
     let spec = json!({"id": "b", "type": "noop", "cron_expr": ""}).to_string();
@@ -248,9 +248,9 @@ async fn deleted_schedule_is_not_found_while_history_still_has_its_row() {
     let deleted = call(&cluster, 0, &format!("DELETE {TASK}"), "", "").await;
     assert_eq!(deleted.status, 200, "{}", deleted.text);
     for action in ["cancel", "pause"] {
-        let said = call(&cluster, 0, &format!("POST {TASK}/{action}"), "", "{}").await;
-        refused(&said, 404, "NOT_FOUND");
-        assert!(said.text.contains("report\\\" not found"), "{}", said.text);
+        let text = call(&cluster, 0, &format!("POST {TASK}/{action}"), "", "{}").await;
+        refused(&text, 404, "NOT_FOUND");
+        assert!(text.text.contains("report\\\" not found"), "{}", text.text);
     }
     cluster.stop_all().await;
 }

@@ -121,8 +121,13 @@ async fn resend_of_a_deleted_task_gets_410_and_a_new_submit_creates_it() {
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/a", "", "").await.status, 200);
     // A resend is recognized by its retry header, or by the first request's key.
     for head in ["Idempotency-Retry: true\r\n", key] {
-        let told = call(&cluster, 0, "POST /v1/tasks", head, &task).await;
-        assert_eq!((told.status, &told.body["reason"]), (410, &json!("DELETED")), "{}", told.text);
+        let reported = call(&cluster, 0, "POST /v1/tasks", head, &task).await;
+        assert_eq!(
+            (reported.status, &reported.body["reason"]),
+            (410, &json!("DELETED")),
+            "{}",
+            reported.text
+        );
         assert_eq!(call(&cluster, 0, "GET /v1/tasks/a", "", "").await.status, 404);
     }
     let anew = call(&cluster, 0, "POST /v1/tasks", "", &task).await;
@@ -152,8 +157,8 @@ async fn out_of_range_time_is_refused_and_a_stored_one_breaks_no_list() {
         let never = v1::TaskSpec { at: Some(micros), ..task("never", "noop") };
         let request = v1::SubmitTaskRequest { task: Some(Box::new(never)), ..Default::default() };
         let status = client.submit_task(request).await.expect_err("no calendar has it");
-        let fault = ApiError::from_status(&status).expect("the node says why");
-        assert_eq!(fault.0.errors[0].field, "at", "{fault:?}");
+        let error = ApiError::from_status(&status).expect("the node says why");
+        assert_eq!(error.0.errors[0].field, "at", "{error:?}");
     }
     for id in ["old", "young"] {
         submit(&mut client, task(id, "noop")).await;

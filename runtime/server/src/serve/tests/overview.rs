@@ -35,13 +35,13 @@ async fn fire_times_of_all_tasks_are_listed_in_their_own_time_zones() {
     }
     call(&cluster, 0, "POST /v1/tasks/paused/pause", "", "{}").await;
     let line = "GET /v1/fires?from=2033-03-26T01:00:00Z&to=2033-03-28T01:00:00Z";
-    let said = call(&cluster, 0, line, "", "").await;
-    let fires = &said.body["fires"];
+    let text = call(&cluster, 0, line, "", "").await;
+    let fires = &text.body["fires"];
     assert_eq!(
         column(fires, "task_id"),
         ["paris", "once", "daily", "paris", "daily", "paris"],
         "{}",
-        said.text
+        text.text
     );
     let moved = json!({
         "at": "2033-03-27T01:00:00Z",
@@ -52,7 +52,7 @@ async fn fire_times_of_all_tasks_are_listed_in_their_own_time_zones() {
         "mark": "moved",
         "named": "2033-03-27T02:30:00",
     });
-    assert_eq!((&fires[3], &said.body["partial"]), (&moved, &json!(false)));
+    assert_eq!((&fires[3], &text.body["partial"]), (&moved, &json!(false)));
     assert_eq!(column(fires, "mark"), ["null", "null", "null", "moved", "null", "null"]);
 
     // The same list in pages of two, and then for selected tasks.
@@ -76,9 +76,9 @@ async fn fire_times_of_all_tasks_are_listed_in_their_own_time_zones() {
 async fn an_expression_is_explained_or_refused_by_the_name_of_its_field() {
     let cluster = TestCluster::start(1, None);
     let ask = async |query: &str| call(&cluster, 0, &format!("GET /v1/cron?{query}"), "", "").await;
-    let said = ask("expr=30+2+*+*+*&timezone=Europe/Paris&from=2026-10-24T00:00:00Z&count=3").await;
-    assert_eq!(said.body["explanation"], "At 02:30.", "{}", said.text);
-    let fires = &said.body["fires"];
+    let text = ask("expr=30+2+*+*+*&timezone=Europe/Paris&from=2026-10-24T00:00:00Z&count=3").await;
+    assert_eq!(text.body["explanation"], "At 02:30.", "{}", text.text);
+    let fires = &text.body["fires"];
     assert_eq!(column(fires, "mark"), ["null", "first_pass", "null"]);
     assert_eq!(column(fires, "abbreviation"), ["CEST", "CEST", "CET"]);
     for (query, field, reason) in [
@@ -87,8 +87,8 @@ async fn an_expression_is_explained_or_refused_by_the_name_of_its_field() {
         ("expr=@daily&count=1001", "count", "FIELD_INVALID"),
     ] {
         let wrong = ask(query).await;
-        let said = (wrong.status, &wrong.body["errors"][0]["field"], &wrong.body["reason"]);
-        assert_eq!(said, (400, &json!(field), &json!(reason)), "{}", wrong.text);
+        let text = (wrong.status, &wrong.body["errors"][0]["field"], &wrong.body["reason"]);
+        assert_eq!(text, (400, &json!(field), &json!(reason)), "{}", wrong.text);
     }
     cluster.stop_all().await;
 }
@@ -119,13 +119,13 @@ async fn latest_and_unsuccessful_runs_are_listed() {
     let two = |status: &str| vec![(2, status.to_owned()), (3, status.to_owned())];
     // Read once at once, and again after the finished runs have left memory.
     for _ in 0..2 {
-        let said = call(&cluster, 0, line, "", "").await;
-        let runs = &said.body["runs"];
-        assert_eq!(numbers(&runs["good"]), two("succeeded"), "{}", said.text);
-        assert_eq!(numbers(&runs["bad"]), two("failed"), "{}", said.text);
-        assert_eq!(numbers(&runs["once"]), [(1, "succeeded".to_owned())], "{}", said.text);
-        assert_eq!(numbers(&runs["stuck"]), [(1, "ready".to_owned())], "{}", said.text);
-        assert_eq!((&runs["nobody"], &said.body["partial"]), (&json!([]), &json!(false)));
+        let text = call(&cluster, 0, line, "", "").await;
+        let runs = &text.body["runs"];
+        assert_eq!(numbers(&runs["good"]), two("succeeded"), "{}", text.text);
+        assert_eq!(numbers(&runs["bad"]), two("failed"), "{}", text.text);
+        assert_eq!(numbers(&runs["once"]), [(1, "succeeded".to_owned())], "{}", text.text);
+        assert_eq!(numbers(&runs["stuck"]), [(1, "ready".to_owned())], "{}", text.text);
+        assert_eq!((&runs["nobody"], &text.body["partial"]), (&json!([]), &json!(false)));
         let level = async || (cluster.view(0).await.history_lag == 0).then_some(());
         cluster.until("history comes level", level).await;
     }
@@ -151,14 +151,14 @@ async fn troubles_name_the_tasks_and_a_remedy_on_every_node() {
         call(&cluster, 0, &format!("GET /v1/tasks/{id}/wait?timeout=60s"), "", "").await;
     }
     for at in 0..3 {
-        let told = cluster
+        let reported = cluster
             .until("the failures are known", async || {
-                let told = call(&cluster, at, "GET /v1/troubles", "", "").await;
-                let count = told.body["troubles"][0]["count"].as_u64();
-                (count == Some(2)).then_some(told)
+                let reported = call(&cluster, at, "GET /v1/troubles", "", "").await;
+                let count = reported.body["troubles"][0]["count"].as_u64();
+                (count == Some(2)).then_some(reported)
             })
             .await;
-        let trouble = &told.body["troubles"][0];
+        let trouble = &reported.body["troubles"][0];
         assert_eq!(
             (&trouble["kind"], &trouble["task_ids"]),
             (&json!("failing"), &json!(["one", "two"]))
@@ -179,18 +179,24 @@ async fn failures_are_grouped_by_error_and_counted_by_hour() {
         submit(&mut client, task(id, kind)).await;
         call(&cluster, 0, &format!("GET /v1/tasks/{id}/wait?timeout=60s"), "", "").await;
     }
-    let said = call(&cluster, 0, "GET /v1/errors?from=-1h", "", "").await;
-    let error = &said.body["errors"][0];
-    let named = (&error["count"], &error["task_ids"], &said.body["looked_at"], &said.body["more"]);
-    assert_eq!(named, (&json!(2), &json!(["b", "a"]), &json!(2), &json!(false)), "{}", said.text);
+    let message = call(&cluster, 0, "GET /v1/errors?from=-1h", "", "").await;
+    let error = &message.body["errors"][0];
+    let named =
+        (&error["count"], &error["task_ids"], &message.body["looked_at"], &message.body["more"]);
+    assert_eq!(
+        named,
+        (&json!(2), &json!(["b", "a"]), &json!(2), &json!(false)),
+        "{}",
+        message.text
+    );
     assert!(
         error["error"].as_str().is_some_and(|text| text.contains("disk full")),
         "{}",
-        said.text
+        message.text
     );
     for (query, found) in [("type=fails", 1), ("type=noop", 0), ("to=-1h", 0), ("queue=x", 0)] {
-        let said = call(&cluster, 0, &format!("GET /v1/errors?{query}"), "", "").await;
-        assert_eq!(said.body["errors"].as_array().map(Vec::len), Some(found), "{query}");
+        let message = call(&cluster, 0, &format!("GET /v1/errors?{query}"), "", "").await;
+        assert_eq!(message.body["errors"].as_array().map(Vec::len), Some(found), "{query}");
     }
 
     let stats = call(&cluster, 0, "GET /v1/stats?by=status,queue", "", "").await;

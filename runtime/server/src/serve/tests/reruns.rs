@@ -35,7 +35,7 @@ pub(super) fn retry(id: &str, run: Option<u32>, request_id: &str) -> v1::RetryTa
 }
 
 pub(super) fn reason(status: &tonic::Status) -> String {
-    ApiError::from_status(status).map_or_else(String::new, |fault| fault.0.reason)
+    ApiError::from_status(status).map_or_else(String::new, |error| error.0.reason)
 }
 
 #[tokio::test]

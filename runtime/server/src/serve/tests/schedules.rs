@@ -123,14 +123,14 @@ async fn runs_come_newest_first_in_pages_and_one_by_its_number() {
     cluster.until("history comes level", level).await;
     for (number, status) in [(1, 200), (3, 200), (5, 200), (0, 404), (6, 404)] {
         let line = format!("GET /v1/tasks/a/runs/{number}");
-        let said = call(&cluster, 0, &line, "", "").await;
-        assert_eq!(said.status, status, "{line}: {}", said.text);
+        let text = call(&cluster, 0, &line, "", "").await;
+        assert_eq!(text.status, status, "{line}: {}", text.text);
         if status == 200 {
             assert_eq!(
-                (&said.body["run"], &said.body["status"]),
+                (&text.body["run"], &text.body["status"]),
                 (&json!(number), &json!("succeeded"))
             );
-            assert!(said.body["execution_id"].is_u64() && said.body["finished_at"].is_string());
+            assert!(text.body["execution_id"].is_u64() && text.body["finished_at"].is_string());
         }
     }
     cluster.stop_all().await;
@@ -206,13 +206,13 @@ async fn backfill_runs_past_fire_times() {
         ..Default::default()
     };
     let look = v1::BackfillTaskRequest { dry_run: true, ..backfill.clone() };
-    let told = client.backfill_task(look).await.expect("there is a past").into_inner();
+    let reported = client.backfill_task(look).await.expect("there is a past").into_inner();
     let asked = v1::GetTaskRequest { id: "a".to_owned(), ..Default::default() };
     let idle = client.get_task(asked).await.expect("it is known").into_inner();
     assert_eq!((idle.backfill, idle.runs_count), (None, 0), "nothing has begun");
     let begun = client.backfill_task(backfill).await.expect("there is a past").into_inner();
     let fire = |hour| starts_at.map(|at| at + hour * HOUR * 1_000);
-    for task in [told, begun] {
+    for task in [reported, begun] {
         let range = task.backfill.expect("there is a past");
         let ends = (Some(range.next_run_at), range.last_run_at);
         assert_eq!((range.fires, ends), (Some(5), (fire(96), fire(100))));
@@ -246,7 +246,7 @@ async fn oversized_backfill_is_refused() {
     // The hint gives the latest valid end of the range.
     assert!(wrong["hint"].as_str().is_some_and(|hint| hint.contains("2020-01-07T22:40:00Z")));
     let some = r#"{"from":"2020-01-01T00:00:00Z","to":"2020-01-07T22:40:00Z","dry_run":true}"#;
-    let told = call(&cluster, 0, "POST /v1/tasks/a/backfill", "", some).await;
-    assert_eq!(told.body["backfill"]["fires"], 10_000, "{}", told.text);
+    let reported = call(&cluster, 0, "POST /v1/tasks/a/backfill", "", some).await;
+    assert_eq!(reported.body["backfill"]["fires"], 10_000, "{}", reported.text);
     cluster.stop_all().await;
 }

@@ -19,9 +19,9 @@ async fn drained_worker_gets_nothing_new_finishes_and_ends() {
     };
     cluster.until("it runs", async || (status("long").await == "running").then_some(())).await;
 
-    let told = call(&cluster, follower, "POST /v1/workers/w1/drain", "", "").await;
-    assert_eq!(told.status, 200, "{}", told.text);
-    let worker = &told.body["workers"][0];
+    let reported = call(&cluster, follower, "POST /v1/workers/w1/drain", "", "").await;
+    assert_eq!(reported.status, 200, "{}", reported.text);
+    let worker = &reported.body["workers"][0];
     assert_eq!((&worker["draining"], &worker["running"]), (&true.into(), &1.into()), "{worker}");
     submit(&mut client, task("next", "noop")).await;
     assert_eq!((status("long").await, status("next").await), ("running".into(), "ready".into()));
@@ -49,8 +49,10 @@ async fn every_node_reports_the_progress_of_a_running_attempt() {
         async |node, path: &str| call(&cluster, node, &format!("GET {path}"), "", "").await.body;
     let listed = async |node| get(node, "/v1/tasks/long/executions").await["executions"][0].clone();
     for node in 0..3 {
-        let told = async || Some(listed(node).await).filter(|it| it["progress"]["percent"] == 40);
-        let path = format!("/v1/executions/{}", cluster.until("it is listed", told).await["id"]);
+        let reported =
+            async || Some(listed(node).await).filter(|it| it["progress"]["percent"] == 40);
+        let path =
+            format!("/v1/executions/{}", cluster.until("it is listed", reported).await["id"]);
         let alone = async || (get(node, &path).await["progress"]["note"] == "rows").then_some(());
         cluster.until("it is told alone", alone).await;
     }

@@ -35,7 +35,7 @@ impl Api {
                 Ok(v1::ListWorkersResponse { workers })
             }
             Ok(reply) => Err(unexpected_reply(&reply)),
-            Err(NotServed::Refused(fault)) => Err(fault),
+            Err(NotServed::Refused(error)) => Err(error),
             Err(NotServed::Forward(address)) => {
                 let list = |channel| async move {
                     client(channel)

@@ -289,8 +289,8 @@ mod tests {
         let odd = stretches(&request(Some(0), Some(3 * minute + 1), None)).expect("four");
         assert_eq!(odd.len, 4);
         for (to, step) in [(Some(minute), Some(MINUTE - 1)), (Some(10_081 * minute), None)] {
-            let fault = stretches(&request(Some(0), to, step)).expect_err("too fine");
-            assert_eq!(fault.0.errors[0].field, "step");
+            let error = stretches(&request(Some(0), to, step)).expect_err("too fine");
+            assert_eq!(error.0.errors[0].field, "step");
         }
     }
 }

@@ -298,10 +298,13 @@ mod tests {
         owned.profile = profile.into();
         let last_success_at = Some(Timestamp::from_micros(7_900_000));
         let failing = TaskView { consecutive_failures: 2, last_success_at, ..owned.clone() };
-        let told = [&failing, &owned, &plain]
+        let reported = [&failing, &owned, &plain]
             .map(|task| rank(task).expect("an active schedule has a rank"));
         // The two that never succeeded count from their creation.
-        assert_eq!(told.map(|((rank, _), at)| (rank, at.last_success)), [(0, 7), (1, 1), (2, 1)]);
+        assert_eq!(
+            reported.map(|((rank, _), at)| (rank, at.last_success)),
+            [(0, 7), (1, 1), (2, 1)]
+        );
         let pause = dtask_core::state::view::PauseView { since: Timestamp::MAX, note: "".into() };
         assert_eq!(rank(&TaskView { paused: Some(pause), ..plain }), None);
     }

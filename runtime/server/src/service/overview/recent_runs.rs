@@ -83,11 +83,11 @@ impl Api {
                     strips.entry(id.clone()).or_default().insert((0, run.run), run);
                 }
                 Ok(None) => {}
-                Err(fault) if fault.code() == Code::NotFound => {}
+                Err(error) if error.code() == Code::NotFound => {}
                 // The task has left memory, and the database is unavailable.
-                Err(fault) if fault.code() == Code::Unavailable => partial = true,
-                Err(fault) if fault.is(Reason::HistoryGap) => partial = true,
-                Err(fault) => return Err(fault),
+                Err(error) if error.code() == Code::Unavailable => partial = true,
+                Err(error) if error.is(Reason::HistoryGap) => partial = true,
+                Err(error) => return Err(error),
             }
         }
         let runs = strips.into_iter().map(|(id, strip)| {

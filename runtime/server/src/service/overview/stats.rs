@@ -144,12 +144,12 @@ mod tests {
         };
         let hours = vec![hour(22, "a", 1, 500), hour(23, "a", 2, 300), hour(24, "a", 3, 100)];
         let rows = rows([hours, vec![hour(23, "b", 7, 0)]].concat(), 24 * HOUR);
-        let told: Vec<_> = rows
+        let reported: Vec<_> = rows
             .iter()
             .map(|row| (row.at / HOUR, row.queue.as_deref(), row.count, row.run_s, row.run_s_max))
             .collect();
         assert_eq!(
-            told,
+            reported,
             [
                 (0, Some("a"), 3, 1.6, 0.5),
                 (0, Some("b"), 7, 0.0, 0.0),

@@ -24,8 +24,8 @@ impl Api {
         let silent = match self.ask(Request::Troubles).await {
             Ok(Reply::Troubles { troubles, capped }) => {
                 let troubles = troubles.into_iter().map(task_trouble).collect();
-                let told = v1::ListTroublesResponse { at: 0, troubles, capped };
-                return self.with_node_troubles(told).await;
+                let reported = v1::ListTroublesResponse { at: 0, troubles, capped };
+                return self.with_node_troubles(reported).await;
             }
             Ok(reply) => return Err(unexpected_reply(&reply)),
             Err(NotServed::Forward(address)) => {
@@ -36,31 +36,31 @@ impl Api {
                 };
                 let asked = self.leaders.call_over(&address, ForwardKind::Read, list);
                 match tokio::time::timeout(LEADER_MAX, asked).await {
-                    Ok(Ok(told)) => return Ok(told),
+                    Ok(Ok(reported)) => return Ok(reported),
                     Ok(Err(_)) | Err(_) => format!("the leader at {address} is not responding"),
                 }
             }
             // The forwarding node builds its own response.
-            Err(NotServed::Refused(fault)) if self.context.forwarded => return Err(fault),
+            Err(NotServed::Refused(error)) if self.context.forwarded => return Err(error),
             Err(NotServed::Refused(_)) => "the cluster has no leader".to_owned(),
         };
         let message = format!(
             "{silent}, so no new runs can start and task problems cannot be listed; run `dtask \
              cluster status` to see which nodes are up"
         );
-        let mut told = self.with_node_troubles(v1::ListTroublesResponse::default()).await?;
-        told.troubles.insert(0, trouble(v1::TroubleKind::Node, told.at, 1, message));
-        Ok(told)
+        let mut reported = self.with_node_troubles(v1::ListTroublesResponse::default()).await?;
+        reported.troubles.insert(0, trouble(v1::TroubleKind::Node, reported.at, 1, message));
+        Ok(reported)
     }
 
     /// Adds the troubles of nodes and of the history database, as this node sees them.
     async fn with_node_troubles(
         &self,
-        mut told: v1::ListTroublesResponse,
+        mut reported: v1::ListTroublesResponse,
     ) -> Result<v1::ListTroublesResponse, ApiError> {
-        told.at = when::now().as_micros();
-        told.troubles.extend(node_troubles(&self.cluster().await?, told.at));
-        Ok(told)
+        reported.at = when::now().as_micros();
+        reported.troubles.extend(node_troubles(&self.cluster().await?, reported.at));
+        Ok(reported)
     }
 }
 
@@ -113,8 +113,8 @@ fn node_troubles(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     troubles
 }
 
-fn task_trouble(told: Trouble) -> v1::Trouble {
-    let kind = match told.kind {
+fn task_trouble(reported: Trouble) -> v1::Trouble {
+    let kind = match reported.kind {
         TroubleKind::Failing => v1::TroubleKind::Failing,
         TroubleKind::Late => v1::TroubleKind::Late,
         TroubleKind::NoWorker => v1::TroubleKind::NoWorker,
@@ -122,8 +122,8 @@ fn task_trouble(told: Trouble) -> v1::Trouble {
         TroubleKind::Skipping => v1::TroubleKind::Skipping,
         TroubleKind::Paused => v1::TroubleKind::Paused,
     };
-    let task_ids = told.tasks.iter().map(|task| task.id.to_string()).collect();
-    let tasks = told.tasks.into_iter().map(|task| v1::AffectedTask {
+    let task_ids = reported.tasks.iter().map(|task| task.id.to_string()).collect();
+    let tasks = reported.tasks.into_iter().map(|task| v1::AffectedTask {
         id: task.id.into(),
         name: task.name.into(),
         r#type: task.kind.into(),
@@ -131,11 +131,11 @@ fn task_trouble(told: Trouble) -> v1::Trouble {
         since: task.since.as_micros(),
     });
     v1::Trouble {
-        message: format!("{}; {}", told.summary, told.advice),
+        message: format!("{}; {}", reported.summary, reported.advice),
         task_ids,
         tasks: tasks.collect(),
-        error: told.error,
-        ..trouble(kind, told.since.as_micros(), told.count, told.summary)
+        error: reported.error,
+        ..trouble(kind, reported.since.as_micros(), reported.count, reported.summary)
     }
 }
 
@@ -173,8 +173,9 @@ mod tests {
         assert_eq!(node_troubles(&well, 9), []);
         let cluster = v1::Cluster { nodes, history_age: 60_000, ..v1::Cluster::default() };
         let at = 100_000_000;
-        let told = node_troubles(&cluster, at);
-        let kinds: Vec<_> = told.iter().map(|trouble| (trouble.kind(), trouble.since)).collect();
+        let reported = node_troubles(&cluster, at);
+        let kinds: Vec<_> =
+            reported.iter().map(|trouble| (trouble.kind(), trouble.since)).collect();
         let expected = [
             (v1::TroubleKind::Node, at),
             (v1::TroubleKind::Clock, at),
@@ -182,6 +183,6 @@ mod tests {
             (v1::TroubleKind::History, at - 60_000_000),
         ];
         assert_eq!(kinds, expected);
-        assert!(told[0].message.contains("node 2 at b:7100"), "{told:?}");
+        assert!(reported[0].message.contains("node 2 at b:7100"), "{reported:?}");
     }
 }

@@ -74,7 +74,7 @@ impl Api {
                     let stream = self.leaders.stream(&address, read).await?;
                     Ok(Attachment::Leader(Box::new(stream)))
                 }
-                NotServed::Refused(fault) => Err(fault),
+                NotServed::Refused(error) => Err(error),
             },
             Some(Reply::NotLive { .. }) => self.attach_finished(&first, token).await,
             Some(piece) => {
@@ -172,11 +172,11 @@ fn read_acks(mut reader: Streaming<v1::AttachLogsRequest>) -> AckedOffset {
 /// Waits for the next piece, and passes acknowledgements on to the node meanwhile.
 async fn next_piece(
     pieces: &mut ReplyStream,
-    said: &mut Option<AckedOffset>,
+    text: &mut Option<AckedOffset>,
     place: u64,
 ) -> Option<Reply> {
     loop {
-        let Some(more) = said else {
+        let Some(more) = text else {
             // The client sends no more acknowledgements, so everything sent to it counts as read.
             pieces.acknowledge(place).await;
             return pieces.next().await;
@@ -185,7 +185,7 @@ async fn next_piece(
             biased;
             progress = more.changed() => match progress.map(|()| *more.borrow_and_update()) {
                 Ok(offset) => pieces.acknowledge(offset).await,
-                Err(_) => *said = None,
+                Err(_) => *text = None,
             },
             piece = pieces.next() => return piece,
         }

@@ -143,8 +143,8 @@ impl Api {
         match self.full_attempt(&row.task_id, row.view.token).await {
             Ok(Some(view)) => Ok(Some(AttemptRow { view, ..row })),
             Ok(None) => Ok(Some(row)),
-            Err(fault) if fault.is(Reason::HistoryGap) => Ok(None),
-            Err(fault) => Err(fault),
+            Err(error) if error.is(Reason::HistoryGap) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 }

@@ -17,7 +17,7 @@ use tonic::Code;
 
 use super::prefix::first_match;
 use super::scan::ListParams;
-use super::unstored::Unstored;
+use super::unstored::HistoryShortfall;
 use crate::convert::{spec, views};
 use crate::ports::{HistoryRead, TaskQuery};
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
@@ -122,7 +122,7 @@ impl Api {
         &self,
         walk: &ListParams,
         level: Option<bool>,
-    ) -> Result<Option<(&dyn HistoryRead, Unstored)>, ApiError> {
+    ) -> Result<Option<(&dyn HistoryRead, HistoryShortfall)>, ApiError> {
         let history = if walk.partial { self.history().await.ok().flatten() } else { None };
         let Some(history) = history else { return Ok(None) };
         let level = match level {
@@ -137,7 +137,7 @@ impl Api {
         &self,
         history: &dyn HistoryRead,
         rows: Vec<(PagePosition, TaskView)>,
-        unstored: &Unstored,
+        unstored: &HistoryShortfall,
         walk: ListParams,
     ) -> Result<v1::ListTasksResponse, ApiError> {
         let (rows, mut next) = cut(rows, walk.limit, |(place, _)| place.clone());
@@ -184,11 +184,11 @@ impl Api {
                     && (whole.status == row.status || filter.matches(&whole.summary()))
             })),
             // The task is gone, or has a step outside the caller's scope.
-            Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
+            Err(error) if matches!(error.code(), Code::NotFound | Code::PermissionDenied) => {
                 Ok(None)
             }
-            Err(fault) if fault.is(Reason::HistoryGap) => Ok(None),
-            Err(fault) => Err(fault),
+            Err(error) if error.is(Reason::HistoryGap) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -216,7 +216,7 @@ impl Api {
         &self,
         history: &dyn HistoryRead,
         rows: Vec<(PagePosition, TaskView)>,
-        unstored: &Unstored,
+        unstored: &HistoryShortfall,
         filter: &TaskFilter,
     ) -> Result<Option<Vec<(PagePosition, TaskView)>>, ApiError> {
         let ids: Vec<Box<str>> = rows.iter().map(|(_, row)| row.id.clone()).collect();

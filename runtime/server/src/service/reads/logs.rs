@@ -59,8 +59,7 @@ impl Api {
             None => None,
         };
         let (follow, offset) = (request.follow, request.offset);
-        let reader =
-            |source| LogReader { source, follow, offset, sent: (Instant::now(), 0) };
+        let reader = |source| LogReader { source, follow, offset, sent: (Instant::now(), 0) };
         let follow_request =
             Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
         let mut pieces =
@@ -77,7 +76,7 @@ impl Api {
                         let stream = self.leaders.stream(&address, read).await?;
                         Ok(reader(LogSource::Leader(Box::new(stream))))
                     }
-                    NotServed::Refused(fault) => Err(fault),
+                    NotServed::Refused(error) => Err(error),
                 }
             }
             Ok(Some(Reply::NotLive { .. })) => self.finished_log(&request, token).await,
@@ -151,11 +150,11 @@ impl Api {
             .map_err(|away| self.history_failed(&away))?;
         let latest = latest.filter(|row| only.is_none_or(|it| it == row.incarnation));
         let losses = self.losses(history, task_id, run).await?;
-        if let Err(fault) = losses.check_task() {
+        if let Err(error) = losses.check_task() {
             // A live task is affected only if the row of an earlier task with its id hides its executions.
             let row = history.task(task_id).await.map_err(|away| self.history_failed(&away))?;
             if serial.is_none_or(|serial| row.is_some_and(|row| row.serial != serial)) {
-                return Err(fault);
+                return Err(error);
             }
         }
         losses.check_latest(latest.as_ref().map(|row| row.view.token))?;

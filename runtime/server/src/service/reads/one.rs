@@ -200,8 +200,8 @@ impl Api {
         }
         match self.attempt(token, true).await {
             Ok(row) => Ok(Some(row.view)),
-            Err(fault) if fault.is(Reason::NotFound) => Ok(None),
-            Err(fault) => Err(fault),
+            Err(error) if error.is(Reason::NotFound) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::service::{Api, unexpected_reply};
 
 /// The tasks for which a page of the database cannot be trusted.
 #[derive(Debug)]
-pub(super) struct Unstored {
+pub(super) struct HistoryShortfall {
     /// The database lacks recent changes, so any live task can be missing.
     pub(super) behind: bool,
     /// Ids of the tasks whose latest row the database rejected.
@@ -27,10 +27,13 @@ impl Api {
         &self,
         history: &dyn HistoryRead,
         behind: bool,
-    ) -> Option<Unstored> {
+    ) -> Option<HistoryShortfall> {
         let losses = history.rejected_rows(RejectedQuery::Tasks).await;
         let losses = losses.map_err(|away| self.history_failed(&away)).ok()?;
-        Some(Unstored { behind, rejected: losses.into_iter().map(|loss| loss.task_id).collect() })
+        Some(HistoryShortfall {
+            behind,
+            rejected: losses.into_iter().map(|loss| loss.task_id).collect(),
+        })
     }
 
     /// Merges the live tasks that the database may lack into `rows`, and keeps one row more than a page.
@@ -39,7 +42,7 @@ impl Api {
     pub(super) async fn add_unstored<K: Ord + Send>(
         &self,
         rows: Vec<(K, TaskView)>,
-        unstored: &Unstored,
+        unstored: &HistoryShortfall,
         walk: &ListParams,
         key: impl Fn(&TaskView) -> Option<K> + Send,
         narrow: impl Fn(&mut TaskFilter, Option<&TaskView>) + Send,

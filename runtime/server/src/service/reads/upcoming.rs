@@ -22,7 +22,7 @@ impl Api {
             Some(PagePosition::Scan(cursor)) => {
                 return self.scan(ListParams { filter: unplanned, ..walk }, cursor).await;
             }
-            Some(PagePosition::NextRun(moment)) => Some(moment),
+            Some(PagePosition::NextRun(time)) => Some(time),
             Some(_) | None => None,
         };
         let (mut tasks, mut size) = (Vec::new(), PageSize::default());
@@ -47,9 +47,9 @@ impl Api {
             }
             // The first read has waited for the leader, which suffices for the rest.
             stale = true;
-            let Some(moment) = after else { break };
+            let Some(time) = after else { break };
             if is_full || tasks.len() >= most {
-                let next_page_token = PagePosition::NextRun(moment).token(walk.fingerprint);
+                let next_page_token = PagePosition::NextRun(time).token(walk.fingerprint);
                 return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
             }
         }

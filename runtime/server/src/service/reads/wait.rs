@@ -55,7 +55,7 @@ impl Api {
                 Ok(finished(&request, view, attempt))
             }
             Ok(Ok(reply)) => Err(unexpected_reply(&reply)),
-            Ok(Err(NotServed::Refused(fault))) => Err(fault),
+            Ok(Err(NotServed::Refused(error))) => Err(error),
             Ok(Err(NotServed::Forward(address))) => {
                 let wait = |mut client: TaskClient| async move {
                     client.wait_task(self.forwarded_request(request)).await

@@ -203,8 +203,8 @@ mod tests {
 
     #[test]
     fn too_large_range_gets_a_hint_with_the_latest_valid_end() {
-        let fault = too_many(Timestamp::from_seconds(600_000));
-        let wrong = &fault.0.errors[0];
+        let error = too_many(Timestamp::from_seconds(600_000));
+        let wrong = &error.0.errors[0];
         assert!(wrong.detail.contains("more than 10000"), "{wrong:?}");
         assert!(wrong.hint.contains("1970-01-07T22:40:00"), "{wrong:?}");
     }

@@ -146,7 +146,9 @@ impl Api {
         response.partial |= found.partial;
         for missing in found.missing {
             match &missing.error {
-                Some(fault) if request.retry && is_gone(request, fault) => response.done += 1,
+                Some(api_error) if request.retry && is_gone(request, api_error) => {
+                    response.done += 1
+                }
                 Some(_) | None => refuse(response, missing),
             }
         }
@@ -176,20 +178,20 @@ impl Api {
         }
         let mut transient = None;
         for (was_live, (id, done)) in join_all(actions).await {
-            let Err(fault) = done else {
+            let Err(api_error) = done else {
                 response.done += 1;
                 continue;
             };
             // The task finished between the read and the action.
-            if was_live && fault.is(Reason::Terminal) {
+            if was_live && api_error.is(Reason::Terminal) {
                 response.left += 1;
                 continue;
             }
             // Keep an unknown outcome, so that the error never claims that nothing was done.
-            if retry_delay(&fault).is_some() && !transient.as_ref().is_some_and(is_unknown) {
-                transient = Some(fault.clone());
+            if retry_delay(&api_error).is_some() && !transient.as_ref().is_some_and(is_unknown) {
+                transient = Some(api_error.clone());
             }
-            refuse(response, v1::RefusedTask { id, error: Some(fault.0) });
+            refuse(response, v1::RefusedTask { id, error: Some(api_error.0) });
         }
         transient.map_or(Ok(()), Err)
     }
@@ -212,13 +214,15 @@ impl Api {
                 Ok(view) => {
                     found.tasks.push(views::task(TaskView { payload: Bytes::new(), ..view }))
                 }
-                Err(fault)
-                    if matches!(fault.code(), Code::NotFound | Code::PermissionDenied)
-                        || fault.is(Reason::HistoryGap) =>
+                Err(api_error)
+                    if matches!(api_error.code(), Code::NotFound | Code::PermissionDenied)
+                        || api_error.is(Reason::HistoryGap) =>
                 {
-                    found.missing.push(v1::RefusedTask { id: id.clone(), error: Some(fault.0) });
+                    found
+                        .missing
+                        .push(v1::RefusedTask { id: id.clone(), error: Some(api_error.0) });
                 }
-                Err(fault) => return Err(fault),
+                Err(api_error) => return Err(api_error),
             }
         }
         if next < ids.len() {
@@ -250,20 +254,20 @@ impl Api {
     ) -> (String, Result<(), ApiError>) {
         let (begun, mut again) = (Instant::now(), request.retry);
         loop {
-            let fault = match self.act_on_one(request, &task, again).await {
+            let error = match self.act_on_one(request, &task, again).await {
                 Ok(()) => return (task.id, Ok(())),
                 // An earlier try deleted it, and the reply was lost.
-                Err(fault) if again && is_gone(request, &fault.0) => return (task.id, Ok(())),
-                Err(fault) => fault,
+                Err(error) if again && is_gone(request, &error.0) => return (task.id, Ok(())),
+                Err(error) => error,
             };
-            match retry_delay(&fault) {
+            match retry_delay(&error) {
                 Some(wait) if begun.elapsed() < RETRY_MAX => {
-                    again |= is_unknown(&fault);
+                    again |= is_unknown(&error);
                     sleep(wait).await;
                 }
                 // An earlier try may have been applied, and no leader can confirm it.
                 Some(_) if again => return (task.id, Err(ApiError::outcome_unknown())),
-                Some(_) | None => return (task.id, Err(fault)),
+                Some(_) | None => return (task.id, Err(error)),
             }
         }
     }
@@ -307,13 +311,13 @@ impl Api {
 /// The delay before a retry, if the error is transient: there is no leader, or history is
 /// unavailable. A longer delay means that the error is the task's own, such as too many unfinished
 /// runs.
-fn retry_delay(fault: &ApiError) -> Option<Duration> {
-    let wait = Duration::from_millis(fault.0.retry_after?.unsigned_abs());
+fn retry_delay(error: &ApiError) -> Option<Duration> {
+    let wait = Duration::from_millis(error.0.retry_after?.unsigned_abs());
     (wait < RETRY_MAX).then_some(wait)
 }
 
-fn is_unknown(fault: &ApiError) -> bool {
-    fault.is(Reason::OutcomeUnknown)
+fn is_unknown(error: &ApiError) -> bool {
+    error.is(Reason::OutcomeUnknown)
 }
 
 fn invalid_page_token() -> ApiError {

@@ -23,7 +23,7 @@ impl Api {
             return Err(self.count_refusal(ApiError::invalid("delay", "requires task.at", hint)));
         }
         let conflict = match self.submit_once(request.clone()).await {
-            Err(fault) if fault.is(Reason::IdConflict) => fault,
+            Err(error) if error.is(Reason::IdConflict) => error,
             result => return result,
         };
         let spec = request.task.get_or_insert_default();

@@ -101,8 +101,8 @@ mod tests {
     #[test]
     fn malformed_value_is_refused() {
         for text in ["2a.3", "=2a", "=x.3", "=2a.3;2b.2"] {
-            let fault = SeenRevisions::decode(text).expect_err(text);
-            assert_eq!(fault.0.errors[0].field, "seen");
+            let error = SeenRevisions::decode(text).expect_err(text);
+            assert_eq!(error.0.errors[0].field, "seen");
         }
     }
 }

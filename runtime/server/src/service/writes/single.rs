@@ -73,11 +73,11 @@ impl Api {
         let asked = (&*request.request_id, request.retry);
         let mut run = self.rerun(&request.id, (kind, own), asked).await;
         // If the run does not exist, say which runs do.
-        if let Err(NotServed::Refused(fault)) = &run
-            && fault.0.errors.iter().any(|wrong| wrong.field == "run")
-            && let Err(fault) = self.check_run_exists(&request.id, request.run, false).await
+        if let Err(NotServed::Refused(error)) = &run
+            && error.0.errors.iter().any(|wrong| wrong.field == "run")
+            && let Err(error) = self.check_run_exists(&request.id, request.run, false).await
         {
-            run = Err(fault.into());
+            run = Err(error.into());
         }
         let forward = |mut client: TaskClient| async move {
             client.retry_task(self.forwarded_request(request)).await
@@ -214,9 +214,9 @@ impl Api {
         id: &str,
         mutation: impl Fn(Option<Box<ArchivedTask>>) -> Request,
     ) -> Result<v1::Task, NotServed> {
-        let mut past = None;
+        let mut archived = None;
         for _ in 0..=HISTORY_READS_MAX {
-            let (stored, as_of) = match self.ask(mutation(past.take())).await? {
+            let (stored, as_of) = match self.ask(mutation(archived.take())).await? {
                 Reply::Task(view) => return Ok(views::task(*view)),
                 Reply::Repeated { stored } => {
                     return Ok(views::task(self.repeated(id, stored).await?));
@@ -225,7 +225,7 @@ impl Api {
                 reply => return Err(unexpected_reply(&reply).into()),
             };
             let (view, before_gap) = self.finished_row(id, stored).await?;
-            past = Some(Box::new(ArchivedTask { view, as_of, before_gap }));
+            archived = Some(Box::new(ArchivedTask { view, as_of, before_gap }));
         }
         Err(ApiError::busy("the task kept being changed by concurrent requests").into())
     }
@@ -326,7 +326,7 @@ impl Api {
                 Reason::Terminal,
                 format!("the task has already finished with status {}", views::status_name(status)),
             ),
-            Err(fault) => fault,
+            Err(error) => error,
         }
     }
 }

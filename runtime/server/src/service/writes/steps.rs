@@ -138,7 +138,7 @@ impl Api {
             (step.work.reused_result, step.work.payload) =
                 (Some(end.within(&mut budget)), Bytes::new());
         }
-        steps::table(&table).map(Some).map_err(|fault| invalid_fields(&[fault]))
+        steps::table(&table).map(Some).map_err(|error| invalid_fields(&[error]))
     }
 
     /// The graph of a run. If that run was a retry that started no step, this is the graph of the
@@ -228,7 +228,7 @@ impl Api {
 
 fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match result {
-        Err(fault) if fault.is(Reason::NotFound) => Ok(None),
+        Err(error) if error.is(Reason::NotFound) => Ok(None),
         other => other.map(Some),
     }
 }

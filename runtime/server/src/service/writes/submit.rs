@@ -46,7 +46,7 @@ impl Api {
         let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
         self.qualify_tasks(&mut request.request_id, std::slice::from_mut(draft));
         let key = IdempotencyKey::check(&request.request_id, ID_MAX)
-            .map_err(|fault| self.count_refusal(fault))?;
+            .map_err(|error| self.count_refusal(error))?;
         key.assign_id(None, draft);
         // Only a follower needs a copy, for forwarding.
         let copy = (!self.status.is_leader()).then(|| request.clone());
@@ -58,10 +58,10 @@ impl Api {
         let (task, id) = {
             let mut draft = request.task.unwrap_or_default();
             let places = self.pacer.reserve(std::slice::from_ref(&draft));
-            if let Some(_places) = places.map_err(|fault| self.count_refusal(fault))? {
+            if let Some(_places) = places.map_err(|error| self.count_refusal(error))? {
                 Box::pin(self.pacer.wait()).await;
             }
-            spec::take_task(&mut draft).map_err(|fault| self.count_refusal(fault))?
+            spec::take_task(&mut draft).map_err(|error| self.count_refusal(error))?
         };
         let results = match self.claim(&key, content).await {
             Ok(before) => self.accept(vec![task], retry || before, None).await,
@@ -77,7 +77,7 @@ impl Api {
                     "internal error: the node returned no result for the task",
                 )),
             },
-            Err(NotServed::Refused(fault)) => Err(self.count_refusal(fault)),
+            Err(NotServed::Refused(error)) => Err(self.count_refusal(error)),
             Err(NotServed::Forward(address)) => {
                 let Some(request) = copy else {
                     return Err(self.count_refusal(ApiError::no_leader()));
@@ -114,12 +114,12 @@ impl Api {
         mut request: v1::SubmitTasksRequest,
         mut turn: Option<&mut BatchTurn>,
     ) -> Result<v1::SubmitTasksResponse, ApiError> {
-        check_size(&request).map_err(|fault| self.count_refusal(fault))?;
+        check_size(&request).map_err(|error| self.count_refusal(error))?;
         let _charge =
-            charge_batch(&self.context, &request).map_err(|fault| self.count_refusal(fault))?;
+            charge_batch(&self.context, &request).map_err(|error| self.count_refusal(error))?;
         self.qualify_tasks(&mut request.request_id, &mut request.tasks);
         let key = IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
-            .map_err(|fault| self.count_refusal(fault))?;
+            .map_err(|error| self.count_refusal(error))?;
         for (index, task) in request.tasks.iter_mut().enumerate() {
             key.assign_id(Some(index), task);
         }
@@ -142,7 +142,7 @@ impl Api {
         };
         let outcomes = match outcomes {
             Ok(outcomes) => outcomes,
-            Err(NotServed::Refused(fault)) => return Err(self.count_refusal(fault)),
+            Err(NotServed::Refused(error)) => return Err(self.count_refusal(error)),
             Err(NotServed::Forward(address)) => {
                 let Some(request) = copy else {
                     return Err(self.count_refusal(ApiError::no_leader()));
@@ -155,7 +155,7 @@ impl Api {
         };
         let mut outcomes = outcomes.into_iter();
         let results = results.into_iter().enumerate().map(|(index, result)| match result {
-            Err(fault) => refused_one(fault),
+            Err(error) => refused_one(error),
             Ok(id) => match outcomes.next() {
                 Some(Ok(accepted)) => accepted_one(views::accepted(id, &accepted)),
                 Some(Err(rejection)) => {
@@ -174,7 +174,7 @@ impl Api {
         &self,
         mut drafts: Vec<v1::TaskSpec>,
     ) -> Result<(Vec<NewTask>, Vec<Result<String, ApiError>>), ApiError> {
-        let _places = self.pacer.reserve(&drafts).map_err(|fault| self.count_refusal(fault))?;
+        let _places = self.pacer.reserve(&drafts).map_err(|error| self.count_refusal(error))?;
         let mut tasks = Vec::with_capacity(drafts.len());
         let mut results = Vec::with_capacity(drafts.len());
         let mut bytes = 0;
@@ -199,18 +199,18 @@ impl Api {
                     tasks.push(task);
                     results.push(Ok(id));
                 }
-                Err(mut fault) => {
+                Err(mut error) => {
                     // A task of 1 kB can have 100 errors, and all results must fit in one message.
                     if results.len() - tasks.len() >= FULL_ERRORS_MAX {
-                        fault.0.errors.truncate(1);
-                        fault
+                        error.0.errors.truncate(1);
+                        error
                             .0
                             .detail
-                            .truncate(fault.0.detail.floor_char_boundary(BRIEF_BYTES_MAX));
-                        fault.0.detail.shrink_to_fit();
-                        fault.0.errors.shrink_to_fit();
+                            .truncate(error.0.detail.floor_char_boundary(BRIEF_BYTES_MAX));
+                        error.0.detail.shrink_to_fit();
+                        error.0.errors.shrink_to_fit();
                     }
-                    results.push(Err(self.count_refusal(fault)));
+                    results.push(Err(self.count_refusal(error)));
                     self.pacer.wait().await;
                 }
             }
@@ -361,6 +361,6 @@ fn accepted_one(accepted: v1::SubmitTaskResponse) -> v1::SubmitResult {
     v1::SubmitResult { accepted: Some(accepted), error: None }
 }
 
-fn refused_one(fault: ApiError) -> v1::SubmitResult {
-    v1::SubmitResult { accepted: None, error: Some(fault.0) }
+fn refused_one(api_error: ApiError) -> v1::SubmitResult {
+    v1::SubmitResult { accepted: None, error: Some(api_error.0) }
 }
