@@ -21,6 +21,8 @@ use crate::check::history::{s18_rows_are_committed, s18_run_number_is_unique};
 const RETRY_MICROS: u64 = 500_000;
 /// The error that a host reports for an unavailable database.
 const UNAVAILABLE: &str = "the database is unavailable";
+/// The error that a host reports for a database that a restored cluster has claimed.
+const FOREIGN: &str = "the database belongs to another cluster";
 
 impl HistoryFaults {
     /// Draws restores, replacements and a backlog limit that is small enough to be reached.
@@ -92,6 +94,8 @@ impl World {
                 self.steer_after_fault(Some(who));
             }
             Err(_) if let Some((RESTORED_CLUSTER, epoch)) = self.history.claim() => {
+                // Like the real host, it reports the failure first. L11 depends on that.
+                self.node_feed(who, Input::HistoryFailed { why: FOREIGN.into() });
                 self.node_feed(who, Input::HistoryForeign { owner: RESTORED_CLUSTER, epoch });
                 self.history_reopen(who, RETRY_MICROS);
             }
