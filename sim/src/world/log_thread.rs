@@ -117,6 +117,21 @@ pub(super) fn find_log(disk: &Disk, node: NodeId) -> Result<Option<RecoveredLog>
         .map_err(|error| Violation::new("S25", format!("node {node} cannot read its log: {error}")))
 }
 
+/// S4: an opened log is durable as it was read. Data that a killed process wrote without syncing
+/// may be trusted only after a sync.
+fn s4_opened_log_is_durable(disk: &Disk, who: usize) -> Verdict {
+    let is_segment = |name: &&str| matches!(DataFile::parse(name), Some(DataFile::Segment(_)));
+    for name in disk.names().filter(is_segment) {
+        hold!(
+            "S4",
+            disk.is_durable(name),
+            "node {} has opened {name}, which a power loss would change",
+            who + 1
+        );
+    }
+    Ok(())
+}
+
 impl World {
     /// Starts a node from its disk. In seeds with crashes, it sometimes crashes again during
     /// recovery.
@@ -148,6 +163,7 @@ impl World {
             let incarnation = Incarnation(self.rng.node.next_u64() | 1);
             let identity = LogIdentity { group: GROUP, node: NodeId(who as u64 + 1), incarnation };
             let ops = LogWriter::create(identity, self.config.segment_bytes);
+            self.s4_log_creation_survives_a_kill(who, &ops)?;
             if !self.perform_start(who, &ops) {
                 return Ok(false);
             }
@@ -161,7 +177,7 @@ impl World {
             return Ok(false);
         }
         writer.synced();
-        self.s4_what_was_read_is_durable(who)?;
+        s4_opened_log_is_durable(&self.nodes[who].disk, who)?;
         let host = &mut self.nodes[who];
         host.log.writer = Some(writer);
         self.create_node(who, found)
@@ -189,19 +205,19 @@ impl World {
         true
     }
 
-    /// S4: an opened log is durable as it was read. Data that a killed process wrote without
-    /// syncing may be trusted only after a sync.
-    fn s4_what_was_read_is_durable(&self, who: usize) -> Verdict {
-        let disk = &self.nodes[who].disk;
-        for name in
-            disk.names().filter(|name| matches!(DataFile::parse(name), Some(DataFile::Segment(_))))
-        {
-            hold!(
-                "S4",
-                disk.is_durable(name),
-                "node {} has opened {name}, which a power loss would change",
-                who + 1
-            );
+    /// S4, on a copy of the disk: the process is killed after each of the operations that create a
+    /// log, and opens what is left. Random crashes rarely fall between a rename and its directory
+    /// sync.
+    fn s4_log_creation_survives_a_kill(&self, who: usize, ops: &[DiskOp]) -> Verdict {
+        let mut disk = self.nodes[who].disk.clone();
+        for op in ops {
+            perform(&mut disk, op);
+            let Some(found) = find_log(&disk, NodeId(who as u64 + 1))? else { continue };
+            let mut reopened = disk.clone();
+            for op in LogWriter::open(&found, self.config.segment_bytes).1 {
+                perform(&mut reopened, &op);
+            }
+            s4_opened_log_is_durable(&reopened, who)?;
         }
         Ok(())
     }
