@@ -254,6 +254,7 @@ probes! {
     OutputRead = "output read to its end",
     RepeatedAfterItsTask = "request repeated after its task left memory",
     QuotaReached = "namespace filled to its quota",
+    QuotaRefusedAllWork = "full namespace refused every kind of new work",
     FollowUp = "request aimed at a recent event",
 }
 

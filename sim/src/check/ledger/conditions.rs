@@ -221,9 +221,11 @@ impl Ledger {
         self.add(made, view.id.clone(), RecordKind::OneOff, (*view.profile).clone(), self.at)?;
         self.by_id.insert(view.id.clone(), serial);
         let of = self.enter_step(&view.id, serial);
+        let payload_hash = xxh3_64(&view.payload);
+        self.payload_sizes.insert(payload_hash, view.payload.len());
         if let Some(task) = self.records.get_mut(&serial) {
             (task.payload_hash, task.priority, task.flow.workflow) =
-                (xxh3_64(&view.payload), view.priority, of);
+                (payload_hash, view.priority, of);
             task.visible.name = if view.name == view.id { Box::default() } else { view.name };
         }
         Ok(())

@@ -7,11 +7,16 @@ use dtask_core::limits::DEDUP_WINDOW;
 use dtask_core::state::State;
 use dtask_core::time::Timestamp;
 
-use super::{Ledger, RecordKind};
+use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
 /// Entries that an expired id can outlast, because each entry forgets a limited number of ids.
 const EXPIRY_ENTRIES_MAX: u32 = 32;
+/// The fixed part of a task's body in memory, in bytes. The limit in L17 has almost no slack, so
+/// that it also detects a leak of small payloads.
+const TASK_HEAD_BYTES: usize = 4;
+/// The fixed part of a run's body in memory, in bytes.
+const RUN_HEAD_BYTES: usize = 21;
 
 /// One finished task that is followed until its id has expired.
 #[derive(Clone, Debug)]
@@ -30,16 +35,48 @@ impl Ledger {
     }
 
     /// L17 and S68: once history has every change, memory holds exactly the unfinished tasks and
-    /// runs.
+    /// runs, and no more bytes than they need.
     pub fn l17_finished_records_are_evicted(&self, state: &State) -> Verdict {
-        let tasks = self.live_tasks().len();
-        let runs =
-            self.unfinished().filter(|(_, it)| matches!(it.kind, RecordKind::Run { .. })).count();
+        let (mut tasks, mut runs, mut needed) = (0, 0, 0);
+        for serial in self.live_tasks() {
+            tasks += 1;
+            needed += self.task_bytes(&self.records[&serial]);
+        }
+        for (_, run) in self.unfinished() {
+            if let RecordKind::Run { parent } = run.kind {
+                runs += 1;
+                needed += self.run_bytes(run, &self.records[&parent]);
+            }
+        }
         let found = (state.live_tasks() as usize, state.records());
         let detail = || format!("{found:?} tasks and records for {tasks} tasks and {runs} runs");
         hold!("S68", found.0 >= tasks && found.1 >= tasks + runs, "memory has only {}", detail());
         hold!("L17", found == (tasks, tasks + runs), "memory still has {}", detail());
+        let held = state.held_bytes();
+        hold!("L17", held <= needed as u64, "{held} bytes are held, but {needed} are needed");
         Ok(())
+    }
+
+    /// The most bytes that an unfinished task needs for its id, name, trace context and payload.
+    fn task_bytes(&self, task: &LedgerRecord) -> usize {
+        let trace = if task.trace.is_empty() { 0 } else { size_of::<u16>() + task.trace.len() };
+        let names = task.id.len() + task.visible.name.len();
+        TASK_HEAD_BYTES + names + trace + self.payload_sizes[&task.payload_hash]
+    }
+
+    /// The most bytes that an unfinished run of `task` needs.
+    fn run_bytes(&self, run: &LedgerRecord, task: &LedgerRecord) -> usize {
+        let size = |hash: Option<u64>| hash.map_or(0, |hash| self.payload_sizes[&hash]);
+        // A started run keeps its payload when the task is edited.
+        let before_edit = run.began.filter(|(revision, _)| *revision != task.revision);
+        let retained = size(run.payload_override.or(before_edit.map(|(_, payload)| payload)));
+        // A manual run has a second copy of its own payload for its history row.
+        let recorded = match run.visible.records_payload {
+            true => size_of::<u32>() + size(self.stored_payload(run)),
+            false => 0,
+        };
+        let reason = if run.cancelled { "replaced".len() } else { 0 };
+        RUN_HEAD_BYTES + retained + recorded + reason
     }
 
     /// S68 and L17: the id of a finished task stays reserved for the deduplication window and no

@@ -116,6 +116,8 @@ pub struct Ledger {
     expiring: Option<eviction::ExpiringId>,
     /// The size of the largest payload, in bytes.
     largest_payload: u64,
+    /// The size of each payload in bytes, by its hash.
+    payload_sizes: BTreeMap<u64, usize>,
 }
 
 /// The log entry that contains the current command.

@@ -61,11 +61,13 @@ fn runs(rule: OnFailure, all_good: bool) -> bool {
 }
 
 impl Ledger {
-    /// Remembers a payload if it is a table of steps.
+    /// Remembers a payload's size, and its steps if it is a table of steps.
     pub(super) fn remember_table(&mut self, payload: &[u8]) {
         self.largest_payload = self.largest_payload.max(payload.len() as u64);
+        let hash = xxh3_64(payload);
+        self.payload_sizes.insert(hash, payload.len());
         if let Ok(steps) = steps::read(payload) {
-            self.flows.tables.insert(xxh3_64(payload), steps);
+            self.flows.tables.insert(hash, steps);
         }
     }
 
