@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::member::LEVEL_2;
 use dtask_core::state::outbox::AttemptRow;
@@ -127,8 +128,12 @@ impl Comparison<'_> {
             hold!("S45", restored == until, "{id} waits until {restored:?}, not {until:?}");
         }
 
+        let may_expire = may_have_conditions(known);
         for known in self.unfinished_runs(known, last_run.as_ref(), source) {
             let run = runs.iter().find(|run| run.run == known.run);
+            if run.is_none() && may_expire && self.is_finished_by_restore(*serial, known.run) {
+                continue;
+            }
             hold!("S45", run.is_some(), "{id} has lost its unfinished run {known:?}");
             run.map_or(Ok(()), |run| same_run(id, &known, run))?;
             let inputs = old.and_then(|old| backup.run_input(old, known.run));
@@ -157,6 +162,16 @@ impl Comparison<'_> {
             attempt.map_or(Ok(()), |it| same_attempt(known, open, it))?;
         }
         Ok(())
+    }
+
+    /// Whether the restored history backlog shows that the restore finished this run. The task's
+    /// view does not show the end of a backfill run, unless that is its latest run.
+    fn is_finished_by_restore(&self, serial: u64, run: RunNumber) -> bool {
+        let batch = |after| self.restored.history_batch(after, limits::HISTORY_BATCH_CHANGES_MAX);
+        std::iter::successors(batch(self.restored.stored()), |last| batch(last.through))
+            .flat_map(|batch| batch.runs)
+            .filter(|row| (row.incarnation, row.view.run) == (serial, run))
+            .any(|row| row.view.finished_at == Some(self.restored.at()))
     }
 
     fn unfinished_runs(
