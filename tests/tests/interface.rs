@@ -84,15 +84,16 @@ fn grpc_calls_are_listed() {
 #[test]
 fn grpc_calls_list_their_required_role() {
     let source = sources();
-    let arms = between(&source, "fn needs(rpc: Rpc) -> Needs {", "\n}");
+    let arms = between(&source, "fn required_permission(rpc: Rpc) -> Permission {", "\n}");
     for row in rows(&section("http-api", "Routes")) {
         for call in code_spans(row[1]) {
             let mut words = arms.split(|c: char| !c.is_ascii_alphanumeric());
             words.find(|word| *word == call).expect("every call has a match arm");
-            let needs = words.skip_while(|word| *word != "Needs").filter(|word| !word.is_empty());
+            let needs =
+                words.skip_while(|word| *word != "Permission").filter(|word| !word.is_empty());
             let role = match needs.take(4).collect::<Vec<_>>()[..] {
-                ["Needs", "Role", "Role", role] => role.to_lowercase(),
-                ["Needs", "Everything", "Role", role] => format!("{}*", role.to_lowercase()),
+                ["Permission", "Role", "Role", role] => role.to_lowercase(),
+                ["Permission", "Unscoped", "Role", role] => format!("{}*", role.to_lowercase()),
                 ref other => panic!("{call} needs {other:?}"),
             };
             assert_eq!(row[2], role, "the role of {call}");
@@ -122,7 +123,7 @@ fn statuses_are_listed() {
 #[test]
 fn exit_codes_are_listed() {
     let source = sources();
-    let codes = between(&source, "pub mod code {", "\n}").split(": u8 = ").skip(1);
+    let codes = between(&source, "mod code {", "\n}").split(": u8 = ").skip(1);
     let codes = codes.filter_map(|code| code.split(';').next()).map(str::to_owned);
     same(codes.collect(), column(&section("errors", "CLI exit codes"), 0));
 }

@@ -61,7 +61,7 @@ fn core_uses_the_glossary() {
                     ident.is_some_and(|ident| banned.iter().any(|word| ident.contains(word)))
                 })
             });
-            if named || code.contains("fn get_") {
+            if named || (code.contains("fn get_") && !code.contains("fn get_mut(")) {
                 wrong.push(format!("{name}:{} {}", index + 1, line.trim()));
             }
         }

@@ -33,7 +33,7 @@ function closure(name, seen = new Set()) {
 
 /** One of the lists of `files!`. @param {string} list */
 const listed = (list) =>
-  read('../process/src/http/files.rs')
+  read('../server/src/http/files.rs')
     .match(`\n    ${list} \\[\n([^\\]]*)`)?.[1]
     .match(/[^"\s]+/g) ?? [];
 
