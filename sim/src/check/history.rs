@@ -79,10 +79,10 @@ pub fn s18_history_is_exact(chain: &CommittedLog, history: &HistoryDb) -> Verdic
     let gaps = history.gaps().map(|gap| (gap.from, gap.to));
     let excuses = GapCoverage::new(gaps, chain.departed(), chain.state());
     for (number, act) in chain.audit_entries() {
-        let row = history.act(number);
+        let row = history.audit_entry(number);
         hold!(
             "S31",
-            row == Some(act) || row.is_none() && excuses.act(number),
+            row == Some(act) || row.is_none() && excuses.audit_entry(number),
             "change {number} is {act:?}; history says {row:?}"
         );
     }

@@ -107,7 +107,7 @@ impl RestoreBaseline {
             let same = held.as_ref().is_some_and(|held| spec(held) == spec(known));
             hold!("S45", same, "the restored cluster has {held:?} for {known:?}");
         }
-        let entries = self.history.acts_after(self.committed);
+        let entries = self.history.audit_entries_after(self.committed);
         for revoke in entries.filter(|entry| entry.action == AuditAction::RevokeToken) {
             let grant = restored.grants().get(&revoke.target);
             let is_back = grant.is_some_and(|grant| grant.created_at < revoke.at);

@@ -45,7 +45,7 @@ impl World {
             return Ok(());
         }
         let lost = self.lose_majority()?;
-        self.history.hand_to(RESTORED_CLUSTER);
+        self.history.set_owner(RESTORED_CLUSTER);
         lost.into_iter().for_each(|who| self.node_start(who));
         self.history_reset();
         let until = self.at + PAUSE_WITHIN_MICROS;

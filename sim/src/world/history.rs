@@ -38,7 +38,7 @@ struct Tables {
     runs: BTreeMap<(Box<str>, u64, u32), RunRow>,
     attempts: BTreeMap<Token, AttemptRow>,
     gaps: BTreeMap<u64, HistoryGap>,
-    acts: BTreeMap<u64, AuditEntry>,
+    audit: BTreeMap<u64, AuditEntry>,
 }
 
 /// The history database, with its latest backup.
@@ -74,7 +74,7 @@ impl HistoryDb {
         if let Some(gap) = batch.gap {
             tables.gaps.insert(gap.from, gap);
         }
-        // Only a later change replaces a row, because a deposed leader may write last.
+        // An earlier change never replaces a row, because a deposed leader may write last.
         for row in &batch.tasks {
             let key = (row.view.id.clone(), row.view.serial);
             upsert(&mut tables.tasks, key, row, |row| row.number);
@@ -87,19 +87,19 @@ impl HistoryDb {
             upsert(&mut tables.attempts, row.view.token, row, |row| row.number);
         }
         for row in &batch.audit_entries {
-            tables.acts.entry(row.number).or_insert_with(|| row.entry.clone());
+            tables.audit.entry(row.number).or_insert_with(|| row.entry.clone());
         }
         Ok(cursor)
     }
 
     /// The audit entry with this change number.
-    pub fn act(&self, number: u64) -> Option<&AuditEntry> {
-        self.now.acts.get(&number)
+    pub fn audit_entry(&self, number: u64) -> Option<&AuditEntry> {
+        self.now.audit.get(&number)
     }
 
     /// The audit entries after a change, oldest first.
-    pub fn acts_after(&self, number: u64) -> impl Iterator<Item = &AuditEntry> {
-        self.now.acts.range(number + 1..).map(|(_, act)| act)
+    pub fn audit_entries_after(&self, number: u64) -> impl Iterator<Item = &AuditEntry> {
+        self.now.audit.range(number + 1..).map(|(_, entry)| entry)
     }
 
     /// A database with the same rows and no backup.
@@ -132,8 +132,8 @@ impl HistoryDb {
     }
 
     /// Makes a restored cluster the owner.
-    pub fn hand_to(&mut self, heir: ClusterId) {
-        self.now.cursor = self.now.cursor.map(|cursor| SimCursor { cluster: heir, ..cursor });
+    pub fn set_owner(&mut self, cluster: ClusterId) {
+        self.now.cursor = self.now.cursor.map(|cursor| SimCursor { cluster, ..cursor });
     }
 
     /// Replaces the database and its backup by an empty one, which the next cluster to connect

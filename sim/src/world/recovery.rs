@@ -278,7 +278,7 @@ fn reconcile(
         now,
     )?;
     let after = recall.after();
-    for entry in history.acts_after(after) {
+    for entry in history.audit_entries_after(after) {
         recall.add_audit_entry(entry.action, &entry.target, &entry.detail);
     }
     for mut row in history.newest_tasks().filter(|row| row.number > after).cloned() {

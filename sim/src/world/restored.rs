@@ -123,7 +123,7 @@ impl RestoredCluster {
             perform(&mut disk, &op);
         }
         let mut history = baseline.history().copy();
-        history.hand_to(cluster);
+        history.set_owner(cluster);
         let found = read_disk(&disk, id)?.ok_or_else(|| broken("its log is not found"))?;
         let levels = FeatureLevels { min: LEVEL_1, max: state.level() };
         let defaults = NodeConfig::new(id, vec![id], incarnation, seed);

@@ -8,6 +8,6 @@ mod member;
 mod members;
 mod model_check;
 mod persistence;
+mod random_faults;
 mod single_voter;
 mod snapshots;
-mod traces;

@@ -1,4 +1,5 @@
-//! Converted entries of release a33e213 keep the results that they had in that release.
+//! Raft log entries that release a33e213 wrote (log format 1) are converted on upgrade. Applying
+//! them must give the same results as in that release.
 
 use alloc::vec::Vec;
 

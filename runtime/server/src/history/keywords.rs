@@ -1,4 +1,4 @@
-//! The text values that history stores for enums.
+//! The text values that history stores for enums. Those of task settings are in `dtask_core`.
 
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::AuditEntry;

@@ -48,7 +48,8 @@ impl Directory {
             .create(true)
             .truncate(false)
             .write(true)
-            // Root backs up directories of other users, so do not follow a link or block on a FIFO.
+            // An offline backup may run as root in another user's directory, and that user could
+            // replace `lock` with a symlink or a FIFO.
             .custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed())
             .open(path.join("lock"))
             .map_err(failed("cannot write to"))?;

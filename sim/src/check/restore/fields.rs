@@ -253,7 +253,7 @@ impl Comparison<'_> {
         let mut pauses: BTreeMap<&str, &str> =
             backup.paused_queues().map(|(queue, pause)| (queue, &*pause.note)).collect();
         let mut settings_changed = false;
-        for entry in self.history.acts_after(backup.changes()) {
+        for entry in self.history.audit_entries_after(backup.changes()) {
             match entry.action {
                 AuditAction::RevokeToken => drop(tokens.remove(&entry.target)),
                 AuditAction::PauseQueue => drop(pauses.insert(&entry.target, &entry.detail)),

@@ -26,8 +26,8 @@ const FIRST_MICROS: i64 = -211_813_488_000_000_000;
 const TIMESTAMPTZ: Oid = Oid(1184);
 const TIMESTAMPTZ_ARRAY: Oid = Oid(1185);
 
-/// A timestamp as `timestamptz`. Earlier values are clamped to the minimum, and none exceeds the
-/// maximum.
+/// A timestamp as `timestamptz`. Times before 4714 BC are clamped to PostgreSQL's minimum. No
+/// `Timestamp` exceeds its maximum.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PgTimestamp(pub(super) Timestamp);
 

@@ -14,7 +14,7 @@ use crate::service::Api;
 const MINUTE: i64 = 60_000_000;
 /// One hour in microseconds.
 const HOUR: i64 = 3_600_000_000;
-/// The most rows that one request reads: enough for a year by status, or a day of 1,000 queues.
+/// The most rows that one request reads, enough for a year of hourly rows with 5 statuses.
 const ROWS_MAX: usize = 50_000;
 
 /// The key of a response row: its start time, and its status and queue if it is grouped by them.

@@ -9,7 +9,7 @@ use dtask_server::ports::{HistoryRead as _, RejectedQuery, RejectedRow, RowKind}
 use super::{Backend, CLUSTER, Database, count};
 use crate::rows::one_shot;
 
-async fn strict<B: Backend>() -> Database<B> {
+async fn rejecting_database<B: Backend>() -> Database<B> {
     let db = Database::<B>::fresh().await;
     for statement in B::REJECT_BAD {
         db.backend.execute(statement).await;
@@ -22,12 +22,13 @@ fn of_task(id: &str) -> RejectedQuery {
 }
 
 pub(crate) async fn rejected_rows_are_recorded_and_all_other_rows_are_stored<B: Backend>() {
-    let mut db = strict::<B>().await;
+    let mut db = rejecting_database::<B>().await;
     assert_eq!(db.writer.rejected_at(), None);
     let mut batch = db.task_batch(1, 20);
     batch.tasks[4].view.name = "bad".into();
     batch.tasks[19].view.name = "bad".into();
     batch.attempts[8].view.error = "bad".into();
+    // Storing the batch again changes nothing.
     for _ in 0..2 {
         assert_eq!(db.writer.store(&batch).await.expect("stored"), 20);
     }
@@ -71,7 +72,7 @@ pub(crate) async fn rejected_rows_are_recorded_and_all_other_rows_are_stored<B: 
 }
 
 pub(crate) async fn rejected_row_is_no_longer_lost_once_a_later_row_is_stored<B: Backend>() {
-    let mut db = strict::<B>().await;
+    let mut db = rejecting_database::<B>().await;
     let reader = db.reader();
     for (change, name, is_lost) in
         [(1, "good", false), (2, "bad", true), (3, "bad", true), (4, "good", false)]
