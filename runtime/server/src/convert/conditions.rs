@@ -1,5 +1,4 @@
-//! Converts a task's optional settings (`Conditions`) from a submitted spec, and back into an API
-//! task.
+//! Converts a task's optional settings (`Conditions`) between the API and `dtask_core`.
 
 use std::collections::BTreeMap;
 

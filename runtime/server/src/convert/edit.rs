@@ -1,5 +1,4 @@
-//! Merges a partial update into a task's current spec. Fields that the update omits keep their
-//! values.
+//! Merges a partial update into a task's current spec. Omitted fields keep their values.
 
 use bytes::Bytes;
 use dtask_client::api::fields::{self, Fields};
@@ -17,12 +16,10 @@ const SCHEDULE_FIELDS: [&str; 7] =
     ["misfire", "catch_up", "starts_at", "ends_at", "max_runs", "pause_after_failures", "jitter"];
 /// Fields whose meaning differs between one-off and recurring tasks.
 const OVERLAP_FIELDS: [&str; 2] = ["overlap", "postpone_max"];
-/// Fields that apply only to cron schedules.
 const CRON_FIELDS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
 /// More list items than any valid task has in total.
 const ITEMS_MAX: usize = 110_000;
-/// More bytes than any valid task has besides its payload. Its steps can be as large as one
-/// payload.
+/// More bytes than any valid task has besides its payload. Steps can be as large as a payload.
 const TEXT_BYTES_MAX: usize = 2 * limits::PAYLOAD_BYTES_MAX;
 
 /// Returns the complete spec that results from an update. The caller must validate it like a

@@ -4,7 +4,6 @@ use dtask_core::api::is_history_late;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
-/// The advice that accompanies the message of [`history_lag_message`].
 pub const HISTORY_LAG_HINT: &str = "accepted tasks keep running; bring the history database back online, or \
                           replace it with an empty one (missing changes are then recorded as a \
                           gap)";

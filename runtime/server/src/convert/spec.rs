@@ -126,7 +126,6 @@ pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, ApiErro
     })
 }
 
-/// Parses a tag of the form `NAME=VALUE`.
 pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), ApiError> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => {

@@ -1,5 +1,4 @@
-//! Converts a node's views of tasks, runs, attempts, workers, queues and the cluster to API
-//! messages.
+//! Converts a node's views of tasks, runs, attempts, workers and the cluster to API messages.
 
 use std::sync::Arc;
 
@@ -377,7 +376,6 @@ pub const fn status(status: TaskStatus) -> v1::TaskStatus {
     }
 }
 
-/// Returns the name of a status in docs/reference/task.md.
 pub fn status_name(of: TaskStatus) -> &'static str {
     dtask_proto::json::names::name::<v1::TaskStatus>(status(of).into()).unwrap_or_default()
 }

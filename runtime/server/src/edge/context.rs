@@ -30,7 +30,7 @@ pub struct RequestContext {
     /// Another node forwarded the request, so it must not be forwarded again (P3.6). Any gRPC
     /// client can set this, and it grants nothing.
     pub(crate) forwarded: bool,
-    /// The account that the request's memory is charged to. `None` if the caller has no quota.
+    /// The quota that the request's memory is charged to. `None` if the caller has none.
     pub(crate) quota: Option<Arc<ConnectionQuota>>,
 }
 
@@ -41,7 +41,6 @@ pub enum Caller {
     Anonymous,
     /// A node or administrator that has the cluster key or a node certificate.
     ClusterKey,
-    /// A client with a valid access token.
     Token(Arc<TokenIdentity>),
 }
 
@@ -61,7 +60,6 @@ pub(super) enum Credential {
 }
 
 impl RequestContext {
-    /// A context without a namespace or quota.
     pub(crate) const fn new(caller: Caller) -> Self {
         Self { caller, namespace: None, forwarded: false, quota: None }
     }
@@ -81,7 +79,6 @@ impl RequestContext {
         }
     }
 
-    /// The caller's access token, if it presented one.
     pub(crate) fn token(&self) -> Option<&TokenIdentity> {
         match &self.caller {
             Caller::Token(holder) => Some(holder),
@@ -114,7 +111,6 @@ impl Caller {
         *self == Self::ClusterKey || matches!(self, Self::Token(it) if it.grant.role == Role::Admin)
     }
 
-    /// The value of [`CALLER_HEADER`] for this caller.
     fn header_value(&self) -> Option<String> {
         match self {
             Self::Anonymous => None,

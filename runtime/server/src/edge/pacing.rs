@@ -7,11 +7,10 @@ use dtask_proto::{PARTS_MAX, v1};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tonic::Code;
 
-/// The tasks and steps of a request that need no permit, so that large requests cannot lock out
-/// small ones.
+/// The tasks and steps of a request that need no permit, so that small requests always fit.
 const FREE_PARTS: usize = 8;
 
-/// Concurrent requests that scan all schedules. Each holds many calendars of 4 KiB.
+/// Concurrent requests that scan all schedules. Each holds many parsed cron expressions of 4 KiB.
 const SCANS_MAX: usize = 2;
 
 /// Whether a task has a cron expression, time zone or steps, which are expensive to validate.
@@ -36,11 +35,8 @@ impl Default for Pacer {
 }
 
 impl Pacer {
-    /// Reserves queue space for a request's tasks, if any of them is [expensive](takes_a_turn).
-    ///
-    /// # Errors
-    ///
-    /// Too many tasks and steps are waiting.
+    /// Reserves queue space for a request's tasks, if any of them is [expensive](is_expensive).
+    /// Fails if too many tasks and steps are waiting.
     pub(crate) fn reserve(
         &self,
         tasks: &[v1::TaskSpec],
@@ -57,7 +53,6 @@ impl Pacer {
         })
     }
 
-    /// Waits for a permit to scan all schedules.
     pub(crate) async fn scan_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.scans.acquire().await.ok()
     }

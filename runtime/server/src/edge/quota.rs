@@ -63,7 +63,6 @@ impl TokenQuota {
         })
     }
 
-    /// Bytes held above the limit.
     pub(crate) fn excess(&self) -> usize {
         self.held.load(Ordering::Relaxed).saturating_sub(self.held_max)
     }
@@ -84,7 +83,6 @@ impl TokenQuota {
         self.node_requests.clone().acquire_owned().await.ok()
     }
 
-    /// Waits for one of the token's permits to query the history database.
     pub(crate) async fn history_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.history.acquire().await.ok()
     }

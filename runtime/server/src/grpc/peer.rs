@@ -90,8 +90,7 @@ impl PeerGrpc {
         }
     }
 
-    /// Feeds a stream to the node. Backpressure comes from the inbox, and for snapshots from the
-    /// disk.
+    /// Feeds a stream to the node. The inbox provides backpressure, as does the disk for snapshots.
     async fn receive(
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,

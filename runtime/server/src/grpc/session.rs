@@ -207,7 +207,6 @@ fn apply_scope(hello: &mut Hello, grant: &TokenGrant) -> Result<(), String> {
     Ok(())
 }
 
-/// The stream of frames from the node to a worker.
 struct OutgoingFrames {
     frames: FrameReceiver,
     /// Delivers a final `Refused` frame if the worker's `Hello` exceeds its token's scope.

@@ -1,5 +1,4 @@
-//! The gRPC `TaskService`, which submits, reads and changes tasks and streams their logs and
-//! events.
+//! The gRPC `TaskService`: submits, reads and changes tasks, and streams their logs and events.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +30,6 @@ const STREAM_BYTES_MAX: usize = limits::REQUESTS_BYTES_MAX / 2 - limits::MESSAGE
 #[derive(Clone)]
 pub struct TaskGrpc(pub Arc<Service>);
 
-/// The length prefix of a gRPC message.
 const MESSAGE_PREFIX_BYTES: usize = 5;
 
 /// The task that submits one batch of a stream. It is aborted when the stream is dropped.

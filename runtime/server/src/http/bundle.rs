@@ -1,5 +1,5 @@
 //! Bundles the web UI's JavaScript modules into one script. Every file costs a browser time even if
-//! it is cached, and the first screen has 30 modules.
+//! it is cached, and the first screen has about 30 modules.
 //!
 //! This works on lines and does not parse JavaScript, so `tests/web/files.test.js` restricts the
 //! modules to the forms that it handles. `runtime/web/link.js` defines `define`, `need` and `load`.
@@ -55,8 +55,7 @@ fn convert_own(source: &str) -> String {
     format!("{body}return {{{exports}}};\n")
 }
 
-/// Converts a vendored library. Its text and licence stay, and only the final `export{a as b,…}` is
-/// rewritten.
+/// Rewrites only the final `export{a as b,…}` of a vendored library, so its licence stays.
 fn convert_vendored(source: &str) -> String {
     let (body, list) = source.rsplit_once("export{").unwrap_or((source, ""));
     let mut exports = String::new();

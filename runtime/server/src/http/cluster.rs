@@ -92,7 +92,6 @@ pub(super) async fn seats(api: Api, body: Body) -> HttpResult {
     json_response(&api, &api.set_seats(request).await?)
 }
 
-/// Answers the liveness probe, which always succeeds.
 pub(super) async fn healthz() -> &'static str {
     "ok\n"
 }

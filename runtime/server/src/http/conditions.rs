@@ -45,11 +45,8 @@ async fn current(api: &Api, id: &str) -> Result<v1::Task, ApiError> {
     api.task(v1::GetTaskRequest { id: id.to_owned(), stale: false }).await
 }
 
-/// The tag of `If-Match` that an update must find. The leader compares it atomically with the
-/// update. Of several tags, this is the one that the task has now.
-///
-/// # Errors
-/// The header contains no task tag, or the task cannot be read.
+/// The tag of `If-Match`, which the leader compares atomically with the update. Of several tags,
+/// this is the one that the task has now. Fails if the header contains no task tag.
 pub(super) async fn if_match(api: &Api, id: &str, headers: &HeaderMap) -> Result<ETag, ApiError> {
     if !headers.contains_key(IF_MATCH) {
         return Ok(ETag::default());
@@ -67,11 +64,8 @@ pub(super) async fn if_match(api: &Api, id: &str, headers: &HeaderMap) -> Result
     }
 }
 
-/// Refuses a change if the task matches `If-None-Match`. A task never returns to an earlier tag,
-/// so this check does not need to be atomic with the change.
-///
-/// # Errors
-/// The task matches, or it cannot be read.
+/// Refuses a change if the task matches `If-None-Match`. A task never returns to an earlier tag, so
+/// this check does not need to be atomic with the change.
 pub(super) async fn if_none_match(
     api: &Api,
     id: &str,

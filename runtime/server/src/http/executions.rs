@@ -21,8 +21,7 @@ use crate::service::{Api, LogReader};
 
 /// The interval between keep-alive comments, without which proxies close an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// A finished attempt's last chunk arrives within this time. Otherwise the attempt counts as
-/// running.
+/// An attempt whose last chunk does not arrive within this time counts as running.
 const FIRST_CHUNK_WAIT: Duration = Duration::from_millis(100);
 /// A client that accepts server-sent events gets its response after this time even if the attempt
 /// has printed nothing. A proxy would otherwise give up waiting for the headers.

@@ -1,7 +1,5 @@
-//! The web UI's source files in `runtime/web`, and the bundles that browsers get.
-//!
-//! A release build embeds the sources. A debug build reads them on each request, so a reload shows
-//! your changes.
+//! The web UI's source files in `runtime/web`, and the bundles that browsers get. A release build
+//! embeds the sources. A debug build reads them on each request, so a reload shows your changes.
 
 use std::borrow::Cow;
 
@@ -22,8 +20,7 @@ pub(super) const SERVED: [&str; 7] = [
 /// Makes Chromium compile the whole script eagerly, so that all of it is in its code cache.
 const EAGER: &str = "//# allFunctionsCalledOnLoad";
 
-/// The content of a file in [`SERVED`]. Any other name gives `None`, which rules out path
-/// traversal.
+/// The content of a file in [`SERVED`]. Other names give `None`, which rules out path traversal.
 pub(super) fn served(name: &str) -> Option<String> {
     let bare = |name| bundle::minify(&read(name));
     Some(match name {

@@ -19,18 +19,12 @@ use super::response::Problem;
 pub(super) struct BodyRules {
     /// The size limit in bytes.
     pub(super) max: usize,
-    /// The error reason for a larger body.
     pub(super) too_large: Reason,
-    /// The hint for a client that sends a JSON array, which serde would otherwise read as
-    /// positional fields.
+    /// The hint for a body that is a JSON array, which serde would read as positional fields.
     pub(super) array_hint: &'static str,
 }
 
 /// Reads a JSON body as a message. An empty body is the default message.
-///
-/// # Errors
-///
-/// The body is too large, incomplete or invalid.
 pub(super) async fn message<T: DeserializeOwned>(
     body: Body,
     rules: BodyRules,
@@ -38,11 +32,7 @@ pub(super) async fn message<T: DeserializeOwned>(
     json::read(&text(body, rules).await?)
 }
 
-/// Reads the bytes of a JSON body. An empty body becomes `{}`.
-///
-/// # Errors
-///
-/// The body is too large, incomplete or an array.
+/// Reads the bytes of a JSON body. An empty body becomes `{}`, and an array is refused.
 pub(super) async fn text(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiError> {
     let body = bytes(body, rules).await?;
     match body.trim_ascii_start().first() {
@@ -86,11 +76,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     }
 }
 
-/// Sets a message field from a path parameter.
-///
-/// # Errors
-///
-/// The body has a different value for the field.
+/// Sets a message field from a path parameter. Fails if the body has a different value for it.
 pub(super) fn set_from_path(
     field: &str,
     in_body: &mut String,
@@ -104,7 +90,6 @@ pub(super) fn set_from_path(
     Err(ApiError::invalid(field, detail, "omit this field from the body"))
 }
 
-/// The idempotency headers of a write request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct IdempotencyHeaders {
     /// The request id derived from `Idempotency-Key`.
@@ -115,10 +100,6 @@ pub(super) struct IdempotencyHeaders {
 
 impl IdempotencyHeaders {
     /// `max` limits the length of the derived request id.
-    ///
-    /// # Errors
-    ///
-    /// The key is invalid, or `Idempotency-Retry` is neither `true` nor `false`.
     pub(super) fn read(headers: &HeaderMap, max: usize) -> Result<Self, ApiError> {
         let retry = match headers.get("idempotency-retry").map(HeaderValue::as_bytes) {
             None | Some(b"false") => false,
@@ -139,12 +120,9 @@ impl IdempotencyHeaders {
     }
 }
 
-/// The id of at most `max` characters that an `Idempotency-Key` stands for (P8.3): the key itself if
-/// it is a valid id, else its bytes in hexadecimal, or a 128-bit hash if these do not fit. `None` without
-/// a key.
-///
-/// # Errors
-/// An empty key, or one of more than 1,024 bytes.
+/// The id of at most `max` characters for an `Idempotency-Key` (P8.3): the key itself if it is a
+/// valid id, else its bytes in hexadecimal, or a 128-bit hash if these do not fit. `None` without a
+/// key. Fails if the key is empty or has more than 1,024 bytes.
 pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
     let unquoted = unquote(value.as_bytes());
@@ -177,8 +155,7 @@ const KEY_BYTES_MAX: usize = 1_024;
 const KEY_PREFIX: &str = "key-";
 const HASH_PREFIX: &str = "key-hash-";
 
-/// The content of a quoted string (RFC 8941), which is how the IETF draft writes the header's value.
-/// `None` for any other value.
+/// The content of `value` if it is a quoted string (RFC 8941), which the IETF draft prescribes.
 fn unquote(value: &[u8]) -> Option<Vec<u8>> {
     let mut rest = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter().copied();
     let mut content = Vec::new();

@@ -35,7 +35,6 @@ use self::response::HttpResult;
 use crate::edge::listener;
 use crate::service::Service;
 
-/// The router's shared state.
 #[derive(Clone)]
 pub struct HttpState {
     service: Arc<Service>,

@@ -1,5 +1,4 @@
-//! HTTP handlers for queries over all tasks: troubles, fire times, errors, the audit log and
-//! statistics.
+//! HTTP handlers for queries over all tasks, such as troubles, fire times and statistics.
 
 use dtask_proto::v1;
 

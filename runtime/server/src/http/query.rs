@@ -15,15 +15,10 @@ use serde_json::Value;
 /// and are split at encoded commas too.
 const TAG: &str = "tag";
 
-/// A request's undecoded query string.
 pub type QueryString = axum::extract::RawQuery;
 
-/// Parses the query as a message, and adds the fields in `path`.
-///
-/// # Errors
-///
-/// A parameter is unknown, in which case the closest known one is suggested, or has an invalid
-/// value.
+/// Parses the query as a message, and adds the fields in `path`. The error for an unknown parameter
+/// suggests the closest known one.
 pub fn query<T: DeserializeOwned>(
     query_string: &QueryString,
     path: &[(&str, Value)],

@@ -19,11 +19,9 @@ use crate::edge::authn::unauthenticated;
 use crate::edge::context::RequestContext;
 use crate::service::{Api, fresh_id};
 
-/// The longest `X-Request-Id` that is accepted from a client.
 const REQUEST_ID_MAX: usize = 128;
 /// The content types of responses that are sent while they are produced.
 const STREAMED: [&str; 2] = ["text/event-stream", "application/octet-stream"];
-/// The values of `Content-Encoding` that mean compression.
 const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
 
 /// An error response. [`finish_response`] renders its body, because that needs the request id.
@@ -65,7 +63,6 @@ pub(super) fn json_response(api: &Api, message: &(impl Serialize + Clone + 'stat
     json_response_with(api, StatusCode::OK, message)
 }
 
-/// Like [`json_response`], with another status.
 pub(super) fn json_response_with(
     api: &Api,
     status: StatusCode,

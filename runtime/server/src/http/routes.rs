@@ -1,5 +1,4 @@
-//! The table of HTTP routes. The router, each route's permission and `/openapi.json` derive from
-//! it.
+//! The table of HTTP routes, from which the router, permissions and `/openapi.json` derive.
 
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
@@ -160,7 +159,6 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /openapi.json", "", || get(openapi::page)),
 ];
 
-/// Builds the router from [`ROUTES`], plus the handler for bulk actions.
 pub(super) fn router() -> Router<HttpState> {
     let mut router = Router::new().route("/v1/tasks/{id}", post(tasks::bulk));
     for route in ROUTES {

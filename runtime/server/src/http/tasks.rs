@@ -27,7 +27,6 @@ const BATCH: BodyRules = BodyRules {
     too_large: Reason::BatchTooLarge,
     array_hint: "send {\"tasks\":[…]}",
 };
-/// The body of a bulk action.
 const BULK: BodyRules =
     BodyRules { array_hint: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
 /// A body with a few short fields.
@@ -47,8 +46,7 @@ pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> HttpResu
     let status = if accepted.created { StatusCode::CREATED } else { StatusCode::OK };
     let location = format!("/v1/tasks/{}", api.localize(accepted.clone()).id.replace('/', "%2F"));
     let read = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
-    // The task has been accepted, so if it cannot be read now, respond with the fields that are
-    // known.
+    // The task has been accepted, so if it cannot be read now, respond with the known fields.
     let task = api.task(read).await.unwrap_or_else(|_| v1::Task {
         id: accepted.id,
         status: accepted.status,
@@ -119,7 +117,6 @@ pub(super) async fn get(api: Api, Path(id): Path<String>, pairs: QueryString) ->
     with_etag(&api, api.task(request).await)
 }
 
-/// `PUT`: replaces the whole spec.
 pub(super) async fn replace(
     api: Api,
     Path(id): Path<String>,
@@ -130,7 +127,6 @@ pub(super) async fn replace(
     edit(&api, id, &headers, task, EditMode::Whole).await
 }
 
-/// `PATCH`: changes some fields of the spec.
 pub(super) async fn patch(
     api: Api,
     Path(id): Path<String>,

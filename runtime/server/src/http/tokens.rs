@@ -1,5 +1,4 @@
-//! HTTP handlers for access tokens, and the web UI's login, which stores the token in an `HttpOnly`
-//! cookie.
+//! HTTP handlers for access tokens and the web UI's login, which sets an `HttpOnly` cookie.
 
 use axum::body::Body;
 use axum::http::header::{AUTHORIZATION, SET_COOKIE};

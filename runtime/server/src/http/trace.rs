@@ -5,7 +5,6 @@ use dtask_proto::v1;
 
 use crate::convert::trace;
 
-/// Sets the request's trace context on each task that has none of its own.
 pub(super) fn inherit(headers: &HeaderMap, tasks: &mut [v1::TaskSpec]) {
     let Some(parent) = headers.get("traceparent").and_then(|it| it.to_str().ok()) else { return };
     let states = headers.get_all("tracestate").into_iter().filter_map(|it| it.to_str().ok());

@@ -42,8 +42,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
      require-trusted-types-for 'script'; trusted-types lit-html";
 
-/// File URLs contain the hash of all files, so a browser can cache them forever and never mixes two
-/// versions.
+/// File URLs contain the hash of all files, so browsers cache them forever and never mix versions.
 const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 /// The placeholder for that hash in `index.html`.
 const HASH: &str = "{hash}";
@@ -99,9 +98,8 @@ fn preload_links(path: &str, hash: &str) -> String {
     links.join(", ")
 }
 
-/// Serves a static file. During an upgrade a page may request another version's hash; it gets this
-/// node's file, uncached. `index.html` is never served here, because it would lack its security
-/// policy.
+/// Serves a static file. A request with another version's hash, as during an upgrade, gets this
+/// node's file, uncached. `index.html` is not served here, as it would lack its security policy.
 async fn file(Path((wanted, name)): Path<(String, String)>, uri: Uri) -> HttpResult {
     let Some(text) = served(&name).filter(|_| name != INDEX) else {
         return Err(not_found(uri).await);
@@ -150,7 +148,7 @@ mod tests {
         response.expect("it answers")
     }
 
-    /// Returns the status, the `Cache-AttemptControl` header and the body.
+    /// Returns the status, the `Cache-Control` header and the body.
     async fn get(path: &str) -> (u16, String, String) {
         let response = send(path, "identity").await;
         let status = response.status().as_u16();

@@ -52,7 +52,6 @@ impl LeaderPool {
         Self { node, client, channels: Mutex::default(), streams }
     }
 
-    /// Calls the `TaskService` of the leader at `address`.
     pub(super) async fn call<T, F>(
         &self,
         address: &str,
@@ -75,8 +74,7 @@ impl LeaderPool {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // Boxed, or every request's future would be large enough for a TLS handshake, even on the
-        // leader.
+        // Boxed, or every request's future, even on the leader, would have to fit a TLS handshake.
         let channel = Box::pin(self.channel(address)).await?;
         self.map_result(address, kind, Box::pin(call(channel)).await)
     }
@@ -118,8 +116,7 @@ impl LeaderPool {
         if let Some(api_error) = ApiError::from_status(&status) {
             return Err(api_error);
         }
-        // The error comes from the connection and not from the leader, so a write may have reached
-        // the log.
+        // This is a transport error, so a write may have reached the log.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
         tracing::debug!(
             address,
@@ -132,9 +129,8 @@ impl LeaderPool {
         }
     }
 
-    /// Connects, and checks the cluster id. If a configuration file was copied, the leader may
-    /// advertise the address of another cluster with the same key, and the request must not run
-    /// there.
+    /// Connects, and checks the cluster id. With a copied configuration file, the leader may
+    /// advertise the address of another cluster with the same key, which must not run the request.
     async fn connect(&self, address: &str) -> Result<Channel, ApiError> {
         let channel = self.client.connect(address).await.map_err(|_| ApiError::no_leader())?;
         let mut client = ClusterServiceClient::new(channel.clone());

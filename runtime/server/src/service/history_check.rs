@@ -46,15 +46,13 @@ impl Api {
             .retry_after_ms(2_000))
     }
 
-    /// The history reader, limited by the caller's quota. Unlike [`Self::history`], this does not
-    /// check the database.
+    /// The history reader, limited by the caller's quota. It does not verify the database.
     pub(super) fn history_reader(&self) -> Option<&dyn HistoryRead> {
         let history = self.history.as_deref()?;
         let limit = || history.with_quota(&self.context.quota.as_ref()?.token);
         Some(self.limited_history.get_or_init(limit).as_deref().unwrap_or(history))
     }
 
-    /// This node's view of the cluster.
     pub(super) async fn local_view(&self) -> Result<Box<ClusterView>, ApiError> {
         match self.ask_local(Request::Cluster).await? {
             Reply::Cluster(view) => Ok(view),
@@ -90,8 +88,7 @@ impl Api {
             self.history_failed(&HistoryUnavailable(text));
             return Err(ApiError::history_foreign(found));
         }
-        // The database is an earlier one of this cluster, or so new that the log does not name it
-        // yet.
+        // The database is an earlier one of this cluster, or too new for the log to name it.
         if named != 0 && named != epoch {
             let text = format!(
                 "it has epoch {epoch}, but the cluster writes to the database with epoch {named}"

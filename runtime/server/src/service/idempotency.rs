@@ -23,8 +23,7 @@ pub const REQUEST_ID_OF_BATCH_MAX: usize = ID_MAX - INDEX_CHARS_MAX;
 pub(super) struct IdempotencyKey(pub(super) Option<String>);
 
 impl IdempotencyKey {
-    /// Validates a key, which has the syntax of a task id and at most `max` characters. An empty
-    /// string means no key.
+    /// Validates a key as a task id of at most `max` characters. An empty string means no key.
     pub(super) fn check(request_id: &str, max: usize) -> Result<Self, ApiError> {
         if request_id.is_empty() {
             return Ok(Self(None));
@@ -41,9 +40,8 @@ impl IdempotencyKey {
         Ok(Self(Some(request_id.to_owned())))
     }
 
-    /// Gives a task an id if it has none. This happens before forwarding, so that a resent message
-    /// cannot create a second task. Without a key the id is time-ordered, which keeps database
-    /// inserts cheap.
+    /// Gives a task an id if it has none. This precedes forwarding, so that a resent message cannot
+    /// create a second task. Without a key the id is time-ordered, for cheap database inserts.
     pub(super) fn assign_id(&self, index: Option<usize>, draft: &mut v1::TaskSpec) {
         if draft.id.is_empty() {
             draft.id = self.id(index).unwrap_or_else(fresh_id);

@@ -1,8 +1,7 @@
 //! The API operations, implemented once over the protobuf messages for both gRPC and HTTP.
 //!
-//! An operation first asks this node. If only the leader can serve it, the client's message is
-//! forwarded, at most once (P3.6). Data that has left memory is read from the history database
-//! (P8.7).
+//! An operation first asks this node. If only the leader can serve it, it is forwarded, at most
+//! once (P3.6). Data that has left memory is read from the history database (P8.7).
 
 mod cluster;
 mod forward;
@@ -146,7 +145,6 @@ impl Service {
         &self.node
     }
 
-    /// The API for a request that the edge has admitted.
     pub fn api(self: &Arc<Self>, context: RequestContext) -> Api {
         Api { service: self.clone(), context, limited_history: OnceLock::new() }
     }
@@ -175,8 +173,7 @@ impl Api {
         request
     }
 
-    /// Returns this node's result for a write to a task, or forwards the write to the leader with
-    /// `forward`.
+    /// Returns this node's result for a write to a task, or sends it to the leader with `forward`.
     async fn or_forward<T, F>(
         &self,
         here: Result<T, NotServed>,
@@ -206,8 +203,7 @@ impl Api {
         }
     }
 
-    /// The caller as the Raft log records it. A write can be anonymous only on an unauthenticated
-    /// cluster.
+    /// The caller as the Raft log records it. Fails for an anonymous write on a secured cluster.
     fn checked_principal(&self, request: &Request) -> Result<Option<Arc<Principal>>, ApiError> {
         let by = self.context.principal();
         if by.is_none() && request.is_write() && self.status.authenticator().tls().is_some() {
@@ -256,8 +252,7 @@ impl Api {
         }
     }
 
-    /// Sends a request to this node on the caller's behalf, and checks that the caller may see the
-    /// reply.
+    /// Sends a request to this node as the caller, and checks that the caller may see the reply.
     fn ask(&self, request: Request) -> impl Future<Output = Result<Reply, NotServed>> {
         self.ask_as(self.context.forwarded, request)
     }
@@ -306,7 +301,6 @@ fn not_served(forwarded: bool, rejection: Rejection) -> NotServed {
     }
 }
 
-/// The error for a reply whose type does not fit the request.
 fn unexpected_reply(reply: &Reply) -> ApiError {
     tracing::error!(?reply, "internal error: unexpected type of reply to a request");
     ApiError::internal("internal error: the node returned an unexpected type of reply")

@@ -1,5 +1,4 @@
-//! Pagination: page sizes, and page tokens that record where a list stopped and which filters it
-//! had.
+//! Pagination: page sizes, and page tokens that record a list's filters and where it stopped.
 
 use dtask_client::api::ApiError;
 use dtask_core::api::DuePosition;
@@ -17,8 +16,7 @@ const PAGE_MAX: u32 = 1_000;
 /// below the default 4 MiB limit of gRPC clients.
 const PAGE_BYTES: usize = 2 << 20;
 
-/// Payloads or outputs of a page that are looked up concurrently: one for each connection to the
-/// history database.
+/// Concurrent lookups of a page's payloads or outputs: one for each history database connection.
 pub(super) const CONCURRENT_LOOKUPS: usize = 4;
 
 /// The encoded size of a page so far.
@@ -54,7 +52,6 @@ pub(super) enum PagePosition {
     NextRun(DuePosition),
 }
 
-/// Validates the requested page size, and applies the default.
 pub(super) fn size(requested: Option<u32>) -> Result<u32, ApiError> {
     match requested {
         None | Some(0) => Ok(PAGE_DEFAULT),
@@ -134,11 +131,8 @@ impl PagePosition {
         }
     }
 
-    /// Decodes a page token. An empty one means the first page.
-    ///
-    /// # Errors
-    ///
-    /// The token is malformed, or belongs to a request with other filters.
+    /// Decodes a page token. An empty one means the first page. Fails if it is malformed, or
+    /// belongs to a request with other filters.
     pub(super) fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, ApiError> {
         if token.is_empty() {
             return Ok(None);
@@ -154,9 +148,8 @@ impl PagePosition {
         Self::parse(rest).map(Some).ok_or_else(foreign)
     }
 
-    /// Like [`Self::read`], for a list with views. The view does not change the order of a list, so
-    /// a page token is valid in all of them. `fingerprint` gives the request's fingerprint in a
-    /// view.
+    /// Like [`Self::read`], but accepts a page token from any view, because the view does not
+    /// change the order of a list. `fingerprint` gives the request's fingerprint in a view.
     pub(super) fn read_in_any_view(
         token: &str,
         fingerprint: impl Fn(i32) -> u32,

@@ -11,8 +11,7 @@ use crate::edge::authz::{Permission, out_of_scope};
 use crate::edge::context::{CALLER_HEADER, Caller, Credential, TokenIdentity};
 use crate::edge::listener;
 
-/// The cookie in which the web UI keeps its access token. The prefix binds it to this host and to
-/// HTTPS.
+/// The web UI's cookie for its access token. The prefix binds it to this host and to HTTPS.
 pub const COOKIE: &str = "__Host-dtask";
 
 impl Authenticator {
@@ -70,7 +69,7 @@ impl Authenticator {
 }
 
 /// The credential that a request presents. An access token takes precedence over the connection's
-/// certificate, so a client that sends one gets only its permissions.
+/// certificate, so a client that sends one gets only the token's permissions.
 fn presented_credential(is_node: bool, forwarded: bool, headers: &HeaderMap) -> Option<Credential> {
     if is_node && forwarded {
         // Upholds P12.5: a forwarded request that names no caller does not get the node's own

@@ -17,8 +17,7 @@ pub use self::admit::{COOKIE, unauthenticated};
 use super::context::TokenIdentity;
 use super::tls::ServerTls;
 
-/// Checks the credentials of incoming requests against the replicated access tokens, and holds the
-/// node's own credentials.
+/// Checks the credentials of incoming requests against the replicated access tokens.
 #[derive(Debug)]
 pub struct Authenticator {
     /// `None` on an unauthenticated cluster.
@@ -40,7 +39,6 @@ struct KnownTokens {
 }
 
 impl Authenticator {
-    /// The authenticator of an unauthenticated cluster, which admits everything.
     pub fn unauthenticated() -> Arc<Self> {
         Arc::new(Self {
             tls: None,
@@ -81,7 +79,6 @@ impl Authenticator {
         self.known.read().unwrap_or_else(PoisonError::into_inner).loaded
     }
 
-    /// A receiver that is notified whenever the set of access tokens is replaced.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }

@@ -1,6 +1,5 @@
-//! Authorization: the role that each RPC requires, the namespace that a request runs in, and the
-//! queues and task types that a scoped access token may read. `State::apply` checks the scope of
-//! writes.
+//! Authorization: the role that each RPC requires, a request's namespace, and the queues and task
+//! types that a scoped access token may read. `State::apply` checks the scope of writes.
 
 #[cfg(not(madsim))]
 mod namespace;

@@ -1,5 +1,4 @@
-//! Determines the namespace of a request: the access token's own, or the one in the request's
-//! header (P12.10).
+//! Determines a request's namespace from its access token or its header (P12.10).
 
 use std::sync::Arc;
 
@@ -26,8 +25,7 @@ impl RequestContext {
             requested.map(|requested| String::from_utf8_lossy(requested.as_bytes()).into());
         if let Some(requested) = &namespace {
             check_namespace("namespace", requested).map_err(|wrong| invalid_fields(&[wrong]))?;
-            // An operator who pauses the cluster from a namespace might think that only that
-            // namespace pauses.
+            // Otherwise an operator might think that a cluster pause affects only this namespace.
             if matches!(needs, Permission::Unscoped(Role::Metrics | Role::Read | Role::Operate)) {
                 let hint = "omit the namespace, or pass --namespace ''";
                 return Err(ApiError::invalid(

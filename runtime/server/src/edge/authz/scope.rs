@@ -15,7 +15,6 @@ impl RequestContext {
         self.token().filter(|holder| holder.grant.is_scoped())
     }
 
-    /// Whether the caller may read tasks of this queue and type.
     pub(crate) fn may_see(&self, queue: &str, kind: &str) -> bool {
         self.scoped_token().is_none_or(|holder| holder.grant.can_access(queue, kind))
     }
@@ -87,7 +86,6 @@ impl RequestContext {
     }
 }
 
-/// The error for a request outside a token's scope. It names the scope, followed by `why`.
 pub(in crate::edge) fn out_of_scope(
     TokenIdentity { principal, grant }: &TokenIdentity,
     why: &str,

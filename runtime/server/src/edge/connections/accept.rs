@@ -88,9 +88,7 @@ pub async fn accept_admin(
 /// A connection that is ready for HTTP or gRPC.
 #[derive(Debug)]
 pub enum AcceptedStream {
-    /// On an unauthenticated cluster.
     Plain(LimitedStream),
-    /// On a secured cluster.
     Tls(Box<TlsStream<LimitedStream>>),
     Admin(UnixStream, Arc<Connection>),
 }
@@ -248,7 +246,7 @@ impl LimitedStream {
         self.preface = Some((0, Box::pin(tokio::time::sleep(HEADERS_TIMEOUT))));
     }
 
-    /// Peeks at the first byte.
+    /// Peeks at the first byte without consuming it.
     fn poll_first(&self, context: &mut Context<'_>) -> Poll<io::Result<u8>> {
         self.connection.waker.register(context.waker());
         if self.is_evicted() {
@@ -263,8 +261,7 @@ impl LimitedStream {
         self.connection.evicted.load(Ordering::Acquire)
     }
 
-    /// Counts `received` more bytes, and returns whether the client has missed the deadline for the
-    /// preface.
+    /// Counts `received` more bytes, and returns whether the preface has missed its deadline.
     fn is_late(&mut self, received: usize, context: &mut Context<'_>) -> bool {
         let Some((sum, until)) = &mut self.preface else { return false };
         *sum += received;

@@ -9,11 +9,9 @@ pub(super) struct PrefixParser {
     head_len: usize,
     /// The bytes of the current message that have not arrived yet.
     remaining: usize,
-    /// The full length of the current message.
     length: usize,
 }
 
-/// The message lengths found in one chunk of the body.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MessageLengths {
     /// The length of the longest message that the chunk announces.

@@ -45,14 +45,12 @@ const CONNECTIONS_MIN: usize = 32;
 const CONNECTIONS_RESERVED: usize = 4;
 /// Request bytes that administrators may use above the node's limit.
 const BYTES_RESERVED: usize = 1 << 20;
-/// The limit on one token's request bytes.
 const TOKEN_REQUEST_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
 
 /// How long responses get to be sent before a revoked token's connection is closed.
 const CLOSE_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
 /// The minimum interval between evictions for exceeded quotas.
 const SHED_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
-/// The interval between checks for expired tokens.
 const EXPIRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Tracks all connections and requests of one node, and enforces their limits.
@@ -157,8 +155,7 @@ impl ConnectionLimiter {
         &self.authenticator
     }
 
-    /// Evicts the connections of tokens that are revoked, expired or over their quota. Runs until
-    /// it is dropped.
+    /// Evicts the connections of revoked, expired and over-quota tokens. Runs until it is dropped.
     pub(crate) async fn run_evictions(&self) {
         let shed = async {
             loop {
@@ -174,8 +171,7 @@ impl ConnectionLimiter {
     async fn evict_revoked(&self) {
         let mut changes = self.authenticator.changes();
         loop {
-            // Let responses be sent first, so that a client that revokes its own token gets the
-            // reply.
+            // The delay lets a client that revokes its own token get the reply.
             tokio::time::sleep(CLOSE_DELAY).await;
             for connection in self.registry().connections.values() {
                 let callers = connection.callers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -192,7 +188,6 @@ impl ConnectionLimiter {
         self.proxy_permits.clone()
     }
 
-    /// Registers a connection, and returns its id.
     fn register(self: &Arc<Self>) -> (u64, Arc<Connection>) {
         let connection = Arc::new(Connection {
             limiter: self.clone(),
@@ -325,7 +320,6 @@ impl Connection {
         Ok(())
     }
 
-    /// Counts an active request as finished.
     fn deactivate(&self, is_client: bool) {
         if is_client {
             self.deactivate_client();
@@ -344,7 +338,6 @@ impl Connection {
         }
     }
 
-    /// Authenticates and authorizes a request on this connection, and returns its context.
     pub(crate) fn admit<B>(
         &self,
         permission: Permission,
@@ -361,7 +354,7 @@ impl Connection {
             false => RequestContext::with_namespace(caller, permission, headers),
         });
         let mut context = context.inspect_err(|fault| {
-            // The CLI asks for the settings with every submit, also with a restricted token.
+            // The CLI asks for the settings with every submit, even with a restricted token.
             let is_routine = fault.code() == tonic::Code::PermissionDenied
                 && path == "/dtask.v1.ClusterService/GetSettings";
             if !is_routine && self.limiter.may_log() {

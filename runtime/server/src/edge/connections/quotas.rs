@@ -12,7 +12,6 @@ use super::{Connection, ConnectionLimiter};
 use crate::edge::context::Caller;
 use crate::edge::quota::{ConnectionQuota, TokenQuota};
 
-/// A map keyed by token name.
 pub(super) type ByToken<T> = Mutex<BTreeMap<Box<str>, Arc<T>>>;
 
 pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -20,8 +19,7 @@ pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Connection {
-    /// The caller's quota on this connection, created on first use. `None` if the caller has no
-    /// quota.
+    /// The caller's quota on this connection, created on first use. `None` if it has no quota.
     pub(super) fn quota(&self, caller: &Caller) -> Option<Arc<ConnectionQuota>> {
         let Caller::Token(holder) = caller else { return None };
         if caller.is_admin() {
@@ -44,13 +42,11 @@ impl Connection {
 }
 
 impl ConnectionLimiter {
-    /// The limit on one token's streams. Each can use one incoming connection and one to the
-    /// leader.
+    /// The limit on one token's streams. Each can use a client connection and one to the leader.
     pub(super) fn streams_max(&self) -> usize {
         TOKEN_STREAMS_MAX.min(self.clients_max() / 2)
     }
 
-    /// Drops the quotas that are no longer in use.
     pub(super) fn drop_unused_quotas(&self) {
         lock(&self.quotas).retain(|_, quota| Arc::strong_count(quota) > 1);
     }

@@ -65,7 +65,7 @@ impl From<Rpc> for RequestClass {
             SubmitTask | SubmitTasks | SubmitStream | UpdateTask | TriggerTask | RetryTask => {
                 Self::Payload
             }
-            // It can list 10,000 ids.
+            // A bulk action can list 10,000 ids.
             Rpc::ActOnTasks => Self::Payload,
             Rpc::StreamLogs | Rpc::AttachLogs | Rpc::WatchEvents => Self::Stream,
             _ => Self::Small,
@@ -79,8 +79,8 @@ pub struct AdmittedRequest {
     connection: Arc<Connection>,
     context: RequestContext,
     kind: RequestClass,
-    /// The quota that is charged for unread responses. `None` on a connection that a forwarding
-    /// node shares between clients.
+    /// The quota that is charged for unread responses. `None` if the caller has none, or if a
+    /// forwarding node shares the connection between clients.
     quota: Option<Arc<ConnectionQuota>>,
     /// The fixed cost plus the largest message so far, because a stream's buffer never shrinks.
     held: Mutex<MemoryCharge>,
@@ -92,9 +92,7 @@ pub struct AdmittedRequest {
 }
 
 impl AdmittedRequest {
-    /// # Errors
-    ///
-    /// The token has nearly used up its memory quota, or has too many streams.
+    /// Fails if the token has nearly used up its memory quota, or has too many streams.
     pub fn new(
         connection: Arc<Connection>,
         kind: RequestClass,
@@ -118,12 +116,10 @@ impl AdmittedRequest {
         mut context: RequestContext,
         _stream_permit: Option<OwnedSemaphorePermit>,
     ) -> Arc<Self> {
-        // A forwarding node charges requests itself, and sends all but streams over one shared
-        // connection.
+        // A forwarding node charges requests itself, and shares one connection for all but streams.
         let is_own = kind == RequestClass::Stream || !connection.is_node.load(Ordering::Relaxed);
         if !is_own {
-            // Memory held here counts against the token's quota, but never closes the shared
-            // connection.
+            // Memory held here counts against the quota, but never closes the shared connection.
             context.quota = context.quota.map(|quota| ConnectionQuota::new(quota.token.clone()));
         }
         let quota = context.quota.clone().filter(|_| is_own);
@@ -375,12 +371,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
     }
 }
 
-/// A tower layer that authenticates gRPC requests and applies the limits. It must wrap every
-/// service.
+/// Authenticates gRPC requests and applies the limits. This layer must wrap every service.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLayer;
 
-/// The service that [`AdmissionLayer`] produces.
 #[derive(Clone, Debug)]
 pub struct Admission<S>(S);
 
@@ -422,7 +416,7 @@ where
         request.headers_mut().remove(COOKIE);
         let rpc = Rpc::at(request.uri().path());
         let kind = rpc.map_or(RequestClass::Small, RequestClass::from);
-        // HTTP/1 requests need no credentials, because the fallback route only names the HTTP port.
+        // HTTP/1 needs no credentials, because the fallback route only names the HTTP port.
         let permission = rpc.map_or(Permission::Role(Role::Read), authz::required_permission);
         let admitted = if request.version() < Version::HTTP_2 {
             Ok(RequestContext::anonymous())

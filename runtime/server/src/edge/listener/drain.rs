@@ -1,7 +1,5 @@
-//! Reads the unused rest of a small request body, typically after a refusal.
-//!
-//! HTTP/2 resets a stream whose body is dropped unread, and some clients then report the reset
-//! instead of the response.
+//! Reads the rest of a small request body, typically after a refusal. HTTP/2 resets a stream whose
+//! body is dropped unread, and some clients then report the reset instead of the response.
 
 use std::future::poll_fn;
 use std::pin::Pin;

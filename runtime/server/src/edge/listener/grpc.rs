@@ -39,8 +39,7 @@ pub(crate) fn grpc_router<F: Future<Output = String> + Send + 'static>(
         (StatusCode::MISDIRECTED_REQUEST, text).into_response()
     };
     let routes = tonic::service::Routes::from(axum::Router::new().fallback(fallback));
-    // `AdmissionLayer` sends every HTTP/1 request to the fallback, because any web page can send
-    // one.
+    // Any web page can send HTTP/1 requests, so `AdmissionLayer` sends them all to the fallback.
     server.layer(AdmissionLayer).accept_http1(true).add_routes(routes)
 }
 
@@ -92,8 +91,7 @@ pub(crate) fn grpc_context<T>(request: &Request<T>) -> Result<RequestContext, Ap
     Ok(call.context().clone())
 }
 
-/// Returns a function that releases bytes of a streaming request from the node's limit, for use once
-/// they have been processed.
+/// Returns a function that releases a stream's processed bytes from the node's limit.
 pub(crate) fn request_releaser<T>(request: &Request<T>) -> impl Fn(usize) + Clone + use<T> {
     let call = request.extensions().get::<Arc<AdmittedRequest>>().cloned();
     move |bytes| call.iter().for_each(|call| call.release(bytes))

@@ -28,7 +28,6 @@ const INTERVAL_READY: Duration = Duration::from_secs(1);
 /// The time between checks of a node that is not ready, so that its recovery is reported promptly.
 const INTERVAL_NOT_READY: Duration = Duration::from_millis(50);
 
-/// Sets the status of every service.
 pub(super) async fn report(reporter: &HealthReporter, ready: bool) {
     let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
     for service in SERVICES {

@@ -39,9 +39,8 @@ pub(crate) fn compress(router: Router) -> Router {
     router.layer(CompressionLayer::new().compress_when(DefaultPredicate::new().and(streams)))
 }
 
-/// Authorizes a request, counts it against the same limits as a gRPC request, and runs it with its
-/// [`RequestContext`]. `route` is the required permission and the matching RPC, or `None` for a
-/// public route.
+/// Authorizes a request, applies the same limits as for gRPC, and attaches its [`RequestContext`].
+/// `route` is the required permission and the matching RPC, or `None` for a public route.
 pub(crate) async fn admit_http(
     route: Option<(Permission, Option<Rpc>)>,
     mut request: Request,
@@ -77,8 +76,7 @@ pub(crate) async fn admit_http(
     }
 }
 
-/// Accepts connections until `shutdown` becomes true. Requests in progress continue until the runtime
-/// ends.
+/// Accepts connections until `shutdown` becomes true. Requests in progress are not interrupted.
 pub(crate) async fn serve_http(
     socket: Socket,
     router: Router,
@@ -100,8 +98,7 @@ pub(crate) async fn serve_http(
             let connection = stream.connection().clone();
             let service =
                 hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
-                    // A load balancer may keep its connection: over HTTP/1 it has only one probe in
-                    // flight at a time.
+                    // A load balancer may keep its connection: HTTP/1 has one probe at a time.
                     let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
                     if !is_probe || request.version() >= hyper::Version::HTTP_2 {
                         connection.count_unauthenticated();

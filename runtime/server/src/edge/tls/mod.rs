@@ -42,9 +42,7 @@ pub struct PublicCertConfig {
 }
 
 impl ServerTls {
-    /// # Errors
-    ///
-    /// A message that says which key or certificate cannot be used.
+    /// Fails with a message that says which key or certificate cannot be used.
     pub fn new(
         credentials: Credentials,
         PublicCertConfig { names, cert_files }: PublicCertConfig,
@@ -94,7 +92,6 @@ impl ServerTls {
         })
     }
 
-    /// The CA certificates that clients should trust, as PEM.
     pub(crate) fn authorities(&self) -> &str {
         &self.authorities
     }
@@ -112,8 +109,7 @@ impl ServerTls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        // Only DTask's own programs are asked for a certificate, because a browser would show a
-        // dialog.
+        // Only DTask's programs are asked for a certificate, because a browser would show a dialog.
         let is_internal = start.client_hello().server_name() == Some(NODE);
         let config = if is_internal { &self.internal } else { &self.public };
         let stream = {

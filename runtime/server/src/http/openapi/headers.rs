@@ -27,7 +27,6 @@ const RESPONSE: [Header; 9] = [
     ("WWW-Authenticate", "string", "With 401: the `Bearer` challenge."),
 ];
 
-/// The headers of every response.
 const ALWAYS: [&str; 4] = ["DTask-Node", "DTask-Leader", "DTask-Applied-Index", "X-Request-Id"];
 
 /// The document's `components`, except for the schemas.

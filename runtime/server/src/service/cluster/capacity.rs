@@ -13,7 +13,6 @@ use crate::convert::views;
 /// The most worker names that are listed for one queue.
 const NAMED_MAX: usize = 20;
 
-/// A queue with the workers that can run its tasks.
 pub(super) fn with_workers(mut view: QueueView, workers: &[v1::Worker]) -> v1::Queue {
     let work = std::mem::take(&mut view.work);
     let mut queue = views::queue(view);

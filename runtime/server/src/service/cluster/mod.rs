@@ -1,5 +1,4 @@
-//! API operations on the cluster itself: nodes, queues, workers, access tokens, settings and
-//! backups.
+//! API operations on nodes, queues, workers, access tokens, settings and backups.
 
 pub(super) mod backup;
 mod capacity;

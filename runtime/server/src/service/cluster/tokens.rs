@@ -1,5 +1,4 @@
-//! Creates, lists and revokes access tokens. The cluster replicates only each token's hash and
-//! permissions (P12.1).
+//! Creates, lists and revokes access tokens. Only hashes and permissions are replicated (P12.1).
 
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::{Mutation, Reply, Request};

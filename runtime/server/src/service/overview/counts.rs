@@ -52,7 +52,6 @@ impl Intervals {
         self.from.saturating_add(self.step.saturating_mul(self.len as i64))
     }
 
-    /// The index of the interval that contains `at`.
     fn index_of(self, at: i64) -> Option<usize> {
         let place = usize::try_from(at.checked_sub(self.from)?.div_euclid(self.step)).ok()?;
         (place < self.len).then_some(place)
@@ -81,8 +80,7 @@ impl Api {
             let (tasks, capped) = ahead.fetch(1_000).await?;
             tasks.into_iter().for_each(|task| counts.add(task));
             counts.partial |= capped;
-            // Tasks arrive in the order of their next fire time, so those after the end add
-            // nothing.
+            // Tasks are sorted by next fire time, so those after the end add nothing.
             let more = ahead.cursor.is_some_and(|(at, _)| at.as_micros() < stretches.end());
             if !more {
                 break;
@@ -203,7 +201,6 @@ impl FireCounter {
         }
     }
 
-    /// Expands all collected rules into counts.
     async fn expand(&mut self) {
         for (rule, times) in std::mem::take(&mut self.periods) {
             self.add_periodic(rule, times);

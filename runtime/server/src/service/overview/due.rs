@@ -1,5 +1,4 @@
-//! The time at which a schedule's next success is due. One alert rule on this time fits schedules
-//! of every period.
+//! The time at which a schedule's next success is due, so that one alert rule fits every period.
 
 use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::state::view::{TaskStatus, TaskView};

@@ -1,5 +1,4 @@
-//! Groups recent failed attempts by error message, because thousands of failures often have only a
-//! few causes.
+//! Groups recent failed attempts by error message, because many failures often share a cause.
 
 use std::collections::BTreeMap;
 

@@ -30,13 +30,11 @@ use crate::edge::pacing::Pacer;
 use crate::service::page::PagePosition;
 use crate::service::{Api, page, unexpected_reply};
 
-/// The most task ids in one request.
 const TASKS_MAX: usize = 100;
 /// The most schedules that one request examines. Beyond that the response is partial.
 const SCHEDULES_MAX: usize = 20_000;
 /// Tasks that are fetched from the node at a time.
 const STEP: u32 = 1_000;
-/// How many fire times `ExplainCron` returns by default.
 const COUNT_DEFAULT: u32 = 5;
 const COUNT_MAX: u32 = 1_000;
 
@@ -119,10 +117,6 @@ impl Api {
     }
 
     /// Describes a cron expression and lists its next fire times. This needs no replicated state.
-    ///
-    /// # Errors
-    ///
-    /// The expression or time zone is invalid.
     pub async fn cron(
         &self,
         request: &v1::ExplainCronRequest,
@@ -298,8 +292,7 @@ impl FireQueue {
             }
             Some((RecurrenceRule::Cron { expr, zone, gap, fold }, details)) => {
                 let calendars = expr.split(';').map(|expr| self.calendar(expr, &zone, gap, fold));
-                // This version does not know the time zone, so only the stored next fire time is
-                // listed.
+                // This version does not know the time zone, so list only the stored fire time.
                 let Some(calendars) = calendars.collect::<Option<Vec<_>>>() else {
                     return self.insert(
                         &task.id,
@@ -374,7 +367,6 @@ fn utc_fire(at: Timestamp) -> (Timestamp, v1::Fire) {
     (at, fire)
 }
 
-/// A cron fire time as the API shows it.
 fn cron_fire(fire: AnnotatedFire, zone: &str) -> v1::Fire {
     let mark = match fire.mark {
         None => v1::FireMark::Unspecified,

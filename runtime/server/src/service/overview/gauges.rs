@@ -1,6 +1,5 @@
-//! Collects the gauges for `/metrics`. Several monitors may scrape every few seconds, so nothing
-//! here scans all tasks: queues keep their own counts, and schedules are scanned in small batches
-//! once a minute.
+//! Collects the gauges for `/metrics`. Monitors may scrape every few seconds, so nothing scans all
+//! tasks: queues keep their own counts, and schedules are scanned in batches once a minute.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +18,7 @@ use crate::convert::views;
 use crate::host::metrics::{Format, GaugeValues, MemberHealth};
 use crate::service::{Api, NotServed, unexpected_reply};
 
-/// The most queues with their own series. Clients choose queue names, so the number must be
-/// limited.
+/// The most queues with their own series. A limit is needed because clients choose queue names.
 const QUEUES_MAX: usize = 100;
 /// The most schedules with their own series.
 const SCHEDULES_MAX: usize = 1_000;
@@ -28,7 +26,6 @@ const SCHEDULES_MAX: usize = 1_000;
 const STEP: u32 = 500;
 /// The most batches that are fetched to choose the schedules from.
 const STEPS_MAX: usize = 20;
-/// How long the chosen schedules and their times are cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// A schedule's last success and next due success, in seconds since 1970.
@@ -55,7 +52,6 @@ impl Api {
         Ok((format.content_type(), self.status.metrics().render(reading, format)))
     }
 
-    /// The current values of the gauges.
     pub async fn reading(&self) -> Result<GaugeValues, ApiError> {
         let view = match self.ask_local(Request::Cluster).await? {
             Reply::Cluster(view) => view,

@@ -1,5 +1,4 @@
-//! API operations that summarize all tasks: troubles, fire times, errors, statistics, metrics and
-//! the audit log.
+//! API operations that summarize all tasks, such as troubles, fire times, statistics and metrics.
 
 mod audit;
 pub(super) mod counts;

@@ -17,12 +17,10 @@ use crate::ports::{BadRunQuery, RunPosition};
 use crate::service::page::{PagePosition, cut};
 use crate::service::{Api, page};
 
-/// The most task ids in one request.
 const TASKS_MAX: usize = 100;
 /// How many runs of each task are returned by default.
 const LATEST_DEFAULT: u32 = 20;
 const LATEST_MAX: u32 = 100;
-/// The statuses of an unsuccessful run.
 const UNSUCCESSFUL: [TaskStatus; 3] =
     [TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
 
@@ -51,8 +49,7 @@ impl Api {
                 format!("specify 1 to {TASKS_MAX} tasks"),
             ));
         }
-        // Read memory first, so that a run that has left it is stored by the time the database is
-        // read.
+        // Read memory first: a run that has left it is stored by the time the database is read.
         let live = join_all(ids.iter().map(|id| self.live(id, request.stale))).await;
         let (history, mut partial) = self.synced_history(request.stale).await?;
         let stored = match history {

@@ -64,7 +64,6 @@ impl Api {
     }
 }
 
-/// The troubles in a cluster's status at the time `at`.
 fn node_troubles(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     let mut troubles = Vec::new();
     let mut add = |kind, since, message| troubles.push(trouble(kind, since, 1, message));

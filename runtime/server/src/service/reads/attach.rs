@@ -32,7 +32,6 @@ pub enum Attachment {
         /// The offset of the next byte to send.
         place: u64,
     },
-    /// The leader's stream, and its connection.
     Leader(Box<(Streaming<v1::LogChunk>, StreamConnection)>),
     /// The attempt has finished, and at most this chunk remains.
     Finished(Option<v1::LogChunk>),

@@ -17,7 +17,6 @@ use crate::service::Api;
 pub(in crate::service) const READERS_MAX: usize = 100;
 /// The polling interval, which is short enough to seem immediate.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The delay after a failed read.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// One client's position in the event stream.
@@ -106,5 +105,4 @@ fn missed_up_to(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }
 
-/// The history database is unavailable.
 struct HistoryDown;

@@ -135,8 +135,7 @@ impl Api {
 
     /// A listed attempt, with its output if `full`. `None` if the database rejected its last row.
     async fn listed(&self, row: AttemptRow, full: bool) -> Result<Option<AttemptRow>, ApiError> {
-        // A workflow's attempt has no worker, and has output while it runs: the status of its
-        // steps.
+        // A workflow's attempt has no worker, and its output (the graph) exists while it runs.
         if !full || row.view.outcome.is_none() && !row.view.worker.is_empty() {
             return Ok(Some(row));
         }

@@ -32,7 +32,6 @@ impl TaskLabels {
         self.0.get(id).filter(|label| label.incarnation == incarnation)
     }
 
-    /// An attempt with its queue and its task's name and type.
     pub(in crate::service) fn execution(&self, row: AttemptRow) -> v1::Execution {
         let label = self.of(&row.task_id, row.incarnation);
         v1::Execution {

@@ -23,7 +23,6 @@ use crate::ports::{HistoryRead, TaskQuery};
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
 use crate::service::{Api, page, unexpected_reply};
 
-/// The `order_by` value that sorts schedules by their next fire time.
 const BY_NEXT_RUN: &str = "next_run_at";
 
 impl Api {
@@ -116,8 +115,7 @@ impl Api {
         self.page_of_rows(history, rows.collect(), &unstored, walk).await
     }
 
-    /// The history database and the tasks that it lacks. `None` when a list must come from memory
-    /// alone.
+    /// The history database and the tasks that it lacks. `None` if only memory can be listed.
     pub(super) async fn listable(
         &self,
         walk: &ListParams,

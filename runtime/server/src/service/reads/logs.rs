@@ -1,5 +1,4 @@
-//! `StreamLogs`: an attempt's output, either live from its worker through the leader, or the stored
-//! tail.
+//! `StreamLogs`: an attempt's output, live from its worker through the leader, or its stored tail.
 
 use std::time::Duration;
 
@@ -42,7 +41,6 @@ pub struct LogReader {
 enum LogSource {
     /// This node is the leader, and relays the worker's output.
     Local(ReplyStream),
-    /// The leader's stream, and its connection.
     Leader(Box<(Streaming<v1::LogChunk>, StreamConnection)>),
     /// The stored tail, unless it has been sent.
     Stored(Option<v1::LogChunk>),
@@ -114,7 +112,6 @@ impl Api {
         self.latest_attempt(&request.task_id, request.run.map(RunNumber)).await
     }
 
-    /// The latest attempt of a task, or of one of its runs.
     pub(in crate::service) async fn latest_attempt(
         &self,
         task_id: &str,
@@ -174,8 +171,7 @@ impl Api {
         if let Some(view) = view {
             return Ok(stored_reader(request, view));
         }
-        // There is no attempt. That is an error if the task does not exist, and an empty log
-        // otherwise.
+        // There is no attempt, so the log is empty, unless the task does not exist either.
         self.read_task(&request.task_id, false).await?;
         Ok(LogReader {
             source: LogSource::Stored(None),
@@ -256,8 +252,7 @@ impl LogReader {
     }
 }
 
-/// A chunk for a client that expects the offset `expected`. Bytes skipped in between count as
-/// missing.
+/// A chunk for a client at the offset `expected`. Bytes skipped in between count as missing.
 pub(super) fn chunk(token: Token, expected: u64, (offset, data): (u64, Bytes)) -> v1::LogChunk {
     let missing = offset.saturating_sub(expected);
     v1::LogChunk { execution_id: token.0, offset, data, missing, ..v1::LogChunk::default() }

@@ -1,5 +1,4 @@
-//! API operations that read tasks, runs, executions and logs: first from memory, then from the
-//! history database (P8.7).
+//! API operations that read tasks, runs, executions and logs from memory, then history (P8.7).
 
 mod attach;
 pub(super) mod events;

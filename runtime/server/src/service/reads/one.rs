@@ -107,8 +107,7 @@ impl Api {
         Ok(history.covers(changes, CATCH_UP_MAX).await)
     }
 
-    /// Waits until this node has applied everything committed so far, and returns the latest change
-    /// number.
+    /// Waits until this node has applied all committed entries. Returns the latest change number.
     pub(in crate::service) async fn read_barrier(&self) -> Result<u64, ApiError> {
         match self.ask_local(Request::Barrier).await? {
             Reply::Applied { changes, .. } => Ok(changes),
@@ -205,8 +204,7 @@ impl Api {
         }
     }
 
-    /// The address to give a client that came to the wrong one of this node's two ports. `wanted`
-    /// selects it.
+    /// The address, selected by `wanted`, for a client that came to the wrong port of this node.
     pub async fn other_port(&self, wanted: impl Fn(v1::Node) -> String) -> String {
         let id = self.status().id;
         let cluster = self.cluster().await.unwrap_or_default();
@@ -224,8 +222,7 @@ impl Api {
                 cluster.troubles.extend(self.status().troubles().list());
                 cluster.closed = self.status().authenticator().tls().is_some();
                 cluster.caller_role = self.context.token().map(|it| it.grant.role.name().into());
-                // P9.5: without a database, finished tasks stay in memory for a while, which is not
-                // a backlog.
+                // P9.5: without a database, finished tasks that stay in memory are not a backlog.
                 if self.history.is_none() {
                     cluster.history_age = 0;
                 }
@@ -236,12 +233,7 @@ impl Api {
     }
 
     /// Succeeds if a leader is known and this node is less than 5 s behind it, and returns any
-    /// warning for operators. A history backlog makes the node unready only once new tasks are
-    /// refused because of it (P9.5).
-    ///
-    /// # Errors
-    ///
-    /// The reason why the node is not ready.
+    /// warning. A history backlog makes the node unready only once it refuses new tasks (P9.5).
     pub async fn ready(&self) -> Result<Option<String>, ApiError> {
         let mut cluster = self.cluster().await?;
         // This check needs no credentials, and the real message names the database.

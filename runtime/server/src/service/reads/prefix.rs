@@ -29,8 +29,7 @@ impl Api {
             Some(PagePosition::Prefix(found)) => Some(found),
             Some(_) | None => None,
         };
-        // A page token names the last row before filtering, which could reveal a task outside the
-        // scope.
+        // A page token names the last row before filtering, which may be outside the scope.
         if self.context.prefix_may_exceed_scope() {
             return self.scan(walk, 0).await;
         }

@@ -1,5 +1,4 @@
-//! Asks the leader why a ready task has not started, because only the leader knows the workers
-//! (S27).
+//! Asks the leader, which alone knows the workers, why a ready task has not started (S27).
 
 use std::collections::BTreeMap;
 

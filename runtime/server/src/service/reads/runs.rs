@@ -96,8 +96,7 @@ impl Api {
         })
     }
 
-    /// One run of a task's latest incarnation. It takes at most 3 lookups by key, however many runs
-    /// there are.
+    /// One run of a task's latest incarnation. Its cost does not depend on the number of runs.
     pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, ApiError> {
         let task_id = &mut task_id.to_owned();
         self.qualify(&mut [task_id]);
@@ -149,8 +148,7 @@ impl Api {
         row.map(|row| shown(row.view)).ok_or_else(missing)
     }
 
-    /// The only run of a one-off task that has left memory, built from its row and its latest
-    /// attempt.
+    /// The only run of a one-off task that has left memory, built from its row and latest attempt.
     pub(in crate::service) async fn only_run(
         &self,
         task_id: &str,

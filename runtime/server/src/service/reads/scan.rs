@@ -14,7 +14,6 @@ use crate::service::{Api, unexpected_reply};
 /// The time limit for one page's scan. The client continues from the page token.
 pub(super) const SCAN_MAX: Duration = Duration::from_secs(1);
 
-/// The parameters of a task list, as the scan needs them.
 pub(in crate::service) struct ListParams {
     pub(in crate::service) filter: TaskFilter,
     pub(in crate::service) limit: u32,

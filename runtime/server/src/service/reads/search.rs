@@ -17,7 +17,6 @@ pub(in crate::service) struct OpenedRange {
     pub(in crate::service) to: Option<Timestamp>,
 }
 
-/// The result of a search.
 #[derive(Debug, Default)]
 pub(in crate::service) struct SearchResult {
     pub(in crate::service) rows: Vec<AttemptRow>,

@@ -77,8 +77,7 @@ impl RejectedRows {
         self.of_task().is_some_and(|loss| loss.kind == RowKind::Task { deleted: true })
     }
 
-    /// Fails if the task's own row is missing or outdated. Its runs and executions are found through
-    /// that row.
+    /// Fails if the task's own row, which leads to its runs and executions, is missing or outdated.
     pub(in crate::service) fn check_task(&self) -> Result<(), ApiError> {
         self.of_task().map_or(Ok(()), |_| Err(rejected("this task")))
     }

@@ -1,8 +1,6 @@
-//! Starts and stops backfills. Their fire times are counted first, so that a mistyped year gives an
-//! error instead of half a million runs.
-//!
-//! The leader determines where a backfill begins and ends, and this module counts the fire times in
-//! between.
+//! Starts and stops backfills. The leader determines where a backfill begins and ends. This module
+//! first counts the fire times in between, so that a mistyped year gives an error instead of half a
+//! million runs.
 
 use dtask_client::api::ApiError;
 use dtask_core::api::{BackfillRange, Mutation, Request};
@@ -23,7 +21,6 @@ use crate::service::{Api, NotServed};
 /// Fire times that are computed between two yields, because this may run on the node's thread.
 const YIELD_EVERY: u32 = 100;
 
-/// The number of a backfill's fire times, and the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FireCount {
     /// Counting stops at one more than the limit.

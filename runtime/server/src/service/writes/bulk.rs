@@ -24,7 +24,6 @@ use crate::service::{Api, fresh_id};
 /// Tasks that are changed concurrently. They share one sync of the log, and leave most of the
 /// leader's inbox to other clients.
 const CONCURRENCY: u32 = 64;
-/// The page size of a dry run.
 const DRY_RUN_PAGE: u32 = 1_000;
 /// A dry run stops counting here.
 const COUNT_MAX: u32 = 10_000;
@@ -39,7 +38,6 @@ const SUFFIX_CHARS_MAX: usize = 17;
 /// The longest request id of a bulk action, in characters.
 pub const REQUEST_ID_OF_BULK_MAX: usize = ID_MAX - SUFFIX_CHARS_MAX;
 
-/// The tasks that a bulk action applies to.
 enum Selection {
     Ids(Vec<String>),
     Matching {
@@ -59,8 +57,7 @@ struct SelectedPage {
 }
 
 impl Api {
-    /// Applies an action to all tasks that match a filter or a list of ids. A dry run only counts
-    /// them.
+    /// Applies an action to the tasks that a filter or list of ids selects. A dry run counts them.
     pub async fn act_on_tasks(
         &self,
         mut request: v1::ActOnTasksRequest,
@@ -95,8 +92,7 @@ impl Api {
             let some = (&which, &mut cursor, size);
             let some = self.act_on_page(&request, some, &mut seen, &mut response).await;
             let transient = some.is_err();
-            // Report the work that is done. If the error persists, the client gets it with the next
-            // page.
+            // Report the work that is done. An error that persists recurs on the next page.
             if response.done == 0 {
                 some?;
             }
@@ -245,7 +241,7 @@ impl Api {
         Ok(SelectedPage { tasks, next, partial, missing: Vec::new() })
     }
 
-    /// Applies the action to one task, and retries transient errors. The request id makes that
+    /// Applies the action to one task, and retries transient errors, which the request id makes
     /// safe.
     async fn act_with_retries(
         &self,
@@ -308,9 +304,8 @@ impl Api {
     }
 }
 
-/// The delay before a retry, if the error is transient: there is no leader, or history is
-/// unavailable. A longer delay means that the error is the task's own, such as too many unfinished
-/// runs.
+/// The delay before a retry, if the error is transient: there is no leader, or history is down. A
+/// longer delay means that the error is the task's own, such as too many unfinished runs.
 fn retry_delay(error: &ApiError) -> Option<Duration> {
     let wait = Duration::from_millis(error.0.retry_after?.unsigned_abs());
     (wait < RETRY_MAX).then_some(wait)

@@ -1,8 +1,7 @@
 //! Updates, pauses and resumes a task.
 //!
-//! Fields that a request omits keep their values, so an update is a read-modify-write: it is merged
-//! with the current task here, and applies only if the revision is unchanged. On a conflict it is
-//! merged again.
+//! Omitted fields keep their values, so an update is a read-modify-write: it is merged with the
+//! current task, and applies only if the revision is unchanged. On a conflict it is merged again.
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ExpectedVersion, Mutation, Rejection, Request};
@@ -17,7 +16,7 @@ use crate::convert::views;
 use crate::service::forward::TaskClient;
 use crate::service::{Api, NotServed};
 
-/// How often one update is attempted while concurrent updates win.
+/// The most attempts at one update while concurrent updates win.
 const EDITS_MAX: u32 = 8;
 
 impl Api {

@@ -39,7 +39,6 @@ enum ForwardPath {
     Unary(Box<str>),
 }
 
-/// A stream to the leader.
 struct Relay {
     /// Limited by the number of batches that the client's stream has in flight.
     requests: mpsc::UnboundedSender<v1::SubmitTasksRequest>,
@@ -57,10 +56,7 @@ impl BatchOrder {
 }
 
 impl BatchTurn {
-    /// Waits until every earlier batch is queued at the leader.
-    ///
-    /// # Errors
-    /// An earlier batch has failed, which ends the stream.
+    /// Waits until every earlier batch is queued at the leader. Fails if one of them has failed.
     pub(super) async fn wait(&mut self) -> Result<(), ApiError> {
         if let Some(previous) = self.previous.take() {
             self.route = previous
@@ -130,8 +126,7 @@ impl Api {
         self.leaders.call(address, ForwardKind::Write, submit).await
     }
 
-    /// `None` if this node or the leader has no capacity for another stream, or the leader is
-    /// unreachable.
+    /// `None` if the leader is unreachable, or either node has no capacity for another stream.
     async fn open_relay(&self, address: &str) -> Option<Relay> {
         let (requests, queued) = mpsc::unbounded_channel();
         let queued = stream::unfold(queued, |mut queued| async move {

@@ -23,10 +23,6 @@ pub(super) struct SeenRevisions {
 
 impl SeenRevisions {
     /// Decodes the result of [`SeenRevisions::encode`]. An empty string records nothing.
-    ///
-    /// # Errors
-    ///
-    /// The value did not come from a dry run.
     pub(in crate::service) fn decode(text: &str) -> Result<Self, ApiError> {
         if text.is_empty() {
             return Ok(Self { edited: BTreeMap::new(), all: false });
@@ -47,14 +43,12 @@ impl SeenRevisions {
         Some(Self { edited: named.map(pair).collect::<Option<_>>()?, all })
     }
 
-    /// Records a task's current revision.
     pub(in crate::service) fn add(&mut self, task: &v1::Task) {
         if task.revision > 1 {
             self.edited.insert(task.incarnation, task.revision);
         }
     }
 
-    /// Whether the task's revision was recorded.
     pub(in crate::service) fn contains(&self, task: &v1::Task) -> bool {
         self.edited.contains_key(&task.incarnation)
     }

@@ -22,7 +22,7 @@ use crate::service::forward::TaskClient;
 use crate::service::reads::one::CATCH_UP_MAX;
 use crate::service::{Api, NotServed, unexpected_reply};
 
-/// How often one request rereads history. Another client may have changed the task each time.
+/// The most times that one request rereads history. Another client may change the task each time.
 const HISTORY_READS_MAX: u32 = 3;
 
 impl Api {
@@ -247,8 +247,7 @@ impl Api {
             }
             None => false,
         };
-        // An unfinished row is outdated, unless a gap has lost the outcome, which the leader then
-        // reports.
+        // An unfinished row is outdated, unless a gap lost the outcome, which the leader reports.
         if !view.status.is_terminal() && !before_gap {
             return Err(ApiError::history_unavailable());
         }
@@ -299,10 +298,9 @@ impl Api {
             Ok(Reply::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
             Ok(Reply::NotLive { .. }) => Err(self.not_live(id).await.into()),
             Ok(reply) => Err(unexpected_reply(&reply).into()),
-            // The node knows only live tasks. History knows whether the id belongs to a finished
-            // one.
+            // The node knows only live tasks, so check history for a finished one.
             Err(NotServed::Refused(fault)) if fault.code() == Code::NotFound => {
-                // History briefly keeps the row of a deleted task, but `view` accounts for that.
+                // History briefly keeps a deleted task's row, but `read_task` accounts for that.
                 match self.read_task(id, false).await {
                     Err(missing) if missing.code() == Code::NotFound => Err(missing.into()),
                     Ok(_) | Err(_) => Err(self.not_live(id).await.into()),
@@ -331,7 +329,6 @@ impl Api {
     }
 }
 
-/// The options of a manually started run.
 struct RunOptions {
     /// Rerun every workflow step instead of reusing the successful ones.
     all_steps: bool,

@@ -76,8 +76,7 @@ impl Api {
         }
     }
 
-    /// The inputs of a rerun: a step table that marks the reused steps, and the outcomes of the
-    /// task's upstream tasks.
+    /// Returns a rerun's step table, which marks the reused steps, and its upstream outcomes.
     pub(super) async fn rerun_inputs(
         &self,
         id: &str,
@@ -175,12 +174,10 @@ impl Api {
         }
     }
 
-    /// Gives tasks the outcomes of their finished upstream tasks. Returns whether any task got a
-    /// new one.
+    /// Gives tasks the outcomes of their finished upstream tasks. Returns whether any is new.
     pub(super) async fn load_upstreams(&self, tasks: &mut [NewTask]) -> Result<bool, ApiError> {
         let (mut known, mut changed) = (BTreeMap::new(), false);
-        // The budget is shared, so that many tasks that depend on one large result still fit in one
-        // batch.
+        // The budget is shared, so that many dependents of one large result still fit in a batch.
         let mut left = limits::INFLIGHT_BYTES_MAX / 4;
         for task in tasks {
             let ends = self.upstream_outcomes(&task.profile, &mut known).await?;

@@ -218,9 +218,8 @@ impl Api {
         Ok((tasks, results))
     }
 
-    /// Records the idempotency key, if there is one, before the tasks are created (P8.3). If the
-    /// node stops in between, a retry creates them. Returns whether the key had been recorded
-    /// before.
+    /// Records any idempotency key before the tasks are created (P8.3). If the node stops in
+    /// between, a retry creates them. Returns whether the key had been recorded before.
     async fn claim(&self, key: &IdempotencyKey, content: u64) -> Result<bool, NotServed> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
         match self
@@ -312,8 +311,7 @@ impl Api {
     }
 }
 
-/// Checks a batch's number of tasks and total payload size. The former also limits all other
-/// fields.
+/// Checks a batch's total payload size, and its number of tasks, which limits all other fields.
 fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), ApiError> {
     let count = request.tasks.len();
     let bytes: usize = request.tasks.iter().map(|task| task.payload.len()).sum();
@@ -350,7 +348,6 @@ pub(crate) fn batch_bytes(batch: &v1::SubmitTasksRequest) -> usize {
     batch.tasks.iter().map(|task| size_of_val(task) + size_of_val(&*task.steps)).sum()
 }
 
-/// The error for a token that has no quota left for another batch.
 pub(crate) fn quota_exhausted() -> ApiError {
     let detail =
         "this access token has reached its quota for batches and streams in progress; retry later";
