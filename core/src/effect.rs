@@ -21,8 +21,7 @@ use crate::state::outbox::HistoryBatch;
 /// lost, delayed or duplicated.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Write these log records durably and in order, then send `Persisted` (P3.1). A failure must
-    /// crash the process.
+    /// Write these records durably and in order, then send `Persisted` (P3.1). Crash on failure.
     Persist(Persist),
     Send(Box<Envelope>),
     /// Send the local snapshot file `index` to a peer in chunks, then send `SnapshotSent`.
@@ -31,8 +30,7 @@ pub enum Effect {
         index: u64,
         term: u64,
     },
-    /// Stream a backup to a client as `Reply::BackupChunk`: first `head`, then the local snapshot
-    /// file `index`.
+    /// Stream `head` and then the local snapshot file `index` to a client as `Reply::BackupChunk`.
     SendBackup {
         ticket: Ticket,
         index: u64,
@@ -80,8 +78,7 @@ pub enum Effect {
     /// From now on, accept exactly these access tokens (P12.1).
     SetTokenGrants(Box<TokenGrants>),
     Note(LogEvent),
-    /// Exit the process because the node cannot continue. `reason` is one line that includes the
-    /// remedy.
+    /// Exit the process because the node cannot continue. `reason` is one line with the remedy.
     Halt {
         reason: String,
     },
@@ -168,7 +165,6 @@ pub const DIVERGED: &str = "this node's state has diverged from the majority, so
      leader. Keep a copy of its data directory and restart it. If it diverges again, remove it \
      with `dtask cluster remove` and start it with an empty data directory to rejoin";
 
-/// Why a node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnfitReason {
     /// The node's wall clock is more than 1 second from the voters' median (P6.2).

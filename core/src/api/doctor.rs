@@ -38,7 +38,6 @@ pub struct NodeHealth {
     pub clock_offset_ms: Option<i64>,
 }
 
-/// A problem that a diagnosis has found in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding<'a> {
     NoLeader,
@@ -50,7 +49,6 @@ pub enum Finding<'a> {
     UnknownTimeZones(u64),
     HistoryLate,
     Paused,
-    /// A problem that a node reports about itself.
     Reported(&'a str),
     /// The failure of one more voter would lose the quorum.
     NoFaultTolerance,

@@ -15,8 +15,7 @@ const TIME_WORDS: &str = "Mon Tue Wed Thu Fri Sat Sun Jan Feb Mar Apr May Jun Ju
                           Dec AM PM";
 const MASK: char = '#';
 
-/// The first line of an error, with `#` for each variable part. Errors with the same pattern form one
-/// group.
+/// The first line of an error, with `#` for each variable part. Errors are grouped by this pattern.
 pub fn pattern(error: &str) -> String {
     let line = error.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let mut pattern = Pattern::default();
@@ -97,7 +96,6 @@ const fn is_delimiter(c: char) -> bool {
         || matches!(c, ',' | ';' | '=')
 }
 
-/// The characters of an id, a number or an address.
 const fn is_word_part(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':')
 }

@@ -141,7 +141,6 @@ impl Mutation {
     }
 }
 
-/// The fire times that a backfill runs, and how it runs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackfillRange {
     pub from: Timestamp,

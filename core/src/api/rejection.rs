@@ -42,8 +42,7 @@ pub enum Rejection {
     /// A resend names an unknown id while ids are being forgotten early. The task may have run
     /// already, so it is not run now. HTTP 503.
     Forgotten,
-    /// A resend names a task that was accepted and then deleted. It is not created again (P8.2).
-    /// HTTP 410.
+    /// A resend names a task that was deleted. It is not created again (P8.2). HTTP 410.
     Deleted { id: Box<str> },
     /// The task's outcome was lost in a history gap (P9.5), so the task is not changed. HTTP 409.
     InGap,

@@ -12,8 +12,7 @@ use crate::state::view::{AttemptView, RunView, TaskStatus, TaskView};
 use crate::state::{DuePosition, SettingsRow, State};
 use crate::time::Timestamp;
 
-/// The reply to a `Request`. Each request gets exactly one, except for `Output` and `BackupChunk`,
-/// which are streamed.
+/// The reply to a `Request`. Each gets exactly one, but `Output` and `BackupChunk` are streamed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// The result for each task of a submit, in order.
@@ -22,8 +21,7 @@ pub enum Reply {
     Tasks {
         /// In slot order, or in the order of the requested ids. Missing tasks are left out.
         tasks: Vec<TaskView>,
-        /// The requested ids whose latest task was deleted. The history database may not show that
-        /// yet.
+        /// The requested ids whose latest task was deleted. History may not show that yet.
         deleted: Vec<Box<str>>,
         /// The cursor of the next page, or `None` at the end.
         next: Option<u64>,
@@ -61,13 +59,11 @@ pub enum Reply {
         token: Token,
         offset: u64,
         data: Bytes,
-        /// The attempt has finished and all retained output was sent. Read the task for the
-        /// outcome.
+        /// The attempt has finished and all retained output was sent. The task has the outcome.
         end: bool,
         /// The chunk comes from stderr. Only attached readers get this distinction.
         stderr: bool,
     },
-    /// The idempotency key is recorded for this request.
     Claimed {
         /// The key was already recorded, so each submit under it is a resend (P8.2).
         repeated: bool,
@@ -98,8 +94,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The reply for an id that is not in memory: `NotFound` if the task was deleted, and otherwise
-    /// `NotLive`.
+    /// The reply for an id that is not in memory: `NotFound` if it was deleted, or else `NotLive`.
     pub fn missing(id: &str, state: &State) -> Self {
         if state.is_deleted(id) {
             return Self::Rejected(Rejection::NotFound { id: id.into() });
@@ -117,7 +112,6 @@ impl Reply {
     }
 }
 
-/// The progress that an attempt's handler has reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProgressView {
     pub token: Token,
@@ -138,7 +132,6 @@ pub struct Joined {
     pub nodes: Vec<(NodeId, Box<str>)>,
 }
 
-/// The result of submitting one task successfully.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
     /// `false` if a task with the same id and spec was accepted earlier.

@@ -24,10 +24,8 @@ pub enum Request {
     /// been forgotten, gets `Rejection::Forgotten`. A task that was accepted and then deleted gets
     /// `Rejection::Deleted` (P8.2).
     Resubmit(Vec<NewTask>),
-    /// Changes a task, a queue, an access token or the cluster's settings.
     Mutate(Mutation),
-    /// Reads one task. Replies `Reply::Task`, or `Reply::NotLive`, after which the host reads the
-    /// history database.
+    /// Replies `Reply::Task`, or `Reply::NotLive`, after which the host reads the history database.
     Task {
         id: Box<str>,
         stale: bool,
@@ -41,8 +39,7 @@ pub enum Request {
         limit: u32,
         stale: bool,
     },
-    /// Lists the tasks in memory that have a next fire time or due time, ordered by that time.
-    /// Replies `Reply::Upcoming`.
+    /// Lists the tasks in memory by their next fire time or due time. Replies `Reply::Upcoming`.
     Upcoming {
         filter: Box<TaskFilter>,
         after: Option<DuePosition>,
@@ -62,7 +59,6 @@ pub enum Request {
         id: Box<str>,
         run: Option<RunNumber>,
     },
-    /// Reads the cluster's settings. Replies `Reply::Settings`.
     Settings {
         stale: bool,
     },

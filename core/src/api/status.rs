@@ -62,8 +62,7 @@ pub struct ClusterView {
     pub active_schedules: u64,
     /// Namespaces that have used their memory quota and accept no new work.
     pub full_namespaces: Vec<Box<str>>,
-    /// The number of attempts ever started: the newest fencing token, minus the increases made by
-    /// restores.
+    /// The number of attempts ever started: the newest fencing token, minus the jumps of restores.
     pub attempts_opened: u64,
     pub attempts_running: u64,
     /// The number of due schedules whose time zone this node does not know. Zero unless it leads.

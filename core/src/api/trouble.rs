@@ -38,7 +38,6 @@ pub struct Trouble {
     pub tasks: Vec<AffectedTask>,
 }
 
-/// One of the tasks that a trouble affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedTask {
     pub id: Box<str>,

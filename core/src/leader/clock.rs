@@ -1,5 +1,4 @@
-//! The clock from which the leader timestamps entries (P6.1). It follows the wall clock, but never
-//! goes backwards.
+//! The clock that timestamps entries (P6.1). It follows the wall clock, but never goes backwards.
 
 use core::time::Duration;
 

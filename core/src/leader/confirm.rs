@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 use super::history::fit::HistoryCursor;
 use crate::id::{SessionId, Token};
 
-/// A message that the leader handles only after a ReadIndex round that began after it arrived
-/// (P7.3, P9.3).
+/// A message that waits for a ReadIndex round that began after the message arrived (P7.3, P9.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unconfirmed {
     Hello(SessionId),

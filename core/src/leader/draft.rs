@@ -1,5 +1,4 @@
-//! Packs a turn's commands into log entries of limited size (P1.3), and keeps each command's
-//! origin.
+//! Packs a turn's commands into log entries of limited size (P1.3), and keeps their origins.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -43,7 +42,7 @@ pub struct Drafts {
 }
 
 impl Drafts {
-    /// Creates a builder whose entries need feature level `level` to be applied (P5.1).
+    /// Entries will need feature level `level` to be applied (P5.1).
     pub const fn new(level: u32) -> Self {
         Self {
             level,
@@ -170,8 +169,7 @@ impl Drafts {
         self.unreserved
     }
 
-    /// Returns the entry for a command of `size` bytes, after opening a new one or naming a new
-    /// principal if necessary.
+    /// Returns the entry for a command of `size` bytes, and names the principal in it if necessary.
     fn entry_for(&mut self, at: Timestamp, size: usize) -> (&mut EntryBuilder, &mut Vec<Origin>) {
         let names = usize::from(self.principal != self.entry_principal);
         let full = self.open.as_ref().is_some_and(|(builder, _, _)| {
@@ -202,8 +200,7 @@ impl Drafts {
     }
 }
 
-/// A close upper bound on a command's encoded size: its variable-length data, plus an allowance for
-/// its numeric fields.
+/// A close upper bound on a command's encoded size.
 fn command_size(command: &Command<'_>) -> usize {
     const NUMBERS: usize = 64;
     match command {

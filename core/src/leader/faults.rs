@@ -90,8 +90,7 @@ impl FaultMonitor {
     }
 }
 
-/// `None` while changes wait but are not yet late, as they do under a new leader that is still
-/// trying to connect.
+/// `None` while changes wait but are not yet late, as under a new leader that is still connecting.
 fn has_history_fault(history: &HistorySync, view: &ClusterView, delay: Duration) -> Option<bool> {
     if history.is_disabled() {
         return Some(false);

@@ -36,7 +36,6 @@ const CACHED_RULES_MAX: usize = 10_000;
 /// Schedules whose stored fire time one turn verifies: up to 4 searches each, 3 ms in all.
 const VERIFIED_MAX: usize = 256;
 
-/// The cache key of a cron rule: its expression, time zone and daylight saving policies.
 type CronKey = (Box<str>, Box<str>, DstGap, DstFold);
 
 /// Computes fire times for the leader, within a parsing budget for each turn.

@@ -54,7 +54,6 @@ use crate::time::{Instant, Now, Timestamp};
 pub use confirm::Unconfirmed;
 pub use history::fit::HistoryCursor;
 
-/// The part of a node's configuration that its leader needs.
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {
     pub cluster: ClusterId,
@@ -111,8 +110,7 @@ impl Leader {
         }
     }
 
-    /// Starts to lead. Called once the first entry of the term is applied, when `state` holds every
-    /// entry that was ever committed.
+    /// Starts to lead once the term's first entry is applied, so `state` has every committed entry.
     pub fn wake(&mut self, now: Now, state: &State, out: &mut Outbox<Effect>) {
         self.awake = true;
         self.clock = EntryClock::new(state.at(), now);
@@ -202,7 +200,7 @@ impl Leader {
         idle.then(|| times.min().unwrap_or(Timestamp::MAX))
     }
 
-    /// Ends the leadership and replies to everyone who waits. `not_done` is the rejection for
+    /// Ends the leadership and replies to every waiting client. `not_done` is the rejection for
     /// requests that certainly had no effect.
     pub fn step_down(
         self,

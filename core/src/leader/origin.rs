@@ -6,7 +6,7 @@ use crate::id::{InstanceId, Serial, SessionId, Ticket, Token};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::time::Timestamp;
 
-/// Why the leader proposed a command, and who waits for its result.
+/// Why the leader proposed a command, and which client or worker waits for its result.
 ///
 /// A *planning* command is one that the leader derives from the current state. Only one entry of
 /// them is in flight at a time (P2.3). `open` names the worker on which a slot is reserved for the
@@ -63,7 +63,6 @@ pub enum Origin {
     },
     /// The start or end of a node or database fault.
     Fault,
-    /// A worker's report that an attempt has finished.
     Report {
         session: SessionId,
         token: Token,

@@ -255,8 +255,7 @@ impl Leader {
     ) -> (Start, TaskStatus, Option<Timestamp>) {
         match &task.schedule {
             Schedule::Now => (Start::Ready, TaskStatus::Ready, None),
-            // A past due time stays in the spec, so that a repeated submit is recognized as the
-            // same task.
+            // A past due time stays in the spec, so that a repeated submit still matches it.
             Schedule::At(due) if *due <= at => (Start::At(*due), TaskStatus::Ready, None),
             Schedule::At(due) => (Start::At(*due), TaskStatus::Waiting, Some(*due)),
             Schedule::Recurring(recurrence) => {
@@ -268,8 +267,7 @@ impl Leader {
         }
     }
 
-    /// P2.1: applying any entry wakes the due timers. If none is in flight, this proposes an empty
-    /// one.
+    /// P2.1: applying any entry wakes the due timers, so this proposes one if none is in flight.
     fn wake_due(&mut self, at: Timestamp, state: &State) {
         // A suspended leader fires nothing, so a due fire time would cause empty entries forever.
         let next =

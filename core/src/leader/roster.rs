@@ -21,8 +21,7 @@ pub(crate) struct Roster {
 }
 
 impl Roster {
-    /// Records a node's addresses and feature levels. The node repeats them until they are
-    /// replicated (P3.6).
+    /// Records a node's addresses and levels, which it repeats until they are replicated (P3.6).
     pub(crate) fn on_announcement(&mut self, node: NodeId, member: NodeInfo) {
         let fits = member.grpc.len().max(member.http.len()) <= limits::ADDRESS_BYTES_MAX;
         if fits && !member.grpc.is_empty() {
@@ -38,8 +37,7 @@ impl Roster {
     }
 
     /// P15.3: raises the cluster's feature level once every member supports the next one. `apply`
-    /// checks again, because a node may be rolled back meanwhile. It accepts the command only as
-    /// the first of an entry.
+    /// checks again, because a node may be rolled back. The command must come first in its entry.
     pub(super) fn plan_level(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
         let to = state.level() + 1;
         if !self.raising && state.may_raise(to, &self.members) {

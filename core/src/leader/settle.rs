@@ -86,8 +86,7 @@ impl Leader {
             }
             Origin::Update { ticket, id, serial } => {
                 match state.find(&id).filter(|task| task.serial != serial) {
-                    // The task was deleted and created again after the update, so this one was not
-                    // updated.
+                    // The id now belongs to a newer task, which was not updated.
                     Some(other) => {
                         let is = state.revision_of(other);
                         out.push(Effect::reject(ticket, Rejection::Revision { is }));
@@ -163,8 +162,7 @@ impl Leader {
                     self.workers.register(instance);
                 }
             }
-            // The worker may have reconnected while this was in flight, when it was still
-            // registered.
+            // The worker may have reconnected meanwhile, while it was still registered.
             Origin::Retire { instance } => {
                 if self.workers.sessions().id_of(instance).is_some() {
                     self.workers.register(instance);

@@ -1,5 +1,4 @@
-//! Publishes what others must know from this node: its addresses to the leader, and its peer links
-//! and access tokens to the host.
+//! Publishes this node's addresses to the leader, and its peers and access tokens to the host.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -68,9 +67,8 @@ impl Announcer {
         self.grants_published = true;
     }
 
-    /// Sends the host the peer addresses if they have changed (P13.6). They cover the members and
-    /// any other node of this cluster that was heard recently. An address that a node reported
-    /// itself comes first.
+    /// Sends the host the addresses of all members and recently heard nodes if they have changed
+    /// (P13.6). An address that a node reported itself comes first.
     pub(super) fn publish_peers<'a>(
         &mut self,
         config: &NodeConfig,

@@ -1,5 +1,4 @@
-//! Recovers a state to restore a cluster from: a backup file, or the disk of a stopped node
-//! (P14.6).
+//! Recovers a state to restore a cluster from: a backup file, or a stopped node's disk (P14.6).
 
 use alloc::string::{String, ToString as _};
 
@@ -21,11 +20,7 @@ pub struct Backup {
 impl Backup {
     /// Rebuilds the state up to the commit index recorded on a node's disk. `levels` are the
     /// feature levels that this binary supports, and `first` creates the initial state if there is
-    /// no snapshot.
-    ///
-    /// # Errors
-    ///
-    /// A message for the operator if the node never joined a cluster, or its data cannot be read.
+    /// no snapshot. Fails if the node never joined a cluster, or its data cannot be read.
     pub fn from_committed(
         recovered: &Recovered,
         levels: FeatureLevels,
@@ -50,12 +45,8 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Applies the rest of the node's log. Upholds S45: the lost nodes may have been the only ones
-    /// that knew an entry was committed, so no entry is left out.
-    ///
-    /// # Errors
-    ///
-    /// A message for the operator if an entry cannot be applied.
+    /// Applies the rest of the node's log, or fails at an entry that cannot be applied. Upholds
+    /// S45: only the lost nodes may have known that an entry was committed, so none is left out.
     pub fn apply_tail(&mut self, recovered: &Recovered) -> Result<UncommittedTail, String> {
         let (mut tail, known) =
             (UncommittedTail::starting_after(&self.state), self.head.meta.index);

@@ -16,8 +16,7 @@ pub struct NodeConfig {
     /// The voters that `--peer` names, including this node, in ascending order. Once the cluster is
     /// formed, the membership in the log replaces them.
     pub voters: Vec<NodeId>,
-    /// Identifies this lifetime of the data directory. It is synced before the node is created
-    /// (P4.1).
+    /// Identifies this lifetime of the data directory. It is synced before the node starts (P4.1).
     pub incarnation: Incarnation,
     /// Entropy from the host, which seeds the election timeouts.
     pub seed: u64,

@@ -1,9 +1,8 @@
-//! Detects state divergence by comparing digests with the other voters at checkpoint indexes
-//! (P5.3).
+//! Detects state divergence by comparing the voters' digests at checkpoint indexes (P5.3).
 //!
-//! The same log prefix always gives the same state. A digest that differs from the majority's
-//! therefore proves a fault in this node's memory, disk or binary. Two nodes that differ prove only
-//! that one of them is wrong.
+//! The same log prefix always gives the same state, so a digest that differs from the majority's
+//! proves a fault in this node's memory, disk or binary. Two nodes that differ prove only that one
+//! of them is wrong.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -27,7 +26,6 @@ const UNCHECKED_MAX: Duration = Duration::from_secs(5);
 /// The minimum time between forced checkpoints. Members exchange theirs twice a second.
 const FORCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of comparing digest checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DigestVerdict {
     Consistent,
@@ -94,9 +92,8 @@ impl DigestChecker {
         index.is_multiple_of(self.every) || data.is_empty()
     }
 
-    /// Whether the leader should force a checkpoint now by proposing an empty entry. A new
-    /// checkpoint can settle a dispute, and a quiet cluster would otherwise notice divergence very
-    /// late.
+    /// Whether the leader should force a checkpoint now with an empty entry. A new checkpoint can
+    /// settle a dispute, and a quiet cluster would otherwise notice divergence very late.
     pub(super) fn should_force_checkpoint(&mut self, now: Instant, applied: u64) -> bool {
         let newest = self.own.back().map_or(0, |mark| mark.index);
         if applied <= newest || newest != self.last_checkpoint.0 {

@@ -5,8 +5,7 @@ use core::time::Duration;
 
 use crate::time::Instant;
 
-/// The slowest sync is tracked for the current and the previous window, so a disk counts as slow
-/// for 5 to 10 seconds.
+/// The slowest sync of this and the previous window counts, so a disk stays slow for 5 to 10 s.
 const WINDOW: Duration = Duration::from_secs(5);
 
 /// The durations of this node's recent and pending log syncs.
@@ -37,8 +36,7 @@ impl SyncLatency {
         self.pending.front().map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }
 
-    /// The fastest of the last 3 syncs, or the age of one that hangs. A single slow sync is
-    /// ignored.
+    /// The fastest of the last 3 syncs, which ignores a single slow one, or the age of a hung sync.
     pub(super) fn typical(&self, now: Instant) -> Duration {
         let hangs = Some(self.oldest_pending(now)).filter(|waits| *waits >= WINDOW);
         hangs.or(self.last.into_iter().min()).unwrap_or_default()

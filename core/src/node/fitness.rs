@@ -111,8 +111,7 @@ impl Fitness {
     pub(super) fn take_vitals(&mut self, now: Now, envelope: &mut Envelope, consensus: &Consensus) {
         if let Some(vitals) = envelope.vitals.take() {
             let hears = consensus.is_from_member(envelope);
-            // P13.4: a removed node may not know that it is removed, so its address is needed to
-            // tell it.
+            // P13.4: a node may not know that it was removed, so its address is kept to tell it.
             if hears || consensus.was_removed(envelope.from, envelope.cluster) {
                 self.vitals.record(now, envelope.from.0, &vitals);
             }
@@ -126,8 +125,7 @@ impl Fitness {
         at.plus_micros(-self.clock_error)
     }
 
-    /// The time for the leader's entries: this node's clock, corrected towards the voters' median
-    /// (P6.2).
+    /// The time for new entries: this node's clock, corrected towards the voters' median (P6.2).
     pub(super) fn corrected(&self, now: Now) -> Now {
         let error = if Bug::WrongClockStampsEntries.is_on() { 0 } else { self.clock_error };
         Now { mono: now.mono, wall: now.wall.plus_micros(error) }

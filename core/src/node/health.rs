@@ -58,8 +58,7 @@ impl Node {
         }
     }
 
-    /// Takes this node out of service because its state is proven wrong. It still votes and
-    /// replicates.
+    /// Takes a node whose state is proven wrong out of service. It still votes and replicates.
     pub(super) fn diverge(&mut self, index: u64, out: &mut Outbox<Effect>) {
         self.fitness.digests_mut().set_diverged();
         self.consensus.disable_campaigning();

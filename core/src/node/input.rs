@@ -9,14 +9,12 @@ use crate::frame::WorkerFrame;
 use crate::grant::Principal;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 
-/// An event that the host feeds to a node. Inputs are plain data, so a run can be recorded and
-/// replayed (P1.1).
+/// An event that the host feeds to a node. It is plain data, so a run can be replayed (P1.1).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// A deadline may have passed.
     Wake,
-    /// Ends the turn (event-loop iteration): the node plans, proposes, drains Raft and emits its
-    /// effects (P1.2).
+    /// Ends the turn (event-loop iteration): the node plans, drains Raft and emits effects (P1.2).
     Flush,
     /// Every `Persist` up to and including this number is durable (P3.1).
     Persisted {
@@ -27,7 +25,6 @@ pub enum Input {
     PeerUnreachable {
         to: NodeId,
     },
-    /// A `SendSnapshot` effect has finished.
     SnapshotSent {
         to: NodeId,
         delivered: bool,

@@ -101,8 +101,7 @@ impl Node {
         if self.membership_requests.pending.len() < PENDING_MAX {
             let mut since = RequestStart { at: now.mono, index: self.consensus.commit_index() };
             if matches!(request, MembershipRequest::Remove { .. }) {
-                // In a quiet cluster, a node with a hung disk has every entry. An empty entry
-                // exposes it.
+                // In a quiet cluster, only a new entry exposes a node whose disk is hung.
                 let probe = self.consensus.propose(Bytes::new());
                 since.index = probe.map_or(since.index + 1, |(_, index)| index);
             }
@@ -209,8 +208,7 @@ impl Node {
             MembershipRequest::Join { incarnation, member, .. } => {
                 let id =
                     membership.nodes.iter().find(|place| place.incarnation == *incarnation)?.id;
-                // The reply waits until the address is replicated, because the next leader needs
-                // it.
+                // The reply waits until the address is replicated, since the next leader needs it.
                 if self.state.member(id) == Some(&**member) {
                     self.membership_requests.announced.remove(incarnation);
                     return self.joined_reply(*incarnation);

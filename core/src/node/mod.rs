@@ -78,7 +78,6 @@ pub struct Node {
     turn: Turn,
 }
 
-/// Whether a node still handles inputs and takes work.
 #[derive(Debug, PartialEq, Eq)]
 enum Lifecycle {
     /// Recovery failed for this reason. The first step emits it as `Effect::Halt`.

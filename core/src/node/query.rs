@@ -13,8 +13,7 @@ use crate::leader::requests::intake::is_history_backlog_full;
 use crate::machine::Outbox;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
 
-/// The most slots that one list request scans. This keeps a turn short, and the client continues
-/// from the cursor.
+/// The most slots that one list request scans, to keep a turn short. The client gets a cursor.
 pub(super) const SCAN_SLOTS_MAX: usize = 2_000;
 
 impl Node {

@@ -21,7 +21,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum PendingRead {
     Request(Ticket, Request),
-    /// A message from a worker or from the history database.
     Confirm(Unconfirmed),
     /// A mutation of a task that the leader did not find.
     UnknownTask(PendingMutation),

@@ -1,6 +1,5 @@
 //! Writes and installs snapshots (P10.1–P10.3). The node encodes its own state to a file in small
-//! steps. It decodes a received snapshot into a shadow state, which then replaces the state at
-//! once.
+//! steps. It decodes a received snapshot into a shadow state, which then replaces its own at once.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -91,7 +90,6 @@ struct ReceivedSnapshot {
     shadow: ShadowState,
 }
 
-/// The state that is being decoded from a received snapshot.
 #[derive(Debug)]
 enum ShadowState {
     Loading(Box<SnapshotLoader>),

@@ -20,8 +20,7 @@ use crate::state::{Changes, State};
 use crate::time::Now;
 
 impl Node {
-    /// Creates a node that resumes from `recovered`. If that fails, its first step emits `Halt`
-    /// with the reason.
+    /// Resumes from `recovered`. If that fails, the first step emits `Halt` with the reason.
     pub fn new(config: NodeConfig, recovered: Recovered) -> Self {
         let mut consensus_config = ConsensusConfig::new(
             config.group,

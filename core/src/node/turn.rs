@@ -1,5 +1,4 @@
-//! The end of a turn (event-loop iteration): plan, propose, drain Raft completely, apply and reply
-//! (P1.2).
+//! The end of a turn (event-loop iteration): plan, propose, drain Raft, apply and reply (P1.2).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -96,8 +95,7 @@ impl Node {
                     leader.on_proposed(term, index);
                     proposed = true;
                 }
-                // Leadership is being transferred, or too much is uncommitted. The entry stays
-                // queued.
+                // The entry stays queued during a transfer, or while too much is uncommitted.
                 Err(_) => break,
             }
         }
@@ -167,8 +165,7 @@ impl Node {
             }
             out.push(Effect::SendSnapshot { to, index, term });
         }
-        // The role changes after the entries are applied, because they were proposed under the old
-        // role (P3.6).
+        // Entries are applied first, because they were proposed under the old role (P3.6).
         if let Some(change) = turn.role.take() {
             self.on_role_change(now, change, out);
         }
@@ -187,7 +184,7 @@ impl Node {
             // P5.1: an entry that cannot be applied is never skipped.
             return self.halt(alloc::format!("{error}"), out);
         }
-        // Update the grants before replying, so that a revoked token is already refused (P12.1).
+        // Grants are updated before any reply, so a revoked access token is refused (P12.1).
         if self.changes.grants_changed
             && !(Bug::LastRevokeNotEnforced.is_on() && self.state.grants().is_empty())
         {
@@ -213,8 +210,7 @@ impl Node {
         if self.waits.is_empty() {
             return;
         }
-        // Hundreds of runs of one task may finish at once, so each task's waiters are checked only
-        // once.
+        // Hundreds of runs of one task may finish at once, so its waiters are checked only once.
         let tasks = self.changes.finished.iter().map(|finished| finished.task);
         for task in tasks.filter(|task| self.waits.is_awaited(*task)).collect::<BTreeSet<_>>() {
             for (ticket, reply) in self.waits.take_finished(task, &self.state) {

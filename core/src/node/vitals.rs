@@ -1,9 +1,7 @@
-//! The health data that nodes exchange beside Raft messages: clock, fsync latency, digests and
-//! address.
+//! The health data sent with Raft messages: clock, fsync latency, digests and address.
 //!
-//! Clock offsets are measured as in NTP. Each message has a sequence number that the peer echoes,
-//! and the round-trip time bounds the error. A delayed message gives no sample instead of a wrong
-//! one.
+//! Clock offsets are measured as in NTP. The peer echoes each message's sequence number, and the
+//! round-trip time bounds the error. A delayed message gives no sample instead of a wrong one.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};

@@ -1,5 +1,4 @@
-//! Clients that wait for a run to finish. Any node serves a limited number of them from the entries
-//! that it applies.
+//! Clients that wait for a run to finish. Any node serves them from the entries that it applies.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

@@ -17,8 +17,8 @@ use crate::time::{Instant, Timestamp};
 /// Plans the `Begin` commands of workflows and broadcasts.
 #[derive(Debug, Default)]
 pub(super) struct WorkflowStarter {
-    /// For each broadcast class that no worker can run: the class's `born`, which detects a reused id,
-    /// and the number of worker arrivals that were already checked.
+    /// For each broadcast class that no worker can run: the class's `generation`, which detects a
+    /// reused id, and the number of worker arrivals that were already checked.
     unmet: BTreeMap<ClassId, (u64, u64)>,
 }
 
@@ -50,8 +50,7 @@ impl WorkflowStarter {
             let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
             let mut names = BTreeSet::new();
             if needs.broadcast && workers.registry().have_workers_reconnected(now, sessions) {
-                // Thousands of broadcasts may have no worker, so each plan checks only the new
-                // arrivals.
+                // Thousands of broadcasts may have no worker, so only new arrivals are checked.
                 let known =
                     self.unmet.get(&line.class).filter(|(born, _)| *born == line.generation);
                 let mut new = sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));

@@ -56,21 +56,18 @@ pub struct SlotPool {
     by_name: BTreeMap<Box<str>, BTreeMap<Box<str>, usize>>,
     /// The latest lookup by name. Neighbouring tasks of a batch usually share a class.
     last: usize,
-    /// Indexes into `classes` by class id, each with the class's `born` to detect a reused id.
+    /// Indexes into `classes` by class id, each with its `generation` to detect a reused id.
     by_class: Vec<(u64, usize)>,
     /// The position of each worker that has a free slot. Built only when a run has requirements.
     positions: BTreeMap<InstanceId, WorkerIndex>,
-    /// For each class, a run that was chosen by age but did not fit the worker. It goes first from
-    /// then on.
+    /// For each class, a run that goes first because it was chosen by age but did not fit.
     owed: BTreeMap<usize, RecordRef>,
     /// The workers whose slots the last plan took. The next refresh recounts them.
     taken: Vec<(SessionId, WorkerGroupId)>,
-    /// No worker in the pool can become unresponsive before this time. `None` forces a full
-    /// refresh.
+    /// No worker in the pool becomes unresponsive before this time. `None` forces a full refresh.
     valid_until: Option<Instant>,
 }
 
-/// The free slots of one worker group.
 #[derive(Debug, Default)]
 struct GroupSlots {
     capabilities: Arc<Capabilities>,
@@ -84,7 +81,6 @@ struct GroupSlots {
     wanted: bool,
 }
 
-/// The free slots of one worker.
 #[derive(Debug)]
 struct WorkerSlots {
     session: SessionId,
@@ -105,7 +101,6 @@ struct ClassWorkers {
     eligible: Option<EligibleWorkers>,
 }
 
-/// The position of a worker in the pool.
 #[derive(Clone, Copy, Debug)]
 struct WorkerIndex {
     group: usize,

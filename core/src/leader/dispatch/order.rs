@@ -11,8 +11,7 @@ use crate::seeded_bugs::Bug;
 use crate::state::{ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyQueue, ReadyRun, State};
 use crate::time::Timestamp;
 
-/// The first position for runs that join a ready queue during the plan. It is above every sequence
-/// number in the state.
+/// The first position for runs that join a ready queue during the plan, above any in the state.
 const JOINED_START: u64 = 1 << 62;
 
 /// The plan's position in one ready queue.
@@ -92,8 +91,7 @@ impl<'a> DispatchOrder<'a> {
         }
     }
 
-    /// Removes the next run in priority order. [`DispatchOrder::advance`] must then restore its
-    /// queue.
+    /// Removes the next run in priority order. [`Self::advance`] must then restore its queue.
     pub fn first(&mut self) -> Option<Candidate> {
         while let Some((_, Reverse(position), Reverse(line))) = self.heads.pop() {
             let planned = &self.lines[line];
@@ -166,8 +164,7 @@ impl<'a> DispatchOrder<'a> {
         }
     }
 
-    /// Charges a start to `key`. If the key allows more, its next run joins the end of the ready
-    /// queue.
+    /// Charges a start to `key`. If the key allows more, its next run joins the ready queue.
     fn charge_key(&mut self, line: usize, key: KeyId, priority: u8) {
         let state = self.state;
         let left = self.keys.entry(key).or_insert_with(|| state.key_capacity(key));

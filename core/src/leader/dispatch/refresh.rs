@@ -38,8 +38,7 @@ impl SlotPool {
         }
     }
 
-    /// Clears the pool once most cached classes are stale. `classes` is the number that still
-    /// exist.
+    /// Clears the pool once most cached classes are stale. `classes` counts those that still exist.
     pub fn evict_stale(&mut self, classes: usize) {
         // A class with requirements has 2 entries.
         if self.classes.len() > STALE_CLASSES_MAX + 4 * classes {
@@ -47,8 +46,7 @@ impl SlotPool {
         }
     }
 
-    /// Adds a new worker group to each class that it serves. Rechecking all groups would be
-    /// quadratic.
+    /// Adds a new worker group to the classes that it serves. A full recheck would be quadratic.
     fn add_group(&mut self, WorkerGroupId(group): WorkerGroupId, capabilities: &Arc<Capabilities>) {
         if self.groups.len() <= group {
             self.groups.resize_with(group + 1, GroupSlots::default);

@@ -13,7 +13,6 @@ pub struct HistoryCursor {
     pub through: u64,
 }
 
-/// How a database's cursor relates to the replicated state.
 pub(super) enum CursorFit {
     /// Every change that the database lacks is still in memory.
     Continues,

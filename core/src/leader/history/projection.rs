@@ -82,9 +82,8 @@ enum ProjectionPhase {
     /// The cursor does not match this node's state: a newer leader or another log wrote it. Nothing
     /// is stored until a ReadIndex round or a step-down shows which.
     Doubtful(HistoryCursor),
-    /// `--history none`: the leader evicts finished tasks itself, and sends batches only for the
-    /// host's metrics. Changes up to `counted` are sent, and the next small batch is due at
-    /// `next_at`.
+    /// `--history none`: the leader evicts finished tasks itself, and sends batches only for
+    /// metrics. Changes up to `counted` are sent, and the next small batch is due at `next_at`.
     Disabled { counted: u64, next_at: Instant },
 }
 
@@ -145,9 +144,8 @@ impl Projection {
     }
 
     /// Refuses a mismatched database once a ReadIndex round has confirmed this leader. A leader has
-    /// applied every committed entry, so no newer leader wrote the cursor. It proves nothing if
-    /// this log has reached the same change numbers by now, because its changes differ (decision
-    /// 6).
+    /// applied every committed entry, so no newer leader wrote the cursor. This log may have
+    /// reached the same change numbers by now, but with different changes (decision 6).
     pub fn on_confirmed(
         &mut self,
         now: Instant,

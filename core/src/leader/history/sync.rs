@@ -210,9 +210,8 @@ impl HistorySync {
         }
     }
 
-    /// Handles a database that belongs to the cluster `owner`. If it is the one that the log names,
-    /// a restore has taken it over. Any other is a wrong address. The host repeats this on every
-    /// try.
+    /// Handles a database that belongs to the cluster `owner`, as the host reports on every try. If
+    /// the log names this database, a restore has taken it over. Any other is a wrong address.
     pub(crate) fn on_foreign(&mut self, owner: ClusterId, epoch: u64, state: &State) {
         self.successor = (epoch == state.history_epoch()).then_some(owner);
     }

@@ -29,8 +29,7 @@ pub struct PendingMutation {
     pub by: Option<Arc<Principal>>,
 }
 
-/// The submits and mutations that a leader has accepted but not planned, and the unanswered
-/// submits.
+/// The submits and mutations that are accepted but not planned, and the unanswered submits.
 #[derive(Debug, Default)]
 pub struct Admission {
     submits: BTreeMap<u64, PendingSubmit>,
@@ -52,7 +51,6 @@ pub struct InflightQuota {
     pub max: usize,
 }
 
-/// A submit that is waiting for the results of its tasks.
 #[derive(Debug)]
 struct PendingSubmit {
     ticket: Ticket,
@@ -63,8 +61,7 @@ struct PendingSubmit {
 }
 
 impl Admission {
-    /// Queues a submit, or a resend if `retry` is set. Returns the reply if it is known
-    /// immediately.
+    /// Queues a submit, or a resend if `retry` is set. Returns the reply if it is already known.
     pub fn submit(
         &mut self,
         ticket: Ticket,
@@ -238,8 +235,7 @@ pub fn authorization_cost(by: Option<&Principal>, task: &Profile) -> u32 {
         + if *task.kind == *steps::KIND { OWN_TABLE_COST } else { 0 }
 }
 
-/// The cost of the task's own step table, which is read in full. Of an upstream table, only queues
-/// and types are read.
+/// A task's own step table is read in full. Of an upstream table, only queues and types are read.
 const OWN_TABLE_COST: u32 = 4;
 
 pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {

@@ -1,6 +1,5 @@
 //! Tasks that are deferred because the effort budget was used up. Principals are served
-//! round-robin, so that one large batch cannot delay the others. Each principal's tasks keep their
-//! order.
+//! round-robin, so one large batch cannot delay the others. Each principal's tasks stay in order.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

@@ -93,8 +93,7 @@ impl Leader {
         } = *task;
         let update = Update {
             target,
-            // `apply` compares the revision, so that it can recognize a repeat of an applied
-            // update.
+            // `apply` compares the revision, so that it can recognize a repeated update.
             revision: expected.revision.unwrap_or(is),
             name: &name,
             payload: &payload,
@@ -136,8 +135,7 @@ impl Leader {
         let Some(due) = state.due_time(target, at) else { return DueFireAction::NotDue };
         let fires = state.is_firing(target) && !self.firing.is_blocked(target.serial);
         if fires && (self.pipeline.is_suspended() || self.pipeline.backoff_until().is_some()) {
-            // Planning is suspended or backing off, perhaps because of this fire time. The update
-            // does not wait for that.
+            // Planning is stopped, perhaps because of this fire time. The update does not wait.
             let reason = "the task has a due fire time that cannot be processed yet; try again";
             return DueFireAction::Refused(Rejection::Unavailable { reason: reason.into() });
         }
@@ -166,8 +164,7 @@ impl Leader {
         }
     }
 
-    /// The initial cursor of a backfill. It ends before the first fire time that the schedule
-    /// itself will still fire.
+    /// The initial cursor of a backfill, which ends before the schedule's own next fire time.
     pub(super) fn backfill_cursor(
         &mut self,
         range: BackfillRange,
@@ -259,8 +256,7 @@ fn never_fires() -> Rejection {
     Rejection::Invalid { field: "cron_expr".into(), detail: detail.into() }
 }
 
-/// An update cannot turn a one-off task into a schedule or back, because its runs would change
-/// meaning.
+/// A one-off task cannot become a schedule or the reverse, because its runs would change meaning.
 fn other_kind(recurs: bool) -> Rejection {
     let (field, detail) = if recurs {
         (

@@ -206,8 +206,7 @@ impl Leader {
                 self.drafts.push(at, &Command::Cancel { target, key }, origin);
             }
             Mutation::Backfill { range, .. } => {
-                // A repeated request gets its original result, even if the schedule has changed
-                // since.
+                // A repeat gets its original result, even if the schedule has changed since.
                 let known = state.repeated_request(key).is_some();
                 let cursor = match range.filter(|_| !known) {
                     Some(range) => match self.backfill_cursor(range, target, at, state) {
@@ -264,7 +263,7 @@ impl Leader {
                 let origin = Origin::Delete { ticket, was: Box::new(was) };
                 self.drafts.push(at, &Command::Delete { target, cancel: *cancel }, origin);
             }
-            // These are planned in the callers of this function.
+            // These were planned above, or by `plan_mutations`.
             Mutation::Claim { .. }
             | Mutation::SetQueuePause { .. }
             | Mutation::SkipAhead
@@ -286,7 +285,7 @@ impl Leader {
     ) {
         let (ticket, id, mutation) =
             (pending.ticket, pending.mutation.subject(), &pending.mutation);
-        // An oversized row, written by someone else, would make an entry too large to replicate.
+        // An oversized row that DTask did not write would make an entry too large to replicate.
         if !stored.view.is_bounded() {
             let (field, detail) = (
                 "id".into(),

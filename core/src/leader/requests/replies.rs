@@ -200,8 +200,7 @@ fn full(state: &State) -> Rejection {
             "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel \
              some"
         );
-        // This limit applies to one task and lasts as long as its runs, so the retry delay is
-        // longer.
+        // This limit lasts as long as the task's runs, so the retry delay is longer.
         return Rejection::Full { what: what.into(), retry_after_ms: 10_000 };
     };
     Rejection::Full { what: what.into(), retry_after_ms: 1_000 }
@@ -255,7 +254,6 @@ impl Leader {
         }
     }
 
-    /// The reply to a delete, which contains the task as it was.
     pub(in crate::leader) fn delete_reply(
         was: Box<TaskView>,
         answer: Applied,
@@ -276,8 +274,7 @@ fn reply_if_changed(task: RecordRef, refusal: Refusal, state: &State) -> Option<
     (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
 }
 
-/// The reply if the command's task has left memory or was replaced. The host can then look again,
-/// including in history.
+/// The reply if the task has left memory or was replaced. The host can then look in history too.
 fn reply_if_gone(id: &str, refusal: Refusal, state: &State) -> Option<Reply> {
     matches!(refusal, Refusal::NotFound | Refusal::Stale).then(|| Reply::missing(id, state))
 }

@@ -11,11 +11,8 @@ use crate::spec::steps;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
 
-/// The inputs that the retry in `mutation` inherits. `None` for a trigger, and wherever `apply` answers
-/// without making a run.
-///
-/// # Errors
-/// When the retry could not do the same work as the run that it repeats.
+/// The inputs that the retry in `mutation` inherits. `None` for a trigger, and wherever `apply`
+/// makes no run. Fails if the retry could not do the same work as the run that it repeats.
 pub(super) fn inputs_to_keep(
     mutation: &Mutation,
     key: Option<RequestId<'_>>,
@@ -110,7 +107,6 @@ pub(super) fn inputs_to_keep(
     Ok(Some(input).filter(|_| state.level() >= LEVEL_2))
 }
 
-/// The form of `input` in a log command.
 pub(super) fn original<'a>(input: &'a RunInput, task: &TaskView) -> OriginalRun<'a> {
     let payload = match &input.payload {
         OwnPayload::Given { bytes, .. } => Some(&**bytes),

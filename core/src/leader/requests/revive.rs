@@ -10,11 +10,8 @@ use crate::state::view::{RunCause, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
 impl Leader {
-    /// The next fire time of a schedule that has stopped firing. `None` if `task` has no schedule, or its
-    /// schedule has no fire time left.
-    ///
-    /// # Errors
-    /// When a cancelled schedule cannot be reactivated.
+    /// The next fire time of a schedule that has stopped firing. `None` if `task` has no schedule
+    /// or no fire time left. Fails if a cancelled schedule cannot be reactivated.
     pub(super) fn revival(
         &mut self,
         task: &TaskView,

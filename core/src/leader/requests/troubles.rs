@@ -102,8 +102,7 @@ impl Leader {
         Reply::Troubles { troubles, capped }
     }
 
-    /// One trouble for each class whose runs are late, and one for schedules with unknown time
-    /// zones.
+    /// One trouble for each class whose runs are late, and one for unknown time zones.
     fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
         let late = |since: Timestamp| now.wall.since(since) > LATE_AFTER;
         let passed = state.blocked_by_key();

@@ -82,8 +82,7 @@ impl Workers {
         }
     }
 
-    /// Starts a committed stop. The worker is told now or when it reconnects, and its report
-    /// decides the outcome (P7.6).
+    /// Tells the worker to stop, now or when it reconnects. Its report decides the outcome (P7.6).
     fn stop(&mut self, now: Instant, token: Token, instance: InstanceId, why: StopReason) {
         self.leases.stop(now, token, why);
         if let Some(session) = self.sessions.id_of(instance) {
@@ -135,8 +134,7 @@ impl Workers {
         self.leases.reopen(token);
     }
 
-    /// Handles the loss of a proposed report. The session is closed, so that the worker reconnects and
-    /// sends the report again (P7.2).
+    /// Closes the session of a lost report, so that the worker reconnects and resends it (P7.2).
     pub(in crate::leader) fn on_report_lost(
         &mut self,
         session: SessionId,

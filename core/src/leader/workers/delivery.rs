@@ -1,8 +1,7 @@
 //! Sends open attempts to their workers within a byte budget for each turn (P1.5).
 //!
 //! An attempt can be megabytes, and a turn can open 1,000 of them. Attempts beyond the budget, or
-//! for a congested worker, wait here as fencing tokens instead of as payloads in the host's
-//! buffers.
+//! for a congested worker, wait here as fencing tokens, not as payloads in the host's buffers.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -74,8 +73,7 @@ impl Workers {
         }
     }
 
-    /// Sends postponed attempts. They have their own budget, so that they do not delay new small
-    /// ones.
+    /// Sends postponed attempts on their own budget, so that they do not delay new small ones.
     pub(super) fn send_unsent(&mut self, now: Instant, state: &State) {
         self.deliveries.bytes = 0;
         while self.has_send_budget()

@@ -37,7 +37,6 @@ struct OutputReader {
     consumed: Option<u64>,
 }
 
-/// A chunk of live output from a worker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OutputChunk<'a> {
     pub(super) offset: u64,
@@ -51,8 +50,7 @@ impl OutputRelay {
         self.readers.is_empty()
     }
 
-    /// Adds a reader of an open attempt. Send [`OutputRelay::subscriptions`] to its worker
-    /// afterwards.
+    /// Adds a reader of an open attempt. Send [`Self::subscriptions`] to its worker afterwards.
     pub(super) fn watch(
         &mut self,
         ticket: Ticket,
@@ -88,8 +86,7 @@ impl OutputRelay {
         self.watched.insert(token, tickets);
     }
 
-    /// The frames that make an attempt's worker send output for its readers, also after a
-    /// reconnection.
+    /// The frames that make a worker send an attempt's output, also after a reconnection.
     pub(super) fn subscriptions(&self, token: Token) -> impl Iterator<Item = LeaderFrame> {
         let readers = |attached| {
             let tickets = self.watched.get(&token).into_iter().flatten();

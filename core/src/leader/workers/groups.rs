@@ -57,7 +57,6 @@ impl Capabilities {
 }
 
 impl WorkerGroups {
-    /// Adds a worker to the group with these capabilities, and forms the group if necessary.
     pub fn join(&mut self, offer: Capabilities) -> WorkerGroupId {
         if let Some(&group) = self.by_capabilities.get(&offer) {
             self.members[group] += 1;

@@ -97,8 +97,7 @@ impl Leases {
         self.heap.push(Reverse((lease.next_deadline(), token)));
     }
 
-    /// Renews a lease. Returns `false` if `instance` does not hold it, or it is closed, expired or
-    /// past its stop deadline.
+    /// Renews a lease. Returns `false` if it is over or `instance` does not hold it.
     pub fn extend(&mut self, now: Instant, token: Token, instance: InstanceId) -> bool {
         let Some(lease) = self.open.get_mut(&token) else { return false };
         if lease.instance != instance || lease.is_over(now) {
@@ -164,8 +163,7 @@ impl Leases {
         self.open.iter().map(|(token, lease)| (*token, lease))
     }
 
-    /// Extends every lease by `gap`, during which this process was paused and could not hear its
-    /// workers (P7.8).
+    /// Extends every lease by `gap`, during which this process was paused (P7.8).
     fn add_gap(&mut self, gap: Duration) {
         for lease in self.open.values_mut() {
             lease.expires = lease.expires + gap;

@@ -296,8 +296,7 @@ impl Workers {
 
     fn extend(&mut self, now: Instant, instance: InstanceId, tokens: &[Token]) -> Vec<Token> {
         for token in tokens {
-            // The worker has this attempt, so it was delivered before the connection became
-            // congested.
+            // The worker has this attempt, so it was delivered before the congestion began.
             self.deliveries.forget(instance, *token);
         }
         let leases = &mut self.leases;
@@ -366,8 +365,7 @@ impl Workers {
                     }
                     self.reports.push(id, report);
                 }
-                // Upholds S12: the lease was lost or the report is a repeat. It is acknowledged and
-                // changes nothing (P7.8).
+                // Upholds S12: a stale or repeated report is acknowledged and ignored (P7.8).
                 None => {
                     self.sessions.send_ack(id, token);
                     out.push(Effect::Note(LogEvent::Fenced { token }));

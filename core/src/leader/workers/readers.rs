@@ -9,7 +9,6 @@ use crate::machine::Outbox;
 use crate::state::State;
 
 impl Workers {
-    /// Starts to relay an attempt's live output to a reader.
     pub(crate) fn follow(
         &mut self,
         (ticket, id, token, position): (Ticket, &str, Option<Token>, (u64, bool)),

@@ -16,8 +16,7 @@ use crate::time::{Instant, Timestamp};
 /// reconnection, but keeps worker restarts from filling the registry.
 const RETIRE_AFTER: Duration = Duration::from_secs(300);
 
-/// How long the previous leader's workers may take to find this one, if that leader was frozen or
-/// cut off.
+/// How long the workers of a frozen or partitioned leader may take to find this one.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(15);
 
 /// The worker instances that are waiting to be registered or retired.
@@ -59,7 +58,7 @@ impl InstanceRegistry {
     }
 
     /// Retires idle instances early because the registry is full. Otherwise the instances of a
-    /// revoked token would block it for minutes.
+    /// revoked access token would block it for minutes.
     pub(super) fn make_room(&mut self, now: Instant) {
         self.full = true;
         // Wait one tick, so that many refusals do not cause a full scan in every turn.

@@ -53,8 +53,7 @@ pub struct WorkerSession {
     frames: Vec<LeaderFrame>,
 }
 
-/// The slots in use on one worker instance. It is kept while the instance has attempts or a
-/// session.
+/// The slots in use on one worker instance, kept while it has attempts or a session.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkerLoad {
     pub running: u32,
@@ -75,8 +74,7 @@ impl WorkerLoad {
     }
 }
 
-/// All worker sessions and loads. It records which ones changed, so that the slot pool can refresh
-/// only those.
+/// All worker sessions and loads. It records which changed, so the slot pool refreshes only those.
 #[derive(Debug, Default)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, WorkerSession>,
@@ -84,8 +82,7 @@ pub struct Sessions {
     /// The newest session of each instance.
     by_instance: BTreeMap<InstanceId, SessionId>,
     loads: BTreeMap<InstanceId, WorkerLoad>,
-    /// The `Hello` and last contact of disconnected instances that still have attempts, so that
-    /// worker lists show them.
+    /// The `Hello` and last contact of disconnected instances with attempts, for worker lists.
     disconnected: BTreeMap<InstanceId, (Hello, Instant)>,
     /// The extra slots of each open attempt that takes more than 1.
     large: BTreeMap<Token, u32>,
@@ -115,9 +112,8 @@ impl Sessions {
             out.push(Effect::CloseSession { session: id });
             return false;
         }
-        // The limit does not apply to a reconnecting worker, which can arrive before its old
-        // session is seen to end. Others are only disconnected, because a refused worker aborts its
-        // attempts.
+        // The limit exempts a reconnecting worker, which can arrive before its old session is seen
+        // to end. Others are only disconnected, because a refused worker aborts its attempts.
         let is_reconnect =
             self.by_instance.contains_key(&hello.instance) || self.load(hello.instance).running > 0;
         if !is_reconnect && self.sessions.len() >= limits::WORKERS_MAX {
@@ -281,8 +277,7 @@ impl Sessions {
         self.update_load(instance, |load| load.reserved = load.reserved.saturating_sub(slots));
     }
 
-    /// The slots that can be assigned now. An unresponsive worker has none, because its leases are
-    /// about to expire.
+    /// The assignable slots. An unresponsive worker has none, since its leases will soon expire.
     pub fn free_slots(&self, now: Instant, session: &WorkerSession) -> u32 {
         if !session.accepts_work() || session.unresponsive_at() <= now {
             return 0;
