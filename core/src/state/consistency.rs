@@ -31,10 +31,7 @@ macro_rules! demand {
 
 impl State {
     /// Checks every invariant that must hold between entries, in time linear in the state's size.
-    ///
-    /// # Errors
-    ///
-    /// A description of the first violation.
+    /// Fails with a description of the first violation.
     pub fn check_consistency(&self) -> Result<(), String> {
         demand!(self.dirty.is_empty(), "{} records are still touched", self.dirty.len());
         let mut counts = RecordCounts::default();

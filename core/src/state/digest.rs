@@ -137,7 +137,6 @@ pub(crate) fn record_hash(
     digest.record(slot, record, profile, side_rows)
 }
 
-/// The seed of digests and content hashes.
 pub(crate) const fn seed(key: IndexKey) -> u64 {
     let [_, _, _, _, _, _, _, _, a, b, c, d, e, f, g, h] = key.0;
     u64::from_le_bytes([a, b, c, d, e, f, g, h])
@@ -245,7 +244,6 @@ impl State {
         }
     }
 
-    /// Sets or clears the time at which a queue last resumed.
     pub(crate) fn set_resumed(&mut self, queue: &str, at: Option<Timestamp>) {
         if let Some(before) = self.resumed.remove(queue) {
             let row = self.digest.resumed(queue, before);
@@ -268,7 +266,6 @@ impl State {
         self.digest.add(row);
     }
 
-    /// The current hash of a record's row.
     pub(crate) fn record_row(&mut self, slot: u32) -> Option<u128> {
         let record = self.slab.get(slot)?;
         let side_rows = (&self.schedules, &self.extras);

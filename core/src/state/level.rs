@@ -10,11 +10,7 @@ use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::snapshot::SnapshotError;
 
 impl State {
-    /// Checks that this binary supports the state's feature level (P15.2).
-    ///
-    /// # Errors
-    ///
-    /// It does not. The error names a release that does.
+    /// Fails unless this binary supports the state's feature level (P15.2).
     pub fn check_level_supported(&self) -> Result<(), SnapshotError> {
         let (needed, known) = (self.meta.level, self.levels);
         if known.supports(needed) {
@@ -38,8 +34,7 @@ impl State {
     }
 
     /// Rejects an entry that raises the level above what this binary supports. That happens if the
-    /// node was downgraded after announcing the newer level, and the raise was committed first
-    /// (P15.3).
+    /// node was downgraded, but the raise was committed before it announced that (P15.3).
     pub(super) fn check_raise(&self, index: u64, entry: &EntryRef<'_>) -> Result<(), ApplyError> {
         let Some(Ok(Command::RaiseLevel(raise))) = entry.commands().next() else { return Ok(()) };
         if raise.to > self.levels.max && self.may_raise(raise.to, &raise.members) {

@@ -73,19 +73,15 @@ pub struct State {
     /// Waiting runs by due time. Derived.
     timers: index::timers::TimerHeap,
     schedules: rows::schedules::Schedules,
-    /// Extra fields of tasks that were edited, paused or debounced.
     extras: rows::extras::AllExtras,
-    /// The dependencies, alarms and checkpoints of runs.
     run_conditions: rows::run_conditions::RunConditionsTable,
     /// When each queue or the cluster last resumed, which restarts `queue_timeout`.
     resumed: BTreeMap<Box<str>, Timestamp>,
     /// Fire times up to this time are skipped, after the cluster resumed without catching up.
     skips_through: Option<Timestamp>,
-    /// The limits of each queue that has any.
     limits: BTreeMap<Box<str>, rows::limits::QueueLimits>,
     /// Paused queues. The empty name is the whole cluster.
     pauses: BTreeMap<Box<str>, view::PauseView>,
-    /// The access token grants, by name.
     grants: TokenGrants,
     /// The cluster's settings; `None` until they are first changed.
     settings: Option<Box<SettingsRow>>,
@@ -157,7 +153,6 @@ impl State {
         self
     }
 
-    /// Overrides the feature levels that this binary supports.
     #[must_use]
     pub const fn with_levels(mut self, levels: FeatureLevels) -> Self {
         self.levels = levels;

@@ -108,7 +108,6 @@ impl State {
         });
     }
 
-    /// Stores a task's extras from a snapshot.
     pub(super) fn add_extras(&mut self, slot: u32, extras: TaskExtras) {
         self.held_bytes += extras.bytes();
         self.recharge(slot, |state| drop(state.extras.insert(slot, Box::new(extras))));
@@ -157,7 +156,6 @@ impl State {
         }
     }
 
-    /// The profile number and the cost of a record.
     fn cost_of(&self, slot: u32) -> Option<(u32, Cost)> {
         let record = self.slab.get(slot)?;
         let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());

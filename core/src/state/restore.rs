@@ -15,7 +15,6 @@ const AHEAD: u64 = 1 << 32;
 /// The further advance for each second since the backup. A cluster issues fewer per second.
 const AHEAD_PER_SECOND: u64 = 1_000_000;
 
-/// Why a backup cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     #[error(
@@ -34,13 +33,8 @@ pub enum RestoreError {
 impl State {
     /// Turns the state of a backup into the initial state of a new, paused cluster at time `now`.
     ///
-    /// No fencing token or serial that the old cluster may have issued after the backup is issued
-    /// again. Tasks that finished after the backup are unknown, so a resent submit with an unknown
-    /// id is refused (P8.2).
-    ///
-    /// # Errors
-    ///
-    /// See [`RestoreError`].
+    /// No fencing token or serial that the old cluster may have issued since is issued again. Tasks
+    /// that finished since are unknown, so a resent submit with an unknown id is refused (P8.2).
     pub fn restore(&mut self, now: Timestamp, note: &str) -> Result<(), RestoreError> {
         self.advance_counters(now)?;
         // The epoch belongs to the old cluster's history database.

@@ -1,5 +1,4 @@
-//! The views of tasks, runs and attempts that clients and the history database get. They are built
-//! from the state on request.
+//! The views of tasks, runs and attempts, built on request for clients and the history database.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -81,7 +80,6 @@ pub struct TaskView {
     pub serial: u64,
     /// The display name, or the id if the task has none.
     pub name: Box<str>,
-    /// The type, queue, retry policy and other settings that tasks share.
     pub profile: Arc<Profile>,
     pub payload: Bytes,
     /// From 0 to 9, where 9 runs first.
@@ -97,7 +95,7 @@ pub struct TaskView {
     pub last_success_at: Option<Timestamp>,
     pub last_failure_at: Option<Timestamp>,
     pub consecutive_failures: u32,
-    /// When the first of 2 or more such failures happened, if known. See [`Self::failing_since`].
+    /// When a streak of 2 or more failures began, if known. See [`Self::failing_since`].
     pub streak_start: Option<Timestamp>,
     /// The version of the spec, which increases with each edit.
     pub revision: u32,
@@ -139,7 +137,6 @@ impl TaskView {
 }
 
 impl TaskView {
-    /// The fields that list filters need.
     pub fn summary(&self) -> TaskSummary<'_> {
         let schedule = self.recurrence.is_some();
         TaskSummary {
@@ -166,7 +163,6 @@ pub struct BackfillView {
     pub parallel: u32,
 }
 
-/// A pause of a task, a queue, or the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PauseView {
     pub since: Timestamp,
@@ -276,7 +272,6 @@ pub struct RunView {
     pub finished_at: Option<Timestamp>,
 }
 
-/// What caused a run to be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum RunCause {

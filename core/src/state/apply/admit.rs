@@ -1,5 +1,4 @@
-//! Admission of a run to its ready queue. Every command that creates or releases a run calls
-//! [`State::admit`].
+//! Admits runs to their ready queues: every new or released run goes through [`State::admit`].
 //!
 //! Whether a run is held is computed from replicated rows, not tracked in a counter. It is
 //! recomputed after each event that can change it, and recomputing it twice is harmless.
@@ -41,9 +40,8 @@ impl State {
         self.extras.get(&task).is_some_and(|extras| extras.paused.is_some())
     }
 
-    /// The slot of the run that this run must wait for. Upholds S35: unless the overlap policy
-    /// allows more, one run of a task is queued or started and the others wait. A started run never
-    /// waits.
+    /// The slot of the run that this run must wait for. A started run never waits. Upholds S35:
+    /// unless the overlap policy allows more, only one run of a task is queued or started.
     fn blocking_predecessor(&self, slot: u32, record: &Record, head: &RunHead<'_>) -> Option<u32> {
         let schedule = self.schedules.get(head.parent.slot.0)?;
         let alone = schedule.live.len() <= 1 || record.attempts > 0 || head.concurrent;
@@ -54,8 +52,7 @@ impl State {
         }
     }
 
-    /// The first run of a task that is queued, waits for its concurrency key or has started, other
-    /// than the one in slot `except`.
+    /// The task's first run other than `except` that is queued, waits for its key or has started.
     fn first_active_run(&self, schedule: &RunSeries, except: Option<u32>) -> Option<u32> {
         let mut others = self.exclusive_runs(schedule).filter(|(slot, run)| {
             Some(*slot) != except && !(Bug::RunOverlapsStoppingRun.is_on() && run.has(flag::CANCEL))

@@ -27,7 +27,6 @@ const REQUEUES_WITHOUT_BACKOFF: u16 = 3;
 /// The shortest delay that a handler can request before it runs again.
 const AGAIN_MS_MIN: u64 = 100;
 
-/// What happens to a run after an attempt.
 enum AfterAttempt {
     Finish(TaskStatus),
     /// The run fails because of one of its conditions.
@@ -299,7 +298,7 @@ impl State {
 
     /// The shortest wait that a failed attempt asked for, in microseconds, capped by `backoff_max`.
     fn requested_wait(&self, retry: &RetryPolicy, close: &Close<'_>) -> i64 {
-        // The outcome that was reported: an oversized result turns any other into `Failed`.
+        // Use the reported outcome, because an oversized result turns any outcome into `Failed`.
         let applies = self.meta.level >= LEVEL_2 && close.outcome == AttemptOutcome::Failed;
         let millis = close.again_after_ms.filter(|_| applies).unwrap_or(0);
         millis.min(retry.backoff_max_ms).min(limits::DURATION_MS_MAX) as i64 * 1_000

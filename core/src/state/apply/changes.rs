@@ -17,7 +17,6 @@ pub enum ApplyError {
          start the version of DTask that wrote it"
     )]
     Frame { index: u64, version: u8 },
-    /// The entry needs a feature level that this binary does not support.
     #[error(
         "log entry {index} needs feature level {needed}, but this version supports {known}; start \
          DTask {release} or newer"
@@ -50,7 +49,6 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Empties every list and keeps the allocations.
     pub fn clear(&mut self) {
         self.answers.clear();
         self.opened.clear();

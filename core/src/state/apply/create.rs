@@ -339,7 +339,6 @@ impl State {
     }
 }
 
-/// What earlier submits mean for the id of a new task.
 enum IdLookup {
     /// A current or recent task has the id, which decides the result.
     Taken(Result<Applied, Refusal>),

@@ -118,9 +118,8 @@ impl State {
             return Err(Refusal::Malformed);
         };
         self.check_type_and_queue(slot, profile)?;
-        // Upholds S34: an edit that keeps the rule keeps the next fire time. An edit that changes
-        // the rule is refused while a fire time is due, unless it records that fire time as
-        // skipped.
+        // Upholds S34: an edit that keeps the rule keeps the next fire time. A change of the rule
+        // is refused while a fire time is due, unless the edit records it as skipped.
         let new_rule = stored.is_rescheduled_by(recurrence);
         let skipped = self.due_fire_time(slot).filter(|_| new_rule).map(|_| update.skipped);
         if new_rule {

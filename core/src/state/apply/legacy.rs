@@ -26,7 +26,6 @@ use crate::state::{Applied, Close, Command, Refusal, State};
 /// they do not know, so none of them can apply a converted entry by the wrong rules.
 const MARKER: u32 = 0x0a33_e213;
 
-/// Returns whether `entry` is a converted entry of a33e213.
 pub(super) fn is_converted(entry: &[u8]) -> bool {
     EntryHeader::of(entry) == Some(EntryHeader { version: EntryHeader::VERSION, level: MARKER })
 }

@@ -1,5 +1,4 @@
-//! The lifecycle transitions that several commands share: a run waits, starts an attempt, finishes,
-//! and leaves memory.
+//! The transitions that commands share: a run waits, starts an attempt, finishes and leaves memory.
 //!
 //! A run is *unlinked* when it is in no timer heap, ready queue or key index. A record must be
 //! *touched* ([`State::touch`]) before it changes.

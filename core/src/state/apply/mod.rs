@@ -35,15 +35,11 @@ use crate::state::command::entry::EntryRef;
 use crate::state::rows::record::Phase;
 
 impl State {
-    /// Applies the log entry at `index` and appends the results to `changes`, one for each command.
+    /// Applies the log entry at `index` and appends one result for each command to `changes`.
     ///
     /// An empty entry, which Raft itself writes, still wakes due runs. An entry that cannot be
-    /// decoded is refused as a whole and counts as applied. An index that was already applied is
-    /// ignored.
-    ///
-    /// # Errors
-    ///
-    /// The entry needs a newer release. Nothing was applied, and the node must halt (P5.1).
+    /// decoded is refused as a whole and counts as applied. An already applied index is ignored.
+    /// Fails without applying anything if the entry needs a newer release; the node halts (P5.1).
     pub fn apply(
         &mut self,
         index: u64,

@@ -6,7 +6,6 @@ use crate::id::{RecordRef, Token};
 /// The result of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// A task was accepted.
     Created {
         task: RecordRef,
         /// The fencing token of the first attempt, if the same command started it.
@@ -17,9 +16,10 @@ pub enum Applied {
         /// The task's record, if it is still in memory.
         live: Option<RecordRef>,
     },
-    /// An attempt started with this fencing token.
-    Opened { token: Token, target: RecordRef },
-    /// The attempt with this fencing token finished.
+    Opened {
+        token: Token,
+        target: RecordRef,
+    },
     Closed {
         target: RecordRef,
         token: Token,
@@ -34,7 +34,10 @@ pub enum Applied {
         opened: Option<Token>,
     },
     /// A stop was recorded, and the worker must be told to stop this attempt.
-    Stopping { target: RecordRef, token: Token },
+    Stopping {
+        target: RecordRef,
+        token: Token,
+    },
     /// The command succeeded and has no further result.
     Done,
     /// The command changed nothing.
@@ -44,7 +47,7 @@ pub enum Applied {
 /// Why `apply` refused a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The id belongs to a task with a different spec.
+    /// The id belongs to a task with a different spec, or the name to another access token.
     IdConflict,
     /// The request is a resend with an unknown id, and the dedup table has evicted ids within their
     /// window. The original request may have been applied (P8.2).
@@ -59,7 +62,7 @@ pub enum Refusal {
     Stale,
     /// The task has already finished.
     Terminal,
-    /// An attempt is running, and the command does not ask to stop it.
+    /// The command conflicts with an open attempt or an unfinished run.
     Running,
     UnknownInstance,
     NoSuchRun,
@@ -80,7 +83,6 @@ pub enum Refusal {
     RetainedPayloadsFull,
     /// An upstream task is not in memory, and the command does not carry its outcome.
     UpstreamUnknown,
-    /// An upstream task already has the maximum number of dependents.
     TooManyDependents,
     UpstreamsChanged,
     /// The task is a workflow step, which is edited and rerun only with its workflow.
@@ -88,7 +90,7 @@ pub enum Refusal {
     /// The client's access token is revoked or expired, or its role or scope is insufficient.
     Forbidden,
     NamespaceFull,
-    /// A limit in `limits.rs` is reached.
+    /// A limit in [`crate::limits`] is reached.
     Full,
     /// The command cannot be decoded, or its values are invalid.
     Malformed,

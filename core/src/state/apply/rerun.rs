@@ -1,7 +1,5 @@
 //! Reruns of finished tasks, including archived tasks, which only the history database has (P8.5).
-//!
-//! A finished run never changes (S13). The task's record is reactivated, and the new run gets a
-//! record of its own.
+//! A finished run never changes (S13): the task is reactivated, and the new run gets a new record.
 
 use super::EntryProfiles;
 use super::schedules::recurring::NewRun;
@@ -48,7 +46,6 @@ impl State {
         Ok(answer)
     }
 
-    /// Applies a trigger or a manual retry of an archived task.
     pub(super) fn rerun_archived(
         &mut self,
         archived: &ArchivedTaskRef<'_>,
@@ -172,8 +169,7 @@ impl State {
         Ok(slot)
     }
 
-    /// Upholds S9: history has only the task's current spec, but the original submit may still be
-    /// resent with the first spec.
+    /// Upholds S9: history has only the current spec, but a resent submit has the original one.
     fn restore_first_spec(&mut self, slot: u32, hash: u64) {
         let Some(record) = self.slab.get(slot) else { return };
         let known = self.ids.finished(hash).filter(|ended| ended.serial == record.serial);

@@ -46,7 +46,7 @@ impl State {
             self.backlog.remove_record(record.body.bytes().len() as u64);
             self.live_tasks += 1;
         }
-        // History does not keep these, so they must not depend on whether the task had left memory.
+        // History does not keep `notified`, so reset it even if the task never left memory.
         if let Some(schedule) = self.schedules.get_mut(slot) {
             schedule.notified = Default::default();
         }

@@ -20,11 +20,7 @@ use crate::state::{
     RaiseLevel, RequestId, Rerun, RerunKind, ResumePoint, SkippedFires, Start, Update,
 };
 
-/// Decodes a command.
-///
-/// # Errors
-///
-/// `bytes` is not exactly one valid command.
+/// Fails unless `bytes` is exactly one valid command.
 pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
     let mut from = Cursor::new(bytes);
     let command = match from.u8()? {

@@ -37,7 +37,6 @@ pub struct EntryBuilder {
 }
 
 impl EntryBuilder {
-    /// Starts an entry that needs feature level `level` and has the timestamp `at`.
     pub const fn new(level: u32, at: Timestamp) -> Self {
         Self {
             level,
@@ -50,9 +49,8 @@ impl EntryBuilder {
         }
     }
 
-    /// Returns the index of `profile` in this entry's table, adding it if it is new. The table
-    /// holds 65,536 profiles, far more than an entry has commands. Beyond that, this returns the
-    /// last index.
+    /// Returns the index of `profile` in this entry's table, adding it if it is new. The index
+    /// saturates at 65,535, far more than an entry has commands.
     pub fn intern(&mut self, profile: &Profile) -> u16 {
         self.scratch.clear();
         crate::spec::codec::put_profile(&mut self.scratch, profile);
@@ -102,14 +100,12 @@ impl EntryBuilder {
 /// entry that it does not support (P15.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHeader {
-    /// The version of the entry's framing.
     pub version: u8,
     /// The feature level that the entry needs.
     pub level: u32,
 }
 
 impl EntryHeader {
-    /// The frame version that this release supports.
     pub const VERSION: u8 = VERSION;
 
     /// Returns `None` if the entry is too short for a header, which no release writes.
@@ -130,11 +126,7 @@ pub struct EntryRef<'a> {
 }
 
 impl<'a> EntryRef<'a> {
-    /// Parses the framing. Profiles and commands are decoded later, on access.
-    ///
-    /// # Errors
-    ///
-    /// The framing is malformed, so no part of the entry can be used.
+    /// Parses the framing, and fails if it is malformed. Profiles and commands are decoded later.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut from = Cursor::new(bytes);
         let version = from.u8()?;
@@ -179,11 +171,7 @@ impl<'a> EntryRef<'a> {
         &self.profiles
     }
 
-    /// Decodes a profile of the entry's table.
-    ///
-    /// # Errors
-    ///
-    /// The index is out of range, or the profile is malformed.
+    /// Decodes a profile of the entry's table. Fails if it is missing or malformed.
     pub fn profile(&self, number: u16) -> Result<Profile, DecodeError> {
         let bytes = self.profiles.get(usize::from(number));
         crate::spec::codec::read_profile(bytes.ok_or(DecodeError::Range("a profile's number"))?)

@@ -17,7 +17,6 @@ pub enum Patch<T> {
 }
 
 impl<T> Patch<T> {
-    /// Returns the value after the change.
     pub fn apply_to(self, before: Option<T>) -> Option<T> {
         match self {
             Self::Keep => before,
@@ -32,7 +31,6 @@ impl<T> Patch<T> {
 pub struct LimitsPatch {
     /// The maximum number of open attempts, at least 1.
     pub concurrency: Patch<u32>,
-    /// The maximum rate at which attempts start.
     pub rate: Patch<Rate>,
     /// The maximum number of open attempts per concurrency key, 1 by default. If it is cleared,
     /// keys have no limit but still start round-robin.

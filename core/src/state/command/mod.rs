@@ -86,7 +86,6 @@ pub enum Command<'a> {
     /// Lets a cancelled schedule fire again, and keeps its history. Level 2.
     Revive {
         archived: Box<ArchivedTaskRef<'a>>,
-        /// The next fire time.
         next: Timestamp,
     },
     Update(Box<Update<'a>>),
@@ -100,7 +99,6 @@ pub enum Command<'a> {
         /// Skips the fire times missed during the pause. `None` leaves them to the misfire policy.
         resume_point: Option<ResumePoint>,
     },
-    /// Pauses or resumes a queue or the cluster.
     SetQueuePause {
         /// The empty name is the whole cluster.
         queue: &'a str,
@@ -109,7 +107,6 @@ pub enum Command<'a> {
     },
     /// Resumes the cluster and skips the fire times that it missed.
     SkipAhead,
-    /// Changes the concurrency, rate or per-key limit of a queue.
     Limit {
         queue: &'a str,
         new: LimitsPatch,
@@ -203,7 +200,6 @@ pub struct RaiseLevel<'a> {
     pub members: Vec<NodeId>,
 }
 
-/// Creates a task from a submit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Create<'a> {
     pub id: &'a str,
@@ -251,7 +247,6 @@ pub struct Update<'a> {
 pub struct SkippedFires {
     /// The first of them. The command is refused if this is no longer the due fire time (P2.2).
     pub due: Timestamp,
-    /// How many later fire times are also skipped.
     pub also_missed: u32,
 }
 
@@ -310,7 +305,6 @@ pub struct ArchivedTaskRef<'a> {
     pub finished_at: Timestamp,
     pub status: TaskStatus,
     pub revision: u32,
-    /// The number of runs so far.
     pub runs: u32,
     pub last_success_at: Option<Timestamp>,
     pub last_failure_at: Option<Timestamp>,

@@ -29,8 +29,7 @@ impl<'a> Rerun<'a> {
     }
 }
 
-/// The inputs that a retry inherits from the run that it repeats. The leader finds them in memory
-/// or in history.
+/// The inputs that a retry inherits from its original run, as read from memory or history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginalRun<'a> {
     /// The run's number. The retry is refused if it would repeat another run by now.

@@ -11,6 +11,6 @@ pub struct Reschedule {
     pub revision: u32,
     /// Must equal the task's `next_run_at`.
     pub from: Timestamp,
-    /// The new `next_run_at`. It may be in the past, but must be after the last fire time taken.
+    /// The new `next_run_at`. It may be in the past, but must be after the latest that has fired.
     pub to: Timestamp,
 }

@@ -17,7 +17,6 @@ pub(crate) struct Fifo<T> {
 }
 
 impl<T: Copy> Fifo<T> {
-    /// An empty queue whose next element gets the number `first`.
     pub(crate) const fn starting_at(first: u64) -> Self {
         Self { chunks: VecDeque::new(), first, taken: 0, len: 0 }
     }

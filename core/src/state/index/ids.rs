@@ -11,8 +11,7 @@ use crate::limits;
 use crate::state::rows::dedup::DedupEntry;
 use crate::time::Timestamp;
 
-/// Marks an index value as a dedup entry. The other bits are the low bits of the entry's number.
-/// Smaller values are slots.
+/// Marks an index value as a dedup entry, not a slot. The rest is the low bits of its number.
 const DEDUP_BIT: u32 = 1 << 31;
 
 // A slot never has this bit, and 31 bits distinguish all entries of the dedup table.
@@ -35,7 +34,6 @@ pub(crate) struct IdIndex {
 }
 
 impl IdIndex {
-    /// Creates empty tables whose first dedup entry gets the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
         Self {
             finished: Fifo::starting_at(first),
@@ -55,7 +53,6 @@ impl IdIndex {
         self.live + self.released
     }
 
-    /// Counts a task in memory that has released its id.
     pub(crate) const fn add_released(&mut self) {
         self.released += 1;
     }

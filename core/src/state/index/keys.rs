@@ -107,7 +107,6 @@ impl KeyIndex {
         self.keys.get(key.0 as usize)?.as_ref()
     }
 
-    /// Whether the run's group has neither a queued nor a waiting run.
     pub(crate) fn is_group_empty(&self, run: &KeyedRun) -> bool {
         !self.has_queued(run) && self.waiters(run.group()).next().is_none()
     }
@@ -140,7 +139,6 @@ impl KeyIndex {
         &self.waiting
     }
 
-    /// Removes a run, whether it is queued or waiting.
     pub(crate) fn remove(&mut self, run: KeyedRun) {
         if self.queued.get(&run.group()) == Some(&run.slot) {
             self.queued.remove(&run.group());
@@ -159,13 +157,11 @@ impl KeyIndex {
         }
     }
 
-    /// Moves a run from waiting to queued.
     pub(crate) fn promote(&mut self, run: KeyedRun) {
         self.remove_waiter(&run);
         self.add_queued(run);
     }
 
-    /// The latest task with this key and debounce policy.
     pub(crate) fn newest(&self, key: KeyId, overlap: Overlap) -> Option<RecordRef> {
         self.newest.get(&(key, overlap)).copied()
     }
@@ -174,7 +170,6 @@ impl KeyIndex {
         self.newest.insert((key, overlap), task);
     }
 
-    /// Counts an attempt that has started.
     pub(crate) fn opened(&mut self, key: KeyId, slot: u32) {
         self.running.insert((key, slot));
         if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
@@ -183,7 +178,6 @@ impl KeyIndex {
         self.touch(key);
     }
 
-    /// Counts an attempt that has finished.
     pub(crate) fn closed(&mut self, key: KeyId, slot: u32) {
         self.running.remove(&(key, slot));
         if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
@@ -224,7 +218,6 @@ impl KeyIndex {
         self.queued.range(all).map(|(_, slot)| *slot)
     }
 
-    /// Whether the run's group has a queued run.
     pub(crate) fn has_queued(&self, run: &KeyedRun) -> bool {
         self.queued.contains_key(&run.group())
     }

@@ -17,7 +17,6 @@ use crate::state::index::queues::ClassId;
 use crate::state::index::ready::Classes;
 use crate::state::index::usage::Cost;
 
-/// An interned profile and the values derived from it.
 #[derive(Debug)]
 pub(crate) struct InternedProfile {
     pub(crate) profile: Arc<Profile>,
@@ -25,7 +24,6 @@ pub(crate) struct InternedProfile {
     pub(crate) bytes: Box<[u8]>,
     /// The hash of `bytes`, which represents the profile in rows and spec hashes.
     pub(crate) hash: u128,
-    /// The match class of its runs.
     pub(crate) class: ClassId,
     pub(crate) key: Option<KeyId>,
     /// Whether the profile has neither conditions nor steps.
@@ -108,7 +106,6 @@ impl Profiles {
         Ok(number)
     }
 
-    /// Adds a reference to an interned profile.
     pub(crate) fn retain_number(&mut self, number: u32) {
         if let Some(Some(interned)) = self.interned.get_mut(number as usize) {
             interned.refs += 1;

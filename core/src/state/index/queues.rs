@@ -27,7 +27,6 @@ pub(crate) struct QueueGate {
 /// The type and worker requirements that distinguish the classes of a queue.
 pub(super) type ClassKey = (Box<str>, WorkerRequirements);
 
-/// The derived state of one queue.
 #[derive(Debug)]
 pub(crate) struct QueueState {
     pub(crate) name: Box<str>,

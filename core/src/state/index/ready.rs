@@ -129,7 +129,6 @@ impl Classes {
         link(slab, slot, |prev, next| (*prev, *next) = (before, NONE));
     }
 
-    /// Like [`Self::push`], but inserts the run at the front.
     pub(crate) fn push_front(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
         let Some(record) = slab.get(slot) else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
@@ -199,7 +198,6 @@ impl Classes {
         self.queues.get(self.get(class)?.queue)
     }
 
-    /// Counts a started attempt against the class's queue.
     pub(crate) fn opened(&mut self, class: ClassId) {
         if let Some(queue) =
             self.get(class).map(|entry| entry.queue).and_then(|it| self.queues.get_mut(it))
@@ -208,7 +206,6 @@ impl Classes {
         }
     }
 
-    /// Releases the count of an attempt that has finished.
     pub(crate) fn closed(&mut self, class: ClassId) {
         if let Some(queue) =
             self.get(class).map(|entry| entry.queue).and_then(|it| self.queues.get_mut(it))
@@ -236,7 +233,6 @@ pub struct ReadyClass<'a> {
     pub class: ClassId,
     pub queue: &'a str,
     pub kind: &'a str,
-    /// The labels and slots that its runs require of a worker.
     pub needs: &'a WorkerRequirements,
     pub len: usize,
     /// The oldest run of the highest priority.

@@ -15,7 +15,6 @@ use siphasher::sip::SipHasher13;
 use crate::id::IndexKey;
 
 const SHARDS: usize = 1_024;
-/// The number of entries in a cache line.
 const LINE: usize = 7;
 /// A shard grows at this mean number of entries per line. About 1 line in 8 is then full, so few
 /// searches read a second line.
@@ -75,8 +74,7 @@ impl HashIndex {
     }
 }
 
-/// The shard comes from hash bits that entries do not store, so all 32 stored bits distinguish
-/// entries within a shard.
+/// Uses hash bits that entries do not store, so all 32 stored bits distinguish a shard's entries.
 const fn shard(hash: u64) -> usize {
     (hash >> 40) as usize % SHARDS
 }

@@ -16,7 +16,6 @@ pub(crate) struct Cost {
     pub(crate) result_bytes: u64,
 }
 
-/// The total cost of each namespace that has any.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct NamespaceUsage(BTreeMap<Box<str>, Cost>);
 
@@ -44,7 +43,6 @@ impl NamespaceUsage {
         self.0.iter().map(|(name, weight)| (&**name, *weight))
     }
 
-    /// Charges a cost to the namespace that contains this queue.
     pub(crate) fn add(&mut self, queue: &str, more: Cost) {
         let home = namespace::of(queue);
         if let Some(all) = self.0.get_mut(home) {
@@ -55,7 +53,6 @@ impl NamespaceUsage {
         }
     }
 
-    /// Refunds a cost to the namespace that contains this queue.
     pub(crate) fn subtract(&mut self, queue: &str, less: Cost) {
         let home = namespace::of(queue);
         let Some(all) = self.0.get_mut(home) else { return };

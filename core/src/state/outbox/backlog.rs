@@ -7,7 +7,6 @@ use crate::state::State;
 const RECORD_BYTES: u64 = 192;
 /// The overhead of a closed attempt or an audit entry beyond its text.
 const ATTEMPT_BYTES: u64 = 192;
-/// The size of one outbox entry.
 const REFERENCE_BYTES: u64 = 24;
 
 /// The size of the finished rows that wait for history.

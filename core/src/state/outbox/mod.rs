@@ -59,7 +59,6 @@ impl HistoryOutbox {
         self.changes.get(number)
     }
 
-    /// Removes the oldest change and returns it with its number.
     pub(super) fn pop(&mut self) -> Option<(u64, ChangeRef)> {
         let number = self.changes.first();
         self.changes.pop().map(|change| (number, change))

@@ -83,7 +83,6 @@ pub struct RunRow {
 /// A row of `dtask_audit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditRow {
-    /// The entry's change number.
     pub number: u64,
     pub entry: AuditEntry,
 }

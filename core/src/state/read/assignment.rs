@@ -12,7 +12,6 @@ use crate::state::State;
 use crate::state::rows::record::flag;
 
 impl State {
-    /// Builds the assignment that a worker needs to run the open attempt `token` of a run.
     pub fn assignment(&self, run: RecordRef, token: Token) -> Option<Assignment> {
         let attempt = self.attempts.open(token.0)?;
         if attempt.slot != run.slot.0 || attempt.serial != run.serial.0 {
@@ -66,7 +65,6 @@ impl State {
         })
     }
 
-    /// The run that the step with this task id belongs to.
     fn run_of_step(&self, id: &str) -> Option<RecordRef> {
         let slot = self.attempts.open(steps::run_token(id)?.0)?.slot;
         Some(self.slab.get(slot)?.reference(slot))

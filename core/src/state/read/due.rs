@@ -136,7 +136,6 @@ impl State {
     }
 }
 
-/// A schedule whose next fire time is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueSchedule {
     pub task: RecordRef,
@@ -149,7 +148,6 @@ pub struct DueSchedule {
     pub skips_through: Option<Timestamp>,
 }
 
-/// A backfill that may create its next run.
 #[derive(Clone, Copy, Debug)]
 pub struct DueBackfill<'a> {
     pub task: RecordRef,

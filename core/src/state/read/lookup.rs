@@ -14,7 +14,6 @@ use crate::state::rows::record::{Record, flag};
 use crate::time::Timestamp;
 
 impl State {
-    /// The index of the last applied log entry.
     pub const fn applied_index(&self) -> u64 {
         self.meta.applied
     }
@@ -113,8 +112,9 @@ impl State {
         Some(self.parent_of(record.slot.0).unwrap_or(record))
     }
 
-    /// Calls `each` for the tasks from slot `from` on, except deleted ones, until it returns false
-    /// or `scan` slots were visited. Returns the slot at which to continue, or `None` at the end.
+    /// Calls `each` for the tasks from slot `from` on, until it returns false or `scan` slots were
+    /// visited. Returns the slot at which to continue, or `None` at the end. A deleted task is
+    /// omitted once it has stopped or its id was reused.
     pub fn walk_tasks(
         &self,
         from: u64,
@@ -213,7 +213,6 @@ impl State {
         registered.map(|(id, known)| (id, &*known.name, known.open))
     }
 
-    /// The addresses and feature levels that a node announced.
     pub fn member(&self, node: NodeId) -> Option<&NodeInfo> {
         self.members.get(&node)
     }

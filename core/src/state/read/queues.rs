@@ -17,7 +17,7 @@ use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
 use crate::stored_text;
 use crate::time::Timestamp;
 
-/// The kinds of work that describe a queue with no ready runs. Each is compared with every worker.
+/// The limit on `work` for a queue with no ready runs. Each item is compared with every worker.
 const IDLE_WORK_MAX: usize = 100;
 
 /// The current status of a queue.
@@ -28,7 +28,6 @@ pub struct QueueView {
     pub paused: Option<PauseView>,
     /// The maximum number of open attempts.
     pub concurrency: Option<u32>,
-    /// The maximum rate at which attempts start.
     pub rate: Option<Rate>,
     /// The maximum number of open attempts per concurrency key, or `None` for no limit.
     pub per_key: Option<u32>,
@@ -40,7 +39,6 @@ pub struct QueueView {
     pub waiting_for_key: u64,
     /// The pause or limit that keeps all its runs from starting, however many workers there are.
     pub blocked_by: Option<WaitCode>,
-    /// The ready runs, by type.
     pub types: Vec<TypeView>,
     /// The worker requirements of its ready runs or, if none is ready, of its other tasks.
     pub work: Vec<WorkView>,
@@ -50,7 +48,6 @@ pub struct QueueView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkView {
     pub kind: Box<str>,
-    /// The required labels and slots.
     pub needs: WorkerRequirements,
 }
 
@@ -133,7 +130,6 @@ impl State {
         blocked
     }
 
-    /// The wait reason of a run that is blocked by its concurrency key.
     pub(super) fn wait_for_key(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
         let member = self.keyed_run(slot)?;
         let key = self.classes.keys.get(member.key)?;

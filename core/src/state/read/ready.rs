@@ -105,8 +105,7 @@ impl State {
         waited_for.map(|(_, limits)| limits.next_start).min()
     }
 
-    /// The position of a task's run in its ready queue, from 1. `None` if the run is not queued, or
-    /// is beyond `POSITION_MAX`.
+    /// The position of a task's queued run, from 1. `None` if it has none within `POSITION_MAX`.
     pub fn position_of(&self, task: RecordRef) -> Option<u32> {
         self.record(task)?;
         let run = self.queued_run(task.slot.0)?;
@@ -127,13 +126,11 @@ impl State {
         }
     }
 
-    /// The queue, type and worker requirements of a class.
     pub fn names_of(&self, class: ClassId) -> Option<(&str, &str, &WorkerRequirements)> {
         let entry = self.classes.get(class)?;
         Some((&self.classes.queue_of(class)?.name, &entry.kind, &entry.needs))
     }
 
-    /// A cursor at the start of a class.
     pub fn ready_cursor(&self, class: ClassId) -> ReadyCursor {
         ReadyCursor(self.classes.heads(class))
     }

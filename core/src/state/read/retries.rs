@@ -16,7 +16,6 @@ pub struct RunInput {
     /// The incarnation of the run's task.
     pub serial: u64,
     pub run: RunNumber,
-    /// The run's fire time.
     pub scheduled_for: Timestamp,
     /// The payload that replaced the task's in this run.
     pub payload: OwnPayload,
@@ -30,7 +29,6 @@ pub enum OwnPayload {
     Unrecorded,
     /// The run used the task's payload.
     Absent,
-    /// The run had this payload.
     Given {
         /// The payload, which is never empty.
         bytes: Bytes,
@@ -42,8 +40,7 @@ pub enum OwnPayload {
 }
 
 impl RunInput {
-    /// The inputs of `run`. Only a manual run can have its own payload, so `recorded` is ignored
-    /// for other runs.
+    /// Only a manual run can have its own payload, so `recorded` is ignored for other runs.
     pub fn of(serial: u64, run: &RunView, recorded: OwnPayload) -> Self {
         let payload = match run.cause {
             RunCause::Trigger | RunCause::Retry => recorded,
@@ -85,7 +82,6 @@ impl State {
         Some(RunInput::of(task.serial.0, &self.run_view(slot)?, payload))
     }
 
-    /// The run's own payload, according to its record.
     pub(in crate::state) fn own_payload(&self, run: &Record) -> OwnPayload {
         let recorded = run.has(flag::RUN).then(|| run.body.run_head().own_payload).flatten();
         match recorded.zip(self.profiles.get(run.profile)) {

@@ -15,12 +15,11 @@ use crate::state::view::RunCause;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptSample {
     pub token: Token,
-    /// Has the queue and type of the attempt's run. It is shared, so a sample copies no text.
+    /// The run's profile, for its queue and type. It is shared, so a sample copies no text.
     pub profile: Arc<Profile>,
     pub event: AttemptEvent,
 }
 
-/// The attempt event that an [`AttemptSample`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEvent {
     /// There is nothing to count, but the queue and type are in use.

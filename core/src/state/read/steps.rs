@@ -129,7 +129,6 @@ impl State {
         (format!(r#"{{"steps":[{}]}}"#, items.join(",")), lines)
     }
 
-    /// The wait reason of a run with unfinished upstream tasks.
     pub(super) fn wait_for_upstream(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
         let mut left =
             self.run_conditions.get(slot)?.upstreams().iter().filter(|it| it.outcome.is_none());

@@ -21,7 +21,7 @@ use crate::state::view::{
 use crate::time::Timestamp;
 
 impl State {
-    /// The number of schedules that have a next fire time.
+    /// The number of unpaused schedules that have a next fire time.
     pub fn active_schedules(&self) -> u64 {
         self.schedules.due_len() as u64
     }
@@ -83,7 +83,6 @@ impl State {
         })
     }
 
-    /// The fields that list filters need, without copying anything.
     pub fn task_summary(&self, task: RecordRef) -> Option<TaskSummary<'_>> {
         let record = self.record(task)?;
         let schedule = self.schedules.get(task.slot.0);

@@ -77,7 +77,8 @@ impl State {
         self.schedules.missed().len()
     }
 
-    /// The active ones among the first `max` of these schedules: each id with its skipped run.
+    /// The id and skipped run of each active schedule among the first `max` whose latest run is a
+    /// missed fire time.
     pub fn missed(&self, max: usize) -> impl Iterator<Item = (&str, &RunView)> {
         self.schedules.missed().iter().take(max).filter_map(|&slot| {
             let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);

@@ -21,7 +21,6 @@ pub struct StoredFire<'a> {
 }
 
 impl State {
-    /// The stored next fire time of a schedule, if it has one.
     pub fn stored_fire(&self, task: RecordRef) -> Option<StoredFire<'_>> {
         let (record, schedule) = (self.record(task)?, self.schedules.get(task.slot.0)?);
         Some(StoredFire {

@@ -34,7 +34,6 @@ pub(crate) struct Attempt {
     pub(crate) result: Option<Box<AttemptEnd>>,
 }
 
-/// The outcome, times and output of a closed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AttemptEnd {
     pub(crate) outcome: AttemptOutcome,

@@ -53,7 +53,6 @@ pub enum AuditAction {
 }
 
 impl AuditAction {
-    /// Every action with its public name.
     pub const ALL: [(&str, Self); 17] = [
         ("submit", Self::Submit),
         ("update", Self::Update),

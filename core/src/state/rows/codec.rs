@@ -66,7 +66,6 @@ pub(crate) fn put_record(
     }
 }
 
-/// A decoded record with its slot, series and extras.
 pub(crate) type RecordRow = (u32, Record, Option<RunSeries>, Option<TaskExtras>);
 
 /// Reads what [`put_record`] wrote. The caller must fill in the retained payloads.
@@ -167,7 +166,6 @@ pub(crate) fn put_queue_pause(out: &mut Vec<u8>, queue: &str, pause: &PauseView)
     put_pause(out, pause);
 }
 
-/// Appends the time at which a queue last resumed.
 pub(crate) fn put_resumed(out: &mut Vec<u8>, queue: &str, at: Timestamp) {
     out.put_text(queue);
     out.put_time(at);

@@ -26,7 +26,6 @@ impl Instance {
     }
 }
 
-/// All worker instances, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Instances(BTreeMap<InstanceId, Instance>);
 

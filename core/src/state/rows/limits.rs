@@ -18,7 +18,6 @@ pub(crate) const AHEAD_MICROS: i64 = 100_000;
 pub(crate) struct QueueLimits {
     /// The maximum number of open attempts.
     pub(crate) concurrency: Option<u32>,
-    /// The maximum rate at which attempts start.
     pub(crate) rate: Option<Rate>,
     /// When the rate allows the next start. It is replicated, so a new leader continues from it.
     pub(crate) next_start: Timestamp,

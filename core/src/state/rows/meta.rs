@@ -17,7 +17,6 @@ pub(crate) struct Meta {
     pub(crate) level: u32,
     /// The number of entries applied at the rehearsal level. It is not stored below that level.
     pub(crate) rehearsed: u64,
-    /// The index of the last applied entry.
     pub(crate) applied: u64,
     /// Replicated time, which never decreases (S16).
     pub(crate) at: Timestamp,

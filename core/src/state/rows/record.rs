@@ -28,7 +28,7 @@ pub(crate) struct Record {
     pub(crate) scheduled_for: Timestamp,
     /// The fencing token of the latest attempt, or 0.
     pub(crate) last_token: u64,
-    /// The variable-length fields. A child run's change only when the run is replaced.
+    /// The variable-length fields. In a child run, they change only when the run is replaced.
     pub(crate) body: PackedBody,
     pub(crate) phase: Phase,
     /// The number of the interned profile, which is local to this node.
@@ -163,7 +163,6 @@ impl PackedBody {
         Self(out.into_boxed_slice())
     }
 
-    /// Builds a child run's body.
     pub(crate) fn run(
         parent: RecordRef,
         number: RunNumber,
@@ -180,7 +179,6 @@ impl PackedBody {
         Self(out.into_boxed_slice())
     }
 
-    /// Marks a run as exempt from the overlap policy.
     pub(crate) fn concurrent(mut self) -> Self {
         if let Some(cause) = self.0.get_mut(CAUSE) {
             *cause |= CONCURRENT;

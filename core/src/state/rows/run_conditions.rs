@@ -1,8 +1,5 @@
-//! The runtime state of a run's conditions: its dependencies, its alarm and its checkpoint. A plain
-//! run has none.
-//!
-//! This state is stored beside the record and changes without touching it, so it causes no history
-//! writes.
+//! The runtime state of a run's conditions: its dependencies, alarm and checkpoint. A plain run has
+//! none. It changes without touching the record, so it causes no history writes.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -27,7 +24,6 @@ pub(crate) struct RunConditions {
     result_bytes: usize,
 }
 
-/// The fields of a run's conditions other than its dependencies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConditionsHead {
     /// When the run is checked next. An early alarm is harmless (P17.1).
@@ -61,7 +57,7 @@ pub(crate) enum FinishReason {
 pub(crate) struct Dependency {
     /// The step's name or the upstream task's id.
     pub(crate) name: Box<str>,
-    /// The task to wait for, or `None` for a step that has not started.
+    /// The task to wait for. `None` for an unstarted step, or for an archived upstream task.
     pub(crate) task: Option<RecordRef>,
     /// The outcome and result, once the task has finished.
     pub(crate) outcome: Option<UpstreamResult>,

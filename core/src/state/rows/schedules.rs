@@ -26,7 +26,7 @@ pub(crate) struct RunSeries {
     pub(crate) last_failure_at: Option<Timestamp>,
     /// Failures since the latest success.
     pub(crate) failures: u32,
-    /// When the first of 2 or more such failures happened. Never set at level 1.
+    /// When the first of 2 or more consecutive failures happened. Never set at level 1.
     pub(crate) streak_start: Option<Timestamp>,
     /// The finished run with the highest number.
     pub(crate) last_run: Option<RunView>,
@@ -64,7 +64,6 @@ impl RunSeries {
         self.backfill.is_some_and(|cursor| room && self.backfilling < cursor.parallel)
     }
 
-    /// Whether all unfinished runs, if any, belong to a backfill.
     pub(crate) fn has_only_backfill_runs(&self) -> bool {
         self.live.len() == self.backfilling as usize
     }
@@ -196,7 +195,6 @@ impl Schedules {
         self.reindex(slot);
     }
 
-    /// The schedules whose backfill may create a run.
     pub(crate) fn backfills(&self) -> impl Iterator<Item = (u32, &RunSeries)> {
         self.backfills.iter().filter_map(|&slot| Some((slot, self.get(slot)?)))
     }

@@ -16,7 +16,6 @@ pub(crate) const FAULTS_MAX: usize = 2 * FaultKind::ALL.len() * limits::NODES_MA
 /// The settings, and what `apply` tracks for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettingsRow {
-    /// The values that an administrator set.
     pub values: ClusterSettings,
     /// The default retention does not apply to history that finished before this time.
     pub retain_since: Timestamp,
@@ -42,7 +41,6 @@ pub struct NotifyWindow {
     pub suppressed: [u64; NotifyEvent::ALL.len()],
 }
 
-/// The cluster's default retention period for history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// How long history is kept after it has finished.
@@ -143,7 +141,6 @@ impl NotifyWindow {
 }
 
 impl SettingsRow {
-    /// The default retention, if there is one.
     pub fn retention(&self) -> Option<Retention> {
         let retain_ms = self.values.retain_ms;
         (retain_ms != KEEP_FOREVER).then_some(Retention { retain_ms, since: self.retain_since })

@@ -1,7 +1,6 @@
-//! An ordered map keyed by fencing token. Tokens are issued in sequence and mostly removed in
-//! sequence, so the map is a B-tree of chunks of adjacent tokens, and is rebalanced only once per
-//! chunk. With one tree entry per token, moving values between nodes would cost more than the rest
-//! of applying an attempt.
+//! An ordered map keyed by fencing token. Tokens are issued and mostly removed in sequence, so the
+//! map is a B-tree of chunks of adjacent tokens, rebalanced only once per chunk. With one entry per
+//! token, moving values between nodes would cost more than the rest of applying an attempt.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

@@ -34,10 +34,7 @@ pub fn is_legacy(start: &[u8]) -> bool {
     start.starts_with(&SIGNATURE)
 }
 
-/// Converts a whole snapshot, and returns the new one in pieces.
-///
-/// # Errors
-/// The snapshot is malformed or does not match its digest.
+/// Converts a whole snapshot into pieces. Fails if it is malformed or does not match its digest.
 pub fn convert(snapshot: &[u8]) -> Result<Vec<Bytes>, SnapshotError> {
     let mut state = load(snapshot)?;
     let schedules: Vec<u32> = state.schedules.slots(0, false).collect();
@@ -77,7 +74,6 @@ fn load(snapshot: &[u8]) -> Result<State, SnapshotError> {
     loader.finish()
 }
 
-/// The header item of a33e213.
 struct LegacyHeader<'a> {
     key: IndexKey,
     /// The state's counters, encoded.
@@ -109,7 +105,7 @@ impl<'a> LegacyHeader<'a> {
         from.end().map(|()| header)
     }
 
-    /// The digest of a state with these rows, `ended` ended ids and the counters `meta`.
+    /// The digest of a state with these rows, `ended` dedup entries and the counters `meta`.
     fn digest_with(&self, rows: &mut Digest, ended: u64, meta: &[u8]) -> u128 {
         let own = rows.row(kind::META, |out| {
             out.raw(&self.key.0);
@@ -146,7 +142,6 @@ struct ConvertedRows {
     new: Digest,
     /// The hash of each profile, by its number in the stream.
     profiles: Vec<u128>,
-    /// The number of ended ids.
     dedup_len: u64,
 }
 

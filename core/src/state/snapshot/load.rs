@@ -63,16 +63,12 @@ impl SnapshotLoader {
         Self::default()
     }
 
-    /// A loader for a binary that supports these feature levels.
     pub fn with_levels(levels: FeatureLevels) -> Self {
         Self { levels, ..Self::default() }
     }
 
-    /// Decodes the next piece of the stream. Pieces may be split at any byte.
-    ///
-    /// # Errors
-    ///
-    /// The stream is malformed or inconsistent. The loader cannot be used afterwards.
+    /// Decodes the next piece of the stream, which may be split at any byte. Fails if the stream is
+    /// malformed or inconsistent, and the loader cannot be used afterwards.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), SnapshotError> {
         self.pending.extend_from_slice(piece);
         let pending = core::mem::take(&mut self.pending);
@@ -90,11 +86,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    /// Returns the complete, verified state.
-    ///
-    /// # Errors
-    ///
-    /// The stream is incomplete, or its rows are inconsistent or do not match its digest.
+    /// Fails if the stream is incomplete, or its rows are inconsistent or do not match its digest.
     pub fn finish(mut self) -> Result<State, SnapshotError> {
         let mut state = match self.state.take() {
             Some(state) if self.is_complete && self.pending.is_empty() => state,

@@ -1,5 +1,4 @@
-//! Snapshots (P10.1): `walk` encodes the state incrementally while entries are applied, and `load`
-//! decodes it.
+//! Snapshots (P10.1): `walk` encodes the state while entries are applied, and `load` decodes it.
 //!
 //! The stream is a sequence of items `kind u8, len u32, bytes`. The header and the small tables
 //! come first. Records, attempts, dedup entries and audit entries follow, interleaved because
@@ -30,7 +29,6 @@ use crate::state::rows::tags::kind;
 
 /// The version of the stream's layout.
 const VERSION: u8 = 1;
-/// The output of one step of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotStep {
     /// The next bytes of the stream, which may be empty.
@@ -38,7 +36,6 @@ pub struct SnapshotStep {
     pub done: bool,
 }
 
-/// Why a snapshot cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     #[error("no snapshot is in progress")]
@@ -117,12 +114,8 @@ impl State {
     }
 
     /// Encodes about `bytes` more of the snapshot. Entries may be applied between steps, and the
-    /// stream still shows the state at the snapshot's index.
-    ///
-    /// # Errors
-    ///
-    /// No snapshot is in progress, or the finished stream does not match the digest and must be
-    /// discarded.
+    /// stream still shows the state at the snapshot's index. Fails if no snapshot is in progress,
+    /// or if the finished stream does not match the digest and must be discarded.
     pub fn step_snapshot(&mut self, bytes: usize) -> Result<SnapshotStep, SnapshotError> {
         let mut walk = self.walk.take().ok_or(SnapshotError::NotRunning)?;
         let done = walk.advance(self, bytes);

@@ -1,5 +1,4 @@
-//! The incremental snapshot encoder: a cursor over records, attempts, dedup entries and audit
-//! entries, in that order.
+//! The incremental snapshot encoder: a cursor over records, attempts, dedup and audit entries.
 //!
 //! A row ahead of the cursor is encoded just before its first change (its *before-image*), and rows
 //! created after the start are omitted. The stream therefore shows the state at the starting index.
@@ -45,9 +44,8 @@ pub struct SnapshotWalk {
     /// The change number from which audit entries remain to be encoded.
     audit: u64,
     audit_end: u64,
-    /// Maps the state's profile numbers to the stream's. The state may reuse a number meanwhile,
-    /// which is safe: an old record holds its profile until it is encoded, and new records are
-    /// omitted.
+    /// Maps the state's profile numbers to the stream's. The state may safely reuse a number: an
+    /// old record holds its profile until it is encoded, and new records are omitted.
     profiles: BTreeMap<u32, u32>,
     next_profile: u32,
 }

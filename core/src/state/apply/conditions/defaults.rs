@@ -1,5 +1,4 @@
-//! The cluster's default notifications: which tasks get them, their limit, and node faults (P17.10).
-//! Upholds S48.
+//! The cluster's default notifications: their scope, limit and node faults (P17.10). Upholds S48.
 
 use alloc::format;
 use core::time::Duration;
@@ -60,8 +59,7 @@ impl State {
         })
     }
 
-    /// Closes the window of the limit if it is over, and reports how many notifications of each
-    /// event it suppressed.
+    /// Closes the limit's window if it is over, and sends a summary of each suppressed event.
     pub(in crate::state::apply) fn close_notify_window(&mut self, changes: &mut Changes) {
         let window = self.settings().and_then(|row| row.window.as_ref());
         let Some(window) = window.filter(|window| window.end() <= self.meta.at).cloned() else {

@@ -14,7 +14,6 @@ use crate::state::rows::settings::ClusterFault;
 use crate::state::view::RunView;
 use crate::time::Timestamp;
 
-/// An event about a run, and the URL to post it to.
 pub(super) struct Notice {
     pub(super) event: NotifyEvent,
     pub(super) url: Box<str>,
@@ -66,7 +65,7 @@ pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_
     linked_request(url, event.name(), &fields, &text, link, &log)
 }
 
-/// The count of the notifications of one event that the limit suppressed.
+/// A summary of how many notifications of one event the limit suppressed.
 pub(super) fn summary(
     url: &str,
     ui_url: &str,
@@ -83,7 +82,7 @@ pub(super) fn summary(
     linked_request(url, "suppressed", &fields, &text, link(ui_url, "/"), "")
 }
 
-/// The start or end of a fault.
+/// A notification about the start or end of a fault.
 pub(super) fn fault(
     url: &str,
     ui_url: &str,

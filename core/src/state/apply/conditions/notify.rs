@@ -108,7 +108,7 @@ impl State {
     }
 }
 
-/// A notification task in the given namespace.
+/// A notification task in the namespace `home`.
 pub(super) fn work(
     home: &str,
     about: TaskMetadata,

@@ -17,7 +17,6 @@ use crate::state::view::RunView;
 use crate::state::{Fire, State};
 use crate::time::Timestamp;
 
-/// The effect of a fire time on the streaks of its schedule.
 pub(in crate::state::apply) struct StreakEvent {
     task: RecordRef,
     fire_time: Timestamp,

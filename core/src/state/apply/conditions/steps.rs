@@ -1,6 +1,5 @@
 //! Runs workflows and broadcasts (P18.2). Such a run has an attempt that no worker executes:
-//! `apply` creates a task for each step that is ready, and closes the attempt when all steps have
-//! finished.
+//! `apply` creates a task for each step that is ready, and closes the attempt after the last step.
 //!
 //! Pauses, overlap, edits and stops therefore treat the run like any attempt, while queues, retries
 //! and history treat a step like any task.

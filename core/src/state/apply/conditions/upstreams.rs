@@ -62,7 +62,6 @@ impl State {
         Ok(Dependency { task: Some(task), outcome, ..Dependency::named(id) })
     }
 
-    /// Holds a new run until these upstream tasks have finished.
     pub(in crate::state::apply) fn hold_for_upstreams(
         &mut self,
         slot: u32,
@@ -110,8 +109,7 @@ impl State {
         }
     }
 
-    /// Passes the outcome of a touched run or task that has just finished to its dependents, and
-    /// drops its own run conditions.
+    /// Passes the outcome of a touched, finished record to its dependents and drops its conditions.
     pub(in crate::state::apply) fn notify_dependents(
         &mut self,
         slot: u32,
@@ -172,7 +170,6 @@ impl State {
             .min(limits::UPSTREAM_BYTES_PER_NAMESPACE_MAX.saturating_sub(handed))
     }
 
-    /// The outcome that a finished run or task passes to its dependents.
     fn outcome_for_dependents(&self, slot: u32) -> Option<UpstreamResult> {
         let record = self.slab.get(slot)?;
         let Phase::Done(status) = record.phase else { return None };

@@ -42,7 +42,6 @@ impl State {
         Some(self.debounce_deadline(slot, debounce))
     }
 
-    /// The concurrency key and debounce policy of a one-off task, if it has both.
     pub(in crate::state) fn debounce_of(&self, slot: u32) -> Option<(KeyId, Debounce)> {
         let record = self.slab.get(slot)?;
         let interned = self.profiles.get(record.profile)?;

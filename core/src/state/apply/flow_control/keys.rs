@@ -1,8 +1,7 @@
 //! Promotes runs that wait behind others with the same concurrency key.
 //!
 //! Runs do not hand over to each other. Instead, each key that a command touched is re-evaluated
-//! after the command. A queued run is never demoted, so it keeps the position that it has waited
-//! for.
+//! after the command. A queued run is never demoted, so it keeps its position.
 
 use alloc::vec::Vec;
 
@@ -55,8 +54,7 @@ impl State {
     }
 
     /// Touches the keys of a queue that may have been full, after its per-key limit was raised.
-    /// This operator command is the only one that can visit more than 1,000 rows: one per open
-    /// attempt.
+    /// Only this operator command can visit more than 1,000 rows: one per open attempt.
     pub(in crate::state) fn touch_keys(&mut self, queue: QueueId) {
         for key in self.classes.keys.running_in(queue) {
             self.classes.keys.touch(key);

@@ -30,7 +30,7 @@ pub(super) struct FieldValues {
 }
 
 impl State {
-    /// The current values of the task or queue that a command edits. `None` for other commands.
+    /// The current values of the task or queue that a command edits, if any. `None` at level 1.
     pub(super) fn values_edited_by(&self, command: &Command<'_>) -> Option<FieldValues> {
         let mut values = FieldValues::default();
         if self.meta.level < LEVEL_2 {

@@ -124,7 +124,6 @@ impl State {
             && before.all(|task| self.may_see(grant, task))
     }
 
-    /// The minimum role and the scope that a command requires.
     fn required_access<'a>(
         &mut self,
         command: &Command<'a>,

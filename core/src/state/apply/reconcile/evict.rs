@@ -40,7 +40,6 @@ impl OwnedRows {
 }
 
 impl State {
-    /// Removes a task with its runs and attempts.
     pub(super) fn evict(&mut self, task: Option<u32>, owned: &mut OwnedRows) {
         let Some(task) = task else { return };
         // Handle the task first, because it is freed together with its last run.

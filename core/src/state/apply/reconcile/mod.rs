@@ -37,7 +37,6 @@ const NUMBER_MAX: u64 = 1 << 52;
 /// How far a row's change number may be ahead of the cursor. No history backlog is this long.
 const AHEAD_MAX: u64 = 1 << 26;
 
-/// The position of the history database that a restore reconciles with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryPosition {
     /// The number that identifies this database (P9.2).
@@ -82,11 +81,8 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    /// Starts from the state of a backup at time `now`.
-    ///
-    /// # Errors
-    ///
-    /// The clock is earlier than the backup, or the database's numbers are out of range.
+    /// Starts from the state of a backup at time `now`. Fails if the clock is earlier than the
+    /// backup, or if the database's numbers are out of range.
     pub fn begin(
         mut state: State,
         position: HistoryPosition,
@@ -146,11 +142,8 @@ impl Reconciler {
         Some(RunNumber(first.unwrap_or(1)))
     }
 
-    /// Adds a row of `tasks` with its runs and attempts. Call it once for each id.
-    ///
-    /// # Errors
-    ///
-    /// The row has values that no node writes.
+    /// Adds a row of `tasks` with its runs and attempts. Call it once for each id. Fails if the row
+    /// has values that no node writes.
     pub fn add_task(
         &mut self,
         row: TaskRow,
@@ -281,16 +274,12 @@ impl Reconciler {
         }
     }
 
-    /// Adds a warning for the operator to the report.
     pub fn warn(&mut self, line: String) {
         self.report.warnings.push(line);
     }
 
-    /// Returns the reconciled state, paused as by [`State::restore`], and the report.
-    ///
-    /// # Errors
-    ///
-    /// The rows do not form a consistent state.
+    /// Returns the reconciled state, paused as by [`State::restore`], and the report. Fails if the
+    /// rows do not form a consistent state.
     pub fn finish(mut self, note: &str) -> Result<(State, ReconcileReport), RestoreError> {
         let mut state = self.state;
         // A row may be ahead of the cursor (S18), and only a higher change number overwrites it.

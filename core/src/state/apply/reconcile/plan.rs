@@ -26,7 +26,6 @@ pub(super) struct TaskPlan {
     pub(super) runs: Vec<UnfinishedRun>,
 }
 
-/// The description of an unfinished run to recreate.
 #[derive(Debug)]
 pub(super) struct UnfinishedRun {
     pub(super) view: RunView,
@@ -75,9 +74,8 @@ impl TaskPlan {
         };
         let (expired, held): (Vec<_>, Vec<_>) =
             held.filter_map(|&slot| state.run_view(slot)).partition(is_expired);
-        // Upholds S45: a deposed leader's uncommitted entries may have reused a change number. So
-        // regardless of its number, a row counts if its run has finished or is unknown to the
-        // backup.
+        // Upholds S45: a deposed leader's uncommitted entries may have reused a change number. So a
+        // row with any number counts if its run has finished or is unknown to the backup.
         let is_newer = |run: &&RunRow| {
             run.number > after
                 || run.view.status.is_terminal()

@@ -10,7 +10,6 @@ use crate::state::outbox::TaskRow;
 use crate::state::rows::record::flag;
 use crate::time::Timestamp;
 
-/// The newest change number, serial and time of a state.
 #[derive(Clone, Copy, Debug)]
 struct Watermark {
     change: u64,
@@ -48,8 +47,7 @@ impl UncommittedTail {
         (last.change > committed.change).then_some(committed.change)
     }
 
-    /// Whether a row got one of the tail's numbers from a different entry. `state` has the whole
-    /// tail applied.
+    /// Whether a row got one of the tail's numbers from another entry. `state` includes the tail.
     ///
     /// The timestamp must match that exact entry: a successor with a slow clock reuses the
     /// timestamp of its last entry, which may also be in the tail.

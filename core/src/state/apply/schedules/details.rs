@@ -24,7 +24,6 @@ impl RunSeries {
         !same || more && self.is_used_up()
     }
 
-    /// Whether the schedule has reached `max_runs`.
     fn is_used_up(&self) -> bool {
         let max = self.details().and_then(|details| details.max_runs);
         max.is_some_and(|max| self.counted >= max)

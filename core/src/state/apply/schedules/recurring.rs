@@ -12,7 +12,6 @@ use crate::state::{Applied, Fire, Refusal, Rerun, RerunKind, Reschedule, State};
 use crate::stored_text;
 use crate::time::Timestamp;
 
-/// The parameters of a new child run.
 pub(in crate::state::apply) struct NewRun<'a> {
     pub(in crate::state::apply) cause: RunCause,
     pub(in crate::state::apply) retry_of: Option<RunNumber>,
@@ -27,7 +26,6 @@ pub(in crate::state::apply) struct NewRun<'a> {
 }
 
 impl<'a> NewRun<'a> {
-    /// A run for a trigger or a manual retry.
     pub(in crate::state::apply) fn manual(
         rerun: &Rerun<'a>,
         retry_of: Option<RunNumber>,
@@ -115,7 +113,7 @@ impl State {
         Ok(fired)
     }
 
-    /// Moves the next fire time. Upholds S15: the schedule never goes back to a time it has taken.
+    /// Moves the next fire time. Upholds S15: it stays after the last fire time that has fired.
     pub(in crate::state::apply) fn reschedule(
         &mut self,
         reschedule: &Reschedule,
