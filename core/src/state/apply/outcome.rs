@@ -16,10 +16,8 @@ pub enum Applied {
         /// The task's record, if it is still in memory.
         live: Option<RecordRef>,
     },
-    Opened {
-        token: Token,
-        target: RecordRef,
-    },
+    /// An attempt started with this fencing token.
+    Opened { token: Token, target: RecordRef },
     Closed {
         target: RecordRef,
         token: Token,
@@ -34,10 +32,7 @@ pub enum Applied {
         opened: Option<Token>,
     },
     /// A stop was recorded, and the worker must be told to stop this attempt.
-    Stopping {
-        target: RecordRef,
-        token: Token,
-    },
+    Stopping { target: RecordRef, token: Token },
     /// The command succeeded and has no further result.
     Done,
     /// The command changed nothing.
