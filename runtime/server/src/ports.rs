@@ -39,7 +39,6 @@ pub trait Disk: Send + 'static {
     }
 }
 
-/// A snapshot file that is open for reading.
 pub trait SnapshotRead: Send + 'static {
     /// Reads up to `max` bytes. The result is empty at the end of the file.
     fn next(&mut self, max: usize) -> std::io::Result<Bytes>;
@@ -78,12 +77,10 @@ impl<H: HistorySink + ?Sized> HistorySink for Box<H> {
     }
 }
 
-/// The history database is unavailable for reading.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the history database: {0}")]
 pub struct HistoryUnavailable(pub String);
 
-/// The future result of a history query.
 pub type QueryFuture<'a, T> = BoxFuture<'a, Result<T, HistoryUnavailable>>;
 
 /// Selects a page of the table `tasks`, ordered by creation time and id.
@@ -242,7 +239,6 @@ pub struct AuditQuery {
     pub limit: u32,
 }
 
-/// One entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditRow {
     pub at: Timestamp,
@@ -275,7 +271,6 @@ pub enum RejectedQuery {
         /// If set, the rows of all other runs are left out.
         run: Option<RunNumber>,
     },
-    /// The rows of these executions.
     Executions(Vec<Token>),
 }
 
@@ -288,7 +283,6 @@ pub struct RejectedRow {
     pub kind: RowKind,
 }
 
-/// The kind of record that a rejected row describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowKind {
     Task {
@@ -302,7 +296,7 @@ pub enum RowKind {
     },
 }
 
-/// What the history database has of one task.
+/// The rows of one task that [`HistoryRead::stored_task`] reads.
 #[derive(Debug)]
 pub struct HistoryTask {
     pub rejected: Vec<RejectedRow>,
@@ -313,7 +307,7 @@ pub struct HistoryTask {
 }
 
 /// Reads the history database, on any node. Both the API's runtime and the event loop's runtime
-/// call it, so it does its work on its own threads.
+/// call it, so it works on its own threads.
 pub trait HistoryRead: Send + Sync + 'static {
     /// A reader of the same database whose concurrent queries count against an access token's
     /// quota. `None` if this reader has no connections to ration.
@@ -324,7 +318,7 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool>;
     /// Returns the cluster that owns the database, and the epoch that distinguishes its databases.
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>>;
-    /// The newest incarnation of a task that was not deleted.
+    /// The newest incarnation of a task, unless it was deleted.
     fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>>;
     /// Whether the database records a gap after the task's row (P9.5). Call it after reading the
     /// row, so that a gap that was recorded in between counts.
@@ -370,13 +364,12 @@ pub trait HistoryRead: Send + Sync + 'static {
     /// Up to `latest` of the newest runs of each task, in any order.
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>>;
     fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>>;
-    /// The labels of the newest tasks with these ids, including deleted ones.
+    /// The summaries of the newest tasks with these ids, including deleted ones.
     fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>>;
     /// A page of the audit log. It is empty if the database keeps none.
     fn audit(&self, _query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
-    /// Statistics by hour or by minute.
     fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>>;
     /// A page of executions, without their results and output.
     fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>>;

@@ -19,7 +19,6 @@ pub struct BenchResults {
     pub batch: usize,
     /// The number of concurrent requests.
     pub clients: usize,
-    /// Accepted tasks per second.
     pub submitted_per_s: f64,
     /// Tasks per second whose completion was committed.
     pub completed_per_s: f64,
@@ -27,8 +26,7 @@ pub struct BenchResults {
     pub stored_per_s: f64,
     /// The time from a request to its response.
     pub submit_ms: Percentiles,
-    /// The time from a request to the start of the handler, by the wall clocks of client and
-    /// worker.
+    /// The time from a request to the handler's start, by the wall clocks of client and worker.
     pub start_ms: Option<Percentiles>,
     /// Microseconds of CPU time per task, by process (`--local` only).
     pub cpu_us_per_task: BTreeMap<String, f64>,

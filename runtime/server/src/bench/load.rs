@@ -32,14 +32,12 @@ pub(crate) struct Load {
     samples: Vec<(String, SystemTime)>,
 }
 
-/// The results of one client.
 struct ClientResults {
     accepted: u64,
     submit_us: Histogram<u64>,
     samples: Vec<(String, SystemTime)>,
 }
 
-/// Submits `config.tasks` tasks at the leader.
 pub(crate) async fn submit(config: &BenchConfig, leader: &str) -> Result<Load> {
     ensure!(config.clients > 0 && config.batch > 0, "--clients and --batch must be at least 1");
     let mut channels = Vec::new();

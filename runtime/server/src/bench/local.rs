@@ -109,7 +109,6 @@ impl LocalCluster {
             .context("cannot start a node or worker for the benchmark")
     }
 
-    /// The gRPC addresses of the nodes.
     pub(crate) fn servers(&self) -> Vec<String> {
         self.nodes.iter().filter_map(|node| node.grpc.clone()).collect()
     }
@@ -170,7 +169,7 @@ impl LocalCluster {
         all
     }
 
-    /// Resident memory of each scheduler.
+    /// The resident memory of each node, in bytes.
     pub(crate) fn memory(&self) -> BTreeMap<String, u64> {
         self.nodes
             .iter()

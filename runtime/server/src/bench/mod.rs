@@ -1,9 +1,8 @@
-//! `dtask bench`: a load generator that uses only the public API, so that it measures the
-//! performance that users get.
+//! `dtask bench`: a load generator that uses only the public API, as users do.
 //!
 //! It submits no-op tasks in a closed loop or at a fixed rate, waits until their completion is
 //! committed and stored in history, and prints rates, latencies and the CPU time of each process.
-//! With `--local N` it first starts N schedulers and a worker as separate processes.
+//! With `--local N` it first starts N nodes and the workers as separate processes.
 
 mod figures;
 mod load;
@@ -23,7 +22,6 @@ use tonic::transport::Endpoint;
 
 pub use figures::BenchResults;
 
-/// The options of `dtask bench`.
 #[derive(Clone, Debug)]
 pub struct BenchConfig {
     /// The `host:port` of the nodes to submit to. Ignored with `local`.
@@ -35,8 +33,7 @@ pub struct BenchConfig {
     pub clients: usize,
     /// The number of tasks in each request.
     pub batch: usize,
-    /// Tasks per second in an open loop. With `None`, each client submits again as soon as it has a
-    /// response.
+    /// Tasks per second. With `None`, each client submits again as soon as it has a response.
     pub rate: Option<u64>,
     pub payload_bytes: usize,
     /// Starts this many nodes, and the workers, in a temporary directory.
@@ -49,8 +46,7 @@ pub struct BenchConfig {
     pub history: Option<String>,
     /// Makes tasks due in an hour, so that none runs and their memory use can be measured.
     pub waiting: bool,
-    /// With `local` and at least 3 nodes, kills the leader at the end and measures the failover
-    /// gap.
+    /// Kills the leader at the end and measures the gap. Requires at least 3 `local` nodes.
     pub failover: bool,
     /// Secures the local cluster with a cluster key.
     pub closed: bool,
@@ -62,8 +58,7 @@ pub const KIND: &str = "bench";
 /// How long to wait for completion and for history after the last submit.
 const DRAIN: Duration = Duration::from_secs(120);
 
-/// Runs the benchmark. The future is boxed so that it is compiled with this crate's optimization
-/// level.
+/// The future is boxed so that it is compiled with this crate's optimization level.
 pub fn run(
     config: BenchConfig,
 ) -> futures_util::future::LocalBoxFuture<'static, Result<BenchResults>> {

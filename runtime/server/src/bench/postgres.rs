@@ -7,8 +7,7 @@ use super::usage;
 use crate::history::PostgresUrl;
 use crate::history::postgres::{ConnectionPurpose, Connector};
 
-/// The id of the server's main process. `None` if the URL is not PostgreSQL's, or the server is
-/// remote.
+/// The id of the server's main process, or `None` unless it is a local PostgreSQL server.
 pub(crate) async fn main_process(url: &str) -> Result<Option<u32>> {
     if !PostgresUrl::has_scheme(url) {
         return Ok(None);
@@ -19,8 +18,7 @@ pub(crate) async fn main_process(url: &str) -> Result<Option<u32>> {
             Connector::new(url.clone(), ConnectionPurpose::Write).connect().await?;
         let rows = connection.rows("SELECT pg_backend_pid()").await?;
         let pid: i32 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        // The connection's process is a child of the main one, and exits when the connection
-        // closes.
+        // The connection's process is a child of the main one, and exits with the connection.
         let parent = usage::parent(pid.unsigned_abs());
         connection.close().await?;
         Ok::<_, sqlx::Error>(parent)

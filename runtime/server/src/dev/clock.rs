@@ -10,12 +10,10 @@ use tokio::sync::mpsc;
 use super::print_line;
 use crate::serve::manual_clock::ManualClock;
 
-/// Processes clock commands until stdin closes, which means that the test that started this process
-/// is over.
+/// Runs clock commands until stdin closes, which means that the parent test is over.
 pub(super) async fn run_commands(clock: &ManualClock) {
     let (read, mut lines) = mpsc::channel(1);
-    // Use a plain thread, because the read cannot be interrupted and the runtime must not wait for
-    // it.
+    // The read cannot be interrupted, so it needs a thread that the runtime does not wait for.
     std::thread::spawn(move || {
         std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| read.blocking_send(line))
     });

@@ -8,8 +8,7 @@ use crate::serve::ServeError;
 /// The marker file of a `dtask dev` directory. It records the number of nodes.
 const MARKER: &str = "dev.json";
 
-/// Creates the directory, or checks that the existing one has this number of nodes. Returns whether
-/// it is new.
+/// Creates the directory, or checks its number of nodes. Returns whether it is new.
 pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, ServeError> {
     let mark = dir.join(MARKER);
     let known = mark.exists();

@@ -26,16 +26,15 @@ use crate::serve::manual_clock::ManualClock;
 use crate::serve::node;
 use crate::serve::node::RunningNode;
 
-/// The options of `dtask dev`.
 #[derive(Clone, Debug)]
 pub struct DevConfig {
     pub nodes: u32,
     pub workers: u32,
     /// The directory for all nodes' data and the history database.
     pub dir: PathBuf,
-    /// gRPC address of the first node.
+    /// The gRPC address of the first node.
     pub grpc: DevAddress,
-    /// HTTP address of the first node.
+    /// The HTTP address of the first node.
     pub http: DevAddress,
     /// Additional allowed HTTP host names.
     pub http_names: Vec<String>,
@@ -43,11 +42,9 @@ pub struct DevConfig {
     pub fresh: bool,
     /// Starts a manual clock at this time, which lines on stdin advance.
     pub clock: Option<Timestamp>,
-    /// The URLs that `http` tasks may call. If there are none, the workers do not run that type.
+    /// The URLs that `http` tasks may call. If there are none, that type does not run.
     pub allow_http: Vec<dtask_worker::UrlPrefix>,
-    /// The secrets that tasks may use.
     pub secrets: dtask_worker::Secrets,
-    /// How long commands and their child processes have to exit.
     pub grace: dtask_worker::Grace,
     /// Allows listening on other addresses than loopback.
     pub insecure: bool,
@@ -58,7 +55,6 @@ pub struct DevConfig {
     pub watchdog: Option<PathBuf>,
 }
 
-/// A listen address of `dtask dev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DevAddress {
     pub address: String,
@@ -74,10 +70,7 @@ const FILES_OF_HANDLER: usize = 4;
 const DRAIN: Duration = Duration::from_secs(3);
 
 /// Runs until `shutdown` resolves, then drains the workers and stops the nodes within seconds.
-///
-/// # Errors
-///
-/// A node failed to start, or stopped by itself.
+/// Fails if a node cannot start or stops by itself.
 pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let new = directory::prepare(&config.dir, config.nodes, config.fresh)?;
     if config.clock.is_some() && (!new || config.nodes > 1) {
@@ -171,8 +164,7 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
     Ok((nodes.collect::<Result<_, _>>()?, clock))
 }
 
-/// Starts the workers on the current runtime. Their handlers are child processes, so they need no
-/// threads of their own.
+/// Starts the workers on the current runtime. Handlers are child processes and need no threads.
 fn start_workers(
     config: &DevConfig,
     servers: &[String],
@@ -196,8 +188,7 @@ fn start_workers(
             queues: Vec::new(),
             labels: Vec::new(),
             drain_timeout: DRAIN,
-            // The nodes are in the same process, so there is no outage for a longer lease to
-            // bridge.
+            // The nodes are in this process, so a longer lease would have no outage to bridge.
             lease: limits::LEASE_TTL_MIN.max(config.grace.lease_min()),
             handlers,
         };
@@ -245,7 +236,6 @@ async fn stop_nodes(nodes: Vec<RunningNode>) -> Result<(), ServeError> {
     Ok(())
 }
 
-/// Prints the addresses, starting with the web UI's.
 fn print_addresses(config: &DevConfig, nodes: &[RunningNode]) {
     let count =
         |number: u32, word: &str| format!("{number} {word}{}", if number == 1 { "" } else { "s" });

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use super::DevAddress;
 use crate::serve::ServeError;
 
-/// How many ports in use are skipped before giving up.
+/// The most ports in use that are skipped.
 const TRIES: u16 = 100;
 
 /// Binds `count` ascending ports.

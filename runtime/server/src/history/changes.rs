@@ -46,7 +46,7 @@ fn events(batch: &HistoryBatch) -> Vec<u8> {
     all
 }
 
-/// An event that says that the changes up to `cursor` were lost.
+/// The event that reports the loss of the changes up to `cursor`.
 fn missed(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }

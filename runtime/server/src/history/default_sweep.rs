@@ -8,15 +8,12 @@ use dtask_core::time::Timestamp;
 use super::sweep::{SLICE, SweepBackend, statements};
 use super::writer::DefaultSweep;
 
-/// A connection that can page through task ids.
 pub(super) trait PagedSweep: SweepBackend {
     /// The part of `tasks.id` before its first `~`: the task that created a step or notification.
     const CREATOR: &'static str;
 
-    /// `text` as an SQL literal.
     fn literal(text: &str) -> String;
 
-    /// Runs a query that returns a single text value.
     async fn text(&mut self, sql: String) -> Result<Option<String>, String>;
 }
 
@@ -35,7 +32,7 @@ pub(super) async fn slice<D: PagedSweep>(
     let before = D::time_literal(now.plus_micros(retain_ms.saturating_mul(-1_000)));
     let since = D::time_literal(pass.retention.since);
     let (retain, creator) = (D::RETAIN, D::CREATOR);
-    // A step has the `retain` that its workflow had then, so the workflow's current one counts too.
+    // A step keeps its workflow's old `retain`, so the workflow's current one counts too.
     let tasks = format!(
         "FROM tasks WHERE id > {after} AND id <= {} AND {retain} IS NULL \
          AND (finished_at IS NULL OR finished_at >= {since}) \

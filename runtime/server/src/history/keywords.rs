@@ -58,8 +58,7 @@ pub(super) const WAITS: [(&str, WaitCode); 15] = [
     ("key_limit", WaitCode::KeyLimit),
 ];
 
-/// The actor of an audit entry: a token's name, or `key` for the cluster key. No token has that
-/// name.
+/// The actor of an audit entry: a token's name, or the reserved name `key` for the cluster key.
 pub(super) fn actor(act: &AuditEntry) -> &str {
     if act.by.is_empty() { "key" } else { &act.by }
 }
@@ -69,7 +68,6 @@ pub(super) fn word<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'st
     words.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
 }
 
-/// Parses a stored text.
 pub(super) fn value<T: Copy>(words: &[(&'static str, T)], word: &str) -> Option<T> {
     words.iter().find(|(known, _)| *known == word).map(|(_, value)| *value)
 }

@@ -51,7 +51,6 @@ struct StoredPause {
     note: String,
 }
 
-/// The debounce policy of a one-off task.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 struct StoredDebounce {
@@ -167,7 +166,6 @@ impl MoreColumn {
         Some(PauseView { since: Timestamp::from_micros(since), note: note.into() })
     }
 
-    /// Combines the tags with the `owner` column.
     pub(super) fn about(self, owner: Option<&str>) -> TaskMetadata {
         TaskMetadata {
             owner: owner.unwrap_or_default().into(),
@@ -196,7 +194,6 @@ fn details(task: &TaskView) -> Option<&ScheduleDetails> {
     (*details != ScheduleDetails::default()).then_some(details)
 }
 
-/// The column's value for a task.
 pub(super) fn write(task: &TaskView) -> Option<String> {
     if is_plain(task) {
         return None;

@@ -5,8 +5,7 @@ use dtask_core::state::outbox::HistoryBatch;
 
 use crate::ports::HistorySink;
 
-/// A history that stores nothing. It reports epoch zero, so the leader evicts finished tasks by
-/// itself (P9.5).
+/// Stores nothing. It reports epoch 0, so the leader evicts finished tasks by itself (P9.5).
 #[derive(Debug)]
 pub struct NoHistory {
     node: crate::host::inbox::NodeHandle,

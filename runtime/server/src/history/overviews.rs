@@ -58,7 +58,6 @@ pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     })
 }
 
-/// A page of the audit log, newest first.
 pub(super) fn audit_page(query: &AuditQuery) -> Sql {
     let mut sql = Sql::new("SELECT at, change, actor, act, target, detail FROM dtask_audit");
     sql.push(" WHERE at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
@@ -80,7 +79,7 @@ pub(super) fn audit_page(query: &AuditQuery) -> Sql {
     sql
 }
 
-/// The labels of the given tasks. The list must not be empty.
+/// The summaries of the given tasks. The list must not be empty.
 pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
     let mut sql = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id IN (");
     for (number, task_id) in task_ids.iter().enumerate() {

@@ -34,7 +34,7 @@ pub(super) fn has_table(name: &'static str, strategy: FilterStrategy) -> Sql {
     })
 }
 
-/// The newest incarnation of a task that was not deleted.
+/// The newest incarnation of a task, unless it was deleted.
 pub(super) fn task(id: &str) -> Sql {
     let mut sql = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE NOT deleted AND id = "));
     sql.text(id);
@@ -69,8 +69,7 @@ pub(super) fn changes(after: u64) -> Sql {
     sql
 }
 
-/// Selects the rows of the newest incarnation of task `id`, or of all incarnations if `tasks` has
-/// no row for it.
+/// Selects the rows of task `id`: of its newest incarnation, or of all if `tasks` lacks it.
 fn of_task(sql: &mut Sql, id: &str) {
     sql.push("task_id = ").text(id);
     sql.push(" AND incarnation = coalesce((SELECT newest.incarnation FROM tasks newest");
@@ -165,7 +164,6 @@ pub(super) fn search_by_prefix(
     })
 }
 
-/// The two ways in which a task can match a name filter.
 #[derive(Clone, Copy)]
 enum NameMatch {
     /// The task has its own name, which is in the name index.
@@ -190,7 +188,6 @@ pub(super) fn task_page(query: &TaskQuery, strategy: FilterStrategy) -> Sql {
     })
 }
 
-/// Appends one arm of a task page.
 fn tasks_of(
     sql: &mut Sql,
     query: &TaskQuery,
@@ -304,7 +301,6 @@ pub(super) fn page_end(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql 
     sql
 }
 
-/// Appends one arm of an execution page.
 fn executions_of(
     sql: &mut Sql,
     query: &ExecutionQuery,
@@ -385,8 +381,7 @@ impl<'q> AccessPath<'q> {
         }
     }
 
-    /// The column as written in a condition. With spans, a unary `+` keeps SQLite from using the
-    /// column's own index.
+    /// The column for a condition. With spans, a unary `+` keeps SQLite from using its index.
     fn column(&self) -> String {
         let sign = if self.spans.is_some() { "+" } else { "" };
         format!("{sign}{}", self.column)

@@ -26,7 +26,6 @@ use crate::ports::{
     StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 
-/// The initial interval for polling the cursor.
 const COVERS_POLL: Duration = Duration::from_millis(10);
 /// The longest interval for polling the cursor. The backoff keeps waiting readers from loading a
 /// database that is behind.
@@ -36,16 +35,12 @@ const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 /// query holds it for seconds.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The rows of one query.
 pub(super) type RowSet = Vec<Box<dyn Columns + Send>>;
-/// The result of one query.
 pub(super) type QueryResult = sqlx::Result<RowSet>;
-/// The rows of each of several queries.
 pub(super) type QueryResults = sqlx::Result<Vec<RowSet>>;
 
 /// The database-specific part of a [`HistoryReader`].
 pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
-    /// How the database finds the rows that match a filter.
     const FILTER_STRATEGY: FilterStrategy;
 
     fn query(&self, statement: Sql) -> impl Future<Output = QueryResult> + Send;
@@ -72,7 +67,7 @@ pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
 pub struct HistoryReader<S> {
     source: S,
     shared: Arc<ReaderShared>,
-    /// The access token's quota that limits this reader's concurrent queries.
+    /// The access token's quota, which limits this reader's concurrent queries.
     quota: Option<Arc<TokenQuota>>,
 }
 
@@ -132,7 +127,6 @@ impl<S: ReadBackend> HistoryReader<S> {
         }));
     }
 
-    /// Runs a query and decodes all its rows.
     pub(super) fn all<T: Send + 'static>(
         &self,
         statement: Sql,

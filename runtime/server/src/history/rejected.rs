@@ -40,7 +40,6 @@ pub(super) trait BisectTransaction {
     async fn run(&mut self, statement: Sql) -> Result<(), Self::Error>;
 }
 
-/// A row that the database rejected.
 #[derive(Debug)]
 pub(super) struct RejectedRow {
     table: &'static str,

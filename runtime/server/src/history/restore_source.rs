@@ -155,9 +155,8 @@ impl SurvivingHistory {
         Ok(task)
     }
 
-    /// Transfers the database to the restored cluster. Fails if anything was written since it was
-    /// opened. Each batch's compare-and-set includes its cluster id (P9.2), so this fences the old
-    /// cluster.
+    /// Transfers the database to the restored cluster, unless it was written to since it was
+    /// opened. This fences the old cluster, whose id is in each batch's compare-and-set (P9.2).
     pub async fn transfer(&mut self, seen: OpenedCursor, successor: ClusterId) -> Result<()> {
         let CursorPosition { epoch, through } = seen.cursor;
         let sql = format!(
@@ -177,8 +176,7 @@ impl SurvivingHistory {
         }
     }
 
-    /// Reads a page of the tasks after `id` that changed later than `after`, and the id to continue
-    /// from.
+    /// Reads a page of the tasks after `id` that changed since `after`, and the id to resume at.
     async fn tasks(&self, id: &str, after: u64) -> Result<(Vec<TaskRow>, Option<Box<str>>)> {
         let mut end = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id > ");
         end.text(id).push(format_args!(" ORDER BY id LIMIT 1 OFFSET {WINDOW}"));
@@ -232,7 +230,7 @@ impl SurvivingHistory {
     }
 
     async fn replay_audit(&self, recall: &mut Reconciler, since: Timestamp) -> Result<()> {
-        // A deposed leader's last entries can reuse these change numbers, and can be later in time.
+        // A deposed leader's last entries can reuse these change numbers, and have later times.
         let after = recall.after();
         let is_new = |act: &AuditRow| act.change > after || act.at > since;
         let acts = self.recent_audit(|act| is_new(act) || act.at + TAIL_MAX > since).await?;

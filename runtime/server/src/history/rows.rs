@@ -85,7 +85,6 @@ pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
     })
 }
 
-/// A row of `runs` with the run's own payload.
 pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
     let payload = match row.number("payload_bytes")? {
         None => OwnPayload::Unrecorded,
@@ -136,12 +135,10 @@ pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
     })
 }
 
-/// An execution's id and the time at which it was opened.
 pub(super) fn opened(row: &dyn Columns) -> Result<(Token, Timestamp)> {
     Ok((Token(number(row, "id")?), time(row, "opened_at")?))
 }
 
-/// A row of `dtask_changes`.
 pub(super) fn changes(row: &dyn Columns) -> Result<ChangeEvents> {
     let (first, last) = (number(row, "first")?, number(row, "last")?);
     Ok(ChangeEvents { first, last, events: bytes(row, "events")? })
@@ -152,12 +149,10 @@ pub(super) fn search_hit(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
     Ok((text(row, "found")?, task_brief(row)?))
 }
 
-/// The id of an execution.
 pub(super) fn token(row: &dyn Columns) -> Result<Token> {
     number(row, "id").map(Token)
 }
 
-/// The label in a row of `tasks`.
 pub(super) fn label(row: &dyn Columns) -> Result<TaskSummary> {
     Ok(TaskSummary {
         id: text(row, "id")?,
@@ -243,7 +238,6 @@ fn recurrence(row: &dyn Columns) -> Result<Option<Recurrence>> {
     }))
 }
 
-/// A row of the audit log.
 pub(super) fn audit_entry(row: &dyn Columns) -> Result<AuditRow> {
     Ok(AuditRow {
         at: time(row, "at")?,

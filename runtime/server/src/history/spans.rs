@@ -38,7 +38,6 @@ pub(super) const EXECUTION_QUEUES: SpanIndex =
     SpanIndex { name: "execution_logs.queue", bits: EXECUTION_BITS };
 
 impl SpanIndex {
-    /// The span that contains `number`.
     pub(super) const fn span(self, number: i64) -> i64 {
         number >> self.bits
     }

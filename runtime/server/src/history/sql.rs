@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use dtask_core::time::Timestamp;
 
-/// A value that is bound to a statement.
 #[derive(Clone, Debug)]
 pub(super) enum SqlValue {
     Text(Box<str>),

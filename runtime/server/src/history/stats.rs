@@ -12,7 +12,6 @@ use dtask_core::time::Timestamp;
 use super::keywords::{OUTCOMES, STATUSES, word};
 use crate::ports::MINUTES_KEPT;
 
-/// A table of statistics.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatsTable {
     pub(super) name: &'static str,
@@ -23,11 +22,10 @@ pub(super) struct StatsTable {
 pub(super) const HOURS: StatsTable = StatsTable { name: "dtask_hours", micros: 3_600_000_000 };
 pub(super) const MINUTES: StatsTable = StatsTable { name: "dtask_minutes", micros: 60_000_000 };
 
-/// The columns of both tables.
 const COLUMNS: &str = "at, status, queue, count, wait, run, run_max, first_attempts, first_wait";
 
 impl StatsTable {
-    /// The statement that adds `rows` to the table. `greatest` is the database's name for that function.
+    /// The statement that adds `rows`. `greatest` is the database's name for that function.
     pub(super) fn upsert(self, rows: &str, greatest: &str) -> String {
         let sums = ["count", "wait", "run", "first_attempts", "first_wait"];
         let sums = sums.map(|column| format!("{column} = old.{column} + excluded.{column}"));

@@ -6,8 +6,7 @@ use dtask_core::time::Timestamp;
 /// Rows deleted per statement: the size of a batch, so that sweeping keeps up with writing.
 pub(super) const SLICE: i64 = 2_000;
 
-/// The minimum cost of a statement, in rows. Clients can create thousands of distinct `retain`
-/// values.
+/// The minimum cost of a statement, in rows. Clients can create thousands of `retain` values.
 const STATEMENT_COST: i64 = 10;
 
 /// A database connection and the SQL dialect that a sweep needs.
@@ -17,16 +16,14 @@ pub(super) trait SweepBackend {
 
     fn time_literal(at: Timestamp) -> String;
 
-    /// Runs a query that returns a single number.
     async fn number(&mut self, sql: String) -> Result<Option<i64>, String>;
 
     /// Runs a statement, and returns the number of deleted rows.
     async fn delete(&mut self, sql: String) -> Result<i64, String>;
 }
 
-/// Deletes one slice, and returns whether more may be due. `done` is the longest `retain` that this
-/// sweep has finished. A failed or cancelled slice resets it, so that one `retain` cannot block the
-/// shorter ones.
+/// Deletes one slice, and returns whether more may be due. `done` is the longest `retain` finished
+/// so far. A failed or cancelled slice resets it, so that one `retain` cannot block shorter ones.
 pub(super) async fn slice<D: SweepBackend>(
     database: &mut D,
     now: Timestamp,

@@ -31,7 +31,6 @@ pub(super) struct ColumnSchema {
     pub rare: bool,
 }
 
-/// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ColumnType {
     Text,
@@ -208,7 +207,6 @@ impl fmt::Display for TableSchema {
 pub(super) trait BindRow<'r> {
     /// Binds a text that many rows may share.
     fn text(&mut self, value: &'r str) -> &mut Self;
-    /// Binds a text that was built for this row.
     fn owned_text(&mut self, value: String) -> &mut Self;
     fn signed(&mut self, value: i64) -> &mut Self;
     fn flag(&mut self, value: bool) -> &mut Self;

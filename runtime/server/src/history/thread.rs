@@ -21,13 +21,10 @@ use crate::ports::{HistorySink, TroubleCallback};
 /// The capacity of the thread's queue. A node has one batch in flight and rarely opens or closes,
 /// so a full queue means that the thread is stuck. Further commands are dropped.
 const COMMANDS_MAX: usize = 16;
-/// The initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-/// The thread's nice value. Under CPU contention it gets a tenth of a normal share, so it never
-/// starves.
+/// The thread's nice value. Under contention it still gets a tenth of a normal CPU share.
 #[cfg(not(madsim))]
 const NICE: i32 = 10;
-/// The maximum retry backoff.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How often an idle thread checks that the database is still available.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -78,8 +75,7 @@ impl HistoryHandle {
 
     fn enqueue(&self, command: HistoryCommand) {
         if self.commands.try_send(command).is_err() {
-            // The node retries after a timeout. The queue fills only during a long schema
-            // migration.
+            // The node retries after a timeout. Only a long schema migration fills the queue.
             tracing::warn!(
                 "the history writer is busy, possibly with a schema migration; the node will retry"
             );
@@ -131,7 +127,6 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
     Ok(())
 }
 
-/// The state of the history thread.
 struct HistoryThread<W> {
     writer: W,
     node: NodeHandle,

@@ -17,8 +17,7 @@ pub struct CursorPosition {
 }
 
 impl CursorPosition {
-    /// Validates the row. Anyone with write access can change it, and the leader puts it into the
-    /// log.
+    /// Validates the row, which any database user can change and the leader puts into the log.
     pub(super) fn checked(self) -> Result<Self, WriteError> {
         if (1..1 << 53).contains(&self.epoch) {
             return Ok(self);
@@ -39,22 +38,18 @@ pub struct DefaultSweep {
     pub after: String,
 }
 
-/// The reason why a database was not opened or a batch was not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// The database belongs to another cluster, which an operator must fix.
     #[error(
         "the history database belongs to cluster {found:016x}, but this is cluster {ours:016x}; \
          give this cluster its own database, or move the existing one out of the way"
     )]
     ForeignCluster { found: u64, ours: u64, epoch: u64 },
-    /// The database was replaced or restored since the batch was built.
     #[error(
         "the history database has epoch {found}, but the pending changes expect epoch {wanted}; \
          the database was replaced or restored"
     )]
     ForeignEpoch { found: u64, wanted: u64 },
-    /// The cursor is not where the batch expects it.
     #[error(
         "the history database is at change {found}, but this node expected change {after}; another \
          leader wrote to it, or it was restored from an older backup"
@@ -75,9 +70,8 @@ pub trait HistoryWriter: Send + 'static {
 
     /// Stores a batch and moves the cursor in one transaction. Returns the cursor, which is beyond
     /// the batch's `through` if an earlier try had succeeded. A row whose data the database rejects
-    /// is recorded as lost, and the other rows are stored.
-    ///
-    /// After an error, nothing was stored and the writer must be reopened.
+    /// is recorded as lost, and the other rows are stored. After an error, the outcome is unknown
+    /// and the writer must be reopened.
     fn store(
         &mut self,
         batch: &HistoryBatch,
@@ -95,10 +89,8 @@ pub trait HistoryWriter: Send + 'static {
         async { Ok(false) }
     }
 
-    /// Advances a pass of the default retention by one slice, and returns whether it has more to do.
-    ///
-    /// # Errors
-    /// The slice failed. Batches can still be stored.
+    /// Advances a pass of the default retention by one slice, and returns whether it has more to
+    /// do. Batches can still be stored after an error.
     fn sweep_default(
         &mut self,
         _now: Timestamp,

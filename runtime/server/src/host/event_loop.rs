@@ -32,7 +32,6 @@ const TRANSFER_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping node without peers keeps replying to requests that it has proposed.
 const SETTLE_MAX: Duration = Duration::from_millis(300);
 
-/// Why the event loop stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub enum StopReason {
     ShutDown,
@@ -143,8 +142,7 @@ where
                 Wakeup::Arrived(arrival) => self.feed(arrival),
                 Wakeup::Durable | Wakeup::Time => {}
             }
-            // Yield once, so that every readable connection adds its requests to this turn's entry
-            // and fsync.
+            // Yield once, so that all readable connections add their requests to this turn's entry.
             tokio::task::yield_now().await;
             self.turn();
         }
@@ -180,8 +178,7 @@ where
         }
     }
 
-    /// Runs one iteration: feeds the queued inputs, flushes the node and performs its effects
-    /// (P1.2).
+    /// Runs one turn: feeds the queued inputs, flushes the node and performs its effects (P1.2).
     fn turn(&mut self) {
         let now = self.clock.now();
         let n = *self.durable.borrow_and_update();

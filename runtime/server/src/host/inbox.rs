@@ -25,25 +25,23 @@ pub const OUTPUT_CHUNKS_MAX: usize = 256;
 /// Chunks of a backup that can wait for one reader. Each is 1 MiB.
 const BACKUP_CHUNKS_MAX: usize = 4;
 
-/// A message to the event loop.
 #[derive(Debug)]
 pub enum HostMessage {
-    /// An input that goes to the node unchanged.
     Input(Input),
-    /// A client's request, and the channel for its replies.
     Request {
         ticket: Ticket,
         request: Request,
-        /// The authenticated sender. `None` for the node's own requests, and without
-        /// authentication.
+        /// The authenticated sender. `None` for the node's own requests or without authentication.
         principal: Option<Arc<Principal>>,
         reply_to: ReplySender,
     },
     /// A worker has connected. Its frames follow as inputs.
-    SessionOpened { session: SessionId, frames: FrameSender },
+    SessionOpened {
+        session: SessionId,
+        frames: FrameSender,
+    },
 }
 
-/// The channel for the reply to a request, or for its stream of replies.
 #[derive(Debug)]
 pub enum ReplySender {
     Once(oneshot::Sender<Reply>),
@@ -112,7 +110,6 @@ pub struct NodeHandle {
     shared: Arc<InboxState>,
 }
 
-/// State that the two ends of the queue share.
 #[derive(Debug, Default)]
 struct InboxState {
     /// The last ticket issued.
@@ -131,8 +128,7 @@ pub fn inbox() -> (NodeHandle, Inbox) {
 }
 
 impl NodeHandle {
-    /// Sends a request on the node's own behalf and waits for the reply. Dropping the future
-    /// cancels the request.
+    /// Sends the node's own request and waits for the reply. Dropping the future cancels it.
     pub async fn request(&self, request: Request) -> Result<Reply, NodeStopped> {
         self.request_as(None, request).await
     }

@@ -42,7 +42,6 @@ impl fmt::Display for Shortage {
     }
 }
 
-/// Records the result of the latest measurement.
 pub fn set(shortage: Option<Shortage>) {
     *SHORTAGE.write().unwrap_or_else(PoisonError::into_inner) = shortage;
 }

@@ -75,7 +75,6 @@ pub struct GaugeValues {
     pub applied_index: u64,
     /// The number of changes that the history database does not have yet.
     pub history_lag: u64,
-    /// The age of the history backlog.
     pub history_age: Duration,
     pub live_tasks: u64,
     /// How far this node's clock is ahead of the voters' median, in milliseconds.
@@ -272,8 +271,7 @@ impl Metrics {
 
     /// Returns the body of `/metrics`.
     pub fn render(&self, reading: GaugeValues, format: Format) -> String {
-        // Hold the lock throughout, or a concurrent scrape could miss the series that are reset
-        // here.
+        // Hold the lock throughout, or a concurrent scrape could miss the series that are reset.
         let registry = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.health.set(&reading);
         self.term.set(signed(reading.term));

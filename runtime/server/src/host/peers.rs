@@ -43,8 +43,7 @@ const APPEND_ENVELOPES_MAX: usize = 1_024;
 const VOTE_ENVELOPES_MAX: usize = 64;
 /// The first reconnect delay. It doubles up to [`RETRY_LONGEST`].
 const RETRY_FIRST: Duration = Duration::from_millis(50);
-/// The longest reconnect delay. It is an election timeout, so that a restarted node is reached
-/// within one.
+/// The longest reconnect delay. A restarted node is reached within this one election timeout.
 const RETRY_LONGEST: Duration = Duration::from_millis(500);
 /// A stream that has lasted this long counts as healthy, and its earlier problems are cleared.
 const HEALTHY_AFTER: Duration = Duration::from_secs(1);
@@ -87,7 +86,6 @@ impl AddressRotation {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
-    /// Returns the address for the given connection attempt.
     fn get(&self, attempt: usize) -> Arc<str> {
         let list = self.list();
         list.get(attempt % list.len().max(1)).cloned().unwrap_or_default()
@@ -189,7 +187,6 @@ fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> PeerLink {
     PeerLink { addresses, append, vote, backlog }
 }
 
-/// Copies the header of an envelope without its body.
 trait CloneHead {
     fn clone_head(&self) -> Envelope;
 }

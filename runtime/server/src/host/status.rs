@@ -67,7 +67,6 @@ impl NodeStatus {
         &self.metrics
     }
 
-    /// The current problems between this node and its peers.
     pub const fn troubles(&self) -> &Troubles {
         &self.troubles
     }

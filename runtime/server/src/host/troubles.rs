@@ -1,9 +1,9 @@
-//! Tracks and logs problems between this node and its peers, such as a wrong address, a wrong peer
-//! list or an unreachable node.
+//! Tracks and logs a node's ongoing problems, such as a wrong peer address, an unreachable node or
+//! an expiring certificate.
 //!
-//! The code that detects a problem reports it on every attempt, about twice a second. It is logged
-//! once it has lasted for 1 second, because nodes do not start at the same instant, and again every
-//! 10 minutes. `dtask cluster status` shows it while it lasts.
+//! The code that detects a problem reports it on every attempt or check. It is logged once it has
+//! lasted for 1 second, because nodes do not start at the same instant, and again every 10 minutes.
+//! `dtask cluster status` shows it while it lasts.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,13 +11,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a problem must last before it is logged.
 const LOG_AFTER: Duration = Duration::from_secs(1);
 const LOG_EVERY: Duration = Duration::from_secs(600);
-/// A problem that is not reported for this long has ended. The slowest retries are less than 2
-/// seconds apart.
+/// A problem that is not reported for this long has ended. Retries are less than 2 seconds apart.
 const EXPIRE_AFTER: Duration = Duration::from_secs(4);
-/// The most problems that are tracked, which allows several for each node of the largest cluster.
+/// The most problems that are tracked: several for each node of the largest cluster.
 const TROUBLES_MAX: usize = 64;
 
 /// The current problems of one node, by message.

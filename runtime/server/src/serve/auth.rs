@@ -1,6 +1,5 @@
-//! Sets up a node's TLS and authentication from its options. A secured node's data directory is
-//! never opened without credentials, so that a key missing from a new unit file cannot expose its
-//! data (P11.9).
+//! Sets up a node's TLS and authentication. A secured node's data directory is never opened without
+//! credentials, so that a key missing from a new unit file cannot expose its data (P11.9).
 
 use std::os::unix::net::UnixListener;
 use std::path::Path;
@@ -17,7 +16,7 @@ use crate::edge::tls::{PublicCertConfig, ServerTls};
 /// The marker file in the data directory of a secured node.
 pub(super) const SECURED_MARKER: &str = "closed";
 
-/// Creates the node's authentication layer, which also holds its credentials for outgoing connections.
+/// Creates the authentication layer, which also holds the credentials for outgoing connections.
 pub(super) fn authenticator(config: &ServeConfig) -> Result<Arc<Authenticator>, ServeError> {
     let option = config.credentials.as_ref().map_or("--cluster-key", CredentialSource::option);
     let wrong = |detail| ServeError::Option { option, detail };

@@ -17,10 +17,6 @@ use dtask_core::state::snapshot::SnapshotLoader;
 use dtask_core::state::{State, UncommittedTail};
 
 /// Reads a backup file and verifies all of it.
-///
-/// # Errors
-///
-/// A message that says why the file is unusable.
 pub fn read(path: &Path) -> Result<Backup, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let corrupt = |error: &dyn std::fmt::Display| {
@@ -51,10 +47,6 @@ pub fn read(path: &Path) -> Result<Backup, String> {
 
 /// Writes a backup of a stopped node's data directory, from its latest snapshot and its whole log.
 /// Also returns the node's id, and the log tail that the node did not know to be committed.
-///
-/// # Errors
-///
-/// The directory cannot be read, or the file cannot be written.
 pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, UncommittedTail), String> {
     let (found, mut backup) = read_committed(data)?;
     let tail = backup.apply_tail(&found)?;
@@ -107,15 +99,11 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// # Errors
-    ///
-    /// `path` is unsafe to overwrite, or another backup is being written to it.
+    /// Fails if `path` is unsafe to overwrite, or another backup is being written to it.
     pub fn new(path: &Path) -> Result<Self, String> {
-        // For a symbolic link, replace its target and keep the link. Another user's link could
-        // point anywhere.
+        // Replace a symbolic link's target, not the link. Another user's link could point anywhere.
         let own = [0, rustix::process::geteuid().as_raw()];
-        // So could the user's own link in a directory where another user can swap it after this
-        // check.
+        // So could the user's own link, if another user can swap it after this check.
         let folder = path.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
         let is_safe = |folder: fs::Metadata| {
             own.contains(&folder.uid())
@@ -166,25 +154,17 @@ impl BackupWriter {
                 if !was_there {
                     return Ok(Self { file, temp, path, renamed: false });
                 }
-                // The file was left by a killed backup, or planted by a user who wants to read this
-                // one.
+                // A killed backup left the file, or a user planted it to read this backup.
                 fs::remove_file(&temp).map_err(|error| wrong(&error))?;
             }
         }
     }
 
-    /// # Errors
-    ///
-    /// The write failed.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), String> {
         self.file.write_all(piece).map_err(|error| format!("{}: {error}", self.path.display()))
     }
 
-    /// Verifies the file by reading it back, and renames it.
-    ///
-    /// # Errors
-    ///
-    /// The backup is invalid or the disk failed. An earlier file at the path is then unchanged.
+    /// Verifies the file by reading it back, and only then renames it over an earlier backup.
     pub fn finish(mut self) -> Result<Backup, String> {
         let wrong = |error: std::io::Error| format!("{}: {error}", self.path.display());
         self.file.sync_all().map_err(wrong)?;
@@ -207,7 +187,6 @@ impl Drop for BackupWriter {
     }
 }
 
-/// Whether `path` still refers to `file`.
 fn is_at(file: &fs::File, path: &Path) -> bool {
     let name = |it: std::io::Result<fs::Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
     name(file.metadata()) == name(fs::symlink_metadata(path))

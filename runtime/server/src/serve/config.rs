@@ -15,9 +15,7 @@ use super::error::{ServeError, option};
 pub use super::listen::Listen;
 use crate::http::origin::AllowedHosts;
 
-/// The default gRPC port.
 pub const DEFAULT_GRPC_PORT: u16 = 7100;
-/// The default HTTP port.
 pub const DEFAULT_HTTP_PORT: u16 = 7180;
 
 /// The value of `--history`.
@@ -33,7 +31,6 @@ pub enum HistoryChoice {
     None,
 }
 
-/// The options of one scheduler node.
 #[derive(Debug)]
 pub struct ServeConfig {
     /// The node's id, or 0 if it joins a cluster that assigns one. The id in an existing data
@@ -56,7 +53,6 @@ pub struct ServeConfig {
     pub advertise_http: Option<String>,
     /// Allowed HTTP host names, in addition to the advertised ones.
     pub http_names: Vec<String>,
-    /// The connection limit. See [`connections`].
     pub connections_max: usize,
     pub history: HistoryChoice,
     /// The size limit of the history backlog, in bytes.
@@ -74,11 +70,7 @@ pub struct ServeConfig {
 }
 
 /// Raises the open file limit, and returns the connection limit for each of `nodes` nodes in this
-/// process. `others` files are set aside for other uses.
-///
-/// # Errors
-///
-/// The open file limit is too low.
+/// process. `others` files are set aside for other uses. Fails if too few files remain.
 pub fn connection_limit(nodes: usize, others: usize) -> Result<usize, ServeError> {
     let files = open_files::raise();
     connections::connection_limit(files.saturating_sub(others), nodes)
@@ -196,8 +188,7 @@ impl ServeConfig {
         self.advertise_http.clone().unwrap_or_else(|| self.http.address())
     }
 
-    /// The allowed HTTP host names: the configured ones, and the hosts in this node's own
-    /// addresses.
+    /// The allowed HTTP host names: the configured ones and the hosts of this node's addresses.
     pub(super) fn names(&self) -> AllowedHosts {
         let own = self.peers.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address);
         let listens = match &self.http {

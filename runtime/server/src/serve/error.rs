@@ -16,22 +16,18 @@ pub enum ServeError {
     /// The data directory cannot be used.
     #[error("{0}")]
     Data(String),
-    /// A port cannot be bound.
     #[error("{option} {address}: {source}{}", remedy(.source))]
     Port { option: &'static str, address: String, source: std::io::Error },
-    /// The host name of a listen address does not resolve.
     #[error(
         "{option}: cannot resolve {address}: {source}; check the name, or start the node again \
          when name resolution works"
     )]
     Unresolved { option: &'static str, address: String, source: std::io::Error },
-    /// The history database's options are invalid.
     #[error("--history: {0}")]
     History(String),
     /// The node refuses to continue until an operator acts.
     #[error("{0}")]
     Halted(String),
-    /// The node was to found a cluster, but the cluster already exists.
     #[error("the cluster was formed without this node; start the node again to join it")]
     LeftOut,
     /// A write to the Raft log failed, which stops the node by design (P4.4).
@@ -43,13 +39,11 @@ pub enum ServeError {
     /// A disk failure while the Raft log was being opened.
     #[error("{0}")]
     DiskAtStart(String),
-    /// The node's thread panicked.
     #[error(
         "node {0} stopped because of an internal error (see the panic message above); restart it \
          to resume from its Raft log"
     )]
     Panicked(NodeId),
-    /// The open file limit is too low.
     #[error(
         "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
          (`ulimit -Hn`, or LimitNOFILE in the systemd unit)"
@@ -94,7 +88,6 @@ pub(super) fn option(option: &'static str, detail: impl Into<String>) -> ServeEr
     ServeError::Option { option, detail: detail.into() }
 }
 
-/// Converts an error from opening a data directory.
 pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
     result.map_err(|error| match error {
         OpenError::Disk(said) => ServeError::DiskAtStart(said),

@@ -8,7 +8,6 @@ use crate::history::{HistoryHandle, PostgresReader, PostgresWriter, SqliteReader
 use crate::host::inbox::NodeHandle;
 use crate::ports::{HistoryRead, HistorySink};
 
-/// The writer and reader of one history database.
 pub(super) struct HistoryPorts {
     /// Used only while the node is the leader.
     pub(super) write: Box<dyn HistorySink>,

@@ -22,19 +22,17 @@ use super::probe::probe;
 use super::replace;
 use crate::storage;
 
-/// The timeout for a join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a founding node checks whether the cluster has formed without it.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay between rounds of join requests.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The role in which a node starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartRole {
     /// The node already belongs to a cluster.
     Member,
-    /// It will found a cluster with its peers.
+    /// The node will found a cluster with its peers.
     Founder,
 }
 
@@ -48,10 +46,7 @@ pub enum LostDirectory {
 }
 
 impl LostDirectory {
-    /// The options for opening the node's log.
-    ///
-    /// # Errors
-    /// The directory was created for a node with another `--id`.
+    /// The options for opening the log. Fails if the directory was created for another `--id`.
     pub(super) fn log(self, config: &ServeConfig) -> Result<storage::RaftLogOptions, ServeError> {
         let mut options = config.log_options();
         if self == Self::Replace && replace::is_own_directory(&config.data, config.id)? {
@@ -63,11 +58,7 @@ impl LostDirectory {
 }
 
 /// Joins a cluster if necessary, and adds the members that it learns of to `config.peers`. Also
-/// returns the node's credentials.
-///
-/// # Errors
-///
-/// The directory cannot be used, or the cluster refuses this node.
+/// returns the node's credentials. Fails if the directory is unusable or the cluster refuses.
 pub(super) async fn enter(
     config: &mut ServeConfig,
     lost: LostDirectory,

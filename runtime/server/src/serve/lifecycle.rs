@@ -1,6 +1,5 @@
 //! Runs one scheduler node from start to stop: its event loop and gRPC on the current runtime, and
-//! HTTP on another. The real process and the simulator each supply their own disk, clock and
-//! sockets.
+//! HTTP on another. The real process and the simulator each supply a disk, a clock and sockets.
 
 use std::io;
 use std::sync::Arc;
@@ -32,7 +31,6 @@ pub struct NodeParts<M, C, D, H> {
     pub id: NodeId,
     pub machine: M,
     pub clock: C,
-    /// The opened Raft log and snapshots.
     pub disk: D,
     /// The number of the latest `Persist` that the disk has made durable.
     pub durable: watch::Receiver<u64>,
@@ -47,15 +45,10 @@ pub struct NodeParts<M, C, D, H> {
     pub inbox: Inbox,
     pub grpc: Socket,
     pub http: Socket,
-    /// The allowed HTTP host names.
     pub names: AllowedHosts,
 }
 
 /// Serves until `shutdown` becomes true, the node halts, or its disk fails.
-///
-/// # Errors
-///
-/// A runtime or thread cannot be created.
 pub async fn run_node<M, C, D, H>(
     parts: NodeParts<M, C, D, H>,
     shutdown: watch::Receiver<bool>,
@@ -92,7 +85,6 @@ where
         shutdown,
     })
     .await;
-    // Give the last responses time to be sent.
     tokio::time::sleep(FLUSH_DELAY).await;
     server.abort();
     drop(http);

@@ -54,8 +54,7 @@ impl Listen {
         }
     }
 
-    /// Binds the address if necessary, and returns the non-blocking listener with its actual
-    /// address.
+    /// Binds the address if necessary. Returns the non-blocking listener and its actual address.
     pub(super) fn bind(
         self,
         option: &'static str,

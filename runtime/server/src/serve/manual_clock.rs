@@ -1,8 +1,7 @@
 //! A manual wall clock for a single node, for users' tests of their tasks.
 //!
-//! When it is advanced, it steps from one due time to the next and waits at each until nothing is
-//! running, so no fire time is missed. The monotonic clock stays real, so leases and run timeouts
-//! are unaffected.
+//! It advances from one due time to the next and waits at each until nothing is running, so no fire
+//! time is missed. The monotonic clock stays real, so leases and run timeouts are unaffected.
 
 use dtask_core::effect::Effect;
 use dtask_core::machine::{Deadline, Machine, Outbox, WakeTime};
@@ -46,10 +45,6 @@ impl ManualClock {
 
     /// Advances the clock, and returns once everything that is due by `time` and has a worker has
     /// run. The clock never goes back.
-    ///
-    /// # Errors
-    ///
-    /// The node has stopped.
     pub async fn advance_to(&self, time: Timestamp) -> Result<(), NodeStopped> {
         let (reached, there) = oneshot::channel();
         self.goals

@@ -16,7 +16,7 @@ use crate::host::memory::{self, Shortage};
 
 /// New work is refused when the process uses this percentage of the limit.
 const PROCESS_PERCENT: u64 = limits::MEMORY_PERCENT_MAX;
-/// The threshold rises up to this percentage while the allocator keeps the memory of finished tasks.
+/// The threshold can rise to this percentage while the allocator keeps finished tasks' memory.
 const PROCESS_PERCENT_MAX: u64 = 60;
 /// How far above the current use the threshold rises then, as a percentage of the limit.
 const STEP_PERCENT: u64 = 2;
@@ -29,7 +29,7 @@ const LOG_PERCENT: u64 = 5;
 
 /// The time between measurements. A node accepts a few megabytes in it.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// The same while the process is far from its limit, and while it has none.
+/// The time between measurements while the process is far from its limit or has none.
 const INTERVAL_RELAXED: Duration = Duration::from_millis(500);
 /// The process is far from its limit if it can grow by this much before it refuses work.
 const RELAXED_BYTES: u64 = 1 << 30;
@@ -42,7 +42,7 @@ pub(super) fn fit_defaults(config: &mut ServeConfig) {
         config.outbox_bytes_max = percent(limit, HISTORY_PERCENT)
             .clamp(limits::OUTBOX_BYTES_MIN, limits::OUTBOX_BYTES_MAX);
     }
-    // The Raft log since the last snapshot is in memory, and must not reach the threshold by itself.
+    // The log since the last snapshot is in memory, and must not reach the threshold by itself.
     let log = percent(limit, LOG_PERCENT).min(limits::SNAPSHOT_LOG_BYTES_MIN);
     config.snapshot_log_bytes_min.get_or_insert(log);
     tracing::info!(

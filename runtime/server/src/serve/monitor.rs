@@ -43,8 +43,7 @@ fn lost_history(cluster: &ClusterView) -> Option<String> {
     })
 }
 
-/// Warns of namespaces at their quota. Clients get errors, but skipped fire times could go
-/// unnoticed.
+/// Warns of namespaces at their quota, because skipped fire times could go unnoticed.
 fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
     let leads = cluster.leader == Some(cluster.node);
     cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {

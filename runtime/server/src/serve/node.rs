@@ -41,11 +41,7 @@ pub struct RunningNode {
 }
 
 /// Runs a node until `shutdown` resolves. The node then has a few seconds to transfer leadership
-/// and finish its requests.
-///
-/// # Errors
-///
-/// The node failed to start, or stopped by itself.
+/// and finish its requests. Fails if the node cannot start or stops by itself.
 pub async fn run(
     mut config: ServeConfig,
     lost: LostDirectory,
@@ -114,20 +110,12 @@ pub async fn run(
 
 /// Starts a node. It opens the data directory before it binds the ports, so that a second copy of a
 /// node reports the directory as in use.
-///
-/// # Errors
-///
-/// An option is invalid, or the directory or a port is unusable.
 pub fn start(config: ServeConfig) -> Result<RunningNode, ServeError> {
     let log = config.log_options();
     start_with(config, &log, inbox(), None)
 }
 
 /// Starts a single node in a new directory, with a manual clock that is set to `time`.
-///
-/// # Errors
-///
-/// As for [`start`].
 pub fn start_with_manual_clock(
     config: ServeConfig,
     time: Timestamp,
@@ -190,16 +178,11 @@ impl RunningNode {
         self.stop.send_replace(true);
     }
 
-    /// Resolves when the node's thread has ended.
     pub async fn ended(&mut self) {
         let _sender_dropped = self.alive.changed().await;
     }
 
-    /// Blocks until the node's thread has ended.
-    ///
-    /// # Errors
-    ///
-    /// The node stopped by itself.
+    /// Blocks until the node's thread has ended. Fails if the node stopped by itself.
     pub fn join(self) -> Result<(), ServeError> {
         match self.thread.join() {
             Ok(result) => result,
@@ -238,7 +221,6 @@ struct ThreadParts {
     names: AllowedHosts,
 }
 
-/// The body of a node's thread.
 fn run_thread(
     parts: ThreadParts,
     clock_control: Option<ClockControl>,
@@ -293,7 +275,7 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
 fn node_config(parts: &ThreadParts, incarnation: Incarnation) -> NodeConfig {
     let mut voters: Vec<NodeId> = parts.peers.iter().map(|(id, _)| *id).collect();
     voters.sort_unstable();
-    // The seed determines election timeouts, so it must differ between nodes and between restarts.
+    // The seed determines election timeouts, so it must differ between nodes and restarts.
     let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
     let mut node = NodeConfig::new(parts.id, voters, incarnation, seed);
     node.addresses = parts.addresses.clone();

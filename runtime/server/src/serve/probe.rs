@@ -8,8 +8,7 @@ use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use futures_util::future;
 use tokio::time::timeout;
 
-/// The timeout for asking a node about its cluster. A node that is down refuses the connection at
-/// once.
+/// The timeout for asking a node about its cluster. A node that is down refuses at once.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The cluster status of each node that responds in time.

@@ -21,7 +21,6 @@ use super::error::ServeError;
 use super::probe::probe;
 use crate::host::inbox::NodeHandle;
 
-/// The time between attempts.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long the leader may take to remove a member.
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
@@ -43,10 +42,7 @@ pub(super) fn claim_directory(data: &Path, configured: NodeId) -> Result<(), Ser
     write().map_err(|error| ServeError::Data(format!("{}: {error}", path.display())))
 }
 
-/// Whether this node has [claimed](claim_directory) the directory.
-///
-/// # Errors
-/// Another node has claimed it, or the record cannot be read.
+/// Whether this node has [claimed](claim_directory) the directory. Fails if another node has.
 pub(super) fn is_own_directory(data: &Path, configured: NodeId) -> Result<bool, ServeError> {
     let path = data.join(CONFIGURED_ID);
     match fs::read_to_string(&path) {
@@ -72,8 +68,7 @@ enum ReplaceStep {
     Remove(u64),
 }
 
-/// Removes this node's predecessors, and then waits until it is dropped. `configured` is the id in
-/// the node's options.
+/// Removes this node's predecessors, and never returns. `configured` is the node's `--id`.
 pub(super) async fn remove_predecessors(
     client: &ClientConfig,
     node: NodeHandle,

@@ -35,10 +35,6 @@ pub struct Restored {
 }
 
 /// Turns the empty directory `data` into the only node of a new cluster with a backup's state.
-///
-/// # Errors
-///
-/// A message that includes a remedy.
 pub async fn restore(
     client: &ClientConfig,
     backup: Backup,
@@ -72,10 +68,6 @@ fn check_owner(data: &Path) -> Result<(), String> {
 
 /// Turns a stopped node's directory into the only node of a new cluster, with everything in its log
 /// (P14.6). `lost` must list all other members.
-///
-/// # Errors
-///
-/// A message that includes a remedy.
 pub async fn recover(
     client: &ClientConfig,
     data: &Path,

@@ -8,10 +8,7 @@ use super::join;
 use super::probe::probe;
 use crate::storage;
 
-/// Checks the peers if the node's directory has not been converted yet.
-///
-/// # Errors
-/// A peer answers as a33e213.
+/// Fails if the node's directory has not been converted yet and a peer answers as a33e213.
 pub(super) async fn check_peers(config: &ServeConfig) -> Result<(), ServeError> {
     if !storage::is_legacy(&config.data) {
         return Ok(());

@@ -10,7 +10,6 @@ use std::thread::JoinHandle;
 use dtask_core::log::{DataFile, DiskOp};
 use rustix::fs::OFlags;
 
-/// The block of zeros that preallocation writes.
 static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
 
 /// The bytes of each segment by number, and the log's other files in ascending order.
@@ -37,8 +36,7 @@ pub(super) struct DiskError {
 }
 
 impl Directory {
-    /// Creates the directory if needed and locks it. Returns `None` if another process has the
-    /// lock.
+    /// Creates the directory if needed and locks it. Returns `None` if it is already locked.
     pub(super) fn lock(path: &Path) -> Result<Option<Self>, DiskError> {
         let failed = |action| move |source| DiskError { action, path: path.to_owned(), source };
         // Only the owner may read the directory, because it contains payloads.

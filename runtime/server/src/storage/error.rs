@@ -22,7 +22,6 @@ pub enum OpenError {
     /// The disk failed or is full.
     #[error("{0}")]
     Disk(String),
-    /// This process lacks permission to use the directory.
     #[error(
         "{0}; make the user that runs this process the owner of the directory, or pass another \
          directory to --data"
@@ -31,7 +30,6 @@ pub enum OpenError {
     /// The log is damaged, or belongs to another node.
     #[error("{}: {reason}", path.display())]
     Log { path: PathBuf, reason: RecoverError },
-    /// A snapshot of release a33e213 is damaged.
     #[error("cannot convert {}, a snapshot of release a33e213 (0.1.0): {reason}. The file is damaged \
          and was not changed. Upgrade the other nodes first, then replace this one \
          (docs/operations/membership.md)", path.display())]

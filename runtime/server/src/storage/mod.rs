@@ -1,6 +1,5 @@
-//! A node's data directory: the Raft log and the snapshot files. One thread writes the log with
-//! group commit. Another writes snapshots, so that a large one never delays an fsync of the log
-//! (P4.5, P10.1).
+//! A node's data directory: the Raft log and the snapshots. One thread writes the log with group
+//! commit. Another writes snapshots, so that they never delay an fsync of the log (P4.5, P10.1).
 //!
 //! `dtask_core::log` defines the format, and this module performs its operations. A failure is
 //! never retried: the channel that reports durable writes closes, and the host stops the process

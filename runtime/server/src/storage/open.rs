@@ -1,5 +1,4 @@
-//! Opens or creates a data directory, and returns the [`LogStore`] through which the host writes to
-//! it.
+//! Opens or creates a data directory, and returns the [`LogStore`] that writes to it.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};

@@ -3,8 +3,7 @@
 use dtask_core::id::{GroupId, Incarnation, NodeId};
 use dtask_core::limits;
 
-/// The size of a new log's first segment. It is small, so that the first start does not wait for
-/// preallocation.
+/// The size of a new log's first segment, which is small so that the first start is fast.
 pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 
 /// The expected owner of a data directory, and its segment size.

@@ -86,8 +86,7 @@ fn clear(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Reads the snapshot and all log entries of a stopped node. Returns `None` if the directory has no
-/// data of a cluster.
+/// Reads a stopped node's snapshot and whole log. Returns `None` unless it was a cluster member.
 pub fn read_offline(path: &Path) -> Result<Option<Recovered>, OpenError> {
     if !path.is_dir() {
         return Ok(None);
@@ -114,8 +113,7 @@ pub fn has_log(path: &Path) -> bool {
     files.any(|file| matches!(file, DataFile::Segment(_) | DataFile::Snapshot(_)))
 }
 
-/// Whether a directory contains only the remains of an interrupted restore or of a node that never
-/// started.
+/// Whether a directory has only the remains of an interrupted restore or an unstarted node.
 pub fn is_empty(path: &Path) -> bool {
     let own = ["lock", "closed", "admin.sock", "lost+found", RESTORING];
     let files = fs::read_dir(path).into_iter().flatten().flatten();

@@ -16,8 +16,7 @@ use super::directory::DiskError;
 use super::thread::DurableSender;
 use crate::ports::SnapshotRead;
 
-/// Bytes written between syncs. This keeps the final fsync short, which can delay an fsync of the
-/// log.
+/// Bytes written between syncs. A long final fsync could delay an fsync of the log.
 const SYNC_EVERY: u64 = 8 << 20;
 
 /// A request to the snapshot thread. `index` is the log index that the snapshot covers.
@@ -28,7 +27,6 @@ pub(super) enum SnapshotJob {
     Abort { index: u64 },
 }
 
-/// A snapshot file that is still being written.
 struct PartialFile {
     file: fs::File,
     unsynced: u64,

@@ -33,8 +33,7 @@ impl DurableSender {
         }
     }
 
-    /// Closes the channel. After a failed write or fsync, this process acknowledges nothing more
-    /// (S26).
+    /// Closes the channel. After a failed write or fsync, nothing more is acknowledged (S26).
     pub(super) fn fail(&self, error: &DiskError) {
         tracing::error!("{error}; stopping the node");
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;

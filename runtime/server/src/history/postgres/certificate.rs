@@ -22,8 +22,7 @@ const EXTENSIONS: Tag = Tag::ContextSpecific { constructed: true, number: TagNum
 /// The encoded version number of X.509 v3.
 const VERSION_3: [u8; 3] = [0x02, 0x01, 0x02];
 
-/// The signature algorithms (RSA and ECDSA) for which RFC 5929 defines channel binding, with the
-/// hash that it uses.
+/// The RSA and ECDSA signature algorithms with their hashes for channel binding (RFC 5929).
 static BINDING_HASHES: [(&str, &digest::Algorithm); 9] = [
     ("1.2.840.113549.1.1.4", &digest::SHA256),
     ("1.2.840.113549.1.1.5", &digest::SHA256),

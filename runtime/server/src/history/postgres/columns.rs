@@ -17,7 +17,7 @@ use sqlx::{
 use crate::history::rows::Columns;
 use crate::history::sql::SqlValue;
 
-/// PostgreSQL counts microseconds from 2000-01-01, we count them from 1970-01-01.
+/// PostgreSQL counts microseconds from 2000-01-01, and DTask from 1970-01-01.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// 4714-11-24 BC, the earliest timestamp that PostgreSQL supports.
 const FIRST_MICROS: i64 = -211_813_488_000_000_000;
@@ -109,7 +109,6 @@ impl Columns for PgRow {
     }
 }
 
-/// The parameters of a statement.
 pub(super) fn arguments(values: Vec<SqlValue>) -> Result<PgArguments> {
     let mut arguments = PgArguments::default();
     for value in values {

@@ -1,7 +1,6 @@
 //! A connection that leaves no state in its session, so that any pooler can share the session.
 //!
-//! Settings apply to one transaction at a time. Statements are prepared by name only when there is
-//! no pooler.
+//! Settings apply to one transaction at a time. Statements are named only if there is no pooler.
 
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use sqlx::{AssertSqlSafe, Connection as _, Error, Executor as _, Postgres, Resul
 
 use super::relay::SocketRelay;
 
-/// A statement with parameters.
 type Statement<'q> = Query<'q, Postgres, PgArguments>;
 
 #[derive(Debug)]
@@ -34,13 +32,12 @@ impl PgSession {
         self.run(format!("BEGIN; {}", self.settings)).await.map(drop)
     }
 
-    /// Runs SQL without parameters as it is, and returns the number of affected rows.
+    /// Runs SQL without parameters, and returns the number of affected rows.
     pub(super) async fn run(&mut self, sql: impl Into<String>) -> Result<u64> {
         let done = self.inner.execute(sqlx::raw_sql(AssertSqlSafe(sql.into()))).await?;
         Ok(done.rows_affected())
     }
 
-    /// Runs SQL without parameters as it is, and returns its rows.
     pub(crate) async fn rows(&mut self, sql: impl Into<String>) -> Result<Vec<PgRow>> {
         self.inner.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql.into()))).await
     }
@@ -78,7 +75,7 @@ impl PgSession {
         self.inner.fetch_all(statement.persistent(self.keeps_statements)).await
     }
 
-    /// Ends the session in the way that the server does not log as an error.
+    /// Ends the session cleanly, so that the server logs no error.
     pub(crate) async fn close(self) -> Result<()> {
         self.inner.close().await?;
         self.relay.finish().await;
@@ -96,7 +93,6 @@ pub(super) fn limits(timeout: Duration) -> String {
     )
 }
 
-/// The result of `work`, or an error after `max`.
 pub(super) async fn with_timeout<T>(
     max: Duration,
     work: impl Future<Output = Result<T>>,

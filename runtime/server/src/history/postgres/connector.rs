@@ -23,7 +23,6 @@ pub(crate) enum ConnectionPurpose {
     Write,
 }
 
-/// The current ability of a server to serve a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServerStatus {
     Writable,
@@ -32,7 +31,6 @@ enum ServerStatus {
     Standby,
 }
 
-/// How well a server suits a purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Suitability {
     Good,
@@ -59,11 +57,8 @@ impl Connector {
         &self.url
     }
 
-    /// Tries each address of each host for up to `connect_timeout`. The future is boxed so that it
-    /// is not compiled again in each crate that awaits a writer.
-    ///
-    /// # Errors
-    /// No server is usable. The message gives the reason for each.
+    /// Tries each address of each host for up to `connect_timeout`, and fails with the reason for
+    /// each. The future is boxed so that it is not compiled again in each crate that awaits it.
     pub(crate) fn connect(&self) -> BoxFuture<'_, sqlx::Result<PgSession>> {
         Box::pin(self.search())
     }

@@ -10,9 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The password of the first line that matches one of `hosts`, the port, the database and the user.
-///
-/// # Errors
-/// The file exists, but cannot be read or is accessible to other users.
+/// Fails if the file exists but cannot be read or is accessible to other users.
 pub(super) fn password(path: &Path, hosts: &[&str], rest: [&str; 3]) -> Result<Option<String>> {
     let cannot_read = || format!("cannot read the password file {}", path.display());
     let mode = match std::fs::metadata(path) {
@@ -53,10 +51,8 @@ fn fields(line: &str) -> Vec<String> {
     fields
 }
 
-/// The parameters of a service, from the user's file or else from the system's.
-///
-/// # Errors
-/// Neither file defines the service, or its section is malformed.
+/// The parameters of a service, from the user's file or else from the system's. Fails if neither
+/// file defines the service, or its section is malformed.
 pub(super) fn service(name: &str, environment: Environment<'_>) -> Result<Vec<(String, String)>> {
     let in_home = || Some(format!("{}/.pg_service.conf", environment("HOME")?));
     let system = environment("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".to_owned());

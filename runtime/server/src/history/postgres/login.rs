@@ -29,7 +29,6 @@ const SASL: u32 = 10;
 const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
-/// The server refused the login.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct LoginRefusal {
@@ -42,7 +41,7 @@ pub(super) struct LoginRefusal {
 impl LoginRefusal {
     /// Whether the server refused before it checked a password, as for a rule in `pg_hba.conf`.
     pub(super) fn is_by_rule(&self) -> bool {
-        // PgBouncer reports every refusal as a protocol violation, including that TLS is required.
+        // PgBouncer reports every refusal as a protocol violation, even that TLS is required.
         !self.is_after_challenge && (self.sqlstate == "28000" || self.sqlstate == "08P01")
     }
 }
@@ -54,10 +53,7 @@ pub(super) struct Greeting {
     pub(super) process_id: Option<i32>,
 }
 
-/// Starts a session.
-///
-/// # Errors
-/// A [`LoginRefusal`], a network error, or an authentication method that the URL does not allow.
+/// Starts a session. Fails with a [`LoginRefusal`] if the server refuses it.
 pub(super) async fn log_in(
     transport: &mut Transport,
     settings: &PgSettings,

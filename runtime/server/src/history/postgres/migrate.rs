@@ -22,7 +22,6 @@ const COLUMNS: &str = "version BIGINT PRIMARY KEY, description TEXT NOT NULL, \
                        checksum BYTEA NOT NULL, execution_time BIGINT NOT NULL";
 /// How long one migration may take. It may have to index a year of history.
 const MIGRATION_MAX: Duration = Duration::from_secs(3_600);
-/// PostgreSQL's SQLSTATE code for `duplicate_table`.
 const DUPLICATE_TABLE: &str = "42P07";
 
 /// Applies the missing migrations, each in a transaction. Those of a newer release are left alone.
@@ -107,7 +106,7 @@ async fn next(
 /// The versions and checksums in a table, or `None` if it does not exist. sqlx's table may also be
 /// unreadable if it belongs to another program.
 async fn applied(connection: &mut PgSession, table: &str) -> Result<Option<Vec<(i64, Vec<u8>)>>> {
-    // `to_regclass` has a cache that misses a table created while this transaction waited for the lock.
+    // The cache of `to_regclass` misses a table that was created during the wait for the lock.
     let check = format!(
         "SELECT bool_or(has_table_privilege(oid, 'SELECT')) FROM pg_class \
          WHERE relname = '{table}' AND pg_table_is_visible(oid)"

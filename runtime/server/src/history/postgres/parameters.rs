@@ -74,8 +74,7 @@ struct ParameterValue {
 }
 
 impl Parameters {
-    /// # Errors
-    /// A security setting is unsupported, or the service is not defined.
+    /// Fails if a security setting is unsupported, or the service is not defined.
     pub(super) fn collect(url: Vec<Parameter>, environment: Environment<'_>) -> Result<Self> {
         let mut parameters = Self::default();
         let service = url.iter().rfind(|it| it.name == "service").map(|it| it.value.clone());
@@ -172,10 +171,7 @@ impl Parameters {
         both.into_iter().flatten().find(|path| Path::new(path).exists()).or(self.get(name))
     }
 
-    /// The meaning of a parameter that takes one of several words.
-    ///
-    /// # Errors
-    /// It has another value.
+    /// The meaning of a parameter that takes one of several words. Fails on any other value.
     pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
         let Some(ParameterValue { text, variable, .. }) = self.values.get(name) else {
             return Ok(None);

@@ -15,12 +15,9 @@ use super::url::PostgresUrl;
 
 /// The number of queries that run at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 4;
-/// An unused connection is closed after this time. If the URL has several hosts, so is a used one,
-/// because its server may no longer be the primary.
+/// A connection of this age is closed once idle, because its server may no longer be the primary.
 const KEPT_MAX: Duration = Duration::from_secs(60);
-/// How long a query waits for a connection.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the server may take for one query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]

@@ -18,7 +18,7 @@ use crate::ports::{
     BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery,
 };
 
-/// PostgreSQL's SQLSTATE code for `untranslatable_character`.
+/// The SQLSTATE code for `untranslatable_character`.
 const UNTRANSLATABLE: &str = "22P05";
 
 pub type PostgresReader = HistoryReader<PostgresBackend>;
@@ -30,7 +30,7 @@ pub struct PostgresBackend {
 }
 
 impl PostgresReader {
-    /// Creates a reader without connecting. Each read reports it if the database is unavailable.
+    /// Does not connect yet. Each read fails while the database is unavailable.
     pub fn new(url: PostgresUrl) -> std::io::Result<Self> {
         for warning in url.warnings() {
             tracing::warn!("{warning}");
@@ -48,7 +48,6 @@ pub enum ExplainQuery {
     Found(Box<str>),
     Runs(RunQuery),
     LatestRuns(Vec<Box<str>>, u32),
-    /// A page of failed, cancelled or skipped runs.
     BadRuns(BadRunQuery),
     Executions(ExecutionQuery),
     Execution(Token),

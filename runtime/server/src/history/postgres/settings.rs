@@ -12,8 +12,7 @@ use super::files::Environment;
 use super::parameters::Parameters;
 use super::tls::Tls;
 
-/// How long a server may take to accept a connection, including TLS and login, unless the URL sets
-/// `connect_timeout`.
+/// The default limit for connecting to a server, including TLS and login.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The names of authentication methods in `require_auth`.
@@ -84,8 +83,7 @@ impl fmt::Display for Server {
 }
 
 impl PgSettings {
-    /// # Errors
-    /// A value is invalid or unsupported. The message contains no secret.
+    /// Fails if a value is invalid or unsupported. The message contains no secret.
     pub(super) fn new(parameters: &Parameters, environment: Environment<'_>) -> Result<Self> {
         let home = environment("HOME").map(PathBuf::from);
         let targets = [

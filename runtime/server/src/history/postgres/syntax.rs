@@ -16,7 +16,6 @@ pub(super) fn looks_like_tls(name: &str, value: &str) -> bool {
         || matches!(&*value.replace('_', "-"), "require" | "verify-ca" | "verify-full")
 }
 
-/// One decoded parameter of a PostgreSQL connection string.
 pub(super) struct Parameter {
     pub(super) name: String,
     pub(super) value: String,
@@ -31,9 +30,7 @@ impl Parameter {
 }
 
 /// The parameters in `[USER[:PASSWORD]@][HOST[:PORT],...][/DATABASE][?NAME=VALUE&...]`, in order.
-///
-/// # Errors
-/// The text is malformed. The message repeats no part of it, because it may hold a password.
+/// An error repeats no part of the text, because it may hold a password.
 pub(super) fn split(text: &str) -> Result<Vec<Parameter>> {
     let (user, rest) = split_user(text);
     let rest = without_fragment(rest)?;

@@ -56,7 +56,6 @@ pub(super) struct Tls {
     key_password: Option<String>,
 }
 
-/// Where PEM text comes from.
 enum PemSource {
     None,
     /// A file in `~/.postgresql`, which need not exist.
@@ -99,8 +98,7 @@ impl PemSource {
 }
 
 impl Tls {
-    /// # Errors
-    /// A value is invalid, or two values contradict each other.
+    /// Fails if a value is invalid, or two values contradict each other.
     pub(super) fn new(parameters: &Parameters, home: Option<&Path>) -> Result<Self> {
         let source = |name, file: &str| match (parameters.path(name), home) {
             (Some(text), _) if text.contains("-----BEGIN") => PemSource::Inline(text.to_owned()),
@@ -162,10 +160,7 @@ impl Tls {
         self.mode > Mode::Require || self.mode == Mode::Require && !self.root.is_missing()
     }
 
-    /// The configuration for a connection to `host`.
-    ///
-    /// # Errors
-    /// A certificate or key cannot be read.
+    /// The configuration for a connection to `host`. Fails if a certificate or key is unreadable.
     pub(super) fn config(&self, host: &str) -> Result<ClientConfig> {
         let provider = Arc::new(ring_provider());
         let algorithms = provider.signature_verification_algorithms;

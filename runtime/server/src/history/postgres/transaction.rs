@@ -14,8 +14,7 @@ use crate::history::claim::cluster_text;
 use crate::history::rejected::{self, BisectTransaction, RejectedRow};
 use crate::history::sql::{Sql, signed};
 
-/// The SQLSTATE classes "data exception", "integrity constraint violation" and "program limit
-/// exceeded".
+/// The SQLSTATE classes of data exceptions, constraint violations and exceeded program limits.
 const DATA_ERRORS: [&str; 3] = ["22", "23", "54"];
 
 /// Whether a row's data can have caused the error, so that the row fails on every retry.

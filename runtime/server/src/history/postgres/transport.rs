@@ -15,12 +15,10 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use super::settings::Server;
 use super::tls::{ALPN, Mode, Tls};
 
-/// A byte stream of any kind.
 pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
-/// One address of a server.
 pub(super) enum Address {
     Tcp(SocketAddr),
     Unix(PathBuf),
@@ -52,9 +50,7 @@ impl Transport {
     }
 
     /// Connects, and asks for TLS if `asks_for_tls`. As in libpq, a Unix socket never uses TLS.
-    ///
-    /// # Errors
-    /// The server is unreachable, or does not satisfy the TLS parameters.
+    /// Fails if the server is unreachable, or does not satisfy the TLS parameters.
     pub(super) async fn open(
         address: &Address,
         host: &str,
@@ -92,8 +88,7 @@ impl Transport {
     }
 }
 
-/// Sends an `SSLRequest`. Only 1 byte is read, so that no unencrypted data can pass for a part of
-/// the session.
+/// Sends an `SSLRequest`. Only 1 byte is read, so no unencrypted data can enter the session.
 async fn offers_tls(stream: &mut TcpStream) -> Result<bool> {
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);

@@ -12,7 +12,6 @@ use super::parameters::{self, Parameters};
 use super::settings::PgSettings;
 use super::syntax;
 
-/// The placeholder for a password.
 const HIDDEN: &str = "***";
 /// A password of this length is unlikely to occur in a text by chance.
 const LONG_CHARS: usize = 8;
@@ -29,7 +28,7 @@ pub struct PostgresUrl {
     shown: Box<str>,
     /// The passwords, both decoded and as written in the URL.
     secrets: Vec<Box<str>>,
-    /// Messages about parameters that have no effect.
+    /// Messages for the log about parameters that have no effect.
     warnings: Vec<String>,
 }
 
@@ -38,7 +37,6 @@ impl PostgresUrl {
         text.starts_with("postgres://") || text.starts_with("postgresql://")
     }
 
-    /// Messages for the log about parameters that have no effect.
     pub(super) fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -48,11 +46,7 @@ impl PostgresUrl {
         hide(text, &self.secrets)
     }
 
-    /// Parses a URL with defaults from `environment` instead of the process's `PG…` variables and
-    /// home directory.
-    ///
-    /// # Errors
-    /// The URL is malformed, or has a setting that cannot be applied.
+    /// Parses a URL, taking the `PG…` variables and the home directory from `environment`.
     pub fn parse(text: &str, environment: Environment<'_>) -> Result<Self, UrlError> {
         let (shown, mut secrets) = redact(text);
         let Some((_, rest)) = text.split_once("://").filter(|_| Self::has_scheme(text)) else {
@@ -150,8 +144,7 @@ fn password_of_user(rest: &str) -> Option<Range<usize>> {
     Some(rest[..end].find(':')? + 1..end)
 }
 
-/// The values of all parameters that are not known to be harmless, because the name of a password
-/// may be misspelt.
+/// The values of all parameters not known to be harmless, because `password` may be misspelt.
 fn secret_parameters(rest: &str) -> Vec<Range<usize>> {
     let Some(query) = rest.find('?') else { return Vec::new() };
     let (mut ranges, mut start) = (Vec::new(), query + 1);
@@ -170,8 +163,7 @@ fn secret_parameters(rest: &str) -> Vec<Range<usize>> {
     ranges
 }
 
-/// Whatever follows `password=` up to the next `&`, also outside a query and in libpq's
-/// `host=... password=...` form.
+/// The text from each `password=` to the next `&`, even outside a query or a URL.
 fn assigned_passwords(text: &str) -> Vec<Range<usize>> {
     let lower = text.to_ascii_lowercase();
     let values = lower.match_indices("password=").map(|(at, name)| {

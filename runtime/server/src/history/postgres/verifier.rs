@@ -28,7 +28,6 @@ pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The conditions that a server's certificate must satisfy.
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Roots,

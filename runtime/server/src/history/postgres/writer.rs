@@ -46,8 +46,7 @@ struct CursorRow {
 }
 
 impl PostgresWriter {
-    /// Creates a writer without connecting. The first leader to open the database creates the
-    /// tables.
+    /// Does not connect yet. The first leader to open the database creates the tables.
     pub const fn new(url: PostgresUrl) -> Self {
         Self {
             connector: Connector::new(url, ConnectionPurpose::Write),
@@ -59,8 +58,7 @@ impl PostgresWriter {
         }
     }
 
-    /// Sets the statement timeout, which applies from the next `open`. The transaction timeout is
-    /// 1.5 times as long.
+    /// Sets the statement timeout for the next `open`. A transaction may take 1.5 times as long.
     #[must_use]
     pub fn with_statement_timeout(mut self, max: Duration) -> Self {
         self.statement_max = max;
@@ -83,8 +81,7 @@ impl PostgresWriter {
 
     async fn connect(&self) -> Result<PgSession> {
         let mut connection = self.connector.connect().await?;
-        // P9.4: a batch reported as stored must survive a power failure, regardless of the server's
-        // default.
+        // P9.4: a stored batch must survive a power failure, whatever the server's default is.
         connection.settings = format!(
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; {}",
             limits(self.statement_max)
@@ -123,8 +120,8 @@ impl PostgresWriter {
         Ok((connection, claim))
     }
 
-    /// Stores a batch and returns the rows that the database rejected. `None`: the cursor was not at
-    /// `after`, and nothing was written.
+    /// Stores a batch and returns the rows that the database rejected. Returns `None`, and writes
+    /// nothing, if the cursor was not at `after`.
     async fn try_store(
         &self,
         connection: &mut PgSession,

@@ -29,9 +29,8 @@ const PAGE_BYTES: u32 = 8_192;
 /// leader's memory use.
 const CACHE_KIB: i32 = 32_768;
 
-/// The write-ahead log grows while a long read blocks checkpoints, and is then truncated to this
-/// size. It is twice the size that triggers a checkpoint (1,000 pages), so that ordinary writes
-/// reuse the file.
+/// The size to which the WAL is truncated after a long read has blocked checkpoints. It is twice
+/// the size that triggers a checkpoint (1,000 pages), so that ordinary writes reuse the file.
 const WAL_BYTES_KEPT: u32 = 16 << 20;
 
 fn options(path: &Path) -> SqliteConnectOptions {
@@ -42,8 +41,7 @@ fn options(path: &Path) -> SqliteConnectOptions {
         .foreign_keys(false)
 }
 
-/// Options for creating and migrating the database. The page size and journal mode persist in the
-/// file.
+/// Options for creating and migrating the file. The page size and journal mode persist in it.
 fn migration_options(path: &Path) -> SqliteConnectOptions {
     options(path)
         .page_size(PAGE_BYTES)

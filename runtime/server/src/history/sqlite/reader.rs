@@ -20,7 +20,6 @@ use crate::history::sql::Sql;
 const CONNECTIONS_MAX: usize = 4;
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A history reader for one SQLite file.
 pub type SqliteReader = HistoryReader<SqliteBackend>;
 
 /// The reader's connection pool. The pool of sqlx is not used, because it makes 3 round trips to a
@@ -40,11 +39,7 @@ struct IdleConnection {
 }
 
 impl SqliteReader {
-    /// Creates a reader. The file need not exist yet; reads fail until it does.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the reader's thread cannot be spawned.
+    /// Spawns the reader's thread. The file need not exist yet; reads fail until it does.
     pub fn new(path: &Path) -> io::Result<Self> {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         Self::of(|| SqliteBackend { path: path.into(), permits, idle: Arc::default() })

@@ -38,7 +38,6 @@ pub struct SqliteWriter {
     rejected_at: Option<Timestamp>,
 }
 
-/// A connection, and the files that it has open.
 #[derive(Debug)]
 struct OpenDatabase {
     connection: Connection,
@@ -52,7 +51,7 @@ struct CursorRow {
 }
 
 impl SqliteWriter {
-    /// Creates a writer without opening the file. The first leader to open it creates it.
+    /// Does not open the file yet. The first leader to open it creates it.
     pub const fn new(path: PathBuf) -> Self {
         Self { path, open: None, sweep_position: 0, rejected_at: None }
     }
@@ -62,8 +61,8 @@ impl SqliteWriter {
         Ok(self.connect()?.connection.execute(sql, []).map_err(unavailable)? > 0)
     }
 
-    /// Stores a batch in one transaction and returns the rows that the database rejected. `None`: the
-    /// cursor was not at `after`, and nothing was written.
+    /// Stores a batch in one transaction and returns the rows that the database rejected. Returns
+    /// `None`, and writes nothing, if the cursor was not at `after`.
     async fn try_store(
         connection: &mut Connection,
         batch: &HistoryBatch,
@@ -181,7 +180,7 @@ impl BisectTransaction for Connection {
         self.execute_batch("SAVEPOINT part")?;
         match write_rows(self, part) {
             Ok(()) => self.execute_batch("RELEASE part").map(|()| None),
-            // `UPSERT_STATS(ROLLBACK)` in a trigger ends the whole transaction.
+            // `RAISE(ROLLBACK)` in a trigger ends the whole transaction.
             Err(error) if is_data_error(&error) && !self.is_autocommit() => {
                 self.execute_batch("ROLLBACK TO part; RELEASE part")?;
                 Ok(Some(error.to_string()))
@@ -274,8 +273,7 @@ impl HistoryWriter for SqliteWriter {
                 self.check_file()?;
                 self.resolve(batch)
             }
-            // The commit may have succeeded despite the error, so read the cursor on a new
-            // connection to find out.
+            // The commit may have succeeded anyway, so read the cursor on a new connection.
             Err(error) => {
                 drop(open);
                 // P9.3: a batch that rewrites rows does not advance the cursor, so the cursor

@@ -41,7 +41,6 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// Sets every gauge for a scrape.
     pub(super) fn set(&self, reading: &GaugeValues) {
         self.has_leader.set(reading.has_leader.into());
         self.history_full.set(reading.history_full.into());

@@ -49,7 +49,6 @@ const fn position(outcome: AttemptOutcome) -> usize {
 pub(super) struct Pairs(Arc<Mutex<Table>>);
 
 impl Pairs {
-    /// Records the samples of one turn.
     pub(super) fn record(&self, now: Instant, samples: &[AttemptSample]) {
         let mut table = self.lock();
         for AttemptSample { profile, event, .. } in samples {
@@ -57,7 +56,6 @@ impl Pairs {
         }
     }
 
-    /// One of the table's metrics, for the registry.
     pub(super) fn metric(&self, column: Column) -> Metric {
         Metric { pairs: self.clone(), column }
     }

@@ -53,8 +53,7 @@ impl LogStreamState {
         self.activity.is_within(BUSY)
     }
 
-    /// Removes the appends that repeat one in transit. Returns a heartbeat for the vote stream if
-    /// one is due.
+    /// Removes appends that repeat one in transit. Returns a due heartbeat for the vote stream.
     pub(super) fn relieve(
         &mut self,
         now: Instant,

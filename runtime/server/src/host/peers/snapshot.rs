@@ -92,7 +92,6 @@ fn stalled() -> Status {
     ))
 }
 
-/// A snapshot file and the piece that was just read from it.
 pub(in crate::host) type FileAndPiece = (Box<dyn SnapshotRead>, bytes::Bytes);
 
 pub(in crate::host) async fn read_piece(
@@ -103,7 +102,6 @@ pub(in crate::host) async fn read_piece(
     Ok((file, piece.map_err(failed)?))
 }
 
-/// A snapshot file and the result of reading a piece from it.
 type ReadResult = (Box<dyn SnapshotRead>, std::io::Result<bytes::Bytes>);
 
 /// Reads on another thread: a cold file would stall every connection of the node (P10.1).
