@@ -27,6 +27,7 @@ const BACKUP_CHUNKS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub enum HostMessage {
+    /// An input that goes to the node unchanged.
     Input(Input),
     Request {
         ticket: Ticket,
@@ -36,10 +37,7 @@ pub enum HostMessage {
         reply_to: ReplySender,
     },
     /// A worker has connected. Its frames follow as inputs.
-    SessionOpened {
-        session: SessionId,
-        frames: FrameSender,
-    },
+    SessionOpened { session: SessionId, frames: FrameSender },
 }
 
 #[derive(Debug)]
