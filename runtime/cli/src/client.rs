@@ -12,7 +12,7 @@ use tonic::{Response, Status};
 
 use crate::failure::{Failure, code};
 
-/// A [`ClusterClient`] whose errors are [`Failure`]s, and that prints a note when a request is slow.
+/// A [`ClusterClient`] that returns [`Failure`]s and prints a note when a request is slow.
 #[derive(Debug)]
 pub(crate) struct Client(ClusterClient);
 

@@ -25,8 +25,7 @@ use super::server_cache::ServerCache;
 use super::{add_credentials, has_explicit_servers};
 use crate::config;
 
-/// The hidden command that the scripts call. It is not part of [`CommandLine`], or they would offer
-/// it.
+/// The command that the scripts call. It is not in [`CommandLine`], or they would offer it.
 pub(super) const COMPLETE_COMMAND: &str = "__complete";
 
 /// Together with process startup, this stays below the 300 ms that users would notice.
@@ -72,7 +71,6 @@ complete -c dtask -n __dtask_known -x -l queue -a '$__dtask_names'
 complete -c dtask -n __dtask_known -x -l worker -a '$__dtask_names'
 "#;
 
-/// The kind of name being completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NameKind {
     Task,
@@ -80,7 +78,6 @@ enum NameKind {
     Worker,
 }
 
-/// A completion request for the cluster.
 #[derive(Debug)]
 struct CompletionQuery {
     kind: NameKind,

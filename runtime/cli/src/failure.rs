@@ -54,8 +54,7 @@ impl Failure {
         Self::new(code::USAGE, message)
     }
 
-    /// The failure for an error in writing output. A closed pipe (`dtask … | head`) is a silent
-    /// success.
+    /// Converts a write error. A closed pipe (`dtask … | head`) is a silent success.
     pub(crate) fn output(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::quiet(code::SUCCESS),
@@ -89,7 +88,6 @@ impl fmt::Display for Failure {
 }
 
 impl From<ApiError> for Failure {
-    /// Maps an API error to an exit code and a hint.
     fn from(api_error: ApiError) -> Self {
         let exit = match (api_error.code(), api_error.reason()) {
             (_, Some(Reason::OutcomeUnknown)) => code::UNKNOWN,

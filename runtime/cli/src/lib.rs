@@ -224,8 +224,7 @@ impl ClusterTarget {
     }
 }
 
-/// Adds the credentials to `config`. The addresses are those of the access file, unless the user has
-/// named others.
+/// Adds the credentials to `config`. The access file's addresses apply unless `named` is set.
 fn add_credentials(
     mut config: ClientConfig,
     (servers, named): (&[String], bool),
@@ -261,7 +260,6 @@ fn with_client(
     done
 }
 
-/// Checks that every address has the form `HOST:PORT`.
 fn check_servers(servers: &[String]) -> Result<(), Failure> {
     servers
         .iter()

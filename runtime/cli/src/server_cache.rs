@@ -35,7 +35,6 @@ impl ServerCache {
         servers
     }
 
-    /// Records the node that replied.
     pub(super) fn remember(&self, server: Option<String>) {
         let (Some(path), Some(server)) = (&self.path, server) else { return };
         // Nothing is written as long as the same node replies.

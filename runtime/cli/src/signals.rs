@@ -6,9 +6,6 @@ use dtask_client::platform;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Waits for the first signal that asks this command to stop, and returns its number.
-///
-/// # Errors
-/// A signal handler cannot be installed.
 pub(crate) async fn next_stop_signal() -> io::Result<u8> {
     Ok(Signals::new()?.next().await)
 }
@@ -24,9 +21,6 @@ pub(crate) struct Signals {
 
 impl Signals {
     /// Installs handlers, so that these signals no longer kill the process.
-    ///
-    /// # Errors
-    /// A signal handler cannot be installed.
     pub(crate) fn new() -> io::Result<Self> {
         let hangup = (!platform::ignores_hangup()).then(|| signal(SignalKind::hangup()));
         Ok(Self {

@@ -26,8 +26,7 @@ pub fn bind(data: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Whether the peer is the node's user or root. The file's mode is not enough, as it can be
-/// changed.
+/// Whether the peer is the node's user or root. The file's mode can change, so it is not enough.
 pub fn is_trusted_peer(stream: &tokio::net::UnixStream) -> bool {
     stream
         .peer_cred()

@@ -73,7 +73,7 @@ impl ClusterClient {
         }
     }
 
-    /// Calls `report` once for each request that is slow, with the cause and the time that remains.
+    /// Calls `report` once for each slow request, with the cause and the remaining time.
     #[must_use]
     pub fn on_slow_request(self, report: fn(&SendError, Duration)) -> Self {
         Self { on_slow_request: report, ..self }
@@ -130,7 +130,7 @@ impl ClusterClient {
         Ok(())
     }
 
-    /// Boxed, because an `async fn` and everything it awaits is compiled in each crate that awaits it.
+    /// Boxed, because an `async fn` and all that it awaits is compiled in each calling crate.
     fn retry_boxed<'a>(
         &'a self,
         wait: Duration,
@@ -242,9 +242,8 @@ impl ClusterClient {
         }
     }
 
-    /// Before the first request, moves a responsive node to the front. A frozen node, which still
-    /// accepts connections, then costs only [`PROBE_DELAY`]. No other request is sent to two nodes at
-    /// once.
+    /// Before the first request, moves a responsive node to the front, so that a frozen node costs
+    /// only [`PROBE_DELAY`]. No other request is sent to two nodes at once.
     async fn probe_once(&self) {
         let was_probed = std::mem::replace(&mut lock(&self.servers).was_probed, true);
         let servers = if was_probed { Vec::new() } else { self.servers() };

@@ -43,7 +43,6 @@ pub enum SendError {
     /// The address is a node's HTTP port.
     #[error("--server {server}: {}", fault.message())]
     WrongPort { server: Box<str>, fault: Box<ApiError> },
-    /// The node is secured, and the client has no credentials.
     #[error("this cluster requires authentication")]
     AuthenticationRequired,
     /// The server returned a gRPC status that is not one of DTask's errors.

@@ -1,8 +1,8 @@
 //! The client side of a DTask cluster, shared by the CLI, the Rust SDK, workers and nodes.
 //!
-//! `client` sends requests and retries them, `net` opens connections, and `credentials` has the keys,
-//! certificates and access tokens that authenticate them. `api` has the errors and payload formats
-//! that both sides of the API use. `platform`, `clock` and `files` wrap the operating system.
+//! `client` sends requests and retries them, `net` opens connections, and `credentials` has the
+//! keys, certificates and access tokens for them. `api` has the errors and payload formats that
+//! both sides of the API use. `platform`, `clock` and `open_files` wrap the operating system.
 
 pub mod address;
 #[cfg(not(madsim))]

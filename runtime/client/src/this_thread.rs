@@ -4,11 +4,8 @@ use std::io;
 
 use futures_util::future::LocalBoxFuture;
 
-/// Blocks until `work` has finished, and runs the tasks that it spawns in the meantime.
-///
-/// # Errors
-///
-/// The runtime cannot be created, for example because no file descriptor is left.
+/// Blocks until `work` has finished, and runs the tasks that it spawns in the meantime. Fails if
+/// the runtime cannot be created, for example because no file descriptor is left.
 pub fn run<T>(work: impl Future<Output = T>) -> io::Result<T> {
     let mut done = None;
     drive(Box::pin(async { done = Some(work.await) }))?;

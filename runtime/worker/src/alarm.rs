@@ -8,16 +8,13 @@ use dtask_core::time::Instant;
 
 type SetTimerFn = dyn FnMut(Option<Instant>) + Send + Sync;
 
-/// Keeps a caller's timer set to the earliest lease expiry of any handler that may still be
-/// running.
+/// Keeps a timer set to the earliest lease expiry of any handler that may still be running.
 pub(super) struct LeaseAlarm {
     set: Box<SetTimerFn>,
     at: Option<Instant>,
-    /// The latest deadline from the state machine. It does not cover attempts that were already
-    /// killed.
+    /// The state machine's latest deadline. It does not cover attempts that were already killed.
     guard: Option<Instant>,
-    /// Attempts that were killed but are still running, each with the last deadline that covered
-    /// it.
+    /// Attempts that were killed but still run, each with the last deadline that covered it.
     killed: BTreeMap<Token, Instant>,
 }
 

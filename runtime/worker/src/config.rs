@@ -8,7 +8,6 @@ use dtask_core::limits;
 
 use crate::handlers::Handlers;
 
-/// The configuration of a worker.
 #[derive(Debug)]
 pub struct WorkConfig {
     /// The name that the worker's executions show.
@@ -17,16 +16,14 @@ pub struct WorkConfig {
     pub instance: InstanceId,
     /// The gRPC addresses (`host:port`) of the nodes. There must be at least one.
     pub servers: Vec<String>,
-    /// The credentials and the namespace.
     pub client: ClientConfig,
-    /// The maximum number of concurrent attempts.
+    /// The number of slots. An attempt takes 1, unless its task asks for more.
     pub slots: u32,
     /// The queues to take tasks from. Empty means all queues.
     pub queues: Vec<String>,
     /// Labels in the form `key=value`.
     pub labels: Vec<String>,
-    /// How long running attempts may continue after a shutdown. The rest are requeued without using
-    /// up a retry.
+    /// How long attempts may run after a shutdown. The rest are requeued without using a retry.
     pub drain_timeout: Duration,
     /// The lease duration. Without a leader, handlers keep running for 80% of it. If the machine is
     /// lost, its attempts are retried once it has passed.
@@ -34,7 +31,6 @@ pub struct WorkConfig {
     pub handlers: Handlers,
 }
 
-/// The error with which a worker stops.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkError {
     #[error("{0}")]
@@ -47,8 +43,7 @@ pub enum WorkError {
 /// The result of a worker that has drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Drained {
-    /// The number of results that no leader acknowledged in time. Their attempts end when their
-    /// leases expire.
+    /// The number of results that no leader acknowledged. Their attempts end with their leases.
     pub unacknowledged: usize,
 }
 
@@ -90,8 +85,7 @@ pub(crate) fn check(config: &WorkConfig) -> Result<(), WorkError> {
                 .into(),
         );
     }
-    // The leader would end the session of a worker above these limits, and the worker would
-    // reconnect forever.
+    // The leader would end every session above these limits, so the worker would retry forever.
     for (what, count, limit) in [
         ("types", kinds.len(), limits::WORKER_KINDS_MAX),
         ("queues", config.queues.len(), limits::WORKER_KINDS_MAX),

@@ -125,7 +125,6 @@ impl AttemptControl for FunctionControl {
 }
 
 impl Drop for FunctionControl {
-    /// Runs when the attempt has finished or the worker has stopped.
     fn drop(&mut self) {
         self.cancel_token.cancel();
         self.task.abort();

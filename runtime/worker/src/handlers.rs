@@ -15,7 +15,6 @@ use super::builtin::BuiltinSettings;
 use super::function::{FunctionRunner, TaskError, TaskHandle};
 use crate::runner::{AttemptEvents, Runner, RunnerStart};
 
-/// The error of registering a handler.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
     #[error("more than one handler is registered for task type {0:?}")]
@@ -39,8 +38,7 @@ impl Handlers {
         Self::default()
     }
 
-    /// Registers a custom runner. Like every other registration, it fails if the type has a
-    /// handler.
+    /// Registers a custom runner. Like every registration, it fails if the type has a handler.
     pub fn runner(
         mut self,
         kind: impl Into<Box<str>>,
@@ -69,9 +67,8 @@ impl Handlers {
         self.runner(kind, FunctionRunner::new(function))
     }
 
-    /// Calls `set` whenever the time changes at which this process must be killed, because a
-    /// function would otherwise outlive its lease. The time is on the monotonic clock, or `None`
-    /// while nothing runs.
+    /// Calls `set` with each new deadline at which this process must be killed, so that no function
+    /// outlives its lease. The deadline is on the monotonic clock, or `None` while nothing runs.
     pub fn alarm(self, set: impl FnMut(Option<Instant>) + Send + Sync + 'static) -> Self {
         Self { alarm: Some(LeaseAlarm::new(Box::new(set))), ..self }
     }

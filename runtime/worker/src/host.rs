@@ -26,15 +26,13 @@ use super::search::LeaderSearch;
 use super::session::NodeConnection;
 use super::{Drained, WorkConfig, WorkError};
 
-/// The capacity of the input queue. A full queue slows handlers' output and the reading of frames,
-/// but never the state machine.
+/// A full input queue slows handlers' output and frame reads, but never the state machine.
 const INBOX_MAX: usize = 1_024;
-/// The maximum number of inputs per turn, which keeps turns short but still batches many attempts
-/// into one frame.
+/// This keeps turns short, but still batches many attempts into one frame.
 const TURN_INPUTS_MAX: usize = 1_024;
 
-/// Runs until `shutdown` resolves and the drain has finished. With `is_reporter`, it only reports the
-/// death of a worker, and returns once a leader has the report.
+/// Runs until `shutdown` resolves and the drain has finished. With `is_reporter`, it only reports
+/// the death of a worker, and returns once a leader has the report.
 pub(super) async fn run(
     config: WorkConfig,
     is_reporter: bool,
@@ -71,8 +69,7 @@ pub(super) async fn run(
                 host.driver.feed(host.clock.now(), Input::Drain { within });
             }
             input = inbox.recv() => {
-                // Yielding once lets other ready tasks send their inputs, so that they join this
-                // turn.
+                // Yielding once lets the inputs of other ready tasks join this turn.
                 tokio::task::yield_now().await;
                 let now = host.clock.now();
                 host.on_input(now, input);
@@ -93,8 +90,7 @@ struct WorkerHost {
     driver: Driver<Worker>,
     drain_timeout: std::time::Duration,
     handlers: Handlers,
-    /// The running attempts, each removed by its `Input::Finished`. Dropping an entry kills the
-    /// attempt.
+    /// Each attempt is removed by its `Input::Finished`. Dropping an entry kills the attempt.
     running: BTreeMap<Token, Box<dyn AttemptControl>>,
     session: Option<NodeConnection>,
     search: LeaderSearch,

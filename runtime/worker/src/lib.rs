@@ -30,12 +30,8 @@ pub use handlers::{HandlerError, Handlers};
 pub use runner::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart};
 
 /// Runs a worker until `shutdown` resolves, and then drains it. Dropping the future kills every
-/// handler.
-///
-/// # Errors
-///
-/// The configuration is invalid, or the cluster rejects the worker. If the cluster is unreachable,
-/// the worker keeps trying.
+/// handler. Fails if the configuration is invalid or the cluster rejects the worker, but keeps
+/// trying if the cluster is unreachable.
 pub async fn run(
     config: WorkConfig,
     shutdown: impl Future<Output = ()>,
@@ -51,8 +47,7 @@ pub async fn run(
     worker.await
 }
 
-/// Boxed, so that the event loop is compiled in this crate, which is optimized for speed, and not
-/// in each crate that awaits it.
+/// Boxed, so that the event loop is compiled only in this crate, which is optimized for speed.
 fn run_boxed(
     config: WorkConfig,
     stopping: oneshot::Receiver<()>,

@@ -1,5 +1,4 @@
-//! The interface between the worker's event loop and a handler: starting an attempt, signalling it
-//! and receiving its events.
+//! The interface between the worker's event loop and a handler's attempts.
 
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Pipe, Progress};
@@ -17,7 +16,6 @@ pub trait Runner: Send + Sync + 'static {
     fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart;
 }
 
-/// The result of [`Runner::begin`].
 pub enum RunnerStart {
     /// The attempt finished immediately, and did not use `events`.
     Ended(HandlerExit),
@@ -29,16 +27,15 @@ pub trait AttemptControl: Send + 'static {
     /// Asks the attempt to stop, or kills it.
     fn signal(&mut self, signal: HandlerSignal);
 
-    /// Lets the attempt write output up to this total size, as [`dtask_core::worker::weight`]
-    /// measures it. An attempt that ignores the limit loses the output that an attached reader does
-    /// not take in time.
+    /// Lets the attempt write output up to this total [`dtask_core::worker::write_cost`]. An
+    /// attempt that ignores the limit loses any output that an attached reader takes too late.
     fn allow(&mut self, weight: u64) {
         let _ = weight;
     }
 }
 
-/// Reports the start and end of an attempt. If it is dropped without [`AttemptEvents::ended`], it reports
-/// a failure, so that an attempt is not forgotten when its handler panics.
+/// Reports the start and end of an attempt. If it is dropped without [`AttemptEvents::ended`], it
+/// reports a failure, so that an attempt is not forgotten when its handler panics.
 #[derive(Debug)]
 pub struct AttemptEvents {
     log: AttemptLog,
@@ -53,8 +50,7 @@ pub struct AttemptLog {
 }
 
 impl AttemptLog {
-    /// Appends to the attempt's log. It waits while the event loop is behind, which slows a handler
-    /// that writes too fast.
+    /// Appends to the log. It waits while the event loop is behind, which applies backpressure.
     pub async fn write(&self, data: Bytes) {
         self.write_to(Pipe::Stderr, data).await;
     }
@@ -68,7 +64,6 @@ impl AttemptLog {
         let _ = self.inbox.send(Input::Saved { token: self.token, data }).await;
     }
 
-    /// Like [`AttemptLog::write`], for output from a particular pipe.
     pub(super) async fn write_to(&self, pipe: Pipe, data: Bytes) {
         if !data.is_empty() {
             // An error means that the worker has stopped.
@@ -87,8 +82,7 @@ impl AttemptEvents {
         self.has_reported = true;
     }
 
-    /// Reports that a client reads the output live, so none may be dropped. Call it before
-    /// `started`.
+    /// Reports that a client reads the output live, so none is dropped. Call it before `started`.
     pub async fn attached(&self) {
         let _ = self.log.inbox.send(Input::Attached { token: self.log.token }).await;
     }
@@ -103,8 +97,7 @@ impl AttemptEvents {
 
     /// Reports the result. The handler and all of its processes must have stopped.
     pub async fn ended(mut self, exit: HandlerExit) {
-        // `has_reported` is set after the wait, so that a task that is aborted during it still reports a
-        // failure.
+        // `has_reported` is set after the wait, so that an abort during it reports a failure.
         if let Ok(permit) = self.log.inbox.reserve().await {
             permit.send(Input::Finished { token: self.log.token, exit });
         }

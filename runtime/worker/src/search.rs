@@ -68,8 +68,7 @@ impl LeaderSearch {
         }
     }
 
-    /// Logs the warning if it is due. Returns the time until the next one, or `None` during a
-    /// session.
+    /// Returns the time until the next warning, or `None` during a session.
     pub(super) fn warn_if_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let due = self.warned_at.map_or(self.since? + WARN_AFTER, |text| text + WARN_EVERY);

@@ -26,8 +26,7 @@ pub(super) struct NodeConnection {
 }
 
 impl NodeConnection {
-    /// Starts connecting. `inbox` receives `Connected`, then the frames, and finally
-    /// `Disconnected`.
+    /// Starts connecting. `inbox` receives `Connected`, the frames, and finally `Disconnected`.
     pub(super) fn open(
         connection: ConnectionId,
         client: ClientConfig,
@@ -58,8 +57,7 @@ impl NodeConnection {
         self.connection
     }
 
-    /// Queues a frame. Returns false if the queue is full, which means that the connection is
-    /// stuck.
+    /// Queues a frame. Returns false if the queue is full because the connection is stuck.
     pub(super) fn send(&self, session: Option<SessionId>, frame: WorkerFrame) -> bool {
         self.outgoing.push(session, frame)
     }
@@ -99,8 +97,7 @@ async fn exchange_frames(
     let mut client = WorkerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    // This precedes the call, because a server may send its headers only after it has read the
-    // Hello.
+    // This precedes the call, because a server may send its headers only after reading the Hello.
     let _ = inbox.send(Input::Connected { connection }).await;
     let outgoing = futures_util::stream::poll_fn(move |context| {
         let next = queue.poll_next(context);

@@ -41,7 +41,6 @@ pub(super) async fn back_up_cluster(client: &Client, file: &Path) -> Result<(), 
     print_summary(file, &writer.finish().map_err(|why| Failure::new(code::REFUSED, why))?)
 }
 
-/// Writes a backup of a stopped node's data directory to `file`.
 pub(super) fn back_up_directory(data: &Path, file: &Path) -> Result<(), Failure> {
     print_summary(
         file,

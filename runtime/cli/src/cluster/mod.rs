@@ -295,8 +295,7 @@ fn print_ca(client: &Client) -> Result<(), Failure> {
     out::raw(authority.as_bytes())
 }
 
-/// Fetches the cluster status from the leader if it is reachable, because only the leader knows
-/// which nodes are alive.
+/// Fetches the status from the leader if possible, because only it knows which nodes are alive.
 async fn leader_status(client: &Client) -> Result<v1::Cluster, Failure> {
     let cluster = status(client).await?;
     if client.last_server().is_some_and(|at| dtask_client::net::socket_path_of(&at).is_some()) {
@@ -329,11 +328,9 @@ async fn print_status(client: &Client, out: &Printer) -> Result<(), Failure> {
     }
 }
 
-/// Prints every problem with its fix.
 async fn diagnose(client: &Client, out: &Printer) -> Result<(), Failure> {
     let mut cluster = leader_status(client).await?;
-    // Only a node itself knows about problems with its certificates, links and disk, and whether it
-    // has stopped serving.
+    // Only a node itself knows of its certificate, link and disk problems, or that it diverged.
     let mut troubles = Vec::new();
     for node in cluster.nodes.iter_mut().filter(|node| node.alive == Some(true)) {
         let own = client.for_node(node.grpc.clone());

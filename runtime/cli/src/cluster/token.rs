@@ -136,7 +136,6 @@ impl TokenCommand {
                     (Ok(created), None) => out::raw(access_file(created)?.as_bytes()),
                     (Err(failure), file) => {
                         if let Some((_, path)) = file {
-                            // Remove the empty file that was created above.
                             let _ = std::fs::remove_file(path);
                         }
                         Err(failure)
@@ -189,8 +188,7 @@ async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
         .map_err(|error| cannot(error).hint("pass an existing access file, not a symbolic link"))?;
     let metadata = file.metadata().map_err(cannot)?;
-    // Copy the ACL too. With an ACL, the group bits are its mask, and would alone give access to
-    // the whole group.
+    // Without the ACL, its mask in the group bits would give access to the whole group.
     let mut list = [0; 4_096];
     let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
     let old = AccessFile::parse(path, &std::io::read_to_string(file).map_err(cannot)?)

@@ -25,7 +25,6 @@ pub struct File {
     pub values: BTreeMap<(String, String), Value>,
 }
 
-/// The value of one configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
     /// The line of the key, counted from 1.
@@ -34,7 +33,6 @@ pub struct Value {
     pub texts: Vec<String>,
 }
 
-/// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
     pub path: PathBuf,
@@ -57,12 +55,7 @@ impl fmt::Display for FileError {
 impl std::error::Error for FileError {}
 
 impl File {
-    /// Reads a configuration file. `known` lists every valid section and key.
-    ///
-    /// # Errors
-    ///
-    /// The file is unreadable, is not TOML, or has an unknown key. The hint names the nearest valid
-    /// key.
+    /// Reads a configuration file. Fails for a section or key that is not in `known`.
     pub fn read(path: &Path, known: &[(String, String)]) -> Result<Self, FileError> {
         let text = std::fs::File::open(path).and_then(read_text).map_err(|error| FileError {
             path: path.to_owned(),
@@ -73,11 +66,6 @@ impl File {
         Self::parse(path, &text, known)
     }
 
-    /// Parses the text of a configuration file.
-    ///
-    /// # Errors
-    ///
-    /// As for [`File::read`].
     pub fn parse(path: &Path, text: &str, known: &[(String, String)]) -> Result<Self, FileError> {
         let reader = ConfigParser { path, text, known };
         let table = DeTable::parse(text).map_err(|error| {

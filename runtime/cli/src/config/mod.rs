@@ -20,10 +20,6 @@ const DEFAULT_FILE: &str = "dtask.toml";
 const FILE_VARIABLE: &str = "DTASK_CONFIG";
 
 /// Reads the file named by `--config` or `DTASK_CONFIG`, or else `./dtask.toml` if it exists.
-///
-/// # Errors
-///
-/// The file is unreadable or invalid.
 pub fn read(words: &[OsString], root: &clap::Command) -> Result<File, FileError> {
     let named = config_flag(words).or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from));
     let known = known_keys(root);

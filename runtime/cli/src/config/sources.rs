@@ -23,11 +23,9 @@ pub struct Setting {
     pub source: String,
 }
 
-/// The source of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingSource {
     Flag,
-    /// A `DTASK_` environment variable.
     Environment,
     File,
     Default,

@@ -28,9 +28,6 @@ pub(crate) struct Declared {
 
 impl Declared {
     /// Reads a task from its JSON form. `blank` holds the [`blank_keys`] of its file.
-    ///
-    /// # Errors
-    /// An unknown field or a value of the wrong kind.
     pub(super) fn read(task: &RawValue, blank: &BTreeSet<&str>) -> Result<Self, ApiError> {
         let Ok(mut members) = serde_json::from_str::<Members>(task.get()) else {
             // The API's reader explains what is wrong with a task that is not an object.
@@ -69,7 +66,7 @@ pub(super) fn blank_keys(text: &str) -> BTreeSet<&str> {
         let entry = line.trim_start_matches([' ', '-']);
         let (key, rest) = entry.split_once(':')?;
         let rest = rest.trim_start();
-        // The value may begin on the next line: further right, or as a list at the key's own column.
+        // The value may begin on the next line: indented further, or as a list at the same column.
         let (column, next_column) =
             (line.len() - entry.len(), next.len() - next.trim_start().len());
         let continues =

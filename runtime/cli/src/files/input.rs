@@ -10,31 +10,20 @@ use super::{outline, yaml};
 /// The size limit of a file, unless its reader has a limit of its own.
 pub(crate) const MAX_BYTES: usize = 16 << 20;
 
-/// The name of a file in messages.
 pub(crate) fn name_of(path: &Path) -> String {
     if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
 }
 
 /// Reads a text file of at most [`MAX_BYTES`], or standard input for `-`, and [`decode`]s it.
-///
-/// # Errors
-/// The file is unreadable, too large or not text. The message names the file.
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     read_text_up_to(path, MAX_BYTES)
 }
 
-/// Like [`read_text`], with another size limit.
-///
-/// # Errors
-/// As for [`read_text`].
 pub(crate) fn read_text_up_to(path: &Path, limit: usize) -> Result<String, String> {
     decode(read_bytes(path, limit)?).map_err(|error| format!("{}: {error}", name_of(path)))
 }
 
-/// Reads a file, or standard input for `-`, without changing its bytes.
-///
-/// # Errors
-/// The file is unreadable or has more than `limit` bytes. The message names the file.
+/// Reads a file, or standard input for `-`, unchanged. Fails if it has more than `limit` bytes.
 pub(crate) fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, String> {
     let bytes = if path == Path::new("-") {
         read_stream(std::io::stdin().lock(), limit)
@@ -45,9 +34,6 @@ pub(crate) fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, String> {
 }
 
 /// Reads an open file. A regular file over the limit is refused without reading any of it.
-///
-/// # Errors
-/// The file is unreadable or has more than `limit` bytes.
 pub(crate) fn read_file(file: File, limit: usize) -> io::Result<Vec<u8>> {
     if file.metadata().is_ok_and(|it| it.is_file() && it.len() > limit as u64) {
         return Err(too_large(limit));
@@ -75,11 +61,8 @@ pub(crate) fn size(bytes: usize) -> String {
     }
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark. The result has no byte order mark, and its
-/// lines end in `\n` whether they ended in LF, CRLF or CR.
-///
-/// # Errors
-/// The bytes are in another encoding.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and fails for other encodings. The result has
+/// no byte order mark, and its lines end in LF whether they ended in LF, CRLF or CR.
 pub(crate) fn decode(bytes: impl Into<Vec<u8>>) -> Result<String, String> {
     let bytes = bytes.into();
     let mut text = match &bytes[..] {
@@ -124,18 +107,12 @@ fn line_at(bytes: &[u8], offset: usize) -> usize {
 }
 
 /// Checks in linear time that a YAML or JSON text nests at most [`outline::MAX_DEPTH`] levels.
-///
-/// # Errors
-/// The text nests deeper. The message names the line.
 pub(crate) fn check_nesting(text: &str) -> Result<(), String> {
     outline::scan(text).map(drop).map_err(|error| error.to_string())
 }
 
 /// Parses every document of a YAML text, with aliases expanded and merge keys resolved. An empty
-/// document is `Null`.
-///
-/// # Errors
-/// The text is not YAML or exceeds a limit. The message names the line.
+/// document is `Null`. Fails if the text is not YAML or exceeds a limit.
 pub(crate) fn yaml_documents(text: &str) -> Result<Vec<serde_norway::Value>, String> {
     yaml::documents(text).and_then(Iterator::collect).map_err(|error| error.to_string())
 }

@@ -73,9 +73,8 @@ pub(super) fn read_source(path: &Path) -> Result<SourceFile, Failure> {
     Ok(SourceFile { name: input::name_of(path), text })
 }
 
-/// Reads the task files under a directory in name order, skipping hidden entries. A symbolic link
-/// to a directory is an error: following it could loop, and skipping it would make its tasks look
-/// deleted.
+/// Reads the task files under a directory in name order, skipping hidden entries. A link to a
+/// directory is an error: following it could loop, and skipping it would make tasks look deleted.
 fn read_directory(path: &Path, root: &Path, found: &mut Vec<SourceFile>) -> Result<(), Failure> {
     let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);

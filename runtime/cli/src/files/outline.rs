@@ -8,7 +8,6 @@ use std::fmt;
 /// The nesting limit. It equals the parsers' own limit and leaves a payload more than 100 levels.
 pub(crate) const MAX_DEPTH: usize = 128;
 
-/// The reason why a text was refused.
 #[derive(Debug)]
 pub(super) struct Error {
     /// The line of the problem, counted from 1.
@@ -44,10 +43,7 @@ pub(super) struct Outline {
     pub ambiguous_alias: Option<Error>,
 }
 
-/// Scans a text.
-///
-/// # Errors
-/// The text nests more than [`MAX_DEPTH`] levels.
+/// Fails if the text nests more than [`MAX_DEPTH`] levels.
 pub(super) fn scan(text: &str) -> Result<Outline, Error> {
     let mut scanner = Scanner { rest: text, line: 1, ..Scanner::default() };
     loop {

@@ -18,7 +18,6 @@ use crate::failure::Failure;
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
 const MAX_ERRORS: usize = 50;
 
-/// An error in a task file, with its location.
 struct TaskFileError {
     location: String,
     detail: String,
@@ -62,7 +61,6 @@ pub(crate) fn declared(sources: &[SourceFile]) -> Result<Vec<Declared>, Failure>
     if wrong.is_empty() { Ok(tasks) } else { Err(to_failure(&wrong)) }
 }
 
-/// The specs of the tasks in these texts.
 #[cfg(test)]
 pub(crate) fn tasks(sources: &[SourceFile]) -> Result<Vec<v1::TaskSpec>, Failure> {
     Ok(declared(sources)?.into_iter().map(|task| task.spec).collect())
@@ -145,7 +143,7 @@ fn is_json(source: &SourceFile) -> Result<bool, TaskFileError> {
     }
 }
 
-/// Converts a YAML value to JSON. Fails for values that JSON cannot represent.
+/// Fails for values that JSON cannot represent.
 fn yaml_to_json(yaml: Yaml) -> Result<serde_json::Value, String> {
     Ok(match yaml {
         Yaml::Null => serde_json::Value::Null,
@@ -175,8 +173,6 @@ fn yaml_to_json(yaml: Yaml) -> Result<serde_json::Value, String> {
     })
 }
 
-/// Describes a YAML error. The usual cause is an unquoted cron expression that starts with `*` or
-/// `@`.
 fn malformed(source: &SourceFile, error: outline::Error) -> TaskFileError {
     let outline::Error { line, detail, is_syntax } = error;
     TaskFileError {

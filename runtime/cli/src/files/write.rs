@@ -47,9 +47,6 @@ pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, ApiError> {
 }
 
 /// Formats the result of [`fields`], perhaps with `paused` added, as a YAML document.
-///
-/// # Errors
-/// None that the fields of a valid task can cause.
 pub(crate) fn document_of(fields: Map<String, Value>) -> Result<String, ApiError> {
     yaml::to_string(fields.into()).map_err(|error| ApiError::internal(format!("no YAML: {error}")))
 }

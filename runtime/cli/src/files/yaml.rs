@@ -18,11 +18,8 @@ const MAX_VALUES: usize = 2_000_000;
 const MAX_EXPANSION: usize = 128 << 20;
 const VALUE_BYTES: usize = 32;
 
-/// Checks the limits, then parses one document at a time. Stop at the first error: the parser
-/// repeats it forever.
-///
-/// # Errors
-/// The text exceeds a limit.
+/// Fails if the text exceeds a limit, and otherwise parses one document at a time. Stop at the
+/// first error: the parser repeats it forever.
 pub(super) fn documents(text: &str) -> Result<impl Iterator<Item = Result<Value, Error>>, Error> {
     let outline = outline::scan(text)?;
     if let Some(error) = outline.ambiguous_alias {

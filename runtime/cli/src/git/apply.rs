@@ -78,8 +78,7 @@ struct ApplyReport {
 }
 
 impl ApplyArgs {
-    /// Runs the command. Exits with status 1 if a task could not be applied, or if `--exit-code` is
-    /// set and there are changes.
+    /// Exits with status 1 if a task was not applied, or if `--exit-code` finds changes.
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let allow_empty = self.yes || self.prune && self.dry_run;
         let mut wanted = files::read::declared(&files::read_sources(&self.file, allow_empty)?)?;
@@ -156,7 +155,7 @@ impl ApplyArgs {
         let seen = current.as_ref().map(|current| (current.incarnation, current.revision));
         let is_paused = paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
         let mut row = plan(current, &wanted, paused)?;
-        // A schedule without a fire time ends as it is created, and no update could make the placeholder one.
+        // A placeholder cannot be updated to a schedule without a fire time, which ends at once.
         let is_recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
         let can_fire =
             || !is_recurring || Timing::predicted(&wanted, crate::now(), false).next.is_some();
@@ -258,7 +257,7 @@ fn plan(
     let started = current.last_run.as_ref().is_some_and(|run| run.attempts > 0);
     let recreate_hint =
         format!("to recreate it, run `dtask task delete {}` and apply again", current.id);
-    // After a manual run, a cancelled schedule has the status of that run. It still ended too early.
+    // A cancelled schedule takes the status of a later manual run, but still ended too early.
     let was_cancelled = || {
         let has_time_left = || Timing::predicted(wanted, crate::now(), false).next.is_some();
         let same_clock = !changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));

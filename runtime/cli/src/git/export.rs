@@ -1,4 +1,4 @@
-//! `dtask export`: writes the cluster's tasks as files that `dtask apply` reads and finds unchanged.
+//! `dtask export`: writes the cluster's tasks as files in which `dtask apply` finds no changes.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -108,7 +108,6 @@ fn fields(task: &v1::Task) -> Result<Map<String, Value>, ApiError> {
     Ok(fields)
 }
 
-/// A list request whose pages include payloads.
 fn full_list_request() -> v1::ListTasksRequest {
     v1::ListTasksRequest {
         page_size: Some(1_000),

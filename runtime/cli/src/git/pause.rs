@@ -15,11 +15,9 @@ const DAY_MS: i64 = 86_400_000;
 /// The note that `dtask task get` shows for a pause that comes from a file.
 const NOTE: &str = "set by `paused: true` in a file";
 
-/// Returns a spec that never fires and can be updated to `spec`.
-///
-/// # Errors
-/// The task is debounced. Submitting it could replace another task, and make it inherit that
-/// task's due time. Or it has `after_task`, which could end the placeholder.
+/// Returns a spec that never fires and can be updated to `spec`. Fails for a debounced task, whose
+/// placeholder could replace another task and inherit its due time, and for a task with
+/// `after_task`, which could end the placeholder.
 pub(super) fn placeholder(spec: &v1::TaskSpec) -> Result<v1::TaskSpec, Failure> {
     if spec.every.is_none() && spec.cron_expr.is_empty() {
         if spec.overlap() != v1::Overlap::Unspecified {

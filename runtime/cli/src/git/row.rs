@@ -5,7 +5,6 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::files::diff::Difference;
 
-/// The result of applying one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ApplyResult {
@@ -13,7 +12,7 @@ pub(crate) enum ApplyResult {
     Removed,
     Updated,
     Unchanged,
-    /// A one-off task that has already started, and so cannot be updated.
+    /// Left as it is: a one-off task that has started, or a task that was already submitted.
     Left,
     Failed,
 }

@@ -13,7 +13,6 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// The fields of a top-level object.
     pub(super) fn new(object: Map<String, Value>) -> Self {
         Self { prefix: String::new(), unread: object }
     }
@@ -144,9 +143,6 @@ pub(super) fn is_empty(value: &Value) -> bool {
 }
 
 /// Parses one JSON value, or several in a row as `jq` prints them.
-///
-/// # Errors
-/// The text is not JSON.
 pub(super) fn json_values(text: &str) -> Result<Vec<Value>, serde_json::Error> {
     serde_json::Deserializer::from_str(text).into_iter().collect()
 }

@@ -79,9 +79,6 @@ pub(crate) struct CrontabArgs {
 
 impl ImportCommand {
     /// Writes the task file to standard output and the notes to standard error.
-    ///
-    /// # Errors
-    /// The input is unreadable, too large or not in that scheduler's format, or the zone is unknown.
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let report = match self {
             Self::Crontab(args) => args.import()?,
@@ -90,7 +87,7 @@ impl ImportCommand {
                 dkron::import(&from.text()?, &zone, super::now())?
             }
             Self::K8s(from) => {
-                // A cluster's controller manager rarely shares the zone of the machine with kubectl.
+                // A controller manager rarely shares the zone of the machine with kubectl.
                 let zone = from.zone()?.unwrap_or_else(|| zone::UTC.to_owned());
                 k8s::import(&from.text()?, &zone)?
             }

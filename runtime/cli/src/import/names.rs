@@ -1,5 +1,5 @@
-//! Turns the names and labels of other schedulers into valid ids, step names and tags. An id depends
-//! only on the job's own name, never on the other jobs.
+//! Turns the names and labels of other schedulers into valid ids, step names and tags. An id
+//! depends only on the job's own name, never on the other jobs.
 
 use dtask_core::limits::{NAME_CHARS_MAX, STEP_NAME_CHARS_MAX, TAGS_MAX};
 use dtask_core::spec::draft::{check_id, check_name};
@@ -14,7 +14,6 @@ pub(super) fn id(name: &str) -> String {
     fit(name, NAME_CHARS_MAX)
 }
 
-/// The step name for a job or container name.
 pub(super) fn step(name: &str) -> String {
     fit(name, STEP_NAME_CHARS_MAX)
 }

@@ -10,8 +10,8 @@ use super::secrets;
 use crate::failure::Failure;
 use crate::files::{input, write};
 
-/// The largest file that `dtask apply` reads. Every task of a crontab repeats the variables above
-/// it, so the output can be far larger than the input.
+/// The size limit of the task file. Every task of a crontab repeats the variables above it, so the
+/// output can be far larger than the input.
 const OUTPUT_BYTES_MAX: usize = input::MAX_BYTES;
 /// Limits memory for an input of tiny invalid entries. About this many tasks fill the output.
 const ENTRIES_MAX: usize = 100_000;
@@ -41,7 +41,6 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// An entry without comments or notes.
     pub(super) fn new(label: String, task: Result<v1::TaskSpec, String>) -> Self {
         let (source, comments, notes) = Default::default();
         Self { label, source, comments, notes, paused: false, merged: 0, task }
@@ -69,10 +68,8 @@ pub(super) struct Report {
     min_output_bytes: usize,
 }
 
-/// A [`Report`] formatted as text for output.
 #[derive(Debug)]
 pub(super) struct Rendered {
-    /// The contents of the generated task file.
     pub file: String,
     /// The lines for standard error. The last one counts the entries.
     pub messages: Vec<String>,
@@ -85,10 +82,7 @@ impl Report {
         Self { header, notes, entries: Vec::new(), min_output_bytes: 0 }
     }
 
-    /// Adds an entry.
-    ///
-    /// # Errors
-    /// There are too many entries, or the task file would be too large for `dtask apply`.
+    /// Fails if there are too many entries, or if the task file would be too large.
     pub(super) fn push(&mut self, entry: Entry) -> Result<(), Failure> {
         self.min_output_bytes += entry.min_output_bytes();
         self.entries.push(entry);
@@ -96,15 +90,11 @@ impl Report {
         check_size(self.min_output_bytes)
     }
 
-    /// The entries, in the order in which they were added.
     pub(super) fn entries_mut(&mut self) -> &mut [Entry] {
         &mut self.entries
     }
 
-    /// Validates every task and renders the report. An invalid task is not carried over.
-    ///
-    /// # Errors
-    /// The task file would be too large for `dtask apply`.
+    /// Renders the report without its invalid tasks. Fails if the task file would be too large.
     pub(super) fn render(self) -> Result<Rendered, Failure> {
         let (mut tasks, mut omitted) = (String::new(), String::new());
         let (mut notes, mut warnings) = (Grouped::default(), Grouped::default());
@@ -163,10 +153,6 @@ impl Report {
     }
 }
 
-/// Checks the number of entries in an input.
-///
-/// # Errors
-/// There are more than [`ENTRIES_MAX`].
 pub(super) fn check_count(entries: usize) -> Result<(), Failure> {
     if entries <= ENTRIES_MAX {
         return Ok(());
@@ -210,7 +196,7 @@ fn document(task: &v1::TaskSpec, paused: bool) -> Result<String, String> {
     write::document_of(fields).map_err(describe)
 }
 
-/// Prefixes each line with `#`, and replaces the characters that YAML forbids or treats as line ends.
+/// Prefixes each line with `#`, and replaces characters that YAML forbids or reads as line ends.
 fn comment(text: &str) -> String {
     let is_unsafe = |c: char| {
         c.is_control() && c != '\t'
@@ -280,7 +266,6 @@ impl Imported {
         self.tasks.iter().filter_map(|task| task["id"].as_str()).collect()
     }
 
-    /// Asserts that standard error contains each text.
     #[track_caller]
     pub(super) fn assert_reports(&self, texts: &[&str]) {
         for text in texts {

@@ -1,6 +1,5 @@
-//! Translates the cron expressions of other schedulers into DTask schedules with the same fire times.
-//! There are two dialects: Vixie cron with cronie's extensions, and the Go library robfig/cron, which
-//! Dkron and Kubernetes use.
+//! Translates cron expressions into DTask schedules with the same fire times. The dialects are
+//! Vixie cron with cronie's extensions, and Go's robfig/cron, which Dkron and Kubernetes use.
 
 use dtask_core::spec::cron::CronExpression;
 use dtask_core::spec::zone;
@@ -12,11 +11,8 @@ const RANGES: [(u32, u32); 6] = [(0, 59), (0, 59), (0, 23), (1, 31), (1, 12), (0
 const DAY_OF_MONTH: usize = 3;
 const DAY_OF_WEEK: usize = 5;
 
-/// Translates the five fields or the nickname of a crontab entry. `seed` selects the value of a random
-/// range such as `0~30`.
-///
-/// # Errors
-/// The expression is invalid, or DTask cannot express it.
+/// Translates the five fields or the nickname of a crontab entry, unless it is invalid or DTask
+/// cannot express it. `seed` selects the value of a random range such as `0~30`.
 pub(super) fn vixie(
     fields: &[&str],
     seed: &str,
@@ -64,9 +60,6 @@ pub(super) fn split_zone(schedule: &str) -> (Option<&str>, &str) {
 
 /// Translates a robfig/cron schedule that has `field_count` fields (5, or 6 with seconds) or starts
 /// with `@`. Only the schedule's fields are set in the result.
-///
-/// # Errors
-/// The schedule is invalid.
 pub(super) fn robfig(
     schedule: &str,
     field_count: usize,
@@ -186,10 +179,7 @@ fn validated(expression: String) -> Result<String, String> {
     Ok(expression)
 }
 
-/// Parses a duration in Go's syntax, such as `1.5h` or `1h30m0s`, into milliseconds.
-///
-/// # Errors
-/// The text is not such a duration, or is negative.
+/// Parses a non-negative duration in Go's syntax, such as `1.5h` or `1h30m0s`, into milliseconds.
 pub(super) fn go_duration(text: &str) -> Result<i64, String> {
     let invalid = || format!("{text:?} is not a duration such as 90s, 1.5h or 1h30m");
     let is_numeric = |c: char| c.is_ascii_digit() || c == '.';

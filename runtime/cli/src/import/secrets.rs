@@ -1,5 +1,4 @@
-//! Finds probable secrets in what an importer copies. The result names where a secret is, and never
-//! contains its value.
+//! Finds probable secrets in what an importer copies, and reports their places but no values.
 
 use dtask_proto::v1;
 use serde_json::Value;
@@ -19,7 +18,7 @@ const LOCATION_SUFFIXES: &str = "file path dir sock";
 /// Prefixes of well-known token formats.
 const TOKEN_PREFIXES: &str =
     "AKIA AIza eyJ ghp_ gho_ ghs_ github_pat_ glpat- sk- sk_live_ xoxb- xoxp-";
-/// Programs that take a password after a one-letter option, and `find`, whose `-print` is none.
+/// Programs that take a password after a one-letter option, and `find`, whose `-print` is not one.
 const PROGRAMS: &str = "find login mariadb mongo mysql redis-cli sshpass";
 /// URLs that are themselves a credential.
 const SECRET_URLS: &str = "hooks.slack.com/ discord.com/api/webhooks/ api.telegram.org/bot hc-ping.com/ .webhook.office.com/";

@@ -23,7 +23,6 @@ const DETACHERS: &str = "daemonize disown nohup setsid start-stop-daemon";
 /// How many levels of `sh -c '…'` are inspected.
 const DEPTH_MAX: usize = 3;
 
-/// The note for a command that leaves processes running.
 pub(super) const BACKGROUND_NOTE: &str = "the command may leave work running in the background (`&`, \
     `nohup` or similar). After the command exits, the worker waits for leftover child processes \
     (`dtask work --child-grace`, 10s by default), then kills them and records that in the attempt. \

@@ -1,5 +1,4 @@
-//! `dtask runs`, which lists the recent unsuccessful runs of all schedules, or the latest runs of
-//! the given tasks.
+//! `dtask runs`: the recent unsuccessful runs of all schedules, or the latest runs of given tasks.
 
 use clap::Args;
 use dtask_core::client::ResendPolicy;

@@ -27,8 +27,6 @@ pub(super) struct SecretOptions {
 }
 
 impl SecretOptions {
-    /// # Errors
-    /// The options contradict each other, or the directory cannot be opened.
     pub(super) fn parse(&self) -> Result<Secrets, Failure> {
         Secrets::new(self.allow_secret.clone(), self.secrets_dir.clone())
             .map_err(|error| Failure::usage(error.to_string()))

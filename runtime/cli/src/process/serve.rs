@@ -256,8 +256,7 @@ pub(crate) fn set_private_umask() {
 /// A future that resolves when the process is asked to stop.
 pub(crate) type Shutdown = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Runs a server to completion. The first signal starts a graceful shutdown, and a second one exits
-/// immediately.
+/// Runs a server. The first signal starts a graceful shutdown, and a second one exits immediately.
 pub(crate) fn until_signalled<F: Future<Output = Result<(), ServeError>>>(
     server: impl FnOnce(Shutdown) -> F,
 ) -> Result<(), Failure> {
@@ -283,8 +282,7 @@ pub(crate) fn until_signalled<F: Future<Output = Result<(), ServeError>>>(
     .map_err(startup_failure)?
 }
 
-/// The failure for an OS error at startup, such as no thread, pipe or signal handler. A restart may
-/// help.
+/// The failure for an OS error at startup, such as a lack of threads. A restart may help.
 pub(crate) fn startup_failure(error: std::io::Error) -> Failure {
     failure(ServeError::Start(error))
 }
@@ -300,7 +298,6 @@ fn id_of_pod(name: &str) -> Result<u64, &'static str> {
     id.ok_or("expected the name of a StatefulSet pod, which ends with its ordinal, such as dtask-0")
 }
 
-/// Parses a `--peer` value of the form `ID=HOST:PORT`.
 fn parse_peer(text: &str) -> Result<(NodeId, String), Failure> {
     let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address)));
     match parts {
@@ -310,7 +307,6 @@ fn parse_peer(text: &str) -> Result<(NodeId, String), Failure> {
     }
 }
 
-/// Reads the history database setting from `--history-file` or `--history`.
 pub(crate) fn history_option(
     file: Option<&Path>,
     url: Option<&str>,

@@ -140,8 +140,7 @@ pub(super) struct GraceOptions {
 }
 
 impl GraceOptions {
-    /// # Errors
-    /// A value is not a duration, or no lease is long enough for `--kill-grace`.
+    /// Fails if a value is not a duration, or if no lease is long enough for `--kill-grace`.
     pub(super) fn parse(&self) -> Result<Grace, Failure> {
         let grace = Grace {
             child: Duration::from_millis(parse_duration_ms("child_grace", &self.child_grace)?),
@@ -314,12 +313,10 @@ fn host_name() -> String {
 
 /// The file descriptors reserved for the worker's own connections and logs.
 const RESERVED_FILES: usize = 32;
-/// The file descriptors that an attempt needs while its command starts: both ends of its pipes, and
-/// `/dev/null`.
+/// The file descriptors that a starting command needs: both ends of its pipes, and `/dev/null`.
 const FILES_PER_SLOT: usize = 8;
 
-/// Checks the open file limit up front, or the worker would fail every task that it could not
-/// start.
+/// Checks the open file limit at startup, because tasks that cannot be started would fail.
 fn check_file_limit(slots: u32, files: usize) -> Result<(), Failure> {
     let fit = files.saturating_sub(RESERVED_FILES) / FILES_PER_SLOT;
     if slots as usize <= fit {

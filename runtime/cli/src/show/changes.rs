@@ -17,7 +17,6 @@ pub(crate) struct FieldChange {
     pub after: String,
 }
 
-/// Lists the settings that differ between two versions of a task.
 pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<FieldChange> {
     let describe = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let both = settings(before).into_iter().zip(settings(after));

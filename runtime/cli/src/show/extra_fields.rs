@@ -7,7 +7,6 @@ use dtask_client::api::fields;
 use dtask_proto::v1;
 use serde_json::Value;
 
-/// The fields that have dedicated formatting.
 const DEDICATED_FIELDS: [&str; 22] = [
     "id",
     "name",
@@ -44,8 +43,7 @@ pub(crate) fn others(task: &v1::Task) -> impl Iterator<Item = LabelledValue> {
     others.map(move |name| (name.replace('_', " ").into(), format_plain(&json[name])))
 }
 
-/// Formats a JSON value without quotes or brackets, as in `a=1,b=2`. Returns `None` for an empty
-/// value.
+/// Formats a JSON value without quotes or brackets, as in `a=1,b=2`. An empty value is `None`.
 fn format_plain(value: &Value) -> Option<String> {
     let text = match value {
         Value::Null | Value::Bool(false) => return None,
@@ -61,5 +59,4 @@ fn format_plain(value: &Value) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// A label and its value, if it has one.
 pub(crate) type LabelledValue = (Cow<'static, str>, Option<String>);

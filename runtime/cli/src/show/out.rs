@@ -67,8 +67,7 @@ pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
 
 /// Converts through JSON, because only serde_json can serialize a payload's raw text.
 fn yaml(json: &str) -> Result<String, Failure> {
-    // A payload may hold a number or character that `Value` cannot represent. JSON is valid YAML
-    // too.
+    // `Value` cannot represent every number or character of a payload. JSON is valid YAML too.
     let Ok(value) = serde_json::from_str::<serde_json::Value>(json) else { return Ok(json.into()) };
     super::yaml::to_string(value).map_err(encode_failure)
 }

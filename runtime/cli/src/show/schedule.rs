@@ -70,7 +70,6 @@ pub(crate) fn lines(spec: &v1::TaskSpec, timing: Timing) -> Vec<String> {
     sentence.into_iter().chain(notes.iter().map(|it| note(&spec.id, it))).collect()
 }
 
-/// Formats a note about a task.
 pub(crate) fn note(id: &str, text: &str) -> String {
     format!("note: {id}: {text}")
 }

@@ -125,7 +125,6 @@ pub(crate) fn task(task: &v1::Task) -> String {
     key_values(state.map(named).into_iter().chain(settings(task)).chain(history.map(named)))
 }
 
-/// Says whether `what` is paused, and why.
 pub(crate) fn pause_state(what: &str, paused: Option<&v1::Pause>) -> String {
     match paused {
         Some(pause) => format!("{what} is paused{}", pause_note(pause)),

@@ -4,13 +4,8 @@
 
 use serde_json::Value;
 
-/// Formats a value as one YAML document.
-///
-/// The library has no way to choose the style of a scalar. So the affected scalars get a marker in
-/// front that forces the style, and the markers are removed from the output.
-///
-/// # Errors
-/// None that a JSON value can cause.
+/// Formats a value as one YAML document. The library cannot choose the style of a scalar, so the
+/// affected scalars get a prefix that forces the style and is then removed from the output.
 pub(crate) fn to_string(mut value: Value) -> Result<String, serde_norway::Error> {
     let json = value.to_string();
     let mut marker = "marker".to_owned();

@@ -61,7 +61,7 @@ impl BulkArgs {
         }
     }
 
-    /// The ids on the command line, unless `--yes` or `--dry-run` makes a confirmation needless.
+    /// The ids on the command line, or none if `--yes` or `--dry-run` waives the confirmation.
     pub(super) fn unconfirmed_ids(&self) -> &[String] {
         if self.yes || self.dry_run { &[] } else { &self.ids }
     }

@@ -86,7 +86,7 @@ impl ConditionOptions {
 /// covers the others.
 const TASK_EVENTS: &str = "failure,recovered,late";
 
-/// The value of `--retain`.
+/// Parses the value of `--retain` into milliseconds, or [`RETAIN_FOREVER`].
 pub(crate) fn retain(text: Option<&String>) -> Result<Option<i64>, Failure> {
     match text {
         Some(text) if text == "forever" => Ok(Some(RETAIN_FOREVER)),

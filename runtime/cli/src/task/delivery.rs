@@ -25,7 +25,6 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    /// Collects the notifications of these tasks.
     pub(crate) fn of_tasks<'a>(specs: impl IntoIterator<Item = &'a v1::TaskSpec>) -> Self {
         let mut delivery = Self::default();
         for spec in specs {
@@ -37,7 +36,6 @@ impl Delivery {
         delivery
     }
 
-    /// Collects the default notifications in these settings.
     pub(crate) fn of_settings(settings: &v1::Settings) -> Self {
         let queue = (!settings.notify.is_empty()).then(|| NOTIFY_QUEUE.to_owned());
         Self { queues: queue.into_iter().collect(), uses_defaults: false }

@@ -44,7 +44,7 @@ pub(crate) struct FilterArgs {
 }
 
 impl FilterArgs {
-    /// Builds the list request. Fails for an unknown status or an invalid time.
+    /// Fails for an unknown status or an invalid time.
     pub(crate) fn request(&self) -> Result<v1::ListTasksRequest, Failure> {
         let statuses = self.status.iter();
         Ok(v1::ListTasksRequest {

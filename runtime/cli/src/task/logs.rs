@@ -1,5 +1,4 @@
-//! Prints an attempt's log. A broken stream resumes at its offset, so nothing is printed twice
-//! (P7.9).
+//! Prints an attempt's log. A broken stream resumes at its offset, so nothing repeats (P7.9).
 
 use std::time::Duration;
 
@@ -28,7 +27,6 @@ pub(crate) struct LogCursor {
     pub offset: u64,
 }
 
-/// The reason why a log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamEnd {
     /// The attempt has finished, and all its output was read.
@@ -118,8 +116,7 @@ async fn read(
         offset: cursor.offset,
         follow,
     };
-    // The response headers arrive with the first chunk, which a waiting task may not produce for
-    // long.
+    // The response headers arrive only with the first chunk, which can take a long time.
     let wait = if follow { FOLLOW_TIMEOUT } else { Duration::ZERO };
     let mut chunks = client
         .call_with_wait(wait, ResendPolicy::Read, async |mut to| {

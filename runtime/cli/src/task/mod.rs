@@ -221,7 +221,6 @@ impl ListArgs {
     }
 }
 
-/// An empty bulk request for an action.
 fn bulk_request(act: Act) -> v1::ActOnTasksRequest {
     v1::ActOnTasksRequest { act: act.into(), ..v1::ActOnTasksRequest::default() }
 }
@@ -241,8 +240,7 @@ async fn resume(client: &Client, id: &str, missed: &String) -> Result<v1::Task, 
         .await
 }
 
-/// Cancels a task or a run. A resend after a lost reply does not stop a run that started since
-/// (P8.3).
+/// Cancels a task or a run. A resend does not stop a run that has started since (P8.3).
 pub(super) async fn cancel(
     client: &Client,
     id: &str,

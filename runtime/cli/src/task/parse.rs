@@ -4,7 +4,6 @@ use dtask_core::spec::FieldError;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::{Named, names};
 
-/// Parses an optional duration into milliseconds.
 pub(crate) fn duration_ms(field: &str, text: Option<&String>) -> Result<Option<i64>, FieldError> {
     text.map(|text| parse_ms(field, text)).transpose()
 }

@@ -40,9 +40,8 @@ pub(crate) struct RunArgs {
 }
 
 impl RunArgs {
-    /// Runs the command. The exit code is the command's own, or 124 for a timeout, 128 + n for
-    /// signal n, 125 if it could not be run, and 123 if it succeeded but output was lost or
-    /// repeated.
+    /// Exits with the command's own code, or with 124 for a timeout, 128 + n for signal n, 125 if
+    /// it could not be run, and 123 if it succeeded but output was lost or repeated.
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
             let command: Vec<_> = self.command.iter().map(|word| shell_quote(word)).collect();
@@ -138,7 +137,6 @@ fn run_failure(failure: Failure) -> Failure {
     if failure.message.is_empty() { failure } else { Failure { code: code::RUN_FAILED, ..failure } }
 }
 
-/// The failure for a signal handler that cannot be installed.
 fn signal_failure(error: std::io::Error) -> Failure {
     Failure::new(code::RUN_FAILED, format!("cannot wait for signals: {error}"))
 }
@@ -176,7 +174,7 @@ async fn stream(client: &Client, id: &str) -> Result<OutputStats, Failure> {
     }
 }
 
-/// Waits for the attempt after `past`. Returns `None` if the task finishes without one.
+/// Waits for the attempt after `archived`. Returns `None` if the task finishes without one.
 async fn next_attempt(
     client: &Client,
     id: &str,

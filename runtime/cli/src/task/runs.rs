@@ -1,5 +1,4 @@
-//! `dtask task runs`, `dtask task executions` and `dtask executions`, with the pagination helpers
-//! that other list commands share.
+//! `dtask task runs`, `dtask task executions`, `dtask executions` and shared pagination helpers.
 
 use clap::Args;
 use dtask_client::api::when;
@@ -142,7 +141,6 @@ impl ExecutionsArgs {
     }
 }
 
-/// Runs `dtask task executions`.
 pub(crate) async fn executions(
     client: &Client,
     out: &Printer,
@@ -198,7 +196,6 @@ fn note_missing_runs(list: &v1::ListRunsResponse) {
     }
 }
 
-/// Runs `dtask task runs`.
 pub(crate) async fn runs(
     client: &Client,
     out: &Printer,

@@ -48,11 +48,8 @@ impl StepsArgs {
     }
 }
 
-/// Prints the output of a workflow run's steps, each under a heading. Does nothing for other tasks, or
-/// for JSON and YAML, which consist of the chunks of one attempt.
-///
-/// # Errors
-/// The output of a step cannot be read.
+/// Prints the output of a workflow run's steps, each under a heading. Does nothing for other tasks,
+/// or for JSON and YAML, which consist of the chunks of one attempt.
 pub(crate) async fn print_logs(
     client: &Client,
     out: &Printer,

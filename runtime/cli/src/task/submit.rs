@@ -210,7 +210,7 @@ impl SubmitArgs {
             (WaitCode::PausedQueue, _) => {
                 format!("resume the queue with `dtask queue resume {}`", shell_quote(&task.queue))
             }
-            // A cluster that a restore has replaced is paused too, and must not be resumed.
+            // A cluster that a restore replaced is paused too, and must not be resumed.
             (WaitCode::PausedCluster, _) => {
                 "run `dtask cluster doctor` to see how to continue".to_owned()
             }
@@ -221,11 +221,8 @@ impl SubmitArgs {
     }
 }
 
-/// Submits a spec that has an id, with the trace context of the environment. `delay` is the number of
-/// milliseconds from which its `at` was computed.
-///
-/// # Errors
-/// What the cluster refused, or where it could not be reached.
+/// Submits a spec that has an id, with the trace context of the environment. `delay` is the number
+/// of milliseconds from which its `at` was computed.
 pub(crate) async fn submit(
     client: &Client,
     mut spec: v1::TaskSpec,

@@ -115,8 +115,7 @@ impl UpdateArgs {
                 }
             }
             command.extend(given);
-            // The new payload is based on this revision, so a concurrent change must fail the
-            // update.
+            // The payload is based on this revision, so a concurrent change must fail the update.
             revision.get_or_insert(current.revision);
             task.r#type = EXEC.to_owned();
             task.payload = Value::from(command).to_string().into();
@@ -172,7 +171,6 @@ fn note_backfill_end(current: &v1::Task, keeps_clock: bool) {
     }
 }
 
-/// Whether a task can no longer be updated.
 fn is_immutable(task: &v1::Task) -> bool {
     let once = task.every.is_none() && task.cron_expr.is_none();
     let started = task.last_run.as_ref().is_some_and(|run| run.attempts > 0);

@@ -13,8 +13,7 @@ use super::Reason;
 /// The retry delay while there is no leader, which is about the length of an election.
 pub const ELECTION_RETRY_MS: i64 = 500;
 
-/// An error that a node returns for a request. gRPC, HTTP, the CLI and the SDK all render this
-/// type.
+/// An error that a node returns for a request, over gRPC or HTTP.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiError(pub v1::Error);
 
@@ -29,7 +28,6 @@ impl ApiError {
         })
     }
 
-    /// Adds the delay after which the client should retry.
     #[must_use]
     pub fn retry_after_ms(mut self, millis: i64) -> Self {
         self.0.retry_after = Some(millis);
@@ -63,8 +61,7 @@ impl ApiError {
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail).retry_after_ms(ELECTION_RETRY_MS)
     }
 
-    /// The id of a resent request may have left the deduplication window. This error is final, so
-    /// it has no retry delay.
+    /// The id of a resent request may have left the deduplication window. Retrying cannot help.
     pub fn forgotten() -> Self {
         let detail = "this id may have been evicted early from the deduplication window, so the \
                       task may already have run; it was not submitted again";
@@ -91,8 +88,7 @@ impl ApiError {
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
-    /// This node's history database is not the one that the leader writes, which counts as
-    /// unavailable.
+    /// This node's history database is not the leader's, which counts as unavailable.
     pub fn history_mismatch() -> Self {
         let detail = "the task is not in memory, and this node's history database is not the one \
                       that the cluster writes to; if this persists, restart the node with the same \
@@ -117,8 +113,8 @@ impl ApiError {
         Self::new(Code::Internal, Reason::Internal, detail)
     }
 
-    /// The text for people. Nodes of release e756e8d6 append a claim that nothing was done, which is
-    /// removed because it is wrong after a partly finished command.
+    /// The human-readable text. Nodes of release e756e8d6 append a claim that nothing was done,
+    /// which is removed because it is wrong after a partly finished command.
     pub fn message(&self) -> &str {
         self.0.detail.trim_end_matches("; nothing was done")
     }
@@ -179,8 +175,7 @@ impl ApiError {
         self
     }
 
-    /// Converts to a gRPC status with the details `ErrorInfo`, `BadRequest`, `RetryInfo` and
-    /// DTask's own `Error`.
+    /// Converts to a gRPC status with `ErrorInfo`, `BadRequest`, `RetryInfo` and DTask's `Error`.
     pub fn into_status(self) -> Status {
         let code = self.code();
         let error = self.truncated().0;
@@ -207,8 +202,7 @@ impl ApiError {
         Status::with_details(code, message, Bytes::from(rich.encode_to_vec()))
     }
 
-    /// Reverses [`ApiError::into_status`]. Returns `None` for any other status, which means that the
-    /// transport failed.
+    /// Reverses [`ApiError::into_status`]. Returns `None` for others, such as transport errors.
     pub fn from_status(status: &Status) -> Option<Self> {
         let rich = RpcStatus::decode(status.details()).ok()?;
         let own = rich.details.iter().find(|any| any.type_url.ends_with("/dtask.v1.Error"))?;

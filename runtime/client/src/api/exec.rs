@@ -27,8 +27,7 @@ pub struct ExecPayload {
     pub cwd: Option<String>,
     #[serde(default)]
     pub stdin: Option<String>,
-    /// A client reads the output live (`dtask run`). No output is dropped, so a slow reader slows
-    /// the command.
+    /// A client reads the output live (`dtask run`), so a slow reader slows the command.
     #[serde(default)]
     pub attached: bool,
 }

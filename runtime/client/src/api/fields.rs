@@ -47,7 +47,7 @@ fn to_fields(message: &impl Serialize) -> Result<Fields, ApiError> {
     read(&text)
 }
 
-/// Builds a spec from these fields. An unknown field is an error.
+/// Fails for an unknown field.
 pub fn to_spec(fields: &Fields) -> Result<v1::TaskSpec, ApiError> {
     let text = serde_json::to_vec(fields).map_err(|error| {
         ApiError::internal(format!("cannot serialize the fields as JSON: {error}"))

@@ -18,8 +18,7 @@ pub const EXAMPLE: &str =
 
 /// The allowed methods. CONNECT would open a tunnel, and TRACE would echo the request's signature.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-/// Forbidden headers, with which a task could reach a URL that is not allowed or smuggle a second
-/// request.
+/// Headers with which a task could reach a URL that is not allowed or smuggle a second request.
 const FRAMING: [&str; 7] = [
     "host",
     "x-original-url",
@@ -34,16 +33,13 @@ const RESERVED_PREFIXES: [&str; 2] = ["dtask-", "webhook-"];
 /// Many servers reject requests with more headers.
 const HEADERS_MAX: usize = 64;
 
-/// The address of a request.
 #[derive(Clone, Debug)]
 pub enum UrlSource {
-    /// A URL that is part of the payload.
     Url(Url),
     /// The name of the secret that contains the URL.
     Secret(String),
 }
 
-/// A header whose value is a secret.
 #[derive(Debug)]
 pub struct SecretHeader {
     pub name: HeaderName,

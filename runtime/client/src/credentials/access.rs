@@ -1,5 +1,4 @@
-//! Access files. One secret TOML file has everything that a client or worker needs to connect to a
-//! secured cluster.
+//! Access files: secret TOML files with which clients and workers connect to a secured cluster.
 
 use std::path::Path;
 

@@ -25,10 +25,7 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Sends requests in a namespace. An empty name selects none.
-    ///
-    /// # Errors
-    /// The name is invalid.
+    /// Sends requests in a namespace. An empty name selects none, and an invalid one is an error.
     pub fn with_namespace(mut self, namespace: &str) -> Result<Self, FieldError> {
         if !namespace.is_empty() {
             check_namespace("namespace", namespace)?;
@@ -39,9 +36,6 @@ impl ClientConfig {
     }
 
     /// Authenticates with the token of an access file, and trusts that file's CAs.
-    ///
-    /// # Errors
-    /// The token or a CA certificate is malformed.
     pub fn with_access(mut self, access: &AccessFile) -> Result<Self, String> {
         let bearer = format!("Bearer {}", access.token).parse::<AsciiMetadataValue>();
         let mut bearer = bearer.map_err(|_| {

@@ -2,8 +2,7 @@
 //! (P11.1), so that no certificate has to be issued, copied or renewed by hand.
 //!
 //! The file may contain several keys. The first one signs, and all are trusted. To rotate a key
-//! without downtime, append the new one on every node, move it to the front, and then remove the
-//! old one.
+//! without downtime, append the new one on every node, move it to the front, and remove the old.
 
 use std::fs;
 use std::io::Write as _;
@@ -23,8 +22,7 @@ use crate::api::when;
 
 /// The last line of each key in the file.
 const PEM_END: &str = "-----END PRIVATE KEY-----";
-/// The validity period, in years, of the CA and of the certificates that DTask's own programs
-/// check.
+/// The first and last year of the CA and of the certificates that DTask's own programs check.
 const VALIDITY_YEARS: (i32, i32) = (2000, 2100);
 /// The lifetime of the certificate for browsers and other clients. Browsers reject long-lived ones.
 const PUBLIC_CERT_DAYS: i64 = 90;
@@ -33,7 +31,6 @@ const DAY_MICROS: i64 = 24 * 60 * 60 * 1_000_000;
 /// The keys of a cluster key file. There is at least one.
 pub struct ClusterKeys(Vec<KeyPair>);
 
-/// A certificate and its private key.
 pub type CertificateAndKey = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
 impl std::fmt::Debug for ClusterKeys {
@@ -102,8 +99,7 @@ impl ClusterKeys {
         self.sign(params)
     }
 
-    /// Issues the certificate that a node with these host names and addresses presents to browsers
-    /// and other HTTP clients.
+    /// Issues the certificate for HTTP clients of a node with these host names and addresses.
     pub fn public_certificate(&self, names: &[String]) -> Result<CertificateAndKey, rcgen::Error> {
         let mut params = CertificateParams::new(names)?;
         let day = |days: i64| {
@@ -144,8 +140,8 @@ pub(super) fn check_permissions(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether only a file's owner has access to it. Root may also let the file's group read it, which is
-/// how Kubernetes gives a Secret to a container that does not run as root.
+/// Whether only a file's owner has access to it. Root may also let the file's group read it, which
+/// is how Kubernetes gives a Secret to a container that does not run as root.
 pub const fn is_private(owner: u32, mode: u32) -> bool {
     let forbidden = if owner == 0 { 0o037 } else { 0o077 };
     mode & forbidden == 0

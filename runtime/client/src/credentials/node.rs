@@ -19,13 +19,11 @@ use super::trust::{are_derived, parse_cas};
 /// The files that contain the credentials of a node or administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CredentialSource {
-    /// The path of a cluster key file.
     Key(PathBuf),
     /// PEM files from an organization's own CA.
     Certificate {
         /// The node's certificate, followed by any intermediate certificates.
         chain: PathBuf,
-        /// The private key of the node's certificate.
         key: PathBuf,
         /// The trusted CA certificates.
         authorities: PathBuf,
@@ -44,10 +42,6 @@ pub struct Credentials {
 
 impl CredentialSource {
     /// Combines `--cluster-key` with `own`, which is `--node-cert`, `--node-key` and `--node-ca`.
-    ///
-    /// # Errors
-    ///
-    /// The options contradict each other or are incomplete.
     pub fn from_options(
         key: Option<&Path>,
         own: [Option<&Path>; 3],
@@ -135,14 +129,12 @@ impl ClientConfig {
         Ok(self)
     }
 
-    /// Like [`ClientConfig::with_credentials`], after reading them from their files.
     pub fn with_credentials_from(self, source: &CredentialSource) -> Result<Self, String> {
         self.with_credentials(&source.read()?)
     }
 }
 
-/// Creates the verifier for client certificates. It admits a client without one, which then needs
-/// an access token.
+/// The verifier admits a client without a certificate, which then needs an access token.
 pub fn client_verifier(authorities: &str) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let roots = Arc::new(parse_cas(authorities)?);
     let judge = WebPkiClientVerifier::builder_with_provider(roots, provider());

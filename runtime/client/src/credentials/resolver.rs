@@ -74,8 +74,7 @@ impl CertResolver {
         Ok(Arc::new(Self { load, max_age, cached: Mutex::new(now) }))
     }
 
-    /// Returns a warning if the certificate is about to expire, has expired or could not be
-    /// reloaded.
+    /// Returns a warning if the certificate expires soon, has expired or could not be reloaded.
     pub fn trouble(&self) -> Option<String> {
         let current = self.current();
         let Some((first, last)) = validity(current.pair.cert.first()?) else {

@@ -43,10 +43,7 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Trusts these CAs, and presents `certificate` if there is one.
-    ///
-    /// # Errors
-    /// `ca_certificates` has no valid PEM certificate.
+    /// Trusts these CA certificates (PEM), and presents `certificate` if there is one.
     pub fn new(
         ca_certificates: &str,
         certificate: Option<Arc<dyn ResolvesClientCert>>,

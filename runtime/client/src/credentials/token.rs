@@ -8,7 +8,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 /// The prefix of every token, which makes a leaked one recognizable.
 const PREFIX: &str = "dtask_";
 
-/// Generates a token. Returns `None` if the system's random number generator fails.
+/// Returns `None` if the system's random number generator fails.
 pub fn generate_token() -> Option<String> {
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).ok()?;

@@ -14,16 +14,13 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 
-/// The common name of a CA that is derived from a cluster key. It is the same on every node, so that
-/// each node can verify the certificates of the others.
+/// The common name of a CA that is derived from a cluster key. It is the same on every node, so
+/// that each node can verify the certificates of the others.
 pub(super) const DERIVED_CA_NAME: &str = "DTask cluster";
 /// A time in 2033, within the validity period of every derived node certificate.
 const FIXED_TIME: Duration = Duration::from_secs(2_000_000_000);
 
-/// Parses CA certificates from PEM.
-///
-/// # Errors
-/// There is none, or one is invalid.
+/// Parses CA certificates from PEM. Fails if there is none, or if one is invalid.
 pub fn parse_cas(ca_certificates: &str) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(ca_certificates.as_bytes()) {

@@ -1,5 +1,4 @@
-//! Tracks when a connection last moved bulk data, so that its user can tell a busy link from a dead
-//! peer.
+//! Tracks when a connection last moved bulk data, to tell a busy link from a dead peer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,12 +25,11 @@ impl Default for Activity {
 }
 
 impl Activity {
-    /// Ignores writes that did not have to wait. A proxy accepts those even if its server is frozen.
+    /// Ignores writes that did not wait, because a proxy accepts them even for a frozen server.
     pub fn ignoring_unblocked_writes() -> Self {
         Self { needs_backpressure: true, ..Self::default() }
     }
 
-    /// Records that bulk data was written.
     pub fn record_write(&self, was_blocked: bool) {
         if was_blocked || !self.needs_backpressure {
             self.record();

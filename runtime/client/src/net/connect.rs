@@ -18,8 +18,8 @@ pub fn socket_path_of(address: &str) -> Option<&str> {
 }
 
 impl ClientConfig {
-    /// Connects to `host:port`. The connection fails when the node goes silent. The name is resolved
-    /// on each call, because a machine may come back with another IP address.
+    /// Connects to `host:port`. The connection fails when the node goes silent. The name is
+    /// resolved on each call, because a machine may come back with another IP address.
     pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Channel, Status>> {
         self.connect_with(address, Activity::default())
     }

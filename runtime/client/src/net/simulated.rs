@@ -1,4 +1,4 @@
-//! Connections over madsim's network, which has no TLS, credentials, Unix sockets or bandwidth limit.
+//! Connections over madsim's network, without TLS, credentials, Unix sockets or a bandwidth limit.
 
 pub use tonic::transport::Channel;
 use tonic::transport::{Endpoint, Error};

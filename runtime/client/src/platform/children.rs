@@ -9,8 +9,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// An absolute path that executes this process's binary. On Linux it still does so after the file
-/// has been replaced or removed.
+/// An absolute path that executes this binary, on Linux even after it was replaced or removed.
 pub fn own_program() -> io::Result<PathBuf> {
     #[cfg(target_os = "linux")]
     if !super::is_portable() {
@@ -45,7 +44,7 @@ pub unsafe fn open_shared_pipe(argument: &OsStr) -> io::Result<File> {
         return OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open(argument);
     };
     set_descriptor_flags(fd, libc::FD_CLOEXEC)?;
-    // SAFETY: `fcntl` has shown that the descriptor is open, and the caller gives it no other owner.
+    // SAFETY: `fcntl` has shown that the descriptor is open, and it has no other owner.
     Ok(unsafe { File::from_raw_fd(fd) })
 }
 

@@ -1,9 +1,8 @@
 //! A minimal init process, for a worker that is the first process of a container.
 //!
-//! PID 1 inherits every orphan of its namespace and must reap it. A worker cannot call `wait` for
-//! arbitrary children, because that would take the exit statuses of its own commands. PID 1
-//! therefore forks: the child continues as the worker, and the parent only reaps and forwards
-//! signals.
+//! PID 1 inherits every orphan of its namespace and must reap it. A worker cannot `wait` for
+//! arbitrary children, because that would take the exit statuses of its own commands. So PID 1
+//! forks: the child continues as the worker, and the parent only reaps and forwards signals.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -11,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, WaitOptions, setsid, wait};
 
-/// The signals that PID 1 passes on to its child.
 const FORWARDED: [libc::c_int; 6] =
     [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT, libc::SIGUSR1, libc::SIGUSR2];
 /// How often PID 1 checks whether the helper has exited.

@@ -28,7 +28,6 @@ enum Timer {
 }
 
 impl KillTimer {
-    /// Creates a timer without a deadline.
     pub fn new() -> io::Result<Self> {
         #[cfg(target_os = "linux")]
         if !super::is_portable() {

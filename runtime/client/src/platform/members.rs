@@ -16,7 +16,6 @@ use super::posix::group_of;
 /// How long the portable implementation trusts that a process which `ps` listed is not a zombie.
 const LISTING_VALID_FOR: Duration = Duration::from_secs(1);
 
-/// A running process of a group.
 #[derive(Debug)]
 pub struct GroupMember {
     pid: i32,
@@ -42,11 +41,8 @@ impl GroupMember {
     }
 }
 
-/// Lists the running processes of `group`, except zombies. `exited` is a process of the group that
-/// is known to be a zombie; naming it makes the search faster.
-///
-/// # Errors
-/// The processes cannot be listed, for example because no file descriptor is left.
+/// Lists the running processes of `group`, except zombies. `exited` is a known zombie of the group;
+/// naming it makes the search faster. Fails if no file descriptor is left, for example.
 pub fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<GroupMember>> {
     #[cfg(target_os = "linux")]
     if !super::is_portable() {

@@ -31,8 +31,7 @@ use posix::{LEASE_CLOCK, instant};
 /// The environment variable and value that select the portable implementation on Linux.
 pub const SWITCH: (&str, &str) = ("DTASK_PLATFORM", "portable");
 
-/// The highest limit on open files to ask for. macOS reports an unlimited hard limit, but only
-/// promises `OPEN_MAX`.
+/// The highest open file limit to ask for. macOS reports no hard limit, but promises only this.
 pub(crate) const OPEN_FILES_MAX: Option<u64> =
     if cfg!(target_vendor = "apple") { Some(10_240) } else { None };
 

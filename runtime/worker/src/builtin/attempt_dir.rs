@@ -1,6 +1,5 @@
-//! The private temporary directory of a command's attempt (docs/guides/handlers.md). It has the
-//! files with the results of dependencies and the checkpoint, and the report file that the command
-//! writes.
+//! The private temporary directory of a command's attempt (docs/guides/handlers.md). It holds the
+//! results of dependencies, the checkpoint, and the report file that the command writes.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -42,16 +41,14 @@ pub(super) struct AttemptDir {
 }
 
 impl AttemptDir {
-    /// Creates a directory whose path starts with `stem`. Also returns the environment variables
-    /// that name its files.
+    /// Creates a directory at `stem` plus a suffix. Also returns the variables that name its files.
     pub(super) fn create(
         stem: &Path,
         upstreams: &[u8],
         saved: &[u8],
     ) -> io::Result<(Self, Vec<(String, OsString)>)> {
         static WARNED: Once = Once::new();
-        // Other users can write to the parent directory, so they must not be able to guess the
-        // name.
+        // Other users can write to the parent directory, so the name must be unguessable.
         let path = stem.with_extension(uuid::Uuid::new_v4().simple().to_string());
         let folder = match DirBuilder::new().mode(0o700).create(&path) {
             Ok(()) => Self { path: Some(path) },
@@ -89,8 +86,7 @@ impl AttemptDir {
         let mut lines = ReportReader::default();
         loop {
             let is_over = tokio::time::timeout(POLL_INTERVAL, over.changed()).await.is_ok();
-            // Most commands never create the file. If one makes it a FIFO, opening it must not
-            // block.
+            // Most commands never create the file. Opening it must not block if it is a FIFO.
             let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
             if let Ok(file) = rustix::fs::open(self.file("report"), flags, Mode::empty()) {
                 lines.read(&file.into(), log, mask).await;
@@ -133,7 +129,6 @@ pub(super) fn sweep(stem: &Path) {
     }
 }
 
-/// The state of reading a report file.
 #[derive(Default)]
 struct ReportReader {
     offset: u64,

@@ -16,7 +16,6 @@ const SHELL: &str = "/bin/sh";
 /// Space for the strings of one password database entry. glibc suggests 1 KiB.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 
-/// A user's entry in the password database.
 struct PasswdEntry {
     name: OsString,
     home: OsString,
@@ -105,7 +104,7 @@ pub(super) fn trace_headers(assignment: &Assignment) -> impl Iterator<Item = (&'
 /// Sets `TRACEPARENT` and `TRACESTATE` in `env`, if the attempt has a trace context.
 pub(super) fn trace_env(assignment: &Assignment, env: &mut BTreeMap<String, OsString>) {
     if !assignment.trace.is_empty() {
-        // One that `--pass-env` passed on belongs to another trace.
+        // A value inherited through `--pass-env` belongs to another trace.
         env.remove("TRACESTATE");
     }
     env.extend(trace_headers(assignment).map(|(name, it)| (name.to_uppercase(), it.into())));

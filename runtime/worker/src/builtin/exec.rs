@@ -56,8 +56,7 @@ impl Runner for ExecRunner {
             stdout: StdoutUse::Logged,
             upstreams: assignment.upstreams,
             saved: assignment.saved,
-            // `dtask run` reads only the first run. Later ones come from a retry or trigger,
-            // without a reader.
+            // `dtask run` reads only the first run, and not those of a retry or trigger.
             attached: payload.attached && assignment.run == RunNumber(1),
             grace: self.processes.grace,
             watchdog: self.processes.watchdog.clone(),

@@ -27,8 +27,7 @@ pub(super) struct ProcessGroup {
 }
 
 impl ProcessGroup {
-    /// Starts a command as the first process of a new group. With a watchdog, the command must come
-    /// from [`Watchdog::launcher`].
+    /// Starts a command in a new group. With a watchdog, it must come from [`Watchdog::launcher`].
     pub(super) fn spawn(
         command: &mut Command,
         watchdog: Option<Arc<Watchdog>>,

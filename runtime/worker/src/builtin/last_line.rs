@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 const TAIL_BYTES: usize = 8 << 10;
 /// The line appears in lists and notifications, so it is cut to this length.
 const LINE_CHARS_MAX: usize = 200;
-/// How the lines begin that runtimes print after every error message.
+/// The prefixes of lines that language runtimes print after every error message.
 const TRAILERS: [&str; 2] = ["Node.js v", "note: run with `RUST_BACKTRACE"];
 
 /// The end of a command's stderr.

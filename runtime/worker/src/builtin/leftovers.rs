@@ -1,4 +1,4 @@
-//! Waits for the child processes that a command leaves running, and stops them after a grace period.
+//! Waits for the child processes that a command leaves behind, and stops them after a grace period.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -79,8 +79,7 @@ async fn exits_before_kill(
     }
 }
 
-/// Resolves when no process of the group is running. A failed search proves nothing, so the
-/// wait continues.
+/// Resolves when no process of the group is running. A failed search is repeated.
 async fn empty(group: &ProcessGroup) {
     let mut interval = POLL_MIN;
     let mut known: Option<GroupMember> = None;

@@ -105,7 +105,6 @@ pub(super) struct ProcessSpec {
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
 
-/// How a command's stdout is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StdoutUse {
     /// It is the result, and is not logged (`--handler`).
@@ -123,7 +122,7 @@ pub(super) struct ProcessControl {
 
 /// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
 struct OutputPump<'a> {
-    /// Set when a pipe is abandoned before its end, because a process outside the group holds it open.
+    /// Set when a pipe is abandoned because a process outside the group holds it open.
     is_cut_off: &'a AtomicBool,
     log: &'a AttemptLog,
     mask: &'a SecretMask,
@@ -329,8 +328,7 @@ async fn write_stdin(pipe: Option<ChildStdin>, data: Bytes) {
 }
 
 impl OutputPump<'_> {
-    /// Reads a pipe to its end, and passes the masked data to `keep`. It is also logged if `shown`
-    /// is set.
+    /// Reads a pipe to its end, passes the masked data to `keep`, and logs it if `shown` is set.
     async fn read(
         &self,
         pipe: Option<impl AsyncRead + Unpin>,
@@ -342,8 +340,7 @@ impl OutputPump<'_> {
         let (mut left, mut grace) = (PIPE_BYTES_MAX, PIPE_GRACE);
         let (mut buffer, mut held) = (BytesMut::new(), Bytes::new());
         loop {
-            // The rest of an allocation is used first, so that small writes do not cost one
-            // allocation each.
+            // The rest of an allocation is used first, so that small writes share one.
             if buffer.capacity() < self.read_bytes / 4 {
                 buffer.reserve(self.read_bytes);
             }

@@ -10,8 +10,7 @@ use std::task::{Context, Poll, Waker};
 use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::SessionId;
 
-/// A worker sends 1 or 2 frames per event-loop iteration. If this many wait, the connection is
-/// stuck.
+/// A worker sends 1 or 2 frames per event-loop iteration, so this many mean a stuck connection.
 const FRAMES_MAX: usize = 1_024;
 /// The bytes of reports in one frame, unless one report is larger: 2 seconds at 1 Mbit/s.
 const REPORT_BYTES_MAX: usize = 256 << 10;

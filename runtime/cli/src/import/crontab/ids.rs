@@ -1,9 +1,8 @@
 //! Assigns ids to crontab entries, which have no names of their own.
 //!
-//! A derived id is the name of the script or subcommand. If the command has arguments that the name leaves
-//! out, the id also has a hash of the user and the command, so that a similar entry cannot take it. Entries
-//! that still share a name all get the hash. The schedule is not hashed, so a job keeps its id, history and
-//! pause when its time changes.
+//! A derived id is the name of the script or subcommand. If the name leaves out arguments or is
+//! shared by several entries, the id also has a hash of the user and the command. The schedule is
+//! not hashed, so a job keeps its id, history and pause when its time changes.
 
 use std::collections::{HashMap, HashSet};
 

@@ -73,11 +73,8 @@ impl<'a> Job<'a> {
         (is_name && !command.is_empty()).then_some(word)
     }
 
-    /// Parses the text after the schedule. `system` specifies whether it starts with a user name, if
-    /// that is known.
-    ///
-    /// # Errors
-    /// The reason why the job cannot be carried over.
+    /// Parses the text after the schedule. `system` specifies whether it starts with a user name,
+    /// if that is known. The error is the reason why the job cannot be carried over.
     pub(super) fn command(
         &self,
         system: Option<bool>,

@@ -41,7 +41,6 @@ const CRON_VARIABLES: [&str; 6] =
 /// User names that are never the name of a program.
 const OBVIOUS_USERS: [&str; 6] = ["root", "www-data", "nobody", "apache", "ubuntu", "ec2-user"];
 
-/// How to read a crontab.
 #[derive(Debug, Default)]
 pub(super) struct Options<'a> {
     /// The zone of entries that have no `CRON_TZ`.
@@ -64,9 +63,6 @@ pub(super) fn is_system_path(path: &Path) -> bool {
 
 /// Decodes a crontab. Cron ignores the encoding, so old files have comments in Latin-1. Those are
 /// converted. Any other line must be UTF-8, because converting a command would change it.
-///
-/// # Errors
-/// The bytes are not text.
 pub(super) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return input::decode(bytes);
@@ -82,10 +78,7 @@ pub(super) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     input::decode(converted)
 }
 
-/// Converts a crontab.
-///
-/// # Errors
-/// The text is not a crontab, or the result is too large.
+/// Fails if the text is not a crontab, or if the result is too large.
 pub(super) fn import(text: &str, options: &Options<'_>) -> Result<Report, Failure> {
     let mut report = Report::new(HEADER, &[WORKER_NOTE, MISFIRE_NOTE]);
     if options.previous.is_empty() {
@@ -146,8 +139,7 @@ pub(super) fn import(text: &str, options: &Options<'_>) -> Result<Report, Failur
     Ok(report)
 }
 
-/// `Some(true)` if the entries show that this is a system crontab. Otherwise each entry is examined
-/// separately.
+/// `Some(true)` if the entries show a system crontab, or `None` to examine each entry separately.
 fn detect_system(text: &str, notes: &mut Vec<String>) -> Option<bool> {
     let users = || text.lines().filter_map(|line| Job::parse(line.trim())).map(|job| job.user());
     let obvious = users().flatten().find(|user| OBVIOUS_USERS.contains(user))?;

@@ -14,9 +14,6 @@ use crate::import::{schedule, shell};
 const HTTP_TIMEOUT: u32 = 30;
 
 /// Sets the task's type, payload and timeout from `executor` and `executor_config`.
-///
-/// # Errors
-/// The reason why the job cannot be carried over.
 pub(super) fn read(
     job: &mut Fields,
     name: &str,

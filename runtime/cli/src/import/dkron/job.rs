@@ -33,10 +33,8 @@ struct Window {
 }
 
 impl Job {
-    /// Reads a job. `parents` maps the name of every job in the input to its `parent_job`.
-    ///
-    /// # Errors
-    /// The reason why the job cannot be carried over.
+    /// Reads a job, or returns the reason why it cannot be carried over. `parents` maps the name of
+    /// every job in the input to its `parent_job`.
     pub(super) fn read(
         mut fields: Fields,
         parents: &HashMap<&str, &str>,
@@ -266,8 +264,7 @@ fn time(fields: &mut Fields, key: &str) -> Result<Option<i64>, String> {
     text.map(|text| moment::parse(&text).map_err(|error| format!("`{key}`: {error}"))).transpose()
 }
 
-/// Replaces each `~` with the value that Dkron uses: the sum of the name's code points, reduced to the
-/// field's range.
+/// Replaces each `~` as Dkron does: with the sum of the name's code points, modulo the range.
 fn resolve_hash(schedule: &str, name: &str) -> String {
     if schedule.starts_with('@') {
         return schedule.to_owned();

@@ -1,5 +1,4 @@
-//! Converts the jobs that Dkron's `GET /v1/jobs` returns. A job with dependent jobs becomes one task
-//! with steps.
+//! Converts the jobs of Dkron's `GET /v1/jobs`. A job with dependent jobs becomes a workflow.
 
 mod executor;
 mod job;
@@ -37,9 +36,6 @@ const STATUS_FIELDS: [&str; 6] =
 const HINT: &str = "pass the response of `GET /v1/jobs` on a Dkron server";
 
 /// Converts a list of jobs, or a single job. `timezone` is the zone of the Dkron server.
-///
-/// # Errors
-/// The text is not a list of jobs, or the result is too large.
 pub(super) fn import(text: &str, timezone: &str, now: Timestamp) -> Result<Report, Failure> {
     let values = job_list(text)?;
     report::check_count(values.len())?;

@@ -1,5 +1,4 @@
-//! Converts Kubernetes CronJob manifests: finds the CronJobs in the input and translates their
-//! schedules and policies.
+//! Finds the CronJobs in Kubernetes manifests, and converts their schedules and policies.
 
 mod pod;
 #[cfg(test)]
@@ -37,10 +36,8 @@ const BACKOFF_LIMIT: u32 = 6;
 const BACKOFF_BASE_MS: i64 = 10_000;
 const BACKOFF_MAX_MS: i64 = 360_000;
 
-/// Converts the CronJobs in YAML or JSON manifests. `timezone` is the zone of the controller manager.
-///
-/// # Errors
-/// The text contains no CronJob and is not an empty list, or the result is too large.
+/// Converts the CronJobs in YAML or JSON manifests. `timezone` is the controller manager's zone.
+/// Fails if the text contains no CronJob and is not an empty list.
 pub(super) fn import(text: &str, timezone: &str) -> Result<Report, Failure> {
     let documents = documents(text)?;
     let error = fields::api_error(&documents);

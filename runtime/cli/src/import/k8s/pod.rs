@@ -9,10 +9,7 @@ use super::variables::Variables;
 use crate::import::fields::Fields;
 use crate::import::{names, shell};
 
-/// Sets the task's payload or steps.
-///
-/// # Errors
-/// The reason why the CronJob cannot be carried over.
+/// Sets the task's payload or steps, or returns why the CronJob cannot be carried over.
 pub(super) fn read(
     mut pod: Fields,
     task: &mut v1::TaskSpec,

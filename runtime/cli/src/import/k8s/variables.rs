@@ -118,7 +118,7 @@ impl<'a> Variables<'a> {
     }
 }
 
-/// An uppercase name is probably a variable, while `$(date)` is a command substitution for the shell.
+/// An uppercase name is probably a variable, while `$(date)` is a command substitution.
 fn is_uppercase_name(name: &str) -> bool {
     shell_name(name).is_ok() && !name.contains(|c: char| c.is_ascii_lowercase())
 }

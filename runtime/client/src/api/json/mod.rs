@@ -15,8 +15,8 @@ use super::{ApiError, fields};
 /// The task fields for which protobuf cannot tell an empty string from an absent one.
 const NON_EMPTY_FIELDS: [&str; 5] = ["type", "queue", "cron_expr", "timezone", "owner"];
 
-/// Parses a task. An empty string in [`NON_EMPTY_FIELDS`] is an error: it is probably an unset template
-/// variable, and treating it as absent would make a nightly task run at once.
+/// Parses a task. An empty string in [`NON_EMPTY_FIELDS`] is an error: it is probably an unset
+/// template variable, and treating it as absent would make a nightly task run at once.
 pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
     let task = read(body)?;
     let fields: BTreeMap<String, &RawValue> = read_raw(body)?;
@@ -48,8 +48,7 @@ pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), ApiError
     Ok((task, reset))
 }
 
-/// Parses a body, and also returns the names of its null fields, which a message cannot tell from
-/// absent ones.
+/// Also returns the names of the body's null fields, which a message cannot tell from absent ones.
 pub fn read_with_nulls<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Vec<String>), ApiError> {
     let (given, reset) = split_nulls(body)?;
     Ok((read(&given)?, reset))

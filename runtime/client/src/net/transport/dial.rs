@@ -18,7 +18,6 @@ const HEAD_START: Duration = Duration::from_millis(200);
 /// All addresses are tried within this time. That leaves the last one two round trips of 300 ms,
 /// for TCP and TLS, before the shortest connect timeout of 1 second.
 const ALL_STARTED: Duration = Duration::from_millis(350);
-/// The port of an address that names none.
 const DEFAULT_PORT: u16 = 80;
 
 /// A connection with or without TLS.

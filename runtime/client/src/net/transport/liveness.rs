@@ -55,7 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Monitored<S> {
         self.awaits_pong || self.is_blocked
     }
 
-    /// Gives the server its time from now on, unless it already owes a reply.
+    /// Starts the reply timeout, unless a reply is already awaited.
     fn start_timer(&mut self, context: &mut Context<'_>) {
         if !self.awaits_reply() {
             self.timer.as_mut().reset(Instant::now() + KEEP_ALIVE_WAIT);
@@ -97,7 +97,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Monitored<S> {
         Poll::Pending
     }
 
-    /// Passes on the result of a write or flush. While that is blocked, listens to the server.
+    /// Passes on the result of a write or flush. While that is blocked, reads from the server.
     fn after_write<T>(
         &mut self,
         context: &mut Context<'_>,

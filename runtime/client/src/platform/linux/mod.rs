@@ -18,8 +18,7 @@ pub(super) use timer::KernelTimer;
 /// This process's binary, even after the file has been replaced.
 pub(super) const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// Reads `CLOCK_BOOTTIME` without libc, so that a preloaded library that shifts the wall clock
-/// cannot affect it.
+/// Reads `CLOCK_BOOTTIME` without libc, so that a preloaded library cannot shift it.
 pub(super) fn boot_time() -> Instant {
     let time = clock_gettime(ClockId::Boottime);
     super::posix::instant(time.tv_sec as u64, time.tv_nsec as u64)

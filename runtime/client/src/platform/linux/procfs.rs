@@ -21,7 +21,6 @@ enum Membership {
     OtherGroup,
 }
 
-/// Whether process `pid` is running in `group`.
 pub(in crate::platform) fn is_running(pid: i32, group: Pid) -> bool {
     matches!(inspect(pid, group), Ok(Membership::Running(_)))
 }

@@ -73,8 +73,7 @@ fn signature(keys: &[hmac::Key], id: &str, second: &str, body: &[u8]) -> String 
     each.map(|tag| format!("v1,{tag}")).collect::<Vec<_>>().join(" ")
 }
 
-/// Percent-encodes `%` and the bytes that are not printable ASCII. Task names may contain them, but
-/// headers may not.
+/// Percent-encodes `%` and unprintable or non-ASCII bytes, which task names may contain.
 fn escape(value: &[u8]) -> String {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     percent_encode(value, ESCAPED).collect()

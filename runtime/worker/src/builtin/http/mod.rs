@@ -246,7 +246,7 @@ async fn log_error_body(
     // The status has decided the outcome, so a broken or slow body only shortens the log.
     let read = stop.run_until_cancelled(tokio::time::timeout(ERROR_BODY_WAIT, read)).await;
     let is_whole = matches!(read, Some(Ok(Ok(())))) && body.len() <= limits::ERROR_BYTES_MAX;
-    // A body that was cut short can end inside a secret, so an undecided end is dropped.
+    // A truncated body can end inside a secret, so the possible start of one is dropped.
     let mut body = match is_whole {
         true => mask.all(body.into()),
         false => mask.chunk(&mut Bytes::new(), body.into()),

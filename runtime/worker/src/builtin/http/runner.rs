@@ -13,7 +13,6 @@ use super::HttpSettings;
 use crate::builtin::secrets::Secrets;
 use crate::runner::{AttemptControl, AttemptEvents, Runner, RunnerStart};
 
-/// The runner of the type `http`.
 pub(crate) struct HttpRunner(Arc<(HttpSettings, Secrets)>);
 
 impl HttpRunner {

@@ -63,7 +63,7 @@ impl HttpResponse {
             match frame {
                 Ok(frame) => data.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Err(error) if framed => return Err(error.into()),
-                // The body ends with the connection, which many servers close without `close_notify`.
+                // The body ends with the connection, and many servers omit `close_notify`.
                 Err(_) => break,
             }
         }
@@ -90,8 +90,7 @@ impl ConnectionDriver {
     }
 }
 
-/// Sends a request and waits for the status and headers of the response. The payload's headers
-/// override `headers`.
+/// Sends a request and waits for the response's head. The payload's headers override `headers`.
 pub(super) async fn send(
     tls: &TlsConnector,
     url: &Url,

@@ -48,7 +48,6 @@ impl SecretMask {
         self.replace(data, false).0
     }
 
-    /// Masks a complete text.
     pub(crate) fn text(&self, text: &str) -> String {
         String::from_utf8_lossy(&self.all(Bytes::copy_from_slice(text.as_bytes()))).into_owned()
     }
@@ -67,7 +66,7 @@ impl SecretMask {
         if self.has_replaced.load(Ordering::Relaxed) { NOTE.into() } else { Bytes::new() }
     }
 
-    /// Returns the masked data, and the end that cannot be decided if more data may follow.
+    /// Returns the masked data and, if more follows, the end that could be the start of a value.
     fn replace(&self, data: Bytes, more_follows: bool) -> (Bytes, Bytes) {
         let Some(finder) = &self.finder else { return (data, Bytes::new()) };
         let undecided =

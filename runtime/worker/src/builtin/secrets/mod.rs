@@ -45,24 +45,19 @@ pub struct Secrets {
     directory: Option<PathBuf>,
 }
 
-/// Why the options for secrets are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
-    /// A wildcard was given without a directory.
     #[error(
         "--allow-secret {0}: `*` matches only files, so it needs --secrets-dir; list environment \
          variables by their full names"
     )]
     WildcardWithoutDirectory(String),
-    /// A directory was given, but no task could use it.
     #[error("--secrets-dir needs --allow-secret; pass --allow-secret '*' to allow every file")]
     NothingAllowed,
-    /// The directory is missing or inaccessible.
     #[error("--secrets-dir: cannot open {}: {error}", path.display())]
     Directory { path: PathBuf, error: io::Error },
 }
 
-/// Why an attempt cannot have a secret.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretUnavailable {
     #[error(
@@ -91,9 +86,6 @@ impl From<SecretUnavailable> for HandlerExit {
 
 impl Secrets {
     /// Allows these names. A file in `directory` takes precedence over an environment variable.
-    ///
-    /// # Errors
-    /// The options contradict each other, or the directory cannot be opened.
     pub fn new(
         allowed: Vec<SecretPattern>,
         directory: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! The worker's side of the watchdog: starts the process, sends it frames, and replaces it if it dies.
+//! The worker's side of the watchdog: starts it, sends it frames, and replaces it if it dies.
 
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
@@ -22,8 +22,7 @@ use crate::builtin::attempt_dir::random_stem;
 /// watchdog that is this far behind counts as dead.
 const UNSENT_MAX: usize = 1_024;
 
-/// The handle of a watchdog process. When it is dropped, the watchdog kills the remaining groups
-/// and exits.
+/// The handle of a watchdog process. Dropping it makes the watchdog kill all groups and exit.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     program: PathBuf,
@@ -51,8 +50,7 @@ struct WatchdogState {
 }
 
 impl Watchdog {
-    /// Starts the watchdog, and waits until it has left the worker's session and ignores its
-    /// signals.
+    /// Returns once the watchdog has left the worker's session and ignores its signals.
     pub(crate) fn start(program: &Path, reporter: Option<FailureReporter>) -> io::Result<Self> {
         let stem = random_stem();
         let (process, pipe) = spawn(program, &stem, reporter.as_ref())?;
@@ -109,8 +107,7 @@ impl Watchdog {
         self.state().groups.insert(group);
     }
 
-    /// Unregisters a group. Call it before the group's first process is reaped, because its id can
-    /// then be reused.
+    /// Unregisters a group. Call it before reaping the first process, which frees its id for reuse.
     pub(crate) fn forget(&self, group: Pid) {
         let mut state = self.state();
         if state.groups.remove(&group) {
@@ -165,8 +162,7 @@ impl Watchdog {
 }
 
 impl WatchdogState {
-    /// Writes as many waiting frames as the pipe accepts. An error means that the watchdog has
-    /// stopped reading.
+    /// Writes as many frames as the pipe accepts. Fails if the watchdog has stopped reading.
     fn flush(&mut self) -> io::Result<()> {
         while let Some(frame) = self.unsent.front() {
             match self.pipe.write(&frame.encode()) {

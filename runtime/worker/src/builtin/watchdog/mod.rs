@@ -2,9 +2,8 @@
 //! beyond its lease (P7.4). It runs the worker's binary again, in its own session.
 //!
 //! A pipe tells it one deadline and every process group. Each command starts as that binary too
-//! (`launch`), and registers itself before `exec`, so no command runs unwatched. When the pipe
-//! closes, the watchdog kills all groups, waits for them to exit and reports the worker's death to
-//! the leader.
+//! (`launch`) and registers itself before `exec`, so none runs unwatched. When the pipe closes, the
+//! watchdog kills all groups, waits for them to exit and reports the worker's death to the leader.
 
 mod frame;
 mod handle;
@@ -22,8 +21,7 @@ use frame::{LAUNCH, NAME, WATCH};
 pub(super) use handle::Watchdog;
 pub use reporter::FailureReporter;
 
-/// The longest that a watchdog outlives its worker: 10 s for the handlers to exit, and 10 s to find
-/// a leader.
+/// How long a watchdog may outlive its worker: 10 s for handlers to exit, 10 s to find a leader.
 const OUTLIVES_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the watchdog or the launcher and returns its exit code, if this process was started as one.

@@ -21,8 +21,7 @@ use super::reporter::FailureReporter;
 use crate::builtin::attempt_dir;
 use crate::{Handlers, WorkConfig, host};
 
-/// The longest sleep while a group runs. Timers stop while the machine is suspended, but the lease
-/// clock does not.
+/// The longest sleep while a group runs. Unlike the lease clock, timers stop during a suspend.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// How long killed processes may take to exit. One that is blocked on a disk or a network file
 /// system exits only when that responds.
@@ -91,15 +90,13 @@ struct WatchedGroups {
 }
 
 impl WatchedGroups {
-    /// Applies the frames in the pipe. Returns true if the pipe is closed, which means the worker
-    /// is gone.
+    /// Applies the frames in the pipe. Returns true if it is closed, because the worker is gone.
     fn read_frames(&mut self, pipe: &Receiver) -> io::Result<bool> {
         let mut buffer = [0; 64 * FRAME_BYTES];
         loop {
             match pipe.try_read(&mut buffer) {
                 Ok(0) => return Ok(true),
-                // The data is whole frames, because writes are atomic and the buffer's size is a
-                // multiple of theirs.
+                // Writes are atomic and the buffer holds whole frames, so no frame is split.
                 Ok(length) => {
                     let (frames, _) = buffer[..length].as_chunks();
                     frames

@@ -15,8 +15,7 @@ use dtask_core::id::InstanceId;
 const NAMES: [&str; 5] =
     ["DTASK_NAME", "DTASK_INSTANCE", "DTASK_LEASE_MS", "DTASK_SERVER", "DTASK_ACCESS"];
 
-/// The part of a worker's [`WorkConfig`](crate::WorkConfig) that its watchdog needs to report its
-/// death.
+/// The part of a [`WorkConfig`](crate::WorkConfig) that a watchdog needs for its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureReporter {
     pub name: String,
