@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use crate::time::Timestamp;
 
-/// The reason why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("the data ends in the middle of a field")]
@@ -35,12 +34,10 @@ impl<'a> Cursor<'a> {
         Self { rest: bytes }
     }
 
-    /// The number of unread bytes.
     pub const fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// Reads the next `len` bytes.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let (head, tail) = self.rest.split_at_checked(len).ok_or(DecodeError::Truncated)?;
         self.rest = tail;

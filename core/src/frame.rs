@@ -24,8 +24,7 @@ pub enum WorkerFrame {
     Heartbeat {
         /// Increases by one with each heartbeat of a worker instance.
         seq: u64,
-        /// Every attempt that the worker holds: running, or fenced or declined but not yet
-        /// acknowledged.
+        /// Every attempt that the worker holds: running, or finished but not yet acknowledged.
         tokens: Vec<Token>,
     },
     /// Confirms that these attempts' handlers have started, with their start times.
@@ -54,7 +53,6 @@ pub enum WorkerFrame {
     Progress(Vec<(Token, Progress)>),
 }
 
-/// Progress as reported by a handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// From 0 to 100.
@@ -78,7 +76,6 @@ pub struct AttachedChunk {
     pub retained_from: u64,
 }
 
-/// One of a handler's two output streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pipe {
     Stdout,
@@ -99,8 +96,7 @@ pub struct Hello {
     pub queues: Vec<Box<str>>,
     /// Labels in the form `key=value`.
     pub labels: Vec<Box<str>>,
-    /// Every attempt that the worker holds. The leader resends any assigned attempt that is
-    /// missing.
+    /// Every attempt that the worker holds. The leader resends assigned ones that are missing.
     pub tokens: Vec<Token>,
     /// True if the worker accepts no new attempts.
     pub draining: bool,
@@ -108,13 +104,11 @@ pub struct Hello {
     pub lease: Duration,
 }
 
-/// The result of an attempt, as reported by the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptReport {
     pub token: Token,
     pub outcome: AttemptOutcome,
-    /// When the handler started, by the worker's clock. `None` if it never did or the time is
-    /// unknown.
+    /// When the handler started, by the worker's clock. `None` if it never did or that is unknown.
     pub started_at: Option<Timestamp>,
     /// When the handler finished, by the worker's clock.
     pub finished_at: Option<Timestamp>,
@@ -186,7 +180,6 @@ impl AttemptReport {
 /// A message from the leader to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderFrame {
-    /// The session is accepted.
     Welcome {
         session: SessionId,
         lease_ttl_ms: u64,
@@ -219,8 +212,7 @@ pub enum LeaderFrame {
         /// Determines the outcome that the worker reports.
         why: StopReason,
     },
-    /// Inclusive token ranges of reports that were committed or were stale. The worker forgets
-    /// them.
+    /// Inclusive token ranges of committed or stale reports, which the worker can forget.
     Acknowledged(Vec<(Token, Token)>),
     /// Requests an attempt's live output from `offset` on.
     Follow {
@@ -282,8 +274,7 @@ pub struct Assignment {
     pub run_timeout_ms: u64,
     /// The step's name. Empty unless the task is a workflow.
     pub step: Box<str>,
-    /// The results of the run's dependencies, as the JSON that `worker.proto` describes. May be
-    /// empty.
+    /// The results of the run's dependencies as JSON (see `worker.proto`). May be empty.
     pub upstreams: Bytes,
     /// The checkpoint that an earlier attempt of the run saved. May be empty.
     pub saved: Bytes,

@@ -1,5 +1,4 @@
-//! Access tokens and roles. The grants are replicated, and every node authorizes requests against
-//! them (P12.1).
+//! Access tokens and roles. Every node authorizes requests against the replicated grants (P12.1).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -11,7 +10,7 @@ use crate::{limits, namespace};
 /// All token grants, keyed by the token's name.
 pub type TokenGrants = BTreeMap<Box<str>, TokenGrant>;
 
-/// What a caller may do. The position of a variant is stored, so add new ones at the end.
+/// A caller's level of access. The position of a variant is stored, so add new ones at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Runs tasks, and cannot call the client API.
@@ -113,8 +112,7 @@ impl TokenGrant {
         namespace::matches_any(&self.queues, queue)
     }
 
-    /// The namespace that the token is restricted to, if any. An empty string is the default
-    /// namespace.
+    /// The namespace that the token is restricted to, if any. The default namespace is `""`.
     pub fn namespace(&self) -> Option<&str> {
         self.queues.first().map(|queue| if self.namespaced { namespace::of(queue) } else { "" })
     }

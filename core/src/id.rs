@@ -31,7 +31,7 @@ number!(
     Incarnation(u64)
 );
 number!(
-    /// The hash of a cluster's sorted (node id, incarnation) pairs (P4.1).
+    /// The hash of the founders' sorted (node id, incarnation) pairs (P4.1).
     ClusterId(u64)
 );
 number!(
@@ -39,8 +39,7 @@ number!(
     Slot(u32)
 );
 number!(
-    /// A record's creation number, which increases and is never reused (P8.1). For a task, this is
-    /// its incarnation.
+    /// A record's creation number, which is never reused (P8.1). For a task, it is the incarnation.
     Serial(u64)
 );
 number!(
@@ -63,13 +62,11 @@ impl InstanceId {
 }
 
 number!(
-    /// Identifies one connection of a worker. The host assigns it, and it is unique until the node
-    /// restarts.
+    /// Identifies one connection of a worker. The host keeps it unique until the node restarts.
     SessionId(u64)
 );
 number!(
-    /// Identifies a client request until its reply is sent. The host assigns it, and it is unique
-    /// until the node restarts.
+    /// Identifies a pending client request. The host keeps it unique until the node restarts.
     Ticket(u64)
 );
 number!(

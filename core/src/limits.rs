@@ -23,7 +23,6 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 pub const NAME_CHARS_MAX: usize = 128;
 /// A namespace. It counts towards the length of an id or queue, and leaves room for two UUIDs.
 pub const NAMESPACE_CHARS_MAX: usize = 32;
-/// The length of a cron expression.
 pub const CRON_CHARS_MAX: usize = 256;
 /// Cron expressions in one schedule. Each is evaluated for every fire time.
 pub const EXPRESSIONS_MAX: usize = 8;
@@ -59,8 +58,7 @@ pub const PRIORITY_MAX: u8 = 9;
 /// Live tasks in a cluster: a few GB per node (docs/reference/performance.md has the size of one).
 pub const LIVE_TASKS_MAX: u64 = 10_000_000;
 /// A namespace's quota: a million small tasks, or a tenth of the cluster's limit. Above it, the
-/// namespace accepts no new work. At twice the quota, its fire times are skipped and its steps
-/// fail.
+/// namespace accepts no new work. At twice that, its fire times are skipped and its steps fail.
 pub const NAMESPACE_QUOTA: u64 = 512 << 20;
 /// The quota charge for a task or run, in addition to its id, name and payload.
 pub const RECORD_COST: u64 = 512;
@@ -89,8 +87,7 @@ pub const ENTRY_BYTES_MAX: usize = 256 << 10;
 pub const ENTRY_RECORDS_MAX: usize = 20_000;
 /// Rows that one command may touch (P1.5), and runs that one entry may wake (P2.1).
 pub const ROWS_PER_COMMAND_MAX: usize = 1_000;
-/// Unfinished runs of one recurring task. Stopping it touches two rows per run in one command
-/// (P1.5).
+/// Unfinished runs of one schedule. Stopping it touches two rows per run in one command (P1.5).
 pub const UNFINISHED_RUNS_MAX: usize = 400;
 /// Registered worker instances: all connected ones, and as many again that have restarted.
 pub const INSTANCES_MAX: usize = 2 * WORKERS_MAX;
@@ -194,8 +191,7 @@ pub const LEASE_TTL_MAX: Duration = Duration::from_secs(3_600);
 pub const LEASE_HEARTBEAT: Duration = Duration::from_secs(3);
 /// The default time between asking a handler to stop and killing it (P7.6).
 pub const STOP_GRACE: Duration = Duration::from_secs(5);
-/// Terms increase by one per election and never reach this. A larger term means corruption or a
-/// faulty peer.
+/// Terms grow by one per election, so a larger one means corruption or a faulty peer.
 pub const TERM_MAX: u64 = 1 << 56;
 /// How far ahead a peer's term can be: a century of elections. One message must not be able to
 /// exhaust the terms.
@@ -249,7 +245,6 @@ pub const UPSTREAM_BYTES_TOTAL_MAX: usize = 256 << 20;
 pub const UPSTREAM_BYTES_PER_NAMESPACE_MAX: usize = UPSTREAM_BYTES_TOTAL_MAX / 4;
 /// Labels that a task requires, and likewise labels that it prefers.
 pub const TASK_LABELS_MAX: usize = 16;
-/// The length of a notification URL.
 pub const URL_BYTES_MAX: usize = 2_000;
 /// The period for which default notifications are limited.
 pub const NOTIFY_WINDOW: Duration = Duration::from_secs(600);

@@ -10,8 +10,7 @@ use crate::time::{Instant, Now, Timestamp};
 
 /// A deterministic state machine: its behaviour is a function of its fields, `now` and the input.
 pub trait Machine {
-    /// An event for the machine. Inputs are plain data, so a run can be recorded and replayed
-    /// (P1.1).
+    /// Inputs are plain data, so a run can be recorded and replayed (P1.1).
     type Input;
     /// An action that the machine asks its host to perform.
     type Effect;
@@ -19,8 +18,7 @@ pub trait Machine {
     /// Handles one input. It never fails, blocks or reads anything but its arguments.
     fn step(&mut self, now: Now, input: Self::Input, out: &mut Outbox<Self::Effect>);
 
-    /// When to wake the machine if no input arrives. Early and repeated wake-ups are harmless
-    /// (P1.4).
+    /// When to wake the machine if no input arrives. Extra wake-ups are harmless (P1.4).
     fn next_deadline(&self) -> Option<Deadline>;
 
     /// The input that signals only that time has passed.
@@ -74,12 +72,10 @@ pub struct Deadline {
     pub why: &'static str,
 }
 
-/// A time on the monotonic clock or on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeTime {
     Mono(Instant),
-    /// The wall clock can jump, so hosts sleep towards this for at most one second at a time
-    /// (P1.4).
+    /// The wall clock can jump, so hosts sleep at most [`WALL_SLEEP_MAX`] at a time (P1.4).
     Wall(Timestamp),
 }
 
@@ -104,8 +100,7 @@ impl Deadline {
     }
 }
 
-/// Owns a machine and its outbox. A host feeds it inputs, ends turns and takes the effects in
-/// order.
+/// A machine with its outbox. A host feeds it inputs, ends turns and takes the effects in order.
 #[derive(Debug)]
 pub struct Driver<M: Machine> {
     machine: M,

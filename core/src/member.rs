@@ -21,7 +21,6 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
-    /// The levels that this release supports.
     pub const SUPPORTED: Self = Self { min: LEVEL_1, max: LEVEL_2 };
 
     pub const fn supports(self, level: u32) -> bool {

@@ -19,8 +19,7 @@ pub fn local_name<'a>(namespace: &str, name: &'a str) -> &'a str {
     rest.and_then(|rest| rest.strip_prefix('/')).unwrap_or(name)
 }
 
-/// Prefixes `name` with `namespace`, unless it already has that prefix. The result is always inside
-/// the namespace.
+/// Prefixes `name` with `namespace` if necessary. The result is always inside the namespace.
 pub fn qualify(namespace: &str, name: &str) -> String {
     match namespace {
         "" => name.into(),

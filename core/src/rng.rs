@@ -13,8 +13,7 @@ impl Rng {
         Self { state: seed }
     }
 
-    /// Derives an independent generator for `label`, so that adding a draw to one does not shift
-    /// the other.
+    /// Derives an independent generator for `label`, so that draws from one do not shift the other.
     pub fn fork(&self, label: &str) -> Self {
         Self::new(xxh3_64_with_seed(label.as_bytes(), self.state))
     }

@@ -19,7 +19,7 @@ impl Instant {
         self.0
     }
 
-    /// Time passed since `earlier`; zero when `earlier` lies in the future.
+    /// The time since `earlier`, or zero if that is in the future.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -71,7 +71,7 @@ impl Timestamp {
         self.0
     }
 
-    /// Time passed since `earlier`; zero when `earlier` lies in the future.
+    /// The time since `earlier`, or zero if that is in the future.
     pub const fn since(self, earlier: Self) -> Duration {
         let micros = self.0.saturating_sub(earlier.0);
         Duration::from_micros(if micros < 0 { 0 } else { micros as u64 })

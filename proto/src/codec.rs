@@ -14,15 +14,13 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 
 use crate::{PARTS_MAX, v1};
 
-/// The maximum size of a worker's hello or heartbeat, well above what its names and fencing tokens
-/// need.
+/// The largest hello or heartbeat of a worker, well above what its names and fencing tokens need.
 const TOKENS_BYTES_MAX: usize = 2 << 20;
 
 /// A codec that encodes `S` and decodes `R`.
 #[derive(Default)]
 pub(crate) struct ProtoCodec<S, R>(PhantomData<(S, R)>);
 
-/// The encoder or decoder for messages of type `M`.
 pub(crate) struct MessageCodec<M>(PhantomData<M>);
 
 impl<S: Message + 'static, R: Message + Default + 'static> Codec for ProtoCodec<S, R> {

@@ -1,5 +1,5 @@
-//! Generated messages of `dtask/v1/*.proto`; with feature `grpc` also clients and servers, with
-//! feature `json` also DTask's JSON mapping of the client API.
+//! The messages generated from `dtask/v1/*.proto`. The feature `grpc` adds clients and servers, and
+//! the feature `json` adds DTask's JSON mapping of the client API.
 
 #[allow(clippy::all, missing_docs, unreachable_pub, reason = "generated code")]
 pub mod v1 {

@@ -18,9 +18,7 @@ include!(concat!(env!("OUT_DIR"), "/kinds.rs"));
 pub struct RpcSchema {
     /// The RPC's comment in its `.proto` file.
     pub description: String,
-    /// The name of the request message.
     pub request: String,
-    /// The name of the response message.
     pub response: String,
 }
 

@@ -41,8 +41,7 @@ pub struct TryId(pub u32);
 pub enum Input {
     /// Time has passed. The first `Wake` sends the request.
     Wake,
-    /// The event-loop iteration ends (P1.2). The client batches nothing, so this has no special
-    /// effect.
+    /// The event-loop iteration ends (P1.2). The client batches nothing, so this acts like `Wake`.
     Flush,
     /// A try has finished. The host sends this once for every `Send` that was not abandoned.
     Finished { attempt: TryId, result: TryResult },
@@ -66,7 +65,6 @@ pub enum TryResult {
     Unknown,
 }
 
-/// An action that the client asks its host to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send the request, and report the result with one `Input::Finished`.
@@ -82,7 +80,6 @@ pub enum Effect {
     Done(CallOutcome),
 }
 
-/// The result of a whole call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallOutcome {
     /// A final reply arrived, and the host has it.

@@ -39,7 +39,6 @@ pub struct Client {
     next: usize,
     hint: Option<Box<str>>,
     hops: u8,
-    /// The number of backoffs so far.
     waits: u32,
     /// Consecutive tries that did not reach their node.
     unreached: u32,

@@ -40,7 +40,6 @@ pub(super) struct Bootstrap {
     pub(super) forming: Option<Vec<(NodeId, Incarnation)>>,
 }
 
-/// How to respond to a peer's introduction.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum IntroductionResponse {
     Ignore,
@@ -90,15 +89,13 @@ impl Bootstrap {
             && let Some(earlier) = self.known.insert(from.0, from.1)
             && earlier != from.1
         {
-            // If this happens once, the directory was emptied. If it repeats, two nodes share an
-            // id.
+            // A single change means an emptied directory. Repeated changes mean a shared id.
             return duplicate_id(from.0);
         }
         if wants_reply { IntroductionResponse::Reply } else { IntroductionResponse::Ignore }
     }
 
-    /// Adopts the founder list of an existing cluster, if it matches this node's configuration and
-    /// incarnation.
+    /// Adopts a cluster's founder list if it matches this node's configuration and incarnation.
     pub(super) fn on_founders(
         &mut self,
         config: &ConsensusConfig,

@@ -25,8 +25,7 @@ pub struct ConsensusConfig {
     pub heartbeat_ticks: usize,
     /// The minimum election timeout in ticks. The maximum is just below twice this.
     pub election_ticks: usize,
-    /// The limit on proposed but uncommitted bytes. A larger entry is accepted if it is the only
-    /// one.
+    /// The limit on uncommitted bytes. A larger entry is accepted if it is the only one.
     pub uncommitted_bytes_max: usize,
     /// The voters' addresses from `--peer`, used only in messages for the operator.
     pub addresses: Vec<(NodeId, Box<str>)>,
@@ -58,7 +57,6 @@ impl ConsensusConfig {
         }
     }
 
-    /// Formats a node's id and address for a message.
     pub(super) fn describe(&self, id: NodeId) -> String {
         match self.addresses.iter().find(|(known, _)| *known == id) {
             Some((_, address)) => format!("node {id} at {address}"),

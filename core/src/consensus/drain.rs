@@ -1,5 +1,4 @@
-//! Processes raft-rs's `Ready`s at the end of a turn (an event-loop iteration), using its
-//! asynchronous API (P3.1).
+//! Drains raft-rs's asynchronous `Ready`s at the end of a turn (an event-loop iteration; P3.1).
 
 use alloc::vec::Vec;
 
@@ -17,8 +16,7 @@ use crate::id::NodeId;
 use crate::seeded_bugs::Bug;
 
 impl RaftGroup {
-    /// Processes every pending `Ready`. Outgoing messages are appended to `outgoing`, and all other
-    /// work to `turn`.
+    /// Processes every pending `Ready`. Messages go to `outgoing`, and all other work to `turn`.
     pub(super) fn drain(&mut self, turn: &mut Turn, outgoing: &mut Vec<(NodeId, RaftMessage)>) {
         self.try_reads();
         self.release_held(outgoing);
@@ -61,8 +59,7 @@ impl RaftGroup {
         let after_persist = ready.take_persisted_messages();
         self.call(|raw| raw.advance_append_async(ready));
         if self.unsynced.is_empty() {
-            // No write is pending. Without this call, raft-rs's list of `Ready`s would grow
-            // forever.
+            // No write is pending. Without this call, raft-rs would keep every `Ready` forever.
             let number = self.last_ready;
             self.call(|raw| raw.on_persist_ready(number));
         }
@@ -70,8 +67,7 @@ impl RaftGroup {
         for ReadState { index, request_ctx } in reads {
             self.reads.on_response(&request_ctx, index, &mut turn.reads);
         }
-        // P3.3: a leader may send appends before its own fsync, but not before its term and vote
-        // are durable.
+        // P3.3: a leader may send appends before its fsync, if its term and vote are durable.
         self.send_or_hold(self.unsynced.newest_vote(), immediate, turn, outgoing);
         // P3.2, upholds S4: a follower's or candidate's messages wait for every earlier `Persist`,
         // even if their own `Ready` wrote nothing. An append that is repeated during the fsync of
@@ -106,8 +102,7 @@ impl RaftGroup {
         self.persist(written, entries, meta.map(LogMetadata::Reset), turn);
     }
 
-    /// Emits the record that allows older segments to be deleted, after all other records of this
-    /// turn.
+    /// Emits the record that allows older segments to be deleted. It is the last one of the turn.
     fn persist_compaction(&mut self, turn: &mut Turn) {
         let Some(meta) = self.compacted.take() else { return };
         if meta.index < self.raw.store().snapshot_index() {

@@ -79,8 +79,7 @@ pub(super) struct RaftGroup {
     pub(super) inbound: InboundSnapshot,
     pub(super) compacted: Option<SnapshotMeta>,
     pub(super) role: RoleState,
-    /// The latest term in which this node, as leader, committed an entry. ReadIndex needs such an
-    /// entry.
+    /// The latest term in which this node committed an entry as leader, which ReadIndex requires.
     pub(super) committed_term: u64,
     /// The leader at the time that pending reads were last retried.
     pub(super) read_leader: u64,
@@ -282,9 +281,8 @@ impl RaftGroup {
     }
 
     /// Handles a follower that lost delivered chunks of the snapshot at `index`. Reporting a
-    /// failure makes raft-rs probe the follower and send a snapshot again. The request itself is
-    /// not passed on, because it would tie raft-rs to an index that the newest snapshot may not
-    /// have.
+    /// failure makes raft-rs probe the follower and resend a snapshot. The request is not passed
+    /// on, because it would tie raft-rs to an index that the newest snapshot may not have.
     fn on_snapshot_lost(&mut self, to: NodeId, index: u64) {
         if self.outbound.lost(to, index) {
             self.call(|raw| raw.report_snapshot(to.0, SnapshotStatus::Failure));

@@ -9,7 +9,6 @@ use crate::id::NodeId;
 
 #[derive(Default)]
 pub(super) struct InboundSnapshot {
-    /// The transfer that started most recently.
     transfer: Option<InboundTransfer>,
     /// The newest `MsgSnapshot`, which waits for its data.
     held: Option<raft::eraftpb::Message>,
@@ -88,7 +87,6 @@ impl InboundSnapshot {
         true
     }
 
-    /// Records that the node could not use snapshot `index`.
     pub(super) fn failed(&mut self, index: u64) {
         if let Some(InboundTransfer { id, stage }) = self.transfer
             && id.index == index

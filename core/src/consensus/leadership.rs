@@ -17,8 +17,7 @@ impl RaftGroup {
         self.propose_entry(data, EntryType::EntryNormal)
     }
 
-    /// Proposes a membership change. raft-rs replaces it with an empty entry if another may be
-    /// pending.
+    /// If another change may be pending, raft-rs replaces this one with an empty entry.
     pub(super) fn propose_conf_change(
         &mut self,
         change_entry: ConfChangeEntry,

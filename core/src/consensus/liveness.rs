@@ -1,4 +1,4 @@
-//! Which followers have recently responded to this node.
+//! Tracks which followers have recently responded to this node.
 //!
 //! raft-rs's `recent_active` cannot answer that: the leader clears it for every follower at each
 //! quorum check, so a healthy follower looks dead until its next response arrives.
@@ -28,7 +28,6 @@ impl Liveness {
         }
     }
 
-    /// Forgets the peers whose latest response is older than the timeout.
     pub(super) fn expire(&mut self, tick: u64) {
         self.responded.retain(|_, at| tick - *at <= self.timeout_ticks);
     }

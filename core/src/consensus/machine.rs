@@ -64,8 +64,7 @@ impl Consensus {
             }
             None => ConsensusStage::Bootstrapping { bootstrap: Bootstrap::new(&config), tick: 0 },
         };
-        // The group has copied what it needs. Only the boot count is used again, when bootstrap
-        // completes.
+        // The group has copied the rest. Only the boot count is needed once bootstrap completes.
         let recovered = Recovered { boot_count: recovered.boot_count, ..Recovered::default() };
         Self {
             config,
@@ -221,8 +220,7 @@ impl Consensus {
         }
     }
 
-    /// Reports that the received snapshot at `index` could not be decoded or saved. The leader will
-    /// resend it.
+    /// Reports that snapshot `index` could not be decoded or saved. The leader will resend it.
     pub fn snapshot_failed(&mut self, index: u64) {
         if let ConsensusStage::Running(group) = &mut self.stage {
             group.inbound.failed(index);
@@ -276,8 +274,7 @@ impl Consensus {
         }
     }
 
-    /// Sends this node's addresses and feature levels to `to` (P3.6). Does nothing during
-    /// bootstrap.
+    /// Sends this node's addresses and feature levels to `to`, except during bootstrap (P3.6).
     pub fn announce(&mut self, to: NodeId, member: NodeInfo) {
         if self.formed.is_some() {
             self.replies.push(self.envelope(to, EnvelopeBody::Announce(member)));
@@ -326,7 +323,6 @@ impl Consensus {
         self.role_state().role
     }
 
-    /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         self.role_state().leader
     }
@@ -350,7 +346,6 @@ impl Consensus {
         self.formed.as_ref().map(|(cluster, _)| *cluster)
     }
 
-    /// The nodes that bootstrapped the cluster, with their incarnations.
     pub fn founders(&self) -> Option<&[(NodeId, Incarnation)]> {
         self.formed.as_ref().map(|(_, voters)| &**voters)
     }

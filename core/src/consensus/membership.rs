@@ -41,15 +41,13 @@ pub struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberStatus {
     Member,
-    /// The id belongs to a member with another incarnation: its disk was lost, or two nodes share
-    /// the id.
+    /// The id is registered with another incarnation: a disk was lost, or two nodes share the id.
     IncarnationMismatch,
     Removed,
     /// The id is higher than any assigned one, so this membership is outdated.
     NotYetKnown,
 }
 
-/// A single change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Adds the node with this incarnation as a learner, under the next id.
@@ -64,8 +62,7 @@ pub enum MembershipChange {
 /// The content of a configuration change entry in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfChangeEntry {
-    /// The membership version that the change was proposed for. It has no effect on any other
-    /// version.
+    /// The membership version that the change was proposed for. It has no effect on any other.
     pub base_version: u64,
     pub change: MembershipChange,
 }
@@ -107,17 +104,14 @@ impl Membership {
         self.get(id).is_some()
     }
 
-    /// All member ids in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().map(|member| member.id)
     }
 
-    /// The voters' ids in ascending order.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().filter(|member| member.votes).map(|member| member.id)
     }
 
-    /// The learners' ids in ascending order.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().filter(|member| !member.votes).map(|member| member.id)
     }
@@ -181,8 +175,7 @@ impl Membership {
         Some(next)
     }
 
-    /// Checks the ordering, the limits and that there is a voter. raft-rs panics on other
-    /// memberships.
+    /// Checks the order, the limits and that a voter exists. raft-rs panics on other memberships.
     pub(crate) fn is_valid(&self) -> bool {
         self.nodes.is_sorted_by(|a, b| a.id < b.id)
             && self.nodes.first().is_some_and(|first| first.id != NodeId(0))
@@ -258,7 +251,6 @@ impl ConfChangeEntry {
         out.into()
     }
 
-    /// Returns `None` if `data` is not a valid configuration change entry.
     pub fn decode(data: &[u8]) -> Option<Self> {
         let mut from = Cursor::new(data.strip_prefix(&Self::PREFIX)?);
         let (kind, base_version, argument) = (from.u8().ok()?, from.u64().ok()?, from.u64().ok()?);

@@ -52,7 +52,6 @@ pub struct DigestCheckpoint {
     pub digest: u128,
 }
 
-/// The content of an [`Envelope`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EnvelopeBody {
     /// Bootstrap: announces the sender's incarnation and its configured voters.
@@ -75,8 +74,7 @@ pub enum EnvelopeBody {
         /// The sender's membership version.
         changes: u64,
     },
-    /// P3.6, P15.2: the sender's addresses and feature levels, for the leader to replicate. It may
-    /// be lost.
+    /// P3.6, P15.2: the sender's addresses and levels, for the leader to replicate. It may be lost.
     Announce(NodeInfo),
     /// The Raft messages of one event-loop iteration, in order.
     Raft(Vec<RaftMessage>),
@@ -109,7 +107,6 @@ pub struct RaftMessage {
     pub priority: i64,
 }
 
-/// An entry of the replicated log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEntry {
     pub index: u64,
@@ -180,7 +177,6 @@ pub struct SnapshotChunk {
     pub last: bool,
 }
 
-/// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RaftRole {
     Leader,

@@ -17,8 +17,7 @@ const REPLY_TIMEOUT_TICKS: u64 = 600;
 
 struct OutboundTransfer {
     message: RaftMessage,
-    /// The tick at which the chunks were delivered, and the tick at which the message was last
-    /// sent.
+    /// The ticks at which the chunks were delivered and the message was last sent.
     delivered: Option<(u64, u64)>,
 }
 
@@ -63,7 +62,6 @@ impl OutboundSnapshots {
         this && self.end(to)
     }
 
-    /// Ends all transfers, when leadership is lost.
     pub(super) fn clear(&mut self) {
         self.to.clear();
     }

@@ -48,8 +48,7 @@ impl PendingReads {
         id
     }
 
-    /// Retries without waiting, because a new leader or its first commit may let the request
-    /// succeed.
+    /// Skips the retry delay, because a new leader or its first commit may let a request succeed.
     pub(super) fn retry_now(&mut self) {
         self.due = !self.waiting.is_empty();
     }

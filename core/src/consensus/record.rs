@@ -1,5 +1,4 @@
-//! The data that consensus asks to persist, and the data that it recovers at startup. `crate::log`
-//! encodes both.
+//! The data that consensus persists and recovers at startup. `crate::log` encodes it.
 
 use alloc::vec::Vec;
 
@@ -29,8 +28,7 @@ pub enum LogMetadata {
         /// Sorted by node id.
         voters: Vec<(NodeId, Incarnation)>,
     },
-    /// A local snapshot up to this index is durable, so older segments and snapshots can be
-    /// deleted.
+    /// A local snapshot at this index is durable, so older segments and snapshots can be deleted.
     Compacted(SnapshotMeta),
     /// A snapshot received from a peer replaces the log and the state (P4.3).
     Reset(SnapshotMeta),

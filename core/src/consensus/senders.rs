@@ -10,9 +10,8 @@ use super::message::EnvelopeBody;
 use crate::id::{ClusterId, Incarnation, NodeId};
 
 impl Consensus {
-    /// P4.1, P13.1: whether the sender is a member, or has joined since this node's membership was
-    /// last updated. Refusing the latter could keep the only node with the newest entries from
-    /// being elected.
+    /// P4.1, P13.1: whether the sender is a member, or joined too recently for this node to know.
+    /// Refusing the latter could keep the only node with the newest entries from being elected.
     pub(super) fn is_member(
         &self,
         from: (NodeId, Incarnation),
@@ -89,8 +88,7 @@ impl Consensus {
         }
     }
 
-    /// Handles a rejection. Only a bootstrapping node halts, so that a peer cannot evict a member
-    /// this way.
+    /// Only a bootstrapping node halts on a rejection, so that a peer cannot evict a member.
     pub(super) fn on_rejected(&mut self, from: NodeId, cluster: Option<ClusterId>, reason: &str) {
         let (id, named) = (self.config.id, self.config.describe(from));
         match self.stage {

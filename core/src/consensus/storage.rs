@@ -159,8 +159,7 @@ impl raft::Storage for MemoryLog {
         Ok(self.last())
     }
 
-    /// P13.5: a node that joined after the snapshot was taken is not listed in it and would refuse
-    /// it.
+    /// P13.5: a node that joined after the snapshot is not listed in it and would refuse it.
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
         let is_listed = self.snapshot.members.contains(NodeId(to));
         if self.snapshot.index == 0 || self.snapshot.index < request_index || !is_listed {

@@ -10,8 +10,7 @@ use crate::id::{ClusterId, NodeId};
 use crate::member::NodeInfo;
 
 /// The work that the node must perform for everything that consensus received since the last drain.
-///
-/// Order matters only within a field, and the fields can be processed in any order.
+/// Handle `installed` before `chunks`, and `committed` before `role` (P3.6).
 #[derive(Debug, Default, PartialEq)]
 pub struct Turn {
     /// Records to make durable, in this order.
@@ -28,7 +27,7 @@ pub struct Turn {
     /// one, and `last` ends it. Decode them into a shadow state, save the file, then call
     /// `snapshot_received` or `snapshot_failed` (P10.2).
     pub chunks: Vec<SnapshotChunk>,
-    /// Raft installed this received snapshot. Swap in the shadow state before anything else.
+    /// Raft installed this received snapshot. Swap in the shadow state.
     pub installed: Option<SnapshotMeta>,
     /// Raft does not need the received snapshot at this index. Drop the shadow state.
     pub refused_snapshot: Option<u64>,
@@ -40,11 +39,9 @@ pub struct Turn {
     pub role: Option<RoleState>,
     /// The node must print this message and stop. Consensus ignores all further input.
     pub halt: Option<String>,
-    /// Non-fatal problems to log.
     pub warnings: Vec<String>,
 }
 
-/// A node's role, term and known leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleState {
     pub role: RaftRole,
@@ -56,7 +53,6 @@ pub struct RoleState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// A request to send a local snapshot file to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendSnapshot {
     pub to: NodeId,
@@ -69,8 +65,7 @@ pub struct SendSnapshot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
     NotLeader,
-    /// A leadership transfer is in progress, or too many bytes are uncommitted. Retry in a later
-    /// turn.
+    /// A leadership transfer is in progress, or too many bytes are uncommitted. Retry later.
     Busy,
 }
 

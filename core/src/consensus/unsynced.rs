@@ -11,7 +11,6 @@ struct UnsyncedRecord {
     written: WriteReason,
 }
 
-/// The reason why a record was written.
 pub(super) enum WriteReason {
     /// The raft-rs `Ready` with this number had to be synced.
     Ready {
@@ -25,7 +24,6 @@ pub(super) enum WriteReason {
     Compaction,
 }
 
-/// The kind of data that a record adds to the log.
 #[derive(PartialEq, Eq)]
 pub(super) enum Appended {
     Entries,

@@ -1,5 +1,4 @@
-//! Validates incoming Raft messages. It rejects those that would make raft-rs panic and those that
-//! no correct peer sends.
+//! Rejects incoming Raft messages that would make raft-rs panic or that no correct peer sends.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,7 +9,6 @@ use super::message::RaftMessage;
 use crate::id::NodeId;
 use crate::limits::{NUMBER_MAX, TERM_MAX, TERMS_AHEAD_MAX};
 
-/// The part of the local Raft state that validation needs.
 pub(super) struct RaftView {
     pub(super) me: NodeId,
     pub(super) term: u64,
@@ -69,15 +67,14 @@ pub(super) fn validate(
         return Err(malformed(format!("{kind:?} of term {}", message.term)));
     }
     if message.priority != 0 {
-        // DTask uses no priorities. raft-rs panics if it refuses a vote for its priority in term
-        // zero.
+        // DTask uses no priorities. raft-rs panics if it refuses a vote by priority in term zero.
         return Err(malformed(format!("{kind:?} of priority {}", message.priority)));
     }
     match kind {
         Kind::MsgAppend => entries(message),
         Kind::MsgHeartbeat if message.term >= view.term && message.commit > view.last_index => {
             // A heartbeat's commit index never exceeds what this node acknowledged, and it
-            // acknowledges only durable entries. raft-rs would panic on this and on every later
+            // acknowledges only durable entries. raft-rs would panic on this and every later
             // heartbeat.
             Err(InvalidMessage::LostTail(format!(
                 "the log ends at index {}, but the node had acknowledged index {} to the leader",
@@ -140,8 +137,7 @@ fn snapshot(message: &RaftMessage, me: NodeId) -> Result<(), InvalidMessage> {
     let Some(meta) = &message.snapshot else {
         return Err(malformed("a snapshot without its metadata".into()));
     };
-    // Recovery treats an impossibly large index as corruption, so installing it would disable the
-    // node.
+    // Recovery treats such a large index as corruption, so installing it would disable the node.
     if !(1..=NUMBER_MAX).contains(&meta.index) || meta.term == 0 || meta.term > message.term {
         return Err(malformed(format!("a snapshot at {}/{}", meta.index, meta.term)));
     }

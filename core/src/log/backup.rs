@@ -1,5 +1,4 @@
-//! The header of a backup file, which is followed by a snapshot (docs/internals/storage.md, "A
-//! backup").
+//! The header that precedes the snapshot in a backup file (docs/internals/storage.md, "A backup").
 
 use alloc::vec::Vec;
 
@@ -22,7 +21,6 @@ pub struct BackupHeader {
     pub meta: SnapshotMeta,
 }
 
-/// The reason why a backup's header cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     #[error("the file is not a DTask backup")]
@@ -37,8 +35,7 @@ pub enum BackupError {
 }
 
 impl BackupHeader {
-    /// An upper bound on the encoded size. Reading this much of a file is enough to decode its
-    /// header.
+    /// An upper bound on the encoded size, so reading this much of a file is enough to decode it.
     pub const BYTES_MAX: usize = 4096;
 
     pub fn encode(&self) -> Bytes {

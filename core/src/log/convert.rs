@@ -23,17 +23,12 @@ pub struct LegacyLog {
 }
 
 impl LegacyLog {
-    /// The format version that a33e213 wrote.
     pub const VERSION: u32 = LogVersion::Legacy.version();
 
     /// The magic bytes and the version with which each segment of that format starts.
     pub const SIGNATURE: [u8; 12] = *b"DTASKLOG\x01\0\0\0";
 
-    /// Like [`recover`](super::recover()), for a log of format 1. `convert_entry` converts the data
-    /// of one entry.
-    ///
-    /// # Errors
-    /// See [`RecoverError`].
+    /// Like [`recover`](super::recover()), for format 1. `convert_entry` converts an entry's data.
     pub fn recover(
         owner: &ExpectedOwner,
         segments: &BTreeMap<u64, impl AsRef<[u8]>>,

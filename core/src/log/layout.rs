@@ -22,7 +22,7 @@ const MAGIC: &[u8; 8] = b"DTASKLOG";
 /// A log format that this release reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LogVersion {
-    /// Written by release a33e213. It has raft's lists of node ids in place of the table of members.
+    /// Written by release a33e213. It stores raft-rs's lists of node ids in place of `Membership`.
     Legacy,
     /// The only format that this release writes.
     Current,
@@ -98,7 +98,6 @@ pub(super) enum RecordBody {
     Persist { metadata: Option<LogMetadata>, entries: Vec<LogEntry> },
 }
 
-/// A decoded log record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogRecord {
     pub(super) len: usize,

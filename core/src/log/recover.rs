@@ -212,8 +212,7 @@ impl LogReplay {
         }
     }
 
-    /// The record at `at`, if it continues the chain. `Some(None)` if it does but cannot be
-    /// decoded.
+    /// The record at `at`, if it continues the chain. `Some(None)` means that it is undecodable.
     fn next_record(&self, bytes: &[u8], at: usize) -> Option<Option<LogRecord>> {
         let (link, ..) = layout::verify_record(bytes.get(at..)?)?;
         let continues = link.seed == self.tail.seed
@@ -234,8 +233,7 @@ impl LogReplay {
     fn was_durable(&self, bytes: &[u8], at: usize) -> bool {
         let end = self.tail.offset;
         (at..bytes.len()).step_by(layout::ALIGN).any(|position| {
-            // Compare the record's offset field first, which rules out almost every position
-            // cheaply.
+            // Compare the offset field first, which rules out almost every position cheaply.
             let own = end + (position - at) as u64;
             bytes.get(position + 32..position + 40) == Some(&own.to_le_bytes()[..])
                 && layout::verify_record(&bytes[position..]).is_some_and(|(link, ..)| {

@@ -35,7 +35,6 @@ pub(super) struct LogTail {
 }
 
 impl LogTail {
-    /// Updates the state for one more record.
     pub(super) fn apply(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         match &persist.metadata {

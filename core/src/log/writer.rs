@@ -1,7 +1,5 @@
-//! Turns [`Persist`]s into disk operations.
-//!
-//! The writer tracks the end of the log, starts new segments and decides which files to delete. It
-//! performs no I/O itself.
+//! Turns [`Persist`]s into disk operations without performing any I/O. The writer tracks the end of
+//! the log, starts new segments and decides which files to delete.
 
 use alloc::vec::Vec;
 
@@ -147,7 +145,6 @@ impl LogWriter {
         self.marked = self.tail.offset;
     }
 
-    /// Whether the last record is an idle marker.
     pub const fn is_marked(&self) -> bool {
         self.marked == self.tail.offset
     }
@@ -243,8 +240,7 @@ impl LogWriter {
         tail.segments.push_back(Segment { number, highest: 0 });
     }
 
-    /// Preallocates the next segment once this one is half full, so that no append waits for
-    /// zero-filling.
+    /// Preallocates the next segment once this one is half full, so no append waits for it.
     fn prepare_spare(&mut self, ops: &mut Vec<DiskOp>) {
         if self.spare.is_none() && self.position() * 2 > self.tail.len {
             let number = self.tail.segments.back().map_or(1, |segment| segment.number) + 1;
@@ -278,7 +274,6 @@ impl LogWriter {
     }
 }
 
-/// Records that are buffered for a single write.
 #[derive(Default)]
 struct WriteBuffer {
     bytes: Vec<u8>,

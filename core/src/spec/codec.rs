@@ -102,7 +102,6 @@ fn read_debounce(from: &mut Cursor<'_>) -> Result<Debounce, DecodeError> {
     })
 }
 
-/// Reads the optional fields that end a profile.
 fn read_tail(from: &mut Cursor<'_>, profile: &mut Profile) -> Result<(), DecodeError> {
     let Profile { key, debounce, conditions, about: TaskMetadata { owner, tags }, .. } = profile;
     *owner = from.text()?.into();

@@ -1,5 +1,4 @@
-//! The optional settings of a task: deadlines, worker requirements, dependencies, notifications and
-//! retention.
+//! A task's optional settings: deadlines, placement, dependencies, notifications and retention.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -19,9 +18,8 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::member::LEVEL_2;
 
-/// The task type of the notifications that are sent for an [`NotifyEvent`].
+/// The task type of the notifications that are sent for a [`NotifyEvent`].
 pub const NOTIFY_KIND: &str = "http";
-/// The queue of notification tasks.
 pub const NOTIFY_QUEUE: &str = "notify";
 /// The prefix of the label `worker=NAME`, which every worker has implicitly.
 pub const WORKER_LABEL: &str = "worker=";
@@ -45,14 +43,12 @@ pub struct Conditions {
     pub needs: WorkerRequirements,
     /// The sorted ids of the tasks that this one depends on.
     pub after: Vec<Box<str>>,
-    /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
     /// Notification URLs, sorted by event.
     pub notify: Vec<(NotifyEvent, Box<str>)>,
     /// The delay after which a run that has not started counts as late.
     pub late_after_ms: Option<u64>,
-    /// How long history keeps finished runs, or [`KEEP_FOREVER`]. `None` uses the cluster's
-    /// default.
+    /// How long history keeps finished runs, or [`KEEP_FOREVER`]. `None` uses the cluster default.
     pub retain_ms: Option<u64>,
     /// The task opts out of the cluster's default notifications. Level 2.
     pub no_default_notify: bool,
@@ -83,7 +79,7 @@ pub enum NotifyEvent {
     Late,
     /// A fire time was skipped by `misfire` or `catch_up`. Level 2.
     Missed,
-    /// A fire time was skipped because an earlier run has not ended. Level 2.
+    /// A fire time was skipped because an earlier run has not finished. Level 2.
     Overlap,
 }
 
@@ -133,7 +129,6 @@ pub static NONE: Conditions = Conditions {
 };
 
 impl WorkerRequirements {
-    /// The number of worker slots that a run occupies.
     pub const fn slots(&self) -> u32 {
         self.extra_slots.saturating_add(1)
     }
@@ -244,7 +239,7 @@ pub struct ConditionsDraft<'a> {
     pub notify: Vec<(&'a str, &'a str)>,
     /// Valid only with a URL for the event `late`.
     pub late_after_ms: Option<i64>,
-    /// At least the deduplication window.
+    /// At least the deduplication window, or [`RETAIN_FOREVER`].
     pub retain_ms: Option<i64>,
 }
 

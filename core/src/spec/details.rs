@@ -10,15 +10,13 @@ use crate::time::Timestamp;
 /// The optional settings of a schedule. The default has none of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScheduleDetails {
-    /// A cron schedule does not fire before this time. An interval keeps its start in the rule
-    /// instead.
+    /// A cron schedule does not fire before this time. An interval keeps its start in its rule.
     pub starts_at: Option<Timestamp>,
     /// The schedule does not fire after this time.
     pub ends_at: Option<Timestamp>,
     /// Dates on which a cron schedule does not fire. Sorted and unique.
     pub except: Vec<ExcludedDate>,
-    /// The schedule ends after this many scheduled runs. Fire times skipped on arrival do not
-    /// count.
+    /// The schedule ends after this many scheduled runs, not counting those skipped on arrival.
     pub max_runs: Option<u32>,
     /// The task is paused after this many consecutive failed runs.
     pub pause_after_failures: Option<u32>,

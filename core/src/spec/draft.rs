@@ -29,8 +29,7 @@ use super::zone;
 use crate::time::Timestamp;
 use crate::{limits, namespace};
 
-/// An unvalidated task, as a client sent it. `None` selects the default, and numbers have their
-/// wire types.
+/// An unvalidated task from a client. `None` selects the default, and numbers have wire types.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskDraft<'a> {
     /// Required. The API layer generates a UUIDv7 if the client gave none (P8.3).
@@ -48,8 +47,7 @@ pub struct TaskDraft<'a> {
     pub at: Option<Timestamp>,
     /// The interval of a schedule. Excludes `at` and `cron`.
     pub every_ms: Option<i64>,
-    /// The origin of `every_ms` (by default the time of the submit), or the earliest time for
-    /// `cron`.
+    /// The origin of `every_ms` (by default the submit time), or the earliest time for `cron`.
     pub starts_at: Option<Timestamp>,
     pub ends_at: Option<Timestamp>,
     /// Dates on which `cron` does not fire: `2026-12-25`, or `12-25` for every year.
@@ -61,8 +59,7 @@ pub struct TaskDraft<'a> {
     pub from_finish: Option<bool>,
     /// A cron expression. Excludes `at` and `every_ms`.
     pub cron: Option<&'a str>,
-    /// The IANA zone that `cron` is read in; `None` means UTC. Without `cron` the name is
-    /// checked and then ignored.
+    /// The IANA zone of `cron`. `None` means UTC. Without `cron`, it is validated and ignored.
     pub timezone: Option<&'a str>,
     pub dst_gap: Option<DstGap>,
     pub dst_fold: Option<DstFold>,
@@ -334,7 +331,6 @@ impl TaskDraft<'_> {
         })))
     }
 
-    /// Validates the optional settings of a schedule.
     fn details(&self, errors: &mut FieldErrors) -> Option<ScheduleDetails> {
         if self.cron.is_none() && !self.except.is_empty() {
             errors.0.push(FieldError::invalid(

@@ -22,7 +22,6 @@ pub enum InvalidReason {
     CronInvalid,
     TimezoneUnknown,
     PayloadTooLarge,
-    /// The dependencies of a workflow's steps form a cycle.
     StepCycle,
     /// Any other validation error.
     FieldInvalid,
@@ -42,7 +41,6 @@ impl InvalidReason {
 }
 
 impl FieldError {
-    /// Creates an error with the reason `FIELD_INVALID`.
     pub fn invalid(
         field: impl Into<String>,
         detail: impl Into<String>,

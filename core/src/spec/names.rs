@@ -43,8 +43,7 @@ pub fn check_time(field: &str, time: Option<Timestamp>) -> Result<(), FieldError
     }
 }
 
-/// Validates a name, which may be empty: its length, and that it has no control characters or
-/// surrounding spaces.
+/// Refuses excess length, control characters and surrounding spaces. An empty name is valid.
 pub fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
     if name.len() <= limits::NAME_CHARS_MAX && name.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());

@@ -11,8 +11,7 @@ pub enum AttemptOutcome {
     Lost = 4,
     /// The attempt was stopped on request, and is never retried.
     Cancelled = 5,
-    /// The attempt was requeued, for example by a draining worker. This does not count against the
-    /// retries.
+    /// The attempt was requeued, for example by a draining worker. This uses up no retry.
     Interrupted = 6,
 }
 

@@ -1,6 +1,5 @@
-//! Overlap policies, which decide what happens to a run that arrives while another is unfinished.
-//! For one-off tasks they provide debouncing: a burst with the same queue and concurrency key
-//! becomes one run.
+//! Overlap policies, which apply to a run that arrives while another is unfinished. For one-off
+//! tasks they debounce: a burst with the same queue and concurrency key becomes one run.
 
 use alloc::vec::Vec;
 
@@ -76,7 +75,6 @@ impl Debounce {
         }
     }
 
-    /// The overlap policy that this corresponds to in the API.
     pub const fn overlap(self) -> Overlap {
         match self {
             Self::BufferOne => Overlap::BufferOne,

@@ -57,8 +57,7 @@ impl Rate {
         Ok(rate)
     }
 
-    /// The interval between two starts. Upholds S21: it is rounded up, so the rate is never
-    /// exceeded.
+    /// The interval between two starts, rounded up so that the rate is never exceeded (S21).
     pub const fn gap_micros(self) -> i64 {
         let starts = if self.starts == 0 { 1 } else { self.starts };
         self.period_ms.saturating_mul(1_000).div_ceil(starts as u64) as i64

@@ -217,8 +217,7 @@ pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u3
         // `fire_all` also looks `FIRE_ALL_MAX` fire times ahead of each one.
         Misfire::FireAll => 2 + FIRE_ALL_MAX + 2 * also_missed,
     };
-    // Excluded days are skipped one by one, as are the years in which a time falls in the spring
-    // gap.
+    // Excluded days are skipped one by one, as are years in which a time is in the spring gap.
     let far = recurrence.details.except.len() as u32 / 8
         + if *gap == super::DstGap::Skip { 8 } else { 1 };
     asked.saturating_mul(far * super::cron::count(expr))
@@ -231,7 +230,6 @@ pub fn cost(recurrence: &Recurrence) -> u32 {
     super::cron::count(expr) * (1 + recurrence.details.except.len() as u32 / 16)
 }
 
-/// Applies the misfire policy to a schedule's missed fire times.
 struct MisfireFilter<'a> {
     recurrence: &'a Recurrence,
     now: Timestamp,

@@ -21,14 +21,13 @@ pub const NODE_EVENT: &str = "node";
 pub struct NotifyTargets {
     /// URLs for the events of tasks, ascending by event.
     pub tasks: Vec<(NotifyEvent, Box<str>)>,
-    /// The URL for node faults and their ends.
+    /// The URL that is notified when a node fault starts or ends.
     pub node: Option<Box<str>>,
 }
 
 /// The settings of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// Where default notifications go.
     pub notify: NotifyTargets,
     /// How long after its fire time a run is late, for the default `late` notification.
     pub late_after_ms: u64,
@@ -53,7 +52,7 @@ pub struct SettingsUpdate {
     pub retain_existing: bool,
 }
 
-/// An update as a client sent it.
+/// An unvalidated [`SettingsUpdate`], as a client sent it.
 #[derive(Clone, Debug, Default)]
 pub struct SettingsDraft<'a> {
     /// Event names with their URLs. An empty list changes nothing.
@@ -90,7 +89,6 @@ impl NotifyTargets {
         self.tasks.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
 
-    /// Every event name with its URL.
     pub fn named(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let tasks = self.tasks.iter().map(|(event, url)| (event.name(), &**url));
         tasks.chain(self.node.as_deref().map(|url| (NODE_EVENT, url)))
@@ -156,8 +154,8 @@ impl SettingsUpdate {
         urls.sum::<usize>() + self.ui_url.as_deref().map_or(0, str::len)
     }
 
-    /// The detail of its audit entry. It omits notification URLs, which are often secret. The text
-    /// is replicated state, so its wording is frozen.
+    /// The detail of the update's audit entry. It omits notification URLs, which are often secret.
+    /// The text is replicated state, so its wording is frozen.
     pub(crate) fn audit_detail(&self) -> String {
         let notify = self.notify.as_ref().map(|targets| {
             let events: Vec<_> = targets.named().map(|(event, _)| event).collect();
@@ -200,7 +198,6 @@ impl SettingsUpdate {
 }
 
 impl SettingsDraft<'_> {
-    /// Validates the update, and returns the first error.
     pub fn check(&self) -> Result<SettingsUpdate, FieldError> {
         let span =
             |field, ms: Option<i64>| ms.map(|_| check_duration(field, ms, 0, 1_000)).transpose();

@@ -18,7 +18,6 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
 use crate::limits;
 
-/// The magic bytes at the start of a step table.
 const MAGIC: &[u8] = b"\0steps\x01";
 
 /// One step of a workflow.
@@ -28,7 +27,6 @@ pub struct WorkflowStep {
     pub name: Box<str>,
     /// The names of the steps that this one depends on.
     pub after: Vec<Box<str>>,
-    /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
     pub work: StepTask,
 }
@@ -49,7 +47,6 @@ pub struct StepTask {
 #[derive(Clone, Copy, Debug)]
 pub struct StepRow<'a> {
     pub name: &'a str,
-    /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
     after: &'a [[u8; 2]],
     work: &'a [u8],
@@ -82,7 +79,6 @@ impl StepRow<'_> {
     }
 }
 
-/// Whether a payload starts with the magic bytes of a step table.
 pub fn is_table(payload: &[u8]) -> bool {
     payload.starts_with(MAGIC)
 }
@@ -251,8 +247,7 @@ pub fn reusable_steps(
     taken
 }
 
-/// The id of a step's task. It is unique because client ids contain no `~` and fencing tokens are
-/// never reused.
+/// The id of a step's task. It is unique: client ids have no `~`, and fencing tokens never repeat.
 pub fn id_of(task: &str, run: Token, step: &str) -> Box<str> {
     format!("{task}~{run}~{step}").into()
 }

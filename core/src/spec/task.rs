@@ -13,7 +13,6 @@ use super::trace::TraceContext;
 use super::upstream::ArchivedUpstreams;
 use crate::time::Timestamp;
 
-/// The task type of a workflow.
 pub const WORKFLOW_KIND: &str = "steps";
 
 /// A validated task, ready to be created.
@@ -87,7 +86,6 @@ pub struct TaskMetadata {
     pub tags: Vec<(Box<str>, Box<str>)>,
 }
 
-/// A task's policy for retrying failed attempts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RetryPolicy {
     /// The number of attempts allowed after the first.
@@ -101,17 +99,14 @@ pub struct RetryPolicy {
     pub no_retry_exit: Vec<i32>,
 }
 
-/// How the delay between retries grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Backoff {
     /// The delay is always `backoff_base_ms`.
     Fixed,
-    /// The delay doubles each time. Its upper half is jittered by a keyed hash of the serial and
-    /// attempt.
+    /// The delay doubles each time. A keyed hash of the serial and attempt jitters its upper half.
     Exponential,
 }
 
-/// When a task runs: once or repeatedly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Schedule {
     /// Once, as soon as a worker is free.
@@ -139,7 +134,6 @@ impl Recurrence {
     }
 }
 
-/// The rule that generates a recurring task's fire times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecurrenceRule {
     /// Every `period_ms` milliseconds from `start`: `start + k * period`.
@@ -152,8 +146,7 @@ pub enum RecurrenceRule {
     },
     /// A cron expression. Only its text is stored, and the leader caches the parsed form.
     Cron {
-        /// Five, six or seven fields, or a shorthand such as `@daily`. Several can be joined by
-        /// `;`.
+        /// Five to seven fields, or a shorthand such as `@daily`. Several can be joined by `;`.
         expr: Box<str>,
         /// An IANA zone name in its canonical spelling.
         zone: Box<str>,

@@ -21,8 +21,7 @@ const UNITS: [(&str, u64); 6] = [
     ("ms", 1),
 ];
 
-/// Parses a duration such as `1h30m`, `250ms` or `7d` into milliseconds. Each unit can appear once,
-/// largest first.
+/// Parses a duration such as `1h30m` or `250ms`. Each unit can appear once, largest first.
 pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
     let invalid = |detail: String| {
         let hint = match loose_duration_ms(text) {
@@ -91,8 +90,7 @@ fn loose_duration_ms(text: &str) -> Option<u64> {
     u64::try_from(duration.as_millis()).ok().filter(|ms| (1..=DURATION_MS_MAX).contains(ms))
 }
 
-/// Writes a duration so that [`parse_duration_ms`] reads it back: days, hours, minutes, seconds,
-/// milliseconds, zero parts left out.
+/// Formats a duration for [`parse_duration_ms`], from days to milliseconds and without zero parts.
 pub fn format_duration_ms(mut ms: u64) -> String {
     if ms == 0 {
         return String::from("0s");
@@ -128,9 +126,8 @@ pub(super) fn check_duration(
     Err(FieldError::invalid(field, detail, hint))
 }
 
-/// Parses an RFC 3339 time. The offset can be omitted if a zone is given. A local time in the
-/// spring gap then moves forward by the gap's length, and one in the autumn fold means its first
-/// occurrence.
+/// Parses an RFC 3339 time, whose offset is optional if a zone is given. A local time in the spring
+/// gap moves forward by the gap's length, and one in the autumn fold means its first occurrence.
 pub fn parse_time(
     field: &str,
     text: &str,
@@ -160,8 +157,7 @@ pub fn parse_time(
     Ok(Timestamp::from_micros(time.as_microsecond()))
 }
 
-/// Parses the end of a period like [`parse_time`], except that a date alone includes that whole
-/// day.
+/// Like [`parse_time`], for the end of a period: a date alone includes that whole day.
 pub fn parse_end_time(
     field: &str,
     text: &str,
@@ -198,7 +194,6 @@ fn is_too_late(text: &str) -> bool {
     digits && (year.len() > 4 || year == "9999")
 }
 
-/// The error for a time outside the supported range.
 pub(super) fn out_of_range(field: &str, shown: String) -> FieldError {
     let detail = format!("{shown} is outside the supported date range");
     FieldError::invalid(field, detail, "use a year from 1 to 9998")
@@ -236,8 +231,7 @@ impl core::fmt::Display for JsonString<'_> {
     }
 }
 
-/// Quotes a word for a POSIX shell, because suggested commands contain names that other users
-/// chose.
+/// Quotes a word for a POSIX shell. Suggested commands contain names that other users chose.
 pub fn shell_quote(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
     match !word.is_empty() && word.chars().all(plain) {

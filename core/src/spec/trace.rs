@@ -16,14 +16,11 @@ const EXAMPLE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 pub struct TraceContext(Box<str>);
 
 impl TraceContext {
-    /// The longest stored form.
     pub const BYTES_MAX: usize = PARENT_BYTES + TRACESTATE_BYTES_MAX;
 
-    /// Validates the values of the two W3C headers. Both are empty for a task without a trace
-    /// context. A later version of `traceparent` is reduced to version 00, as the standard asks.
-    ///
-    /// # Errors
-    /// If a value is malformed or too long, or if `state` is given without `parent`.
+    /// Validates the two W3C headers, which are both empty for a task without a trace context. A
+    /// later version of `traceparent` is reduced to version 00, as the standard asks. Fails if a
+    /// value is malformed or too long, or if `state` is given without `parent`.
     pub fn parse(parent: &str, state: &str) -> Result<Self, FieldError> {
         if parent.is_empty() && state.is_empty() {
             return Ok(Self::default());

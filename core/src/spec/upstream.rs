@@ -1,5 +1,4 @@
-//! The result of a dependency (an upstream task or step), and its effect on those that depend on
-//! it.
+//! The result of a dependency (an upstream task or step), and its effect on its dependents.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -19,7 +18,7 @@ pub enum OnFailure {
     Run,
     /// The step or task fails without running.
     Fail,
-    /// It runs only in that case, as a cleanup.
+    /// The step or task is a cleanup, which runs only if a dependency did not succeed.
     Only,
 }
 
@@ -51,8 +50,7 @@ impl OnFailure {
     /// All variants, in the order of their stored tags.
     pub const ALL: [Self; 4] = [Self::Skip, Self::Run, Self::Fail, Self::Only];
 
-    /// Given the outcomes of its dependencies, returns the outcome of a step that must not run, or
-    /// `None` if it runs.
+    /// The outcome of a step that must not run, given those of its dependencies. `None` if it runs.
     pub fn outcome_without_running(
         self,
         mut before: impl Iterator<Item = UpstreamOutcome>,
@@ -77,7 +75,6 @@ impl UpstreamOutcome {
 }
 
 impl UpstreamResult {
-    /// A result without an execution or output.
     pub const fn bare(outcome: UpstreamOutcome) -> Self {
         Self { outcome, execution: None, output: None }
     }
@@ -92,13 +89,11 @@ impl UpstreamResult {
         Self { outcome, execution, output: output.map(Into::into) }
     }
 
-    /// The length of the output in bytes.
     pub fn bytes(&self) -> usize {
         self.output.as_deref().map_or(0, str::len)
     }
 
-    /// Returns a copy that keeps its output only if it fits in `budget`, and deducts it from
-    /// `budget`.
+    /// Returns a copy that keeps its output only if `budget` covers it, and reduces `budget`.
     #[must_use]
     pub fn within(&self, budget: &mut usize) -> Self {
         let output = self.output.as_ref().filter(|output| output.len() <= *budget).cloned();

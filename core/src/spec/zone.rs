@@ -8,7 +8,6 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use super::error::{FieldError, InvalidReason};
 use super::zone_hints;
 
-/// The default time zone.
 pub const UTC: &str = "UTC";
 
 /// The version of the bundled IANA time zone database (tzdata), such as `2026a`.

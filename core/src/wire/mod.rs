@@ -1,5 +1,4 @@
-//! Converts between `core`'s types and protobuf messages. No other module of this crate uses the
-//! generated types.
+//! Converts between `core`'s types and protobuf messages, which no other module of `core` uses.
 
 #[cfg(feature = "node")]
 pub mod peer;

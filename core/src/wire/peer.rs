@@ -1,6 +1,5 @@
-//! Converts peer envelopes ([`crate::consensus::message`]) to and from the messages of
-//! `peer.proto`. Raft messages are copied field by field, so that rust-protobuf's parser never
-//! reads network input.
+//! Converts [`Envelope`]s to and from the messages of `peer.proto`. Raft messages are copied field
+//! by field, so that rust-protobuf's parser never reads network input.
 
 use alloc::boxed::Box;
 use alloc::string::String;

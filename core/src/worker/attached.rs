@@ -35,7 +35,6 @@ pub(super) struct AttachedOutput {
     pub(super) no_reader_since: Option<Instant>,
 }
 
-/// A chunk of output from one pipe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PipeChunk {
     pub(super) offset: u64,
@@ -118,7 +117,6 @@ impl AttachedOutput {
         self.reader.is_some()
     }
 
-    /// Starts sending to a reader from `offset`.
     pub(super) fn follow(&mut self, offset: u64) {
         self.reader = Some(AttachedReader { next: offset, sent: VecDeque::new() });
         self.no_reader_since = None;

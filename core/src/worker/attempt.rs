@@ -50,8 +50,7 @@ impl FenceTimeouts {
 /// An attempt whose handler is running, or whose attached output is still being delivered.
 #[derive(Debug)]
 pub(super) struct RunningAttempt {
-    /// When the newest acknowledged `Hello` or `Heartbeat` that covers this attempt was sent
-    /// (P7.4).
+    /// The send time of the newest acknowledged `Hello` or `Heartbeat` for this attempt (P7.4).
     pub(super) lease_from: Instant,
     /// The first heartbeat that lists this attempt. Replies to older ones say nothing about it.
     pub(super) first_heartbeat: u64,
@@ -137,7 +136,6 @@ impl RunningAttempt {
         (!self.killed && self.held_report.is_none()).then(|| self.lease_from + fence.watchdog)
     }
 
-    /// The attempt's next deadline.
     pub(super) fn due(&self, fence: FenceTimeouts) -> Option<Instant> {
         if self.held_report.is_some() {
             return self.stop.as_ref().map(|stop| stop.kill_at);
@@ -165,8 +163,7 @@ impl RunningAttempt {
         if self.killed {
             return None;
         }
-        // Upholds S11: no handler outlives its lease, even if it is already stopping for another
-        // reason.
+        // Upholds S11: no handler outlives its lease, even if it is already stopping.
         if now >= self.lease_from + fence.kill {
             self.stop(AttemptOutcome::Lost, now);
             self.killed = true;

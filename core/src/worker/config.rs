@@ -26,14 +26,12 @@ pub struct WorkerConfig {
     /// The lease duration (P7.4). If this machine is lost, its work restarts elsewhere after this
     /// long. If the schedulers are unreachable, its handlers keep running for nearly this long.
     pub lease: Duration,
-    /// Set by the watchdog after this instance's process and handlers have died. The worker then
-    /// runs nothing, and only reports the instance's attempts as lost so that their leases need not
-    /// expire.
+    /// Set by the watchdog after this instance's process and handlers have died. The worker runs
+    /// nothing, and reports the instance's attempts as lost so that their leases need not expire.
     pub failure_report: bool,
 }
 
-/// The connect timeout. It is short because a dead machine never responds and there are others to
-/// try.
+/// The connect timeout is short because a dead machine never responds and there are others to try.
 pub const CONNECT_WAIT: Duration = Duration::from_secs(1);
 /// The timeout for the reply to a `Hello`. A new leader replies only once it is ready (P2.4).
 pub const WELCOME_WAIT: Duration = Duration::from_secs(3);
@@ -75,14 +73,12 @@ pub const ATTACHED_SENT_FRAMES: usize = 512;
 /// Frames in flight for one attempt. They may be resent, so this is less than half of a reader's
 /// queue on the leader.
 pub const ATTACHED_FRAMES_MAX: usize = 100;
-/// The largest chunk of attached output.
 pub const ATTACHED_CHUNK_BYTES: usize = 256 << 10;
 /// How long an attached attempt waits for an absent reader while there is a session. An election
 /// and a reader's reconnection take a few seconds.
 pub const READER_WAIT: Duration = Duration::from_secs(30);
 /// Checkpoint frames per event-loop iteration: a quarter of a connection's queue.
 pub const SAVES_PER_TURN: usize = 256;
-/// The most reports in one frame.
 pub const REPORTS_PER_FRAME: usize = 1_000;
 /// The most report bytes in one frame: a quarter of the message limit.
 pub const REPORT_BYTES_PER_FRAME: usize = 4 << 20;

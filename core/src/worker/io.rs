@@ -22,7 +22,6 @@ pub enum Input {
     Wake,
     /// The event-loop iteration ends, and pending messages are batched into frames (P1.2).
     Flush,
-    /// The connection is established, and frames can be sent.
     Connected {
         connection: ConnectionId,
     },
@@ -44,12 +43,10 @@ pub enum Input {
     Started {
         token: Token,
     },
-    /// The handler's output must be buffered for an attached reader (P7.9). This precedes its first
-    /// output.
+    /// Buffer the handler's output for an attached reader (P7.9). This precedes its first output.
     Attached {
         token: Token,
     },
-    /// The handler wrote live output.
     Output {
         token: Token,
         pipe: Pipe,
@@ -64,8 +61,7 @@ pub enum Input {
         token: Token,
         data: Bytes,
     },
-    /// The handler and everything that it started have exited. This follows every `StartHandler`
-    /// once.
+    /// The handler and everything that it started have exited. Sent once per `StartHandler`.
     Finished {
         token: Token,
         exit: HandlerExit,
@@ -90,14 +86,12 @@ pub struct HandlerExit {
     pub output: Bytes,
     /// The error message, or empty.
     pub error: Box<str>,
-    /// The handler asks to run again after this delay, without using up an attempt. Ignored on
-    /// success.
+    /// The handler asks to run again after this delay without using an attempt. Ignored on success.
     pub again_after: Option<Duration>,
     /// With a retryable failure: the minimum delay before the retry, which uses up an attempt.
     pub retry_after: Option<Duration>,
-    /// The handler knows that its work has taken effect, for example from an HTTP 200. This result
-    /// is reported even if the worker was stopping the handler, because a retry would repeat the
-    /// work.
+    /// The handler knows that its work took effect, for example from an HTTP 200. This result is
+    /// reported even if the worker was stopping the handler, because a retry would repeat the work.
     pub conclusive: bool,
 }
 
@@ -152,10 +146,8 @@ pub enum Effect {
         token: Token,
         signal: HandlerSignal,
     },
-    /// Flow control: the handler's writes block once their total [`write_cost`](super::write_cost)
-    /// reaches this limit. The initial limit is
-    /// [`ATTACHED_HELD_MAX`](super::config::ATTACHED_HELD_MAX) for an attached handler, and none
-    /// for others.
+    /// Flow control: a handler's writes block once their total [`write_cost`](super::write_cost)
+    /// reaches this limit. Initially only an attached handler has one: `ATTACHED_HELD_MAX`.
     AllowOutput {
         token: Token,
         cost_limit: u64,
@@ -173,13 +165,11 @@ pub enum HandlerSignal {
     Kill,
 }
 
-/// The reason why a worker shut down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkerExit {
     /// The worker drained, and all its reports were acknowledged.
     Drained,
-    /// The worker drained, but some reports were not acknowledged in time. Their leases will
-    /// expire.
+    /// The worker drained with some reports still unacknowledged. Their leases will expire.
     Unacknowledged { results: usize },
     /// The leader refused the session permanently.
     Refused { reason: Box<str> },
@@ -221,9 +211,7 @@ pub enum WorkerEvent {
 pub struct AttemptProblem {
     pub token: Token,
     pub attempt: AttemptName,
-    /// The outcome that is reported to the leader.
     pub outcome: AttemptOutcome,
-    /// The error text that is reported to the leader.
     pub error: Box<str>,
 }
 

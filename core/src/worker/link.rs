@@ -1,7 +1,5 @@
 //! A worker's connection to the leader: server selection, reconnect backoff and heartbeat tracking.
-//!
-//! It knows nothing about attempts. Events from an older connection are recognized by their id and
-//! ignored.
+//! It knows nothing about attempts, and ignores events from an older connection.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -18,8 +16,7 @@ use crate::machine::Outbox;
 use crate::rng::Rng;
 use crate::time::Instant;
 
-/// Leader redirects that are followed without a backoff. The second may be right if the first was
-/// stale.
+/// Leader redirects that are followed without a backoff. Two, because the first may be stale.
 const HOPS_MAX: u8 = 2;
 
 /// The state machine of a worker's connection and session.
@@ -62,7 +59,6 @@ enum LinkState {
     Closed,
 }
 
-/// An established session with the leader.
 #[derive(Debug)]
 struct LinkSession {
     server: Box<str>,
@@ -214,7 +210,7 @@ impl LeaderLink {
         Some(sent)
     }
 
-    /// Bulk data is moving. That excuses an unanswered heartbeat until it is `lease` old.
+    /// Bulk data on the connection excuses an unanswered heartbeat until it is `lease` old.
     pub(super) fn transferring(&mut self, now: Instant, lease: Duration) {
         if let LinkState::Open(session) = &mut self.state
             && let Some(&(_, sent)) = session.unanswered.front()
@@ -223,7 +219,6 @@ impl LeaderLink {
         }
     }
 
-    /// Handles a connection that the host reports as closed.
     pub(super) fn disconnected(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         self.log_session_end("the connection was closed", out);
         self.avoid();
@@ -314,7 +309,6 @@ impl LeaderLink {
         server
     }
 
-    /// The next server in round-robin order.
     fn next_in_rotation(&mut self) -> Box<str> {
         let server = self.servers.get(self.next).cloned().unwrap_or_default();
         self.next = (self.next + 1) % self.servers.len().max(1);

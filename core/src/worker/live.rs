@@ -1,5 +1,4 @@
-//! The ring buffer for one attempt's live output, which serves a following reader and the stored
-//! tail.
+//! The ring buffer for one attempt's live output, which serves its reader and the stored tail.
 
 use alloc::collections::VecDeque;
 
@@ -22,7 +21,6 @@ pub(super) struct LiveOutput {
     reader: Option<u64>,
 }
 
-/// A chunk of live output for a reader.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LiveChunk {
     pub(super) offset: u64,
@@ -49,7 +47,6 @@ impl LiveOutput {
         self.total_cost
     }
 
-    /// Starts sending to a reader from `offset`.
     pub(super) const fn follow(&mut self, offset: u64) {
         self.reader = Some(offset);
     }
@@ -66,8 +63,7 @@ impl LiveOutput {
         self.reader.is_some_and(|at| at < self.written)
     }
 
-    /// The next unsent chunk. Its `offset` is beyond the reader's position if older output was
-    /// overwritten.
+    /// The next unsent chunk. Its `offset` skips any output that was overwritten.
     pub(super) fn next_chunk(&mut self) -> Option<LiveChunk> {
         let reader = self.reader.filter(|&at| at < self.written)?;
         let begin = self.written - self.buffer.len() as u64;
@@ -78,7 +74,6 @@ impl LiveOutput {
         Some(LiveChunk { offset, data })
     }
 
-    /// The output tail for the attempt's report.
     pub(super) fn tail(&self) -> Bytes {
         let skip = self.buffer.len().saturating_sub(OUTPUT_TAIL_BYTES_MAX);
         tail::truncate(self.written, self.buffer.range(skip..).copied().collect())

@@ -62,8 +62,7 @@ struct DrainState {
     /// Attempts that are still running at this time are interrupted.
     deadline: Instant,
     interrupted: bool,
-    /// The heartbeat that was sent after `Draining`. Its reply proves that the leader has read that
-    /// frame.
+    /// The heartbeat sent after `Draining`. Its reply proves that the leader has read that frame.
     marker: Option<u64>,
     /// The leader has seen `Draining`, and assigns nothing more.
     confirmed: bool,
@@ -87,7 +86,6 @@ impl DrainState {
 }
 
 impl Worker {
-    /// Creates a worker that has not connected yet.
     pub fn new(config: WorkerConfig) -> Self {
         let rng = Rng::new(config.instance.0).fork("reconnect");
         Self {
@@ -213,8 +211,7 @@ impl Worker {
         extends: Vec<Token>,
         out: &mut Outbox<Effect>,
     ) {
-        // Clamp the interval, so that a faulty leader can neither silence the worker nor make it
-        // flood.
+        // Clamp the interval, so that a faulty leader cannot silence the worker or make it flood.
         let every = Duration::from_millis(heartbeat_ms.max(100)).min(limits::LEASE_HEARTBEAT);
         let Some(sent) = self.link.on_welcome(session, every, out) else {
             return self.disconnect(now, "protocol error: second handshake", out);
@@ -237,7 +234,7 @@ impl Worker {
             );
         }
         // Frames arrive in order, so the leader started these leases after it answered the newest
-        // acknowledged heartbeat. Counting from when that was sent, the worker's lease ends first.
+        // acknowledged heartbeat. `lease_from` is its send time, so the worker's lease ends first.
         let refusal = if self.config.failure_report {
             let why = "the worker process died, and its handlers were killed";
             Some((AttemptOutcome::Lost, why))

@@ -1,5 +1,4 @@
-//! Remembers the fencing tokens that a worker has received, so that each starts at most once
-//! (P7.5).
+//! Remembers the fencing tokens that a worker received, so that each starts at most once (P7.5).
 
 use alloc::collections::BTreeMap;
 
@@ -12,8 +11,7 @@ use crate::id::Token;
 pub(super) struct SeenTokens {
     /// Every token up to this one is a member.
     floor: u64,
-    /// Inclusive ranges from first to last token. They are disjoint, not adjacent, and above
-    /// `floor`.
+    /// Inclusive ranges from first to last token, disjoint, not adjacent and above `floor`.
     ranges: BTreeMap<u64, u64>,
     ranges_max: usize,
 }

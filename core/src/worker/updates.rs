@@ -1,5 +1,4 @@
-//! Buffers a running handler's progress and checkpoint until they are sent to the leader. Only the
-//! latest of each is kept.
+//! Buffers a running handler's latest progress and checkpoint until they are sent to the leader.
 
 use bytes::Bytes;
 
@@ -56,7 +55,6 @@ impl HandlerUpdates {
         self.progress_unsent || self.save_unsent
     }
 
-    /// The checkpoint for the attempt's report.
     pub(super) fn into_saved(self) -> Option<Bytes> {
         self.saved
     }

@@ -30,11 +30,8 @@ pub fn format(millis: i64) -> String {
     if millis == 0 { "0s".to_owned() } else { text }
 }
 
-/// Parses whole numbers with units, in any order: `1h30m`, `45s`, `1500ms`, `30d`, `2w`.
-///
-/// # Errors
-///
-/// Returns a message for the user if the text is not a duration.
+/// Parses whole numbers with units, in any order: `1h30m`, `45s`, `1500ms`, `30d`, `2w`. The error
+/// is a message for the user.
 pub fn parse(text: &str) -> Result<i64, String> {
     total(text).ok_or_else(|| match text.starts_with('-') {
         true => format!("`{text}` is negative; use a duration of 0s or more, such as 30s"),
@@ -59,20 +56,10 @@ fn total(text: &str) -> Option<i64> {
     if text.is_empty() { None } else { i64::try_from(total).ok() }
 }
 
-/// Serializes milliseconds as a duration string.
-///
-/// # Errors
-///
-/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(millis: &i64, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(&format(*millis))
 }
 
-/// Deserializes a duration string into milliseconds.
-///
-/// # Errors
-///
-/// Fails if the value is not a duration string.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     let DurationText(text) = DurationText::deserialize(from)?;
     parse(&text).map_err(de::Error::custom)
@@ -91,11 +78,6 @@ impl<'de> Deserialize<'de> for DurationText {
 pub mod optional {
     use super::{Deserialize, Deserializer, DurationText, Serializer, de};
 
-    /// Serializes a duration, or null.
-    ///
-    /// # Errors
-    ///
-    /// Fails only if the serializer does.
     pub fn serialize<S: Serializer>(millis: &Option<i64>, out: S) -> Result<S::Ok, S::Error> {
         match millis {
             Some(millis) => super::serialize(millis, out),
@@ -103,11 +85,6 @@ pub mod optional {
         }
     }
 
-    /// Deserializes a duration, or null.
-    ///
-    /// # Errors
-    ///
-    /// Fails on any other value.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
         let text = Option::<DurationText>::deserialize(from)?;
         text.map(|DurationText(text)| super::parse(&text).map_err(de::Error::custom)).transpose()

@@ -11,11 +11,7 @@ pub fn format(micros: i64) -> String {
     jiff::Timestamp::from_microsecond(micros).unwrap_or(end).to_string()
 }
 
-/// Parses an RFC 3339 time with a UTC offset.
-///
-/// # Errors
-///
-/// Returns a message for the user if the text is invalid or out of range.
+/// Parses an RFC 3339 time with a UTC offset. The error is a message for the user.
 pub fn parse(text: &str) -> Result<i64, String> {
     let time: jiff::Timestamp = text.parse().map_err(|_| match is_too_late(text) {
         true => format!("`{text}` is out of range; use a year from 1 to 9998"),
@@ -34,20 +30,10 @@ fn is_too_late(text: &str) -> bool {
     digits && (year.len() > 4 || year == "9999")
 }
 
-/// Serializes microseconds as an RFC 3339 string.
-///
-/// # Errors
-///
-/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(micros: &i64, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(&format(*micros))
 }
 
-/// Deserializes an RFC 3339 string into microseconds.
-///
-/// # Errors
-///
-/// Fails if the value is not an RFC 3339 string with an offset.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     let TimestampText(text) = TimestampText::deserialize(from)?;
     parse(&text).map_err(de::Error::custom)
@@ -87,11 +73,6 @@ impl<'de> Deserialize<'de> for TimestampText {
 pub mod optional {
     use super::{Deserialize, Deserializer, Serializer, TimestampText, de};
 
-    /// Serializes a timestamp, or null.
-    ///
-    /// # Errors
-    ///
-    /// Fails only if the serializer does.
     pub fn serialize<S: Serializer>(micros: &Option<i64>, out: S) -> Result<S::Ok, S::Error> {
         match micros {
             Some(micros) => super::serialize(micros, out),
@@ -99,11 +80,6 @@ pub mod optional {
         }
     }
 
-    /// Deserializes a timestamp, or null.
-    ///
-    /// # Errors
-    ///
-    /// Fails on any other value.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
         let text = Option::<TimestampText>::deserialize(from)?;
         text.map(|TimestampText(text)| super::parse(&text).map_err(de::Error::custom)).transpose()

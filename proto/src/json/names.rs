@@ -10,16 +10,13 @@ pub trait Named: Copy {
 
 include!(concat!(env!("OUT_DIR"), "/enum_names.rs"));
 
-/// The name of a value; `None` for the unspecified and for values of a newer schema.
+/// The name of a value. `None` for the unspecified value and for values of a newer schema.
 pub fn name<E: Named>(number: i32) -> Option<&'static str> {
     E::NAMES.iter().find(|(n, _)| *n == number).map(|(_, name)| *name)
 }
 
-/// Looks up a value by name. A hyphen may replace an underscore, as on the command line.
-///
-/// # Errors
-///
-/// Returns a message that lists the valid names.
+/// Looks up a value by name. A hyphen may replace an underscore, as on the command line. The error
+/// lists the valid names.
 pub fn number<E: Named>(name: &str) -> Result<i32, String> {
     let spelled = || name.bytes().map(|byte| if byte == b'-' { b'_' } else { byte });
     E::NAMES.iter().find(|(_, n)| n.bytes().eq(spelled())).map(|(number, _)| *number).ok_or_else(
@@ -31,10 +28,6 @@ pub fn number<E: Named>(name: &str) -> Result<i32, String> {
 }
 
 /// Serializes a value as its name, or null if it has none.
-///
-/// # Errors
-///
-/// Fails only if the serializer does.
 pub fn serialize<E: Named, S: Serializer>(number: &i32, out: S) -> Result<S::Ok, S::Error> {
     match name::<E>(*number) {
         Some(name) => out.serialize_str(name),
@@ -42,11 +35,7 @@ pub fn serialize<E: Named, S: Serializer>(number: &i32, out: S) -> Result<S::Ok,
     }
 }
 
-/// Deserializes a name. Null gives the unspecified value.
-///
-/// # Errors
-///
-/// Fails on an unknown name.
+/// Deserializes a name. Null gives the unspecified value, and an unknown name is an error.
 pub fn deserialize<'de, E: Named, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     match Option::<String>::deserialize(from)? {
         Some(name) => number::<E>(&name).map_err(de::Error::custom),
@@ -60,21 +49,11 @@ pub mod list {
 
     use super::{Deserialize, Deserializer, Named, Serializer, de};
 
-    /// Serializes values as a list of names.
-    ///
-    /// # Errors
-    ///
-    /// Fails only if the serializer does.
     pub fn serialize<E: Named, S: Serializer>(numbers: &[i32], out: S) -> Result<S::Ok, S::Error> {
         let names: Vec<_> = numbers.iter().map(|number| super::name::<E>(*number)).collect();
         names.serialize(out)
     }
 
-    /// Deserializes a list of names.
-    ///
-    /// # Errors
-    ///
-    /// Fails on an unknown name.
     pub fn deserialize<'de, E: Named, D: Deserializer<'de>>(from: D) -> Result<Vec<i32>, D::Error> {
         let names = Vec::<String>::deserialize(from)?;
         names.iter().map(|name| super::number::<E>(name).map_err(de::Error::custom)).collect()

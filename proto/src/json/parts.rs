@@ -23,11 +23,7 @@ impl Part for v1::TaskSpec {
     }
 }
 
-/// Deserializes a list of tasks or steps.
-///
-/// # Errors
-///
-/// Fails if it has more than [`PARTS_MAX`] elements in total.
+/// Deserializes a list of tasks or steps. Fails if it has more than [`PARTS_MAX`] parts in total.
 pub fn deserialize<'de, T: Part + Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Vec<T>, D::Error> {

@@ -1,9 +1,8 @@
-//! A retention: a duration, or `forever`.
+//! Retention periods in JSON: a duration, or `forever`.
 
 /// The number that stands for `forever`.
 pub const FOREVER: i64 = -1;
 
-/// Formats a retention as a duration or `forever`.
 pub fn format(millis: i64) -> String {
     if millis == FOREVER { "forever".to_owned() } else { super::duration::format(millis) }
 }
@@ -22,11 +21,6 @@ pub mod optional {
         }
     }
 
-    /// Serializes a retention, or null.
-    ///
-    /// # Errors
-    ///
-    /// Fails only if the serializer does.
     pub fn serialize<S: Serializer>(millis: &Option<i64>, out: S) -> Result<S::Ok, S::Error> {
         match millis {
             Some(millis) => out.serialize_str(&super::format(*millis)),
@@ -34,11 +28,6 @@ pub mod optional {
         }
     }
 
-    /// Deserializes a retention, or null.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the value is neither a duration nor `forever`.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
         let parse = |Text(text)| match text.as_str() {
             "forever" => Ok(super::FOREVER),

@@ -6,11 +6,6 @@ use bytes::Bytes;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serializer, de};
 
-/// Serializes bytes as a string or a base64 object.
-///
-/// # Errors
-///
-/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => out.serialize_str(text),
@@ -22,11 +17,6 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error
     }
 }
 
-/// Deserializes a string or a base64 object.
-///
-/// # Errors
-///
-/// Fails on any other value, or on invalid base64.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

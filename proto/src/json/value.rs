@@ -15,10 +15,6 @@ const BASE64: &str = "base64";
 const DEPTH_MAX: usize = 100;
 
 /// Serializes a payload. It works only with serde_json.
-///
-/// # Errors
-///
-/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error> {
     if bytes.is_empty() {
         return out.serialize_none();
@@ -36,11 +32,7 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error
     }
 }
 
-/// Deserializes a payload. It works only with serde_json.
-///
-/// # Errors
-///
-/// Fails if a `base64` field is invalid.
+/// Deserializes a payload. It works only with serde_json, and fails on invalid base64.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     let raw = Box::<RawValue>::deserialize(from)?;
     match (raw.get(), escaped(raw.get())) {

@@ -1,7 +1,5 @@
-//! Computes the days of a month that a cron expression's two day fields match.
-//!
-//! As in Vixie cron, a day must match either field if both are restricted, and both fields if one
-//! starts with `*`.
+//! Computes the days of a month that a cron expression matches. As in Vixie cron, a day must match
+//! either day field if both are restricted, and both fields if one starts with `*`.
 
 use chrono::{Datelike, NaiveDate};
 

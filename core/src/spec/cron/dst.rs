@@ -60,7 +60,7 @@ impl LocalTime {
     }
 }
 
-/// An iterator over a calendar's fire times, including those skipped in a spring gap.
+/// An iterator over a cron schedule's fire times, including those skipped in a spring gap.
 #[derive(Debug)]
 pub struct AnnotatedFires<C> {
     calendar: C,

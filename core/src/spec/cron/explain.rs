@@ -12,8 +12,7 @@ use super::union::check;
 /// Up to this many times of day are listed individually. More are described by their fields.
 const CLOCK_TIMES_MAX: usize = 6;
 
-/// Describes when an expression fires, with one sentence for each `;`-separated part. Fails like
-/// [`check`].
+/// Describes an expression with one sentence for each `;`-separated part. Fails like [`check`].
 pub fn explain(source: &str) -> Result<String, CronError> {
     check(source)?;
     let sentences = source.split(';').map(sentence).collect::<Result<Vec<_>, _>>()?;

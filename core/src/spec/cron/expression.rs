@@ -31,7 +31,6 @@ pub struct CronExpression {
     clock: cron::Schedule,
 }
 
-/// The `@` shorthands and their expansions.
 const SHORTHANDS: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
@@ -127,8 +126,7 @@ impl CronExpression {
     }
 
     /// Whether the minute or hour field starts with `*`. Such an expression follows real time
-    /// across a daylight saving transition, while any other names fixed local times (Debian cron's
-    /// rule).
+    /// across a daylight saving change, and any other names fixed local times (as in Debian cron).
     pub fn follows_real_time(&self) -> bool {
         self.minute.starred || self.hour.starred
     }

@@ -44,7 +44,6 @@ pub(super) struct CronField {
     pub(super) starred: bool,
 }
 
-/// An error within one field, with advice on how to fix it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TermError {
     pub(super) detail: String,

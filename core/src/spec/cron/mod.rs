@@ -203,7 +203,6 @@ fn seconds(offset: Offset) -> i64 {
     i64::from(offset.seconds())
 }
 
-/// Converts a civil second to jiff's `DateTime`.
 fn civil_datetime(civil: i64) -> Option<jiff::civil::DateTime> {
     jiff::Timestamp::from_second(civil).ok().map(|stamp| Offset::UTC.to_datetime(stamp))
 }

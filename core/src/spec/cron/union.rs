@@ -31,8 +31,7 @@ pub struct CronUnion {
 }
 
 /// A cron schedule that caches its latest search. An expression that falls in every spring gap
-/// takes decades to search. Next to one that fires every second, that search would be repeated for
-/// every fire time.
+/// searches decades ahead, and would otherwise do so for each fire time of the other expressions.
 #[derive(Debug)]
 struct CachedCron {
     calendar: CronSchedule,
@@ -71,8 +70,7 @@ impl Clone for CachedCron {
 }
 
 impl CronUnion {
-    /// Parses one or more expressions and their zone. Fails like [`CronSchedule::parse`], or if
-    /// there are too many.
+    /// Fails like [`CronSchedule::parse`], or if there are too many expressions.
     pub fn parse(expr: &str, zone: &str, gap: DstGap, fold: DstFold) -> Result<Self, FieldError> {
         check(expr)?;
         let each = expr

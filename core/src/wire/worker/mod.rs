@@ -107,8 +107,7 @@ pub fn decode_worker_frame(
             WorkerFrame::Output {
                 token: token(chunk.token)?,
                 offset: chunk.offset,
-                // Copy the chunk. It may wait for a reader, and must not keep the whole message
-                // alive.
+                // The chunk may wait for a reader, so it must not keep the whole message alive.
                 data: Bytes::copy_from_slice(&chunk.data),
                 end: chunk.end,
                 attached: chunk.attached.then_some(AttachedChunk {

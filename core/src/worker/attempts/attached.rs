@@ -99,8 +99,7 @@ impl WorkerAttempts {
         }
     }
 
-    /// Detaches an attempt if it has no reader. This unblocks the handler and releases a held
-    /// report.
+    /// Detaches an attempt without a reader, which unblocks the handler and releases a held report.
     pub(super) fn detach_if_unread(&mut self, token: Token, out: &mut Outbox<Effect>) {
         let Some(running) = running(&mut self.held, token) else { return };
         if running.attached.take_if(|attached| !attached.has_reader()).is_none() {

@@ -36,7 +36,7 @@ pub(in crate::worker) struct WorkerAttempts {
     running: usize,
     /// The deadline last sent to the watchdog. `None` while nothing runs.
     watchdog_deadline: Option<Instant>,
-    /// An attempt has finished or a lease has changed since then.
+    /// An attempt has finished or a lease has changed since the watchdog was last updated.
     watchdog_stale: bool,
     /// The next deadline of each attempt that has one.
     due: BTreeSet<(Instant, Token)>,
@@ -123,7 +123,6 @@ impl WorkerAttempts {
         due.into_iter().chain(self.next_reader_timeout()).min()
     }
 
-    /// Whether any live output is waiting to be sent.
     pub(in crate::worker) fn has_unsent_output(&self) -> bool {
         !self.unsent_output.is_empty()
     }
@@ -262,7 +261,6 @@ impl WorkerAttempts {
         self.finished.push(token);
     }
 
-    /// Handles the leader's request to stop an attempt.
     pub(in crate::worker) fn stop(
         &mut self,
         now: Instant,
@@ -376,8 +374,7 @@ impl WorkerAttempts {
         self.reindex();
     }
 
-    /// Starts a new session: adopts its lease timeouts, and queues all starts, updates and reports
-    /// for resending.
+    /// Adopts the new session's lease timeouts, and queues starts, updates and reports to resend.
     pub(in crate::worker) fn on_session_started(&mut self, now: Instant, fence: FenceTimeouts) {
         self.fence = fence;
         self.started.clear();

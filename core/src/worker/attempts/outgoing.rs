@@ -38,7 +38,6 @@ impl WorkerAttempts {
         }
     }
 
-    /// Stops sending an attempt's live output.
     pub(in crate::worker) fn unfollow(&mut self, token: Token) {
         self.unsent_output.remove(&token);
         if let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) {
@@ -59,8 +58,7 @@ impl WorkerAttempts {
         (!list.is_empty()).then_some(WorkerFrame::Started(list))
     }
 
-    /// Sends the final output of finished attempts and, if `running` is set, one chunk for each
-    /// running attempt.
+    /// Sends finished attempts' final output and, if `running` is set, a chunk of each running one.
     pub(in crate::worker) fn take_output(
         &mut self,
         running: bool,
@@ -81,7 +79,6 @@ impl WorkerAttempts {
         });
     }
 
-    /// Records a handler's progress or checkpoint.
     pub(in crate::worker) fn record_update(
         &mut self,
         token: Token,
