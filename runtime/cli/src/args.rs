@@ -28,7 +28,6 @@ use super::{cluster, cron, import, task};
   dtask task list"
 )]
 pub(crate) struct CommandLine {
-    /// What every command takes.
     #[command(flatten)]
     pub shared: GlobalOptions,
     /// The command.
@@ -36,7 +35,7 @@ pub(crate) struct CommandLine {
     pub command: Command,
 }
 
-/// What every command takes.
+/// The options that every command accepts.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct GlobalOptions {
     /// gRPC addresses of the scheduler nodes, comma-separated. Overrides the addresses in the

@@ -131,7 +131,6 @@ pub(crate) enum ClusterCommand {
     Restore {
         /// Backup file to restore
         file: PathBuf,
-        /// Where
         #[command(flatten)]
         target: backup::RestoreArgs,
     },
@@ -147,7 +146,6 @@ pub(crate) enum ClusterCommand {
         /// directories again
         #[arg(long, value_name = "N", value_delimiter = ',')]
         lost: Vec<u64>,
-        /// Where
         #[command(flatten)]
         target: backup::RestoreArgs,
     },

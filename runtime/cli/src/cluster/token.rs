@@ -78,7 +78,7 @@ pub(crate) enum TokenCommand {
     },
 }
 
-/// What a holder may do.
+/// The role of an access token.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Role {
     /// View tasks and cluster state, including payloads and logs

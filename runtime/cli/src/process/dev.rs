@@ -64,10 +64,8 @@ pub(crate) struct DevArgs {
     /// Run tasks of type `http` whose URL starts with one of these comma-separated prefixes
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
     allow_http: Vec<dtask_worker::UrlPrefix>,
-    /// Secrets that tasks may use
     #[command(flatten)]
     secrets: SecretOptions,
-    /// Grace periods of commands
     #[command(flatten)]
     grace: GraceOptions,
     /// Delete the data of an earlier `dtask dev` in --dir before starting

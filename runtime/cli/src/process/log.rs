@@ -10,7 +10,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use super::log_aliases;
 use crate::failure::Failure;
 
-/// How a process logs.
+/// The logging options of a long-running process.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Logging")]
 pub(crate) struct LogOptions {
@@ -29,7 +29,6 @@ pub(crate) struct LogOptions {
     log_format: LogFormat,
 }
 
-/// How a log line is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
     /// Human-readable text

@@ -184,7 +184,6 @@ pub(crate) struct ServeArgs {
         help_heading = "Security"
     )]
     insecure: bool,
-    /// What is logged
     #[command(flatten)]
     log: LogOptions,
     /// For tests: minimum size of the Raft log before a snapshot is taken

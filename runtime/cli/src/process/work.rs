@@ -102,13 +102,10 @@ pub(crate) struct WorkArgs {
         help_heading = "Timeouts"
     )]
     lease: String,
-    /// Secrets that tasks may use
     #[command(flatten)]
     secrets: SecretOptions,
-    /// Grace periods of commands
     #[command(flatten)]
     grace: GraceOptions,
-    /// What is logged
     #[command(flatten)]
     log: LogOptions,
     /// For `dtask bench`: complete tasks of this type immediately, without running anything

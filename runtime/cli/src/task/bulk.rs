@@ -29,7 +29,6 @@ pub(crate) struct BulkArgs {
     /// Task ids. Omit them to select tasks with filters or --all
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// What they have in common
     #[command(flatten)]
     filter: FilterArgs,
     /// Select all tasks

@@ -30,10 +30,8 @@ pub(crate) enum TaskCommand {
     Runs {
         /// Task id
         id: String,
-        /// The time range
         #[command(flatten)]
         due: DueArgs,
-        /// Which part of the list
         #[command(flatten)]
         page: PageArgs,
     },
@@ -50,7 +48,6 @@ pub(crate) enum TaskCommand {
         /// Only attempts of this run number
         #[arg(long, value_name = "N")]
         run: Option<u32>,
-        /// Which part of the list
         #[command(flatten)]
         page: PageArgs,
     },
@@ -99,7 +96,6 @@ pub(crate) enum TaskCommand {
   dtask task pause report --note 'database migration'
   dtask task pause --recurring --queue mail --dry-run")]
     Pause {
-        /// Which
         #[command(flatten)]
         many: BulkArgs,
         /// Reason for the pause, shown with the task
@@ -111,7 +107,6 @@ pub(crate) enum TaskCommand {
   dtask task resume report --missed run
   dtask task resume --queue mail --yes")]
     Resume {
-        /// Which
         #[command(flatten)]
         many: BulkArgs,
         /// Policy for fire times that passed during the pause: skip, or run (apply the task's
@@ -127,7 +122,6 @@ pub(crate) enum TaskCommand {
   dtask task cancel report --run 3
   dtask task cancel --status pending --queue mail")]
     Cancel {
-        /// Which
         #[command(flatten)]
         many: BulkArgs,
         /// Cancel only the run with this number
@@ -158,7 +152,6 @@ pub(crate) enum TaskCommand {
   dtask task retry report --run 3
   dtask task retry --status failed --queue mail --dry-run")]
     Retry {
-        /// Which
         #[command(flatten)]
         many: BulkArgs,
         /// Run number to repeat (default: the latest)
@@ -204,7 +197,6 @@ pub(crate) enum TaskCommand {
   dtask task delete report --cancel
   dtask task delete --status succeeded --created-before -30d")]
     Delete {
-        /// Which
         #[command(flatten)]
         many: BulkArgs,
         /// Cancel a running task first. Without this option, a running task is not deleted

@@ -41,7 +41,6 @@ use runs::{PageArgs, time_option};
   dtask task list --status pending,running
   dtask task list --queue mail --created-after -24h -o json")]
 pub(crate) struct ListArgs {
-    /// Which tasks
     #[command(flatten)]
     filter: FilterArgs,
     /// Sort schedules by next fire time, paused ones last (requires --recurring or --failing)
@@ -55,7 +54,6 @@ pub(crate) struct ListArgs {
     /// shorter
     #[arg(long)]
     full: bool,
-    /// Which part of the list
     #[command(flatten)]
     page: PageArgs,
 }

@@ -29,7 +29,6 @@ pub(crate) struct TaskOptions {
     /// create a duplicate. With about the same --in, the task keeps its first due time
     #[arg(long)]
     pub id: Option<String>,
-    /// Everything else
     #[command(flatten)]
     pub what: SpecOptions,
 }
@@ -47,13 +46,10 @@ pub(crate) struct SpecOptions {
     /// Priority within the queue, where 9 runs first [default: 5]
     #[arg(long, value_name = "0..9", allow_negative_numbers = true, help_heading = "Queueing")]
     pub priority: Option<String>,
-    /// When, and what if that cannot be
     #[command(flatten)]
     pub schedule: ScheduleOptions,
-    /// What follows a failure
     #[command(flatten)]
     pub retry: RetryOptions,
-    /// What few tasks ask
     #[command(flatten)]
     pub conditions: ConditionOptions,
     /// Display name (default: the task id)

@@ -24,7 +24,6 @@ use crate::{signals, task};
   dtask run --timeout 10m --queue build -- make all
   dtask run --detach -- ./report.sh")]
 pub(crate) struct RunArgs {
-    /// Everything about the task
     #[command(flatten)]
     options: TaskOptions,
     /// Print the task id and exit without waiting

@@ -12,7 +12,7 @@ use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
 use crate::show::{attempts, tables};
 
-/// Which part of a long list.
+/// The options that select a page of a list.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PageArgs {
     /// List the oldest first
@@ -67,7 +67,6 @@ pub(crate) struct ExecutionsArgs {
     /// Only attempts started before this time
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
     to: Option<String>,
-    /// Which part of the list
     #[command(flatten)]
     page: PageArgs,
 }

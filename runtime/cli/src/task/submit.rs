@@ -42,7 +42,6 @@ pub(crate) struct SubmitArgs {
         conflicts_with = "command"
     )]
     pub kind: Option<String>,
-    /// Everything about the task
     #[command(flatten)]
     pub options: TaskOptions,
     /// Input for the handler: text, @FILE to read a file, or `-` to read standard input

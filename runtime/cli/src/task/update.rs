@@ -28,7 +28,6 @@ pub(crate) struct UpdateArgs {
     /// New task type
     #[arg(long, value_name = "TYPE", conflicts_with = "command")]
     r#type: Option<String>,
-    /// What changes; all else stays
     #[command(flatten)]
     options: SpecOptions,
     /// New payload: text, @FILE to read a file, or `-` to read standard input
