@@ -15,11 +15,11 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 use dtask_sim::check::chain::{CommittedLog, WrittenEntries};
+use dtask_sim::check::clients::ClientRecord;
 use dtask_sim::check::effects::HandlerTracker;
 use dtask_sim::check::gaps::{GapCoverage, RolledBack, s18_a_named_gap_was_lost};
 use dtask_sim::check::history;
 use dtask_sim::check::ledger::RecordKind;
-use dtask_sim::check::promises::ClientRecord;
 use serde_json::Value;
 
 use crate::effects::HandlerExecutions;

@@ -24,7 +24,7 @@ use super::intents::Intents;
 use super::ledger::{Ledger, LedgerEvent, RecordKind};
 use super::levels::LevelModel;
 use super::members::MembershipModel;
-use super::promises::ClientRecord;
+use super::clients::ClientRecord;
 use super::queued::RunCursor;
 use super::reports::WorkerMessages;
 use super::times::TaskTimes;

@@ -18,7 +18,7 @@ pub mod ledger;
 pub mod levels;
 pub mod members;
 pub mod offers;
-pub mod promises;
+pub mod clients;
 pub mod queued;
 pub mod replies;
 pub mod reports;

@@ -20,7 +20,7 @@ use crate::check::chain::{CommittedLog, WrittenEntries};
 use crate::check::durable::DiskModel;
 use crate::check::effects::HandlerTracker;
 use crate::check::ledger::LedgerEvent;
-use crate::check::promises::ClientRecord;
+use crate::check::clients::ClientRecord;
 use crate::check::wire::RaftTraffic;
 use crate::check::{Verdict, Violation};
 use crate::world::history::HistoryDb;

@@ -28,7 +28,7 @@ pub mod handlers;
 pub mod history;
 pub mod idle;
 pub mod idle_period;
-pub mod judge;
+pub mod verify;
 pub mod link;
 pub mod liveness;
 pub mod log_thread;
@@ -95,7 +95,7 @@ use crate::check::Violation;
 use crate::check::chain::CommittedLog;
 use crate::check::effects::HandlerTracker;
 use crate::check::finality::Finality;
-use crate::check::promises::ClientRecord;
+use crate::check::clients::ClientRecord;
 use crate::check::visibility::AcknowledgedChanges;
 use crate::check::wire::RaftTraffic;
 

@@ -31,7 +31,7 @@ use super::history::HistoryDb;
 use super::log_thread::{GROUP, perform, snapshot_name};
 use super::names::{KINDS, worker_labels, worker_name};
 use crate::check::chain::{CommittedLog, WrittenEntries};
-use crate::check::promises::ClientRecord;
+use crate::check::clients::ClientRecord;
 use crate::check::restore::RestoreBaseline;
 use crate::check::wire::kind;
 use crate::check::{Verdict, Violation, history, hold};

@@ -76,7 +76,7 @@ fn read(file: &Path) -> Result<Backup, Failure> {
     backup::read(file).map_err(|why| Failure::new(code::REFUSED, why))
 }
 
-/// The data directory, node and history database of a restored cluster.
+/// The data directory and history database of a restored cluster.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
     /// Data directory of the new cluster's first node: an empty directory for `restore`, or the

@@ -6,7 +6,7 @@ use dtask_core::state::{Applied, Command};
 use super::{CommittedLog, LedgerEvents};
 
 use crate::check::ledger::{EntryContext, LedgerEvent};
-use crate::check::promises::ClientRecord;
+use crate::check::clients::ClientRecord;
 use crate::check::queued::{s34_next_fire_time_matches, s35_skips_have_a_cause};
 use crate::check::{Verdict, hold};
 
