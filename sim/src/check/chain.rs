@@ -19,12 +19,12 @@ use dtask_core::state::{AuditEntry, Changes, Command, State};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::clients::ClientRecord;
 use super::gaps::RowChanges;
 use super::intents::Intents;
 use super::ledger::{Ledger, LedgerEvent, RecordKind};
 use super::levels::LevelModel;
 use super::members::MembershipModel;
-use super::clients::ClientRecord;
 use super::queued::RunCursor;
 use super::reports::WorkerMessages;
 use super::times::TaskTimes;

@@ -3,6 +3,7 @@
 
 pub mod calendar;
 pub mod chain;
+pub mod clients;
 pub mod counted;
 pub mod durable;
 pub mod duties;
@@ -18,7 +19,6 @@ pub mod ledger;
 pub mod levels;
 pub mod members;
 pub mod offers;
-pub mod clients;
 pub mod queued;
 pub mod replies;
 pub mod reports;

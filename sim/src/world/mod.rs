@@ -28,7 +28,6 @@ pub mod handlers;
 pub mod history;
 pub mod idle;
 pub mod idle_period;
-pub mod verify;
 pub mod link;
 pub mod liveness;
 pub mod log_thread;
@@ -60,6 +59,7 @@ mod steering;
 pub mod trace;
 pub mod transfer;
 mod validate;
+pub mod verify;
 pub mod watchdog;
 pub mod worker;
 
@@ -93,9 +93,9 @@ use self::transfer::Transfers;
 use self::worker::WorkerHost;
 use crate::check::Violation;
 use crate::check::chain::CommittedLog;
+use crate::check::clients::ClientRecord;
 use crate::check::effects::HandlerTracker;
 use crate::check::finality::Finality;
-use crate::check::clients::ClientRecord;
 use crate::check::visibility::AcknowledgedChanges;
 use crate::check::wire::RaftTraffic;
 

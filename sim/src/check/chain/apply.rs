@@ -5,8 +5,8 @@ use dtask_core::state::{Applied, Command};
 
 use super::{CommittedLog, LedgerEvents};
 
-use crate::check::ledger::{EntryContext, LedgerEvent};
 use crate::check::clients::ClientRecord;
+use crate::check::ledger::{EntryContext, LedgerEvent};
 use crate::check::queued::{s34_next_fire_time_matches, s35_skips_have_a_cause};
 use crate::check::{Verdict, hold};
 
