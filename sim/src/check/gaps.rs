@@ -79,7 +79,7 @@ impl<'a> GapCoverage<'a> {
     }
 
     /// Whether an audit entry lies in a gap.
-    pub fn act(&self, number: u64) -> bool {
+    pub fn audit_entry(&self, number: u64) -> bool {
         self.covers(Some(&number))
     }
 
