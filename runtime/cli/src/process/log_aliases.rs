@@ -1,7 +1,7 @@
 //! Keeps the `--log` filters of earlier releases working, which name the modules of the former
 //! crates `dtask_runtime` and `dtask_process`.
 
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Each former module, and a module that contains its code today.
 const ALIASES: &[(&str, &str)] = &[
@@ -41,18 +41,23 @@ pub(super) fn expand(filter: Targets) -> Targets {
     let mut former: Vec<_> = filter.iter().filter(|(target, _)| is_former(target)).collect();
     // A later level replaces an earlier one, so the most specific module must come last.
     former.sort_by_key(|(target, _)| target.len());
-    let mut expanded = Targets::new();
+    let mut levels: Vec<(String, LevelFilter)> = Vec::new();
+    let mut set = |module: &str, level| {
+        levels.retain(|(other, _)| !other.starts_with(module));
+        levels.push((module.to_owned(), level));
+    };
     for (target, level) in former {
         let inside = ALIASES.iter().filter(|(old, _)| old.starts_with(target));
-        expanded.extend(inside.map(|(_, new)| (*new, level)));
+        inside.for_each(|(_, new)| set(new, level));
         // The table is sorted within each module, so the last match is the closest parent.
-        let parent = ALIASES.iter().rev().find_map(|(old, new)| {
-            target.strip_prefix(old).map(|rest| (format!("{new}{rest}"), level))
-        });
-        expanded.extend(parent);
+        if let Some((old, new)) = ALIASES.iter().rfind(|(old, _)| target.starts_with(old)) {
+            set(&format!("{new}{}", &target[old.len()..]), level);
+        }
     }
+    // A module that the filter names by today's name keeps its level throughout.
+    levels.retain(|(module, _)| !filter.iter().any(|(target, _)| module.starts_with(target)));
     let default = filter.default_level();
-    expanded.extend(filter);
+    let expanded = Targets::new().with_targets(levels).with_targets(filter);
     match default {
         Some(level) => expanded.with_default(level),
         None => expanded,
@@ -62,8 +67,6 @@ pub(super) fn expand(filter: Targets) -> Targets {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-
-    use tracing_subscriber::filter::LevelFilter;
 
     use super::*;
 
