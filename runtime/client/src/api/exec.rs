@@ -13,7 +13,7 @@ pub const EXAMPLE: &str = r#"{"argv":["sh","-c","…"],"env":{…},"cwd":"…","
 
 /// The validated payload of an `exec` task.
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a JSON object")]
 pub struct ExecPayload {
     /// The program, which is not empty, and its arguments.
     pub argv: Vec<String>,
@@ -84,6 +84,7 @@ mod tests {
         for (text, part) in [
             ("", "empty"),
             ("[]", "malformed"),
+            ("3", "expected a JSON object"),
             (r#"{"argv":[]}"#, "must start with the program"),
             (r#"{"argv":[""]}"#, "must start with the program"),
             (r#"{"argv":["a"],"evn":{}}"#, "unknown field `evn`"),

@@ -69,7 +69,7 @@ pub struct HttpPayload {
 
 /// The payload as JSON, before validation.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a JSON object")]
 struct RawPayload<'a> {
     url: String,
     method: Option<String>,

@@ -140,7 +140,7 @@ struct ReportReader {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a JSON object")]
 struct ReportLine<'a> {
     progress: Option<f64>,
     note: Option<String>,
