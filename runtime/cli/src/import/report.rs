@@ -165,7 +165,7 @@ fn check_size(bytes: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "the task file would be larger than {}, which is the limit of `dtask apply`",
+        "the task file would be larger than {}, which is the limit of an import",
         input::size(OUTPUT_BYTES_MAX)
     );
     Err(Failure::usage(message).hint(SPLIT_HINT))
