@@ -184,7 +184,7 @@ fn schema(name: &str) -> String {
 
 /// The concatenated sources of the runtime crates, which define the public names.
 fn sources() -> String {
-    ["runtime/client", "runtime/worker", "runtime/server/src", "runtime/cli"]
+    ["runtime/client", "runtime/worker", "runtime/history/src", "runtime/server/src", "runtime/cli"]
         .iter()
         .flat_map(|it| files(it, "rs"))
         .map(|path| text(&path).1)

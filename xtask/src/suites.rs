@@ -16,7 +16,7 @@ use crate::command::{Lane, cargo, check, output};
 
 /// The packages and features of every debug build and of Clippy.
 pub(crate) const WORKSPACE: &[&str] =
-    &["--workspace", "--features", "dtask-tests/real,dtask-server/real,dtask/opentelemetry-tests"];
+    &["--workspace", "--features", "dtask-tests/real,dtask-history/real,dtask/opentelemetry-tests"];
 
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtask-fuzz"];
@@ -24,7 +24,7 @@ const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtas
 /// Test targets of `dtask-sim` that take minutes: the golden hashes and the regression seeds.
 const LONG_SIMULATIONS: &[&str] = &["determinism", "seeds"];
 
-/// Skips the integration tests of `dtask-server` that start a PostgreSQL server.
+/// Skips the integration tests of `dtask-history` that start a PostgreSQL server.
 const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
 
 /// The worker's tests, which run a second time on the portable implementation of
@@ -100,7 +100,7 @@ pub(crate) fn run_documentation() -> Result<()> {
 pub(crate) fn run_timing_sensitive(with_postgres: bool) -> Result<()> {
     let suites = suites(Group::Unit)?.iter().filter(|suite| !suite.is_deterministic());
     run(suites, Lane::Foreground, &[], |target| {
-        let skip = !with_postgres && target.package == "dtask-server" && target.kind == "test";
+        let skip = !with_postgres && target.package == "dtask-history" && target.kind == "test";
         let mut arguments = vec!["--quiet"];
         if skip {
             arguments.extend(SKIP_POSTGRES);

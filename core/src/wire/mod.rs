@@ -2,4 +2,6 @@
 
 #[cfg(feature = "node")]
 pub mod peer;
+#[cfg(feature = "node")]
+pub mod task;
 pub mod worker;

@@ -1,5 +1,5 @@
 //! Measures PostgreSQL's query time for the API's pages on a large history: `cargo run --release -p
-//! dtask-server --example history_pages -- URL [MILLIONS]`.
+//! dtask-history --example history_pages -- URL [MILLIONS]`.
 //!
 //! Fills an empty database with that many million tasks (default 10) and as many executions and
 //! runs, then summarizes EXPLAIN (ANALYZE, BUFFERS) for each query. A database that already has
@@ -10,9 +10,9 @@ use dtask_core::id::{ClusterId, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
-use dtask_server::history::postgres::ExplainQuery;
-use dtask_server::history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter};
-use dtask_server::ports::{BadRunQuery, ExecutionQuery, RunQuery, StatsQuery, TaskQuery};
+use dtask_history::postgres::ExplainQuery;
+use dtask_history::read::{BadRunQuery, ExecutionQuery, RunQuery, StatsQuery, TaskQuery};
+use dtask_history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
 /// The first task's creation time, 2026-01-01. Tasks are 10 ms apart.

@@ -1,4 +1,4 @@
-//! Measures SQLite history write throughput: `cargo run --release -p dtask-server --example
+//! Measures SQLite history write throughput: `cargo run --release -p dtask-history --example
 //! history_speed -- [TASKS] [BATCH]`.
 //!
 //! Each task is one row of `tasks` and one of `execution_logs`. It runs once with time-ordered ids,
@@ -12,7 +12,7 @@ use dtask_core::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy, TaskMetada
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, TaskRow};
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
-use dtask_server::history::{HistoryWriter as _, SqliteWriter};
+use dtask_history::{HistoryWriter as _, SqliteWriter};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {

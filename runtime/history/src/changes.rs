@@ -2,11 +2,11 @@
 //! numbers are the same on all nodes, so a stream can resume on any of them.
 
 use dtask_core::state::outbox::{HistoryBatch, RunRow, TaskRow};
+use dtask_core::wire::task::status;
 use dtask_proto::v1;
 use prost::Message as _;
 
-use crate::convert::views;
-use crate::ports::ChangeEvents;
+use crate::read::ChangeEvents;
 
 /// The number of changes whose events are kept: minutes on a busy cluster, or a few megabytes.
 pub(super) const KEPT: u64 = 100_000;
@@ -56,7 +56,7 @@ fn task_event(row: &TaskRow, buffer: String) -> v1::Event {
         cursor: row.number,
         task_id: buffer + &row.view.id,
         incarnation: row.view.serial,
-        status: views::status(row.view.status).into(),
+        status: status(row.view.status).into(),
         at: Some(row.view.updated_at.as_micros()),
         deleted: row.deleted,
         ..v1::Event::default()
@@ -70,7 +70,7 @@ fn run_event(row: &RunRow, buffer: String) -> v1::Event {
         task_id: buffer + &row.task_id,
         incarnation: row.incarnation,
         run: Some(row.view.run.0),
-        status: views::status(row.view.status).into(),
+        status: status(row.view.status).into(),
         at: Some(at.as_micros()),
         ..v1::Event::default()
     }

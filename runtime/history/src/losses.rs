@@ -1,7 +1,7 @@
 //! Queries for rejected rows that no later row has replaced, as SQL that both databases understand.
 
 use super::sql::{Sql, SqlValue, signed};
-use crate::ports::RejectedQuery;
+use crate::read::RejectedQuery;
 
 /// Rows returned by one query, newest first. Equal to the largest page of a list.
 const LOSSES_MAX: usize = 1_000;

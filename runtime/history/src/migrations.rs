@@ -14,7 +14,7 @@ type MigrationFile = (&'static str, &'static str);
 // `runtime/server/migrations` is a symbolic link, so that `cargo package` includes the files.
 macro_rules! files {
     ($folder:literal: $($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../migrations/", $folder, "/", $name, ".sql")))),*]
+        &[$(($name, include_str!(concat!("../migrations/", $folder, "/", $name, ".sql")))),*]
     };
 }
 

@@ -5,7 +5,7 @@ use super::queries::{of_queue, union};
 use super::sql::{Sql, SqlValue, signed};
 use super::stats::{HOURS, MINUTES};
 use super::tables::RUNS;
-use crate::ports::{AuditQuery, BadRunQuery, RunPosition, StatsQuery};
+use crate::read::{AuditQuery, BadRunQuery, RunPosition, StatsQuery};
 
 /// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
 /// repeats this exact text.

@@ -15,8 +15,8 @@ use super::rejected::IS_REJECTED_ROW;
 use super::spans::{FilterStrategy, SpanFilter, SpanIndex};
 use super::tables::{ATTEMPTS, RUNS, TASKS, TableSchema};
 use super::{more, spans};
-use crate::history::sql::{Sql, SqlValue, signed};
-use crate::ports::{ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
+use crate::read::{ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
+use crate::sql::{Sql, SqlValue, signed};
 
 /// Reads the number of the last stored change.
 pub(super) const THROUGH: &str = "SELECT through FROM dtask_cursor WHERE one = 1";

@@ -12,15 +12,14 @@ use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::rows::Columns;
 use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::stats::MINUTES;
 use super::{claim, losses, overviews, queries, rows};
-use crate::edge::quota::TokenQuota;
-use crate::ports::{
+use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
     HistoryUnavailable, QueryFuture, RejectedQuery, RejectedRow, RunQuery, SearchPosition,
     StatsQuery, StatsRow, TaskQuery, TaskSummary,
@@ -68,7 +67,7 @@ pub struct HistoryReader<S> {
     source: S,
     shared: Arc<ReaderShared>,
     /// The access token's quota, which limits this reader's concurrent queries.
-    quota: Option<Arc<TokenQuota>>,
+    quota: Option<Arc<Semaphore>>,
 }
 
 /// The part of a reader that its copies for access tokens share.
@@ -116,7 +115,7 @@ impl<S: ReadBackend> HistoryReader<S> {
         let source = self.source.clone();
         let quota = self.quota.clone();
         self.on_own_threads(Box::pin(async move {
-            let turn = OptionFuture::from(quota.as_deref().map(TokenQuota::history_permit));
+            let turn = OptionFuture::from(quota.as_deref().map(Semaphore::acquire));
             match tokio::time::timeout(QUOTA_WAIT_MAX, turn).await {
                 Ok(_turn) if is_wanted.strong_count() > 0 => {
                     on_result(source.query_each(queries).await)
@@ -202,7 +201,7 @@ impl Drop for ReaderShared {
 }
 
 impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
-    fn with_quota(&self, quota: &Arc<TokenQuota>) -> Option<Arc<dyn HistoryRead>> {
+    fn with_quota(&self, quota: &Arc<Semaphore>) -> Option<Arc<dyn HistoryRead>> {
         let (source, shared) = (self.source.clone(), self.shared.clone());
         Some(Arc::new(Self { source, shared, quota: Some(quota.clone()) }))
     }

@@ -18,7 +18,7 @@ use super::sql::{Sql, SqlValue, signed};
 use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::writer::{CursorPosition, HistoryWriter as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
-use crate::ports::{AuditQuery, AuditRow, HistoryRead};
+use crate::read::{AuditQuery, AuditRow, HistoryRead};
 
 /// Rows per query. Each can be a megabyte.
 const PAGE: usize = 256;

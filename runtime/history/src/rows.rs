@@ -12,7 +12,7 @@ use sqlx::{Error, Result};
 
 use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
 use super::more::MoreColumn;
-use crate::ports::{
+use crate::read::{
     AuditRow, ChangeEvents, RejectedRow, RowKind, StatsQuery, StatsRow, TaskSummary,
 };
 

@@ -10,7 +10,7 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::keywords::{OUTCOMES, STATUSES, word};
-use crate::ports::MINUTES_KEPT;
+use crate::read::MINUTES_KEPT;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatsTable {

@@ -18,7 +18,7 @@ pub struct CursorPosition {
 
 impl CursorPosition {
     /// Validates the row, which any database user can change and the leader puts into the log.
-    pub(super) fn checked(self) -> Result<Self, WriteError> {
+    pub fn checked(self) -> Result<Self, WriteError> {
         if (1..1 << 53).contains(&self.epoch) {
             return Ok(self);
         }

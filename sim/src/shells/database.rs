@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtask_core::id::ClusterId;
 use dtask_core::rng::Rng;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_server::history::{CursorPosition, HistoryWriter, WriteError};
+use dtask_history::{CursorPosition, HistoryWriter, WriteError};
 use madsim::runtime::NodeHandle;
 use tokio::sync::oneshot;
 

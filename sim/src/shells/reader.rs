@@ -6,7 +6,7 @@ use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
-use dtask_server::ports::{
+use dtask_history::read::{
     BadRunQuery, ExecutionQuery, HistoryRead, HistoryUnavailable, QueryFuture, RunPosition,
     RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };

@@ -2,7 +2,7 @@
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
-use dtask_server::history::postgres::redact;
+use dtask_history::postgres::redact;
 use serde::Serialize;
 
 use super::File;

@@ -17,6 +17,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("dtask_runtime::grpc", "dtask_server::grpc"),
     ("dtask_runtime::grpc::port", "dtask_server::edge::listener"),
     ("dtask_runtime::history", "dtask_server::history"),
+    ("dtask_runtime::history", "dtask_history"),
+    ("dtask_runtime::history::thread", "dtask_server::history::thread"),
     ("dtask_runtime::host", "dtask_server::host"),
     ("dtask_runtime::log_store", "dtask_server::storage"),
     ("dtask_runtime::room", "dtask_server::edge::connections"),
@@ -80,6 +82,7 @@ mod tests {
         for (filter, module, expected) in [
             ("info,dtask_runtime=debug", "dtask_server::service::forward", true),
             ("info,dtask_runtime=debug", "h2::codec", false),
+            ("dtask_runtime::history::postgres=debug", "dtask_history::postgres::pool", true),
             ("dtask_process=debug", "dtask_worker::session", true),
             ("dtask_process=debug", "dtask_server::history::thread", false),
             ("dtask_runtime::host::peers=debug", "dtask_server::host::peers", true),

@@ -9,7 +9,7 @@ use dtask_client::address;
 use dtask_client::credentials::node::CredentialSource;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
-use dtask_server::history::PostgresUrl;
+use dtask_history::PostgresUrl;
 use dtask_server::serve::config::{DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT};
 use dtask_server::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
 use rustix::fs::Mode;

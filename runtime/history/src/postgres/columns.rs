@@ -14,8 +14,8 @@ use sqlx::{
     ValueRef as _,
 };
 
-use crate::history::rows::Columns;
-use crate::history::sql::SqlValue;
+use crate::rows::Columns;
+use crate::sql::SqlValue;
 
 /// PostgreSQL counts microseconds from 2000-01-01, and DTask from 1970-01-01.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;

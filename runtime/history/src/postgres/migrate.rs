@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, Error, Result, Row as _};
 
 use super::columns::sqlstate;
 use super::connection::{PgSession, with_timeout};
-use crate::history::migrations::POSTGRES;
+use crate::migrations::POSTGRES;
 
 const OWN_TABLE: &str = "dtask_migrations";
 const SQLX_TABLE: &str = "_sqlx_migrations";

@@ -13,6 +13,7 @@ mod login;
 mod migrate;
 mod parameters;
 mod pool;
+mod process;
 mod reader;
 mod relay;
 mod settings;
@@ -26,8 +27,8 @@ mod url;
 mod verifier;
 mod writer;
 
-pub(crate) use connector::{ConnectionPurpose, Connector};
 pub use files::Environment;
+pub use process::inspect_process;
 pub use reader::{ExplainQuery, PostgresBackend, PostgresReader};
 pub use url::redact;
 pub use url::{PostgresUrl, UrlError};

@@ -9,14 +9,14 @@ use sqlx::{Error, Row as _};
 use super::columns::{arguments, sqlstate};
 use super::pool::Pool;
 use super::url::PostgresUrl;
-use crate::history::reader::{HistoryReader, QueryResult, ReadBackend};
-use crate::history::rows::Columns;
-use crate::history::spans::FilterStrategy;
-use crate::history::sql::Sql;
-use crate::history::{overviews, queries};
-use crate::ports::{
+use crate::read::{
     BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery,
 };
+use crate::reader::{HistoryReader, QueryResult, ReadBackend};
+use crate::rows::Columns;
+use crate::spans::FilterStrategy;
+use crate::sql::Sql;
+use crate::{overviews, queries};
 
 /// The SQLSTATE code for `untranslatable_character`.
 const UNTRANSLATABLE: &str = "22P05";

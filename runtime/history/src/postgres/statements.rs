@@ -12,13 +12,11 @@ use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
 
 use super::columns::{PgTimestamp, storable};
 use super::connection::PgSession;
-use crate::history::changes::KEPT;
-use crate::history::rejected::IS_REJECTED_ROW;
-use crate::history::sql::signed;
-use crate::history::tables::{
-    self, ATTEMPTS, AUDIT, BindRow, ColumnType, RUNS, TASKS, TableSchema,
-};
-use crate::ports::ChangeEvents;
+use crate::changes::KEPT;
+use crate::read::ChangeEvents;
+use crate::rejected::IS_REJECTED_ROW;
+use crate::sql::signed;
+use crate::tables::{self, ATTEMPTS, AUDIT, BindRow, ColumnType, RUNS, TASKS, TableSchema};
 
 /// The most rows in one statement.
 const ROWS_MAX: usize = 1_000;

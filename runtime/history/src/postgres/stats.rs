@@ -7,7 +7,7 @@ use sqlx::Result;
 
 use super::columns::PgTimestamp;
 use super::connection::PgSession;
-use crate::history::stats::{self, HOURS, MINUTES, Sums};
+use crate::stats::{self, HOURS, MINUTES, Sums};
 
 /// One statement for both tables, so that they cost one round trip.
 static UPSERT_STATS: LazyLock<String> = LazyLock::new(|| {

@@ -9,10 +9,10 @@ use sqlx::{AssertSqlSafe, Error, Result};
 use super::columns::{arguments, sqlstate};
 use super::connection::{PgSession, with_timeout};
 use super::{statements, stats};
-use crate::history::changes;
-use crate::history::claim::cluster_text;
-use crate::history::rejected::{self, BisectTransaction, RejectedRow};
-use crate::history::sql::{Sql, signed};
+use crate::changes;
+use crate::claim::cluster_text;
+use crate::rejected::{self, BisectTransaction, RejectedRow};
+use crate::sql::{Sql, signed};
 
 /// The SQLSTATE classes of data exceptions, constraint violations and exceeded program limits.
 const DATA_ERRORS: [&str; 3] = ["22", "23", "54"];

@@ -15,13 +15,13 @@ use super::connector::{ConnectionPurpose, Connector};
 use super::settings::CONNECT_TIMEOUT;
 use super::url::PostgresUrl;
 use super::{encoding, migrate, transaction};
-use crate::history::DefaultSweep;
-use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
-use crate::history::default_sweep::{self, PagedSweep};
-use crate::history::rejected::{self, RejectedRow};
-use crate::history::sql::signed;
-use crate::history::sweep::{self, SweepBackend};
-use crate::history::writer::{CursorPosition, HistoryWriter, WriteError};
+use crate::DefaultSweep;
+use crate::claim::{check_cluster, cluster_text, fresh_epoch};
+use crate::default_sweep::{self, PagedSweep};
+use crate::rejected::{self, RejectedRow};
+use crate::sql::signed;
+use crate::sweep::{self, SweepBackend};
+use crate::writer::{CursorPosition, HistoryWriter, WriteError};
 
 /// Server-side timeout for one statement and for one lock wait.
 const STATEMENT_MAX: Duration = Duration::from_secs(20);
@@ -66,7 +66,7 @@ impl PostgresWriter {
     }
 
     /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
-    pub(in crate::history) async fn execute(&self, sql: String) -> Result<bool, WriteError> {
+    pub(crate) async fn execute(&self, sql: String) -> Result<bool, WriteError> {
         let mut connection = self.connect().await.map_err(|error| self.unavailable(&error))?;
         let done = connection.run(connection.alone(&sql));
         Ok(with_timeout(self.statement_max, done)

@@ -10,9 +10,9 @@ use rusqlite::{Connection, OpenFlags};
 use sqlx::Error;
 
 use super::BUSY_TIMEOUT;
-use crate::history::reader::RowSet;
-use crate::history::rows::Columns;
-use crate::history::sql::{Sql, SqlValue};
+use crate::reader::RowSet;
+use crate::rows::Columns;
+use crate::sql::{Sql, SqlValue};
 
 /// Prepared statements kept for each connection. Each combination of filters is a statement.
 const STATEMENTS_MAX: usize = 100;

@@ -11,10 +11,10 @@ use tokio::sync::Semaphore;
 
 use super::file::FileId;
 use super::query;
-use crate::history::queries;
-use crate::history::reader::{HistoryReader, QueryResult, QueryResults, ReadBackend};
-use crate::history::spans::FilterStrategy;
-use crate::history::sql::Sql;
+use crate::queries;
+use crate::reader::{HistoryReader, QueryResult, QueryResults, ReadBackend};
+use crate::spans::FilterStrategy;
+use crate::sql::Sql;
 
 /// The maximum number of connections, and so of concurrent queries. Further queries wait.
 const CONNECTIONS_MAX: usize = 4;
@@ -120,9 +120,9 @@ mod tests {
     use sqlx::{AssertSqlSafe, Row as _};
 
     use super::*;
-    use crate::history::overviews::{bad_runs, latest_runs};
-    use crate::history::queries::{execution_page, latest_execution, search_by_prefix, task_page};
-    use crate::ports::{BadRunQuery, ExecutionQuery, RunPosition, SearchPosition, TaskQuery};
+    use crate::overviews::{bad_runs, latest_runs};
+    use crate::queries::{execution_page, latest_execution, search_by_prefix, task_page};
+    use crate::read::{BadRunQuery, ExecutionQuery, RunPosition, SearchPosition, TaskQuery};
 
     /// Returns SQLite's query plan, one step per line.
     async fn plan(db: &mut SqliteConnection, query: Sql) -> String {
@@ -136,10 +136,7 @@ mod tests {
         let mut db = <SqliteConnection as sqlx::Connection>::connect("sqlite::memory:")
             .await
             .expect("in memory");
-        crate::history::migrations::SQLITE
-            .run_direct(None, &mut db, false)
-            .await
-            .expect("migrates");
+        crate::migrations::SQLITE.run_direct(None, &mut db, false).await.expect("migrates");
         db
     }
 

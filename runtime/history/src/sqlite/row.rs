@@ -4,7 +4,7 @@
 use dtask_core::time::Timestamp;
 use rusqlite::{CachedStatement, Connection, ToSql};
 
-use crate::history::tables::BindRow;
+use crate::tables::BindRow;
 
 /// Longer values are always rebound, because comparing them costs as much as copying.
 const CACHED_BYTES_MAX: usize = 64;

@@ -1,15 +1,13 @@
 //! Writes a batch's entries in the span index, which records the key ranges in which each filter
-//! value occurs (see [`spans`](crate::history::spans)).
+//! value occurs (see [`spans`](crate::spans)).
 
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, TaskRow};
 use rusqlite::Connection;
 
 use super::row::RowBinder;
-use crate::history::spans::{
-    EXECUTION_QUEUES, SpanIndex, TASK_QUEUES, TASK_TAGS, TASK_TYPES, WORKERS, tag,
-};
-use crate::history::sql::signed;
-use crate::history::tables::BindRow as _;
+use crate::spans::{EXECUTION_QUEUES, SpanIndex, TASK_QUEUES, TASK_TAGS, TASK_TYPES, WORKERS, tag};
+use crate::sql::signed;
+use crate::tables::BindRow as _;
 
 const INSERT: &str = "INSERT OR IGNORE INTO dtask_spans (list, word, span) VALUES (?, ?, ?)";
 

@@ -7,13 +7,11 @@ use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRo
 use rusqlite::Connection;
 
 use super::row::RowBinder;
-use crate::history::changes::KEPT;
-use crate::history::rejected::IS_REJECTED_ROW;
-use crate::history::sql::signed;
-use crate::history::tables::{
-    self, ATTEMPTS, AUDIT, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema,
-};
-use crate::ports::ChangeEvents;
+use crate::changes::KEPT;
+use crate::read::ChangeEvents;
+use crate::rejected::IS_REJECTED_ROW;
+use crate::sql::signed;
+use crate::tables::{self, ATTEMPTS, AUDIT, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema};
 
 static UPSERT_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |_| true));
 static UPSERT_PLAIN_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |it| !it.rare));

@@ -6,8 +6,8 @@ use dtask_core::state::outbox::HistoryBatch;
 use rusqlite::Connection;
 
 use super::row::RowBinder;
-use crate::history::stats::{self, HOURS, MINUTES};
-use crate::history::tables::BindRow as _;
+use crate::stats::{self, HOURS, MINUTES};
+use crate::tables::BindRow as _;
 
 const VALUES: &str = "VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)";
 static UPSERT_HOUR: LazyLock<String> = LazyLock::new(|| HOURS.upsert(VALUES, "max"));

@@ -14,15 +14,15 @@ use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::file::{OpenFiles, prepare};
 use super::{connect, migration_options, spans, statements, stats};
-use crate::history::DefaultSweep;
-use crate::history::changes;
-use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
-use crate::history::default_sweep::{self, PagedSweep};
-use crate::history::migrations;
-use crate::history::rejected::{self, BisectTransaction, RejectedRow};
-use crate::history::sql::{Sql, SqlValue, signed};
-use crate::history::sweep::{self, SweepBackend};
-use crate::history::writer::{CursorPosition, HistoryWriter, WriteError};
+use crate::DefaultSweep;
+use crate::changes;
+use crate::claim::{check_cluster, cluster_text, fresh_epoch};
+use crate::default_sweep::{self, PagedSweep};
+use crate::migrations;
+use crate::rejected::{self, BisectTransaction, RejectedRow};
+use crate::sql::{Sql, SqlValue, signed};
+use crate::sweep::{self, SweepBackend};
+use crate::writer::{CursorPosition, HistoryWriter, WriteError};
 
 /// Writes history into one SQLite file.
 ///
@@ -57,7 +57,7 @@ impl SqliteWriter {
     }
 
     /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
-    pub(in crate::history) fn execute(&self, sql: &str) -> Result<bool, WriteError> {
+    pub(crate) fn execute(&self, sql: &str) -> Result<bool, WriteError> {
         Ok(self.connect()?.connection.execute(sql, []).map_err(unavailable)? > 0)
     }
 

@@ -20,8 +20,8 @@ use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
-use dtask_server::history::{CursorPosition, HistoryWriter, WriteError};
-use dtask_server::ports::{ExecutionQuery, HistoryRead, RunQuery, TaskQuery};
+use dtask_history::read::{ExecutionQuery, HistoryRead, RunQuery, TaskQuery};
+use dtask_history::{CursorPosition, HistoryWriter, WriteError};
 
 use crate::rows::{at, attempt, one_shot, recurring};
 

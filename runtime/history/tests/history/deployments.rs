@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
-use dtask_server::history::{
-    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, migrations,
-};
-use dtask_server::ports::HistoryRead as _;
+use dtask_history::read::HistoryRead as _;
+use dtask_history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, migrations};
 use dtask_tests::postgres::{PgBouncer, Postgres, ShutdownMode};
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::{Connection as _, PgConnection, Row as _, SqlSafeStr as _};

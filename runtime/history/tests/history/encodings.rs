@@ -2,10 +2,8 @@
 
 use dtask_core::api::TaskFilter;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_server::history::{
-    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, migrations,
-};
-use dtask_server::ports::{HistoryRead as _, RejectedQuery, TaskQuery};
+use dtask_history::read::{HistoryRead as _, RejectedQuery, TaskQuery};
+use dtask_history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, migrations};
 use dtask_tests::postgres::Postgres;
 use sqlx::migrate::Migrator;
 use sqlx::{Connection as _, PgConnection};

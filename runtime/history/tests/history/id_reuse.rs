@@ -3,8 +3,8 @@
 use dtask_core::id::RunNumber;
 use dtask_core::state::outbox::{HistoryBatch, RunRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
-use dtask_server::history::HistoryWriter as _;
-use dtask_server::ports::{ExecutionQuery, HistoryRead as _, RunQuery};
+use dtask_history::HistoryWriter as _;
+use dtask_history::read::{ExecutionQuery, HistoryRead as _, RunQuery};
 
 use crate::contract::{Backend, Database};
 use crate::rows::{at, attempt, one_shot};

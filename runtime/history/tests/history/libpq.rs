@@ -4,7 +4,8 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use dtask_server::history::{HistoryWriter as _, PostgresUrl, PostgresWriter};
+use dtask_history::{HistoryWriter as _, PostgresUrl, PostgresWriter};
+
 use dtask_tests::postgres::Postgres;
 
 use crate::contract::CLUSTER;

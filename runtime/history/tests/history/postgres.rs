@@ -11,11 +11,9 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
-use dtask_server::history::postgres::ExplainQuery;
-use dtask_server::history::{
-    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, WriteError,
-};
-use dtask_server::ports::{BadRunQuery, ExecutionQuery, HistoryRead as _, RunQuery, TaskQuery};
+use dtask_history::postgres::ExplainQuery;
+use dtask_history::read::{BadRunQuery, ExecutionQuery, HistoryRead as _, RunQuery, TaskQuery};
+use dtask_history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, WriteError};
 use dtask_tests::commit_proxy::{CommitProxy, CutPoint};
 use dtask_tests::postgres::{PASSWORD, Postgres, ShutdownMode};
 use sqlx::postgres::PgConnection;

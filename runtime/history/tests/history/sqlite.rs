@@ -4,10 +4,8 @@ use std::path::PathBuf;
 
 use dtask_core::api::TaskFilter;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_server::history::{
-    CursorPosition, HistoryWriter as _, SqliteReader, SqliteWriter, migrations,
-};
-use dtask_server::ports::{ExecutionQuery, HistoryRead as _, TaskQuery};
+use dtask_history::read::{ExecutionQuery, HistoryRead as _, TaskQuery};
+use dtask_history::{CursorPosition, HistoryWriter as _, SqliteReader, SqliteWriter, migrations};
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, Connection as _, Row as _};

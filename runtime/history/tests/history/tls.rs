@@ -4,10 +4,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use dtask_server::history::{
-    HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, WriteError,
-};
-use dtask_server::ports::HistoryRead as _;
+use dtask_history::read::HistoryRead as _;
+use dtask_history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWriter, WriteError};
 use dtask_tests::postgres::Postgres;
 
 use crate::contract::CLUSTER;

@@ -16,6 +16,7 @@ use dtask_core::state::view::{
 };
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
+use dtask_core::wire::task::status;
 use dtask_proto::v1::{self, EveryFrom};
 
 use super::scalars::millis;
@@ -361,18 +362,6 @@ fn wait(view: WaitView) -> v1::Wait {
         since: view.since.as_micros(),
         until: micros(view.until),
         position: view.position.map(u64::from),
-    }
-}
-
-pub const fn status(status: TaskStatus) -> v1::TaskStatus {
-    match status {
-        TaskStatus::Waiting => v1::TaskStatus::Waiting,
-        TaskStatus::Ready => v1::TaskStatus::Ready,
-        TaskStatus::Running => v1::TaskStatus::Running,
-        TaskStatus::Succeeded => v1::TaskStatus::Succeeded,
-        TaskStatus::Failed => v1::TaskStatus::Failed,
-        TaskStatus::Cancelled => v1::TaskStatus::Cancelled,
-        TaskStatus::Skipped => v1::TaskStatus::Skipped,
     }
 }
 

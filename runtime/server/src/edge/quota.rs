@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dtask_core::limits::{TOKEN_EVENTS_MAX, TOKEN_QUERIES_MAX};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Concurrent history queries of one token: half of a reader's database connections.
 const HISTORY_QUERIES_MAX: usize = 2;
@@ -23,7 +23,8 @@ pub struct TokenQuota {
     /// Permits for event streams, which are scarcer.
     pub(crate) events: Arc<Semaphore>,
     node_requests: Arc<Semaphore>,
-    history: Semaphore,
+    /// Permits for queries of the history database.
+    pub(crate) history: Arc<Semaphore>,
     pacing: Semaphore,
     held: AtomicUsize,
     held_max: usize,
@@ -55,7 +56,7 @@ impl TokenQuota {
             streams,
             events,
             node_requests,
-            history: Semaphore::new(HISTORY_QUERIES_MAX),
+            history: Arc::new(Semaphore::new(HISTORY_QUERIES_MAX)),
             pacing: Semaphore::new(TOKEN_QUERIES_MAX),
             held,
             held_max,
@@ -81,10 +82,6 @@ impl TokenQuota {
     /// Waits for one of the token's permits to have a request in the node's event loop.
     pub(crate) async fn request_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.node_requests.clone().acquire_owned().await.ok()
-    }
-
-    pub(crate) async fn history_permit(&self) -> Option<SemaphorePermit<'_>> {
-        self.history.acquire().await.ok()
     }
 
     /// Lets only a few of the token's requests proceed at a time, and yields to other tasks,

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dtask_core::api::{Reply, Request};
 use dtask_core::state::Retention;
+use dtask_history::writer::{DefaultSweep, HistoryWriter, WriteError};
 use tokio::time::{Instant, timeout};
 
-use super::writer::{DefaultSweep, HistoryWriter, WriteError};
 use crate::host::inbox::NodeHandle;
 
 /// A pass reads every task, so only this many start in one retention period.

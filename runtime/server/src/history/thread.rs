@@ -10,11 +10,11 @@ use std::time::Duration;
 use dtask_core::id::ClusterId;
 use dtask_core::node::Input;
 use dtask_core::state::outbox::HistoryBatch;
+use dtask_history::writer::{CursorPosition, HistoryWriter, WriteError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::retention::RetentionPasses;
-use super::writer::{CursorPosition, HistoryWriter, WriteError};
 use crate::host::inbox::NodeHandle;
 use crate::ports::{HistorySink, TroubleCallback};
 

@@ -26,7 +26,7 @@ pub enum HistoryChoice {
     Unspecified,
     Sqlite(PathBuf),
     #[cfg(not(madsim))]
-    Postgres(crate::history::PostgresUrl),
+    Postgres(dtask_history::PostgresUrl),
     /// No database. Finished tasks can be read only while they are in memory.
     None,
 }

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use dtask_history::read::HistoryRead;
+use dtask_history::{PostgresReader, PostgresWriter, SqliteReader, SqliteWriter};
+
 use super::config::HistoryChoice;
+use crate::history::HistoryHandle;
 use crate::history::none::NoHistory;
-use crate::history::{HistoryHandle, PostgresReader, PostgresWriter, SqliteReader, SqliteWriter};
 use crate::host::inbox::NodeHandle;
-use crate::ports::{HistoryRead, HistorySink};
+use crate::ports::HistorySink;
 
 pub(super) struct HistoryPorts {
     /// Used only while the node is the leader.

@@ -10,6 +10,7 @@ use dtask_core::effect::Effect;
 use dtask_core::id::NodeId;
 use dtask_core::machine::Machine;
 use dtask_core::node::Input;
+use dtask_history::read::HistoryRead;
 use tokio::sync::watch;
 
 use crate::edge::listener::{self, Socket};
@@ -20,7 +21,7 @@ use crate::host::inbox::{Inbox, NodeHandle};
 use crate::host::peers::Peers;
 use crate::host::status::NodeStatus;
 use crate::http::origin::AllowedHosts;
-use crate::ports::{Disk, HistoryRead, HistorySink};
+use crate::ports::{Disk, HistorySink};
 use crate::service::Service;
 
 /// How long a stopping node waits for its last responses to be sent.

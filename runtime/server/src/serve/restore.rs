@@ -10,6 +10,7 @@ use dtask_core::consensus::SnapshotMeta;
 use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::state::{ReconcileReport, State, UncommittedTail};
 use dtask_core::time::Timestamp;
+use dtask_history::restore_source::SurvivingHistory;
 use dtask_proto::v1;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -17,7 +18,6 @@ use tokio::time::timeout;
 use super::backup::{self, Backup};
 use super::probe::{PROBE_TIMEOUT, probe};
 use super::{HistoryChoice, auth};
-use crate::history::restore_source::SurvivingHistory;
 use crate::storage;
 
 /// The backup of a data directory's previous contents that a recovery leaves in it.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ClusterView, Reply, Request};
+use dtask_history::read::{HistoryRead, HistoryUnavailable};
 use tokio::time::Instant;
 use tonic::Code;
 
 use super::reads::one::CATCH_UP_MAX;
 use super::{Api, unexpected_reply};
-use crate::ports::{HistoryRead, HistoryUnavailable};
 
 /// How long a successful check is trusted. An operator can replace the database at any time.
 const VERIFIED_FOR: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ impl Api {
     /// The history reader, limited by the caller's quota. It does not verify the database.
     pub(super) fn history_reader(&self) -> Option<&dyn HistoryRead> {
         let history = self.history.as_deref()?;
-        let limit = || history.with_quota(&self.context.quota.as_ref()?.token);
+        let limit = || history.with_quota(&self.context.quota.as_ref()?.token.history);
         Some(self.limited_history.get_or_init(limit).as_deref().unwrap_or(history))
     }
 

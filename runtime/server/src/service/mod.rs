@@ -24,6 +24,7 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_client::net::Channel;
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::grant::Principal;
+use dtask_history::read::HistoryRead;
 use tokio::sync::Semaphore;
 use tonic::{Response, Status};
 
@@ -36,7 +37,6 @@ use crate::edge::quota::TokenQuota;
 use crate::host::inbox::{NodeHandle, NodeStopped};
 use crate::host::memory;
 use crate::host::status::NodeStatus;
-use crate::ports::HistoryRead;
 
 pub use cluster::backup::BackupReader;
 pub use idempotency::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};

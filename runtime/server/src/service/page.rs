@@ -4,10 +4,9 @@ use dtask_client::api::ApiError;
 use dtask_core::api::DuePosition;
 use dtask_core::id::{RunNumber, Serial, Token};
 use dtask_core::time::Timestamp;
+use dtask_history::read::{RunPosition, SearchPosition};
 use dtask_proto::v1;
 use prost::Message;
-
-use crate::ports::{RunPosition, SearchPosition};
 
 const PAGE_DEFAULT: u32 = 50;
 const PAGE_MAX: u32 = 1_000;

@@ -13,16 +13,16 @@ use dtask_core::spec::{AttemptOutcome, Profile, TaskMetadata};
 use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
+use dtask_history::read::{
+    BadRunQuery, ExecutionQuery, HistoryUnavailable, QueryFuture, RunQuery, SearchPosition,
+    StatsQuery, StatsRow, TaskQuery,
+};
 use dtask_proto::v1;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 use super::*;
 use crate::host::inbox::{HostMessage, Inbox, ReplySender, inbox};
-use crate::ports::{
-    BadRunQuery, ExecutionQuery, HistoryUnavailable, QueryFuture, RunQuery, SearchPosition,
-    StatsQuery, StatsRow, TaskQuery,
-};
 
 pub(super) fn task(status: TaskStatus) -> TaskView {
     let at = Timestamp::from_micros(1_000_000);
@@ -181,7 +181,7 @@ impl HistoryRead for RacingHistory {
         self.read_once(Vec::new(), Vec::new())
     }
 
-    fn labels(&self, _: Vec<Box<str>>) -> QueryFuture<'_, Vec<crate::ports::TaskSummary>> {
+    fn labels(&self, _: Vec<Box<str>>) -> QueryFuture<'_, Vec<dtask_history::read::TaskSummary>> {
         self.read_once(Vec::new(), Vec::new())
     }
 

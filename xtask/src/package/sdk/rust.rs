@@ -17,6 +17,7 @@ const CRATES: &[&str] = &[
     "dtask-cli",
     "dtask-client",
     "dtask-core",
+    "dtask-history",
     "dtask-proto",
     "dtask-server",
     "dtask-worker",
@@ -25,7 +26,7 @@ const CRATES: &[&str] = &[
 /// Directories that a build reads besides `src`: the crate, its path there, and the original.
 const ASSETS: &[(&str, &str, &str)] = &[
     ("dtask-proto", "dtask", "proto/dtask"),
-    ("dtask-server", "migrations", "migrations"),
+    ("dtask-history", "migrations", "migrations"),
     ("dtask-server", "web", "runtime/web"),
 ];
 

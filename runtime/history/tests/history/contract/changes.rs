@@ -1,7 +1,7 @@
 //! Contract case for the change events that each transaction records for watchers.
 
+use dtask_history::read::ChangeEvents;
 use dtask_proto::v1;
-use dtask_server::ports::ChangeEvents;
 use prost::Message as _;
 
 use super::*;

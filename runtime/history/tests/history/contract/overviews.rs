@@ -8,8 +8,8 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
-use dtask_server::history::HistoryWriter as _;
-use dtask_server::ports::{
+use dtask_history::HistoryWriter as _;
+use dtask_history::read::{
     BadRunQuery, ExecutionQuery, HistoryRead, RunPosition, RunQuery, StatsQuery, StatsRow,
     TaskQuery, TaskSummary,
 };

@@ -3,8 +3,8 @@
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::DroppedRows;
 use dtask_core::state::outbox::{HistoryBatch, HistoryGap};
-use dtask_server::history::HistoryWriter as _;
-use dtask_server::ports::{HistoryRead as _, RejectedQuery, RejectedRow, RowKind};
+use dtask_history::HistoryWriter as _;
+use dtask_history::read::{HistoryRead as _, RejectedQuery, RejectedRow, RowKind};
 
 use super::{Backend, CLUSTER, Database, count};
 use crate::rows::one_shot;

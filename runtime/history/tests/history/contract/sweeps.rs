@@ -3,7 +3,7 @@
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Conditions, NotifyEvent, OnFailure, WorkerRequirements};
 use dtask_core::state::Retention;
-use dtask_server::history::DefaultSweep;
+use dtask_history::DefaultSweep;
 
 use super::*;
 

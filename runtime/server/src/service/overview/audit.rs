@@ -3,9 +3,9 @@
 use dtask_client::api::ApiError;
 use dtask_core::state::AuditAction;
 use dtask_core::time::Timestamp;
+use dtask_history::read::{AuditQuery, AuditRow};
 use dtask_proto::v1;
 
-use crate::ports::{AuditQuery, AuditRow};
 use crate::service::page::{PagePosition, cut};
 use crate::service::{Api, page};
 

@@ -6,10 +6,10 @@ use dtask_client::api::ApiError;
 use dtask_core::api::pattern;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::Timestamp;
+use dtask_history::read::ExecutionQuery;
 use dtask_proto::v1;
 
 use crate::convert::failure_text;
-use crate::ports::ExecutionQuery;
 use crate::service::Api;
 use crate::service::reads::search::{OpenedRange, SearchResult, search_attempts};
 

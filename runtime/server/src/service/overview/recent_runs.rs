@@ -7,13 +7,13 @@ use dtask_core::id::RunNumber;
 use dtask_core::state::outbox::RunRow;
 use dtask_core::state::view::{RunView, TaskStatus};
 use dtask_core::time::Timestamp;
+use dtask_history::read::{BadRunQuery, RunPosition};
 use dtask_proto::v1;
 use futures_util::future::join_all;
 use tonic::Code;
 
 use crate::convert::spec::statuses;
 use crate::convert::views;
-use crate::ports::{BadRunQuery, RunPosition};
 use crate::service::page::{PagePosition, cut};
 use crate::service::{Api, page};
 

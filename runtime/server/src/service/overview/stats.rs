@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, when};
 use dtask_core::time::Timestamp;
+use dtask_history::read::{MINUTES_KEPT, StatsQuery, StatsRow};
 use dtask_proto::v1;
 
-use crate::ports::{MINUTES_KEPT, StatsQuery, StatsRow};
 use crate::service::Api;
 
 /// One minute in microseconds.

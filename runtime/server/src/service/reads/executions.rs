@@ -9,6 +9,7 @@ use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::AttemptView;
 use dtask_core::time::Timestamp;
+use dtask_history::read::{ExecutionQuery, RejectedQuery, TaskSummary};
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 
@@ -16,7 +17,6 @@ use super::labels::TaskLabels;
 use super::runs::{LiveTask, in_order, is_current_incarnation};
 use super::search::{OpenedRange, SearchResult, search_attempts};
 use super::stored::RejectedRows;
-use crate::ports::{ExecutionQuery, RejectedQuery, TaskSummary};
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
 use crate::service::{Api, page};
 

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::state::outbox::AttemptRow;
+use dtask_history::read::{HistoryRead, TaskSummary};
 use dtask_proto::v1;
 
 use crate::convert::views;
 use crate::edge::context::RequestContext;
-use crate::ports::{HistoryRead, TaskSummary};
 use crate::service::Api;
 
 /// Labels by task id. It holds only tasks that the caller's token covers.

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
+use dtask_history::read::{HistoryRead, TaskQuery};
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use tonic::Code;
@@ -19,7 +20,6 @@ use super::prefix::first_match;
 use super::scan::ListParams;
 use super::unstored::HistoryShortfall;
 use crate::convert::{spec, views};
-use crate::ports::{HistoryRead, TaskQuery};
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
 use crate::service::{Api, page, unexpected_reply};
 

@@ -7,13 +7,13 @@ use dtask_core::api::{Reply, Request};
 use dtask_core::id::Token;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskView};
+use dtask_history::read::{HistoryRead, RejectedQuery};
 use dtask_proto::v1;
 use tonic::Code;
 
 use super::labels::TaskLabels;
 use super::stored::rejected;
 use crate::convert::{history_lag_message, views};
-use crate::ports::{HistoryRead, RejectedQuery};
 use crate::service::{Api, unexpected_reply};
 
 /// How long a read waits for the history database to catch up (P8.7).
@@ -84,7 +84,7 @@ impl Api {
     /// Logs a failed history query, and returns the error for the client.
     pub(in crate::service) fn history_failed(
         &self,
-        away: &crate::ports::HistoryUnavailable,
+        away: &dtask_history::read::HistoryUnavailable,
     ) -> ApiError {
         tracing::warn!(node = self.status.id.0, error = %away, "history query failed");
         ApiError::history_unavailable()

@@ -2,10 +2,10 @@
 
 use dtask_client::api::ApiError;
 use dtask_core::state::view::TaskView;
+use dtask_history::read::SearchPosition;
 use dtask_proto::v1;
 
 use super::scan::ListParams;
-use crate::ports::SearchPosition;
 use crate::service::Api;
 use crate::service::page::PagePosition;
 

@@ -7,11 +7,11 @@ use dtask_core::api::{Reply, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
 use dtask_core::time::Timestamp;
+use dtask_history::read::{HistoryRead, HistoryUnavailable, RejectedQuery, RunQuery};
 use dtask_proto::v1;
 
 use super::stored::{RejectedRows, rejected};
 use crate::convert::views;
-use crate::ports::{HistoryRead, HistoryUnavailable, RejectedQuery, RunQuery};
 use crate::service::page::{PagePosition, cut};
 use crate::service::{Api, page, unexpected_reply};
 

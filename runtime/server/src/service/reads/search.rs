@@ -3,8 +3,7 @@
 use dtask_core::id::Token;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::time::Timestamp;
-
-use crate::ports::{ExecutionQuery, HistoryRead, HistoryUnavailable};
+use dtask_history::read::{ExecutionQuery, HistoryRead, HistoryUnavailable};
 
 /// How many attempts each step of a search by type examines. A common type fills its page in the
 /// first step. The total of 100,000 limits the work of one request.

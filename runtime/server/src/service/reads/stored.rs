@@ -6,9 +6,9 @@
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::view::{AttemptView, TaskView};
+use dtask_history::read::{HistoryRead, HistoryTask, RejectedQuery, RejectedRow, RowKind};
 use tonic::Code;
 
-use crate::ports::{HistoryRead, HistoryTask, RejectedQuery, RejectedRow, RowKind};
 use crate::service::Api;
 
 /// The rejected rows of one task.

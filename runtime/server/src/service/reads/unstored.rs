@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtask_client::api::ApiError;
 use dtask_core::api::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
+use dtask_history::read::{HistoryRead, RejectedQuery};
 use tokio::time::Instant;
 
 use super::scan::{ListParams, SCAN_MAX, SCAN_STEP};
-use crate::ports::{HistoryRead, RejectedQuery};
 use crate::service::{Api, unexpected_reply};
 
 /// The tasks for which a page of the database cannot be trusted.

@@ -1,0 +1,332 @@
+//! The trait through which a node reads the history database, with its query and row types.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::api::TaskFilter;
+use dtask_core::id::{ClusterId, RunNumber, Token};
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::view::{TaskStatus, TaskView};
+use dtask_core::time::Timestamp;
+use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot read the history database: {0}")]
+pub struct HistoryUnavailable(pub String);
+
+pub type QueryFuture<'a, T> = BoxFuture<'a, Result<T, HistoryUnavailable>>;
+
+/// Selects a page of the table `tasks`, ordered by creation time and id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskQuery {
+    /// Statuses are compared with the stored status. Deleted tasks never match.
+    pub filter: TaskFilter,
+    pub newest_first: bool,
+    /// The creation time and id of the previous page's last row.
+    pub after: Option<(Timestamp, Box<str>)>,
+    pub limit: u32,
+}
+
+/// The position of a result in a prefix search over task ids and names.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SearchPosition {
+    /// The id or name that matched.
+    pub text: Box<str>,
+    pub created_at: Timestamp,
+    pub id: Box<str>,
+}
+
+/// Selects a page of one task's runs, ordered by incarnation and run number.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunQuery {
+    pub task_id: Box<str>,
+    pub newest_first: bool,
+    /// The incarnation and number of the previous page's last run.
+    pub after: Option<(u64, RunNumber)>,
+    /// Only runs that were due at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only runs that were due before this time.
+    pub to: Option<Timestamp>,
+    pub limit: u32,
+}
+
+/// Selects a page of the unsuccessful runs of all tasks, latest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BadRunQuery {
+    /// Any of failed, cancelled and skipped.
+    pub statuses: Vec<TaskStatus>,
+    /// Only runs that were due at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only runs that were due before this time.
+    pub to: Option<Timestamp>,
+    /// The previous page's last run.
+    pub after: Option<RunPosition>,
+    pub limit: u32,
+}
+
+/// The position of a run in the list of all tasks' runs, which is ordered by due time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunPosition {
+    pub scheduled_for: Timestamp,
+    pub task_id: Box<str>,
+    pub incarnation: u64,
+    pub run: RunNumber,
+}
+
+/// How long statistics by minute are kept.
+pub const MINUTES_KEPT: Duration = Duration::from_secs(48 * 3_600);
+
+/// Selects the statistics of a time range, by hour or by minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StatsQuery {
+    /// Return a row for each minute instead of each hour.
+    pub by_minute: bool,
+    /// Only this queue, or the queues of this namespace.
+    pub queue: Option<Box<str>>,
+    /// The start of the first hour or minute.
+    pub from: Timestamp,
+    /// The exclusive end of the range.
+    pub to: Timestamp,
+    /// Return separate rows for each status.
+    pub by_status: bool,
+    /// Return separate rows for each queue.
+    pub by_queue: bool,
+    pub limit: u32,
+}
+
+/// The statistics of one hour or minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StatsRow {
+    /// The start of the hour or minute.
+    pub at: Timestamp,
+    /// An execution status or `skipped`, if the query groups by status.
+    pub status: Option<Box<str>>,
+    /// The queue, if the query groups by queue.
+    pub queue: Option<Box<str>>,
+    pub count: u64,
+    /// The total wait of the first attempts.
+    pub wait_ms: u64,
+    /// The total running time.
+    pub run_ms: u64,
+    pub run_max_ms: u64,
+    /// First attempts whose wait is in `first_wait_ms`. Earlier releases do not count them.
+    pub first_attempts: u64,
+    /// The total wait of those attempts.
+    pub first_wait_ms: u64,
+}
+
+/// Selects a page of the table `execution_logs`, ordered by fencing token.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExecutionQuery {
+    /// `None` selects the executions of all tasks.
+    pub task_id: Option<Box<str>>,
+    /// The outcomes to include, where `None` means still running. An empty list includes all.
+    pub outcomes: Vec<Option<AttemptOutcome>>,
+    pub worker: Option<Box<str>>,
+    pub queue: Option<Box<str>>,
+    /// The current type of the task. No index has it, so limit the query with `after` and `before`.
+    pub kind: Option<Box<str>>,
+    pub run: Option<RunNumber>,
+    pub newest_first: bool,
+    pub after: Option<Token>,
+    pub before: Option<Token>,
+    pub limit: u32,
+}
+
+/// The columns of a task that lists of its runs and attempts show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskSummary {
+    pub id: Box<str>,
+    pub incarnation: u64,
+    /// The display name, which defaults to the id.
+    pub name: Box<str>,
+    pub kind: Box<str>,
+    pub queue: Box<str>,
+}
+
+impl From<&TaskView> for TaskSummary {
+    fn from(task: &TaskView) -> Self {
+        Self {
+            id: task.id.clone(),
+            incarnation: task.serial,
+            name: task.name.clone(),
+            kind: task.profile.kind.clone(),
+            queue: task.profile.queue.clone(),
+        }
+    }
+}
+
+/// Selects a page of the audit log, latest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuditQuery {
+    /// Only entries at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only entries before this time.
+    pub to: Option<Timestamp>,
+    pub actor: Option<Box<str>>,
+    /// The task, queue or access token that was changed.
+    pub target: Option<Box<str>>,
+    pub action: Option<Box<str>>,
+    /// The time and change number of the previous page's last entry.
+    pub after: Option<(Timestamp, u64)>,
+    pub limit: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditRow {
+    pub at: Timestamp,
+    pub change: u64,
+    pub actor: Box<str>,
+    pub action: Box<str>,
+    /// The task, queue or access token that was changed.
+    pub target: Box<str>,
+    /// A description for people.
+    pub detail: Box<str>,
+}
+
+/// The events of one history transaction, which covers the change numbers `first..=last`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangeEvents {
+    pub first: u64,
+    pub last: u64,
+    /// An encoded `WatchEventsResponse`, with an event for each task and run.
+    pub events: Bytes,
+}
+
+/// Selects rows that the database rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RejectedQuery {
+    /// Rows of `tasks`, of any task.
+    Tasks,
+    /// A task's own row, and the rows of its runs and executions.
+    OfTask {
+        id: Box<str>,
+        /// If set, the rows of all other runs are left out.
+        run: Option<RunNumber>,
+    },
+    Executions(Vec<Token>),
+}
+
+/// A row that the database rejected and that no later row has replaced. The database has no
+/// version of it, or an outdated one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RejectedRow {
+    pub task_id: Box<str>,
+    pub incarnation: u64,
+    pub kind: RowKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowKind {
+    Task {
+        /// The row would have marked the task as deleted.
+        deleted: bool,
+    },
+    Run(RunNumber),
+    Execution {
+        run: RunNumber,
+        token: Token,
+    },
+}
+
+/// The rows of one task that [`HistoryRead::stored_task`] reads.
+#[derive(Debug)]
+pub struct HistoryTask {
+    pub rejected: Vec<RejectedRow>,
+    /// The newest incarnation, unless it was deleted.
+    pub task: Option<TaskView>,
+    /// The latest execution, if it was requested.
+    pub execution: Option<AttemptRow>,
+}
+
+/// Reads the history database, on any node. Both the API's runtime and the event loop's runtime
+/// call it, so it works on its own threads.
+pub trait HistoryRead: Send + Sync + 'static {
+    /// A reader of the same database that holds one of an access token's permits during each
+    /// query. `None` if this reader has no connections to ration.
+    fn with_quota(&self, _permits: &Arc<Semaphore>) -> Option<Arc<dyn HistoryRead>> {
+        None
+    }
+    /// Waits until the cursor covers change `number`. Returns false after `within` (P8.7).
+    fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool>;
+    /// Returns the cluster that owns the database, and the epoch that distinguishes its databases.
+    fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>>;
+    /// The newest incarnation of a task, unless it was deleted.
+    fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>>;
+    /// Whether the database records a gap after the task's row (P9.5). Call it after reading the
+    /// row, so that a gap that was recorded in between counts.
+    fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool>;
+    /// Up to 1,000 rejected rows: those of `tasks` first, then the newest first.
+    fn rejected_rows(&self, _query: RejectedQuery) -> QueryFuture<'_, Vec<RejectedRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Reads a task's rejected rows, the task and optionally its latest execution, in this order. A
+    /// row that replaces a rejected one in between is then seen by the later read.
+    fn stored_task<'a>(
+        &'a self,
+        id: &'a str,
+        with_execution: bool,
+    ) -> QueryFuture<'a, HistoryTask> {
+        Box::pin(async move {
+            let rejected =
+                self.rejected_rows(RejectedQuery::OfTask { id: id.into(), run: None }).await?;
+            let task = self.task(id).await?;
+            let execution =
+                if with_execution { self.latest_execution(id, None).await? } else { None };
+            Ok(HistoryTask { rejected, task, execution })
+        })
+    }
+    /// A page of tasks, without payloads.
+    fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>>;
+    /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are
+    /// ordered by the matching text. A task appears twice if both match.
+    fn search<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<SearchPosition>,
+        limit: u32,
+    ) -> QueryFuture<'a, Vec<(Box<str>, TaskView)>>;
+    fn runs(&self, query: RunQuery) -> QueryFuture<'_, Vec<RunRow>>;
+    /// One run, with its own payload.
+    fn run<'a>(
+        &'a self,
+        task_id: &'a str,
+        incarnation: u64,
+        run: RunNumber,
+    ) -> QueryFuture<'a, Option<RunRow>>;
+    /// Up to `latest` of the newest runs of each task, in any order.
+    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>>;
+    fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>>;
+    /// The summaries of the newest tasks with these ids, including deleted ones.
+    fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>>;
+    /// A page of the audit log. It is empty if the database keeps none.
+    fn audit(&self, _query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>>;
+    /// A page of executions, without their results and output.
+    fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>>;
+    /// The last execution of a page, or `None` if the page has fewer than `query.limit` rows.
+    fn page_end(&self, query: ExecutionQuery) -> QueryFuture<'_, Option<Token>> {
+        let last = (query.limit as usize).saturating_sub(1);
+        let page = self.executions(query);
+        Box::pin(async move { Ok(page.await?.get(last).map(|row| row.view.token)) })
+    }
+    /// The latest execution of a task, or of one of its runs.
+    fn latest_execution<'a>(
+        &'a self,
+        task_id: &'a str,
+        run: Option<RunNumber>,
+    ) -> QueryFuture<'a, Option<AttemptRow>>;
+    /// The first execution with at least this fencing token, and its dispatch time. Tokens increase
+    /// with time, so a binary search finds a time without an index.
+    fn opened(&self, from: Token) -> QueryFuture<'_, Option<(Token, Timestamp)>>;
+    fn execution(&self, token: Token) -> QueryFuture<'_, Option<AttemptRow>>;
+    /// The oldest retained transaction with changes after `after`, if the database keeps any.
+    fn changes(&self, _after: u64) -> QueryFuture<'_, Option<ChangeEvents>> {
+        Box::pin(async { Ok(None) })
+    }
+}
