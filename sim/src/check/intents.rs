@@ -53,7 +53,7 @@ struct Spec<'a> {
     profile: &'a Profile,
 }
 
-/// The requests that nodes have received, as hashes of the caller and the [`Intent`].
+/// The requests that nodes have received, as hashes of the caller and the `Intent`.
 #[derive(Clone, Debug, Default)]
 pub struct Intents {
     /// The index of the latest command that carried out each request, or 0.

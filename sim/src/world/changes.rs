@@ -43,7 +43,7 @@ pub enum ChangeKind {
     Burst,
 }
 
-/// Each [`Change`] in order, with the range of its mean interval in a dense seed, in milliseconds.
+/// Each [`ChangeKind`] in order, with the range of its mean interval (ms) in a dense seed.
 const CHANGES: [(ChangeKind, u64, u64); 9] = [
     (ChangeKind::Edit, 100, 2_000),
     (ChangeKind::Pause, 300, 5_000),
@@ -60,7 +60,7 @@ const CHANGES: [(ChangeKind, u64, u64); 9] = [
 #[derive(Debug)]
 pub struct ChangeClients {
     pub(super) rng: Rng,
-    /// The mean interval of each [`Change`], in microseconds. Zero disables it.
+    /// The mean interval of each [`ChangeKind`], in microseconds. Zero disables it.
     intervals: [u64; CHANGES.len()],
     /// A principal for every access token that was ever requested, oldest first.
     pub(super) holders: Vec<Arc<Principal>>,

@@ -39,7 +39,7 @@ impl PostgresReader {
     }
 }
 
-/// An API query whose plan [`PostgresReader::explain`] can show.
+/// An API query whose plan `PostgresReader::explain` can show.
 #[derive(Clone, Debug)]
 pub enum ExplainQuery {
     Task(Box<str>),

@@ -15,7 +15,7 @@ use super::{ApiError, fields};
 /// The task fields for which protobuf cannot tell an empty string from an absent one.
 const NON_EMPTY_FIELDS: [&str; 5] = ["type", "queue", "cron_expr", "timezone", "owner"];
 
-/// Parses a task. An empty string in [`NON_EMPTY_FIELDS`] is an error: it is probably an unset
+/// Parses a task. An empty string in `NON_EMPTY_FIELDS` is an error: it is probably an unset
 /// template variable, and treating it as absent would make a nightly task run at once.
 pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
     let task = read(body)?;
