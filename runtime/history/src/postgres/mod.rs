@@ -28,7 +28,7 @@ mod verifier;
 mod writer;
 
 pub use files::Environment;
-pub use process::inspect_process;
+pub use process::{StorageUsage, inspect_process, inspect_storage};
 pub use reader::{ExplainQuery, PostgresBackend, PostgresReader};
 pub use url::redact;
 pub use url::{PostgresUrl, UrlError};
