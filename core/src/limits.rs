@@ -55,18 +55,25 @@ pub const TRACESTATE_BYTES_MAX: usize = 512;
 pub const EXIT_CODES: RangeInclusive<i32> = -64..=255;
 /// The highest priority. The lowest is 0.
 pub const PRIORITY_MAX: u8 = 9;
-/// Live tasks in a cluster: a few GB per node (docs/reference/performance.md has the size of one).
+/// The initial value of the setting `live_tasks_max`: a few GB per node
+/// (docs/reference/performance.md has the size of one task).
 pub const LIVE_TASKS_MAX: u64 = 10_000_000;
-/// A namespace's quota: a million small tasks, or a tenth of the cluster's limit. Above it, the
-/// namespace accepts no new work. At twice that, its fire times are skipped and its steps fail.
+/// The highest `live_tasks_max`: about 40 GB per node, and a restart of minutes.
+pub const LIVE_TASKS_CEILING: u64 = 100_000_000;
+/// The initial value of the setting `namespace_quota`: a million small tasks, or a tenth of the
+/// cluster's limit. Above its quota, a namespace accepts no new work.
 pub const NAMESPACE_QUOTA: u64 = 512 << 20;
+/// Valid namespace quotas: from several task types to more memory than a node has.
+pub const NAMESPACE_QUOTA_RANGE: RangeInclusive<u64> = 1 << 20..=1 << 40;
+/// Namespaces that have their own quota. All of them are in one row.
+pub const NAMESPACE_QUOTAS_MAX: usize = 1_000;
 /// The quota charge for a task or run, in addition to its id, name and payload.
 pub const RECORD_COST: u64 = 512;
 /// The quota charge for a schedule that can fire more than once a minute. It limits a namespace to
 /// about 16,000 runs per second, which the history database can sustain.
 pub const FREQUENT_SCHEDULE_COST: u64 = 60 * RECORD_COST;
-/// The quota charge for each combination of queue, type and required labels. Every plan visits each
-/// of them, so the charge limits a namespace to about 5,000.
+/// The quota charge for each combination of queue, type and required labels. It is far above the
+/// combination's own memory, because the leader may rank every worker for it.
 pub const CLASS_COST: u64 = 100 << 10;
 /// Bytes that are proposed but not yet applied. This limits memory and the time to drain.
 pub const INFLIGHT_BYTES_MAX: usize = 64 << 20;
@@ -104,8 +111,11 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Snapshot bytes that are queued for the disk. Encoding can continue while part of the file is
 /// synced, and a slow disk cannot exhaust memory.
 pub const SNAPSHOT_AHEAD_BYTES_MAX: usize = 16 << 20;
-/// Ids of finished tasks that stay reserved for deduplication: 48 MB per node (P8.2).
+/// The initial value of the setting `dedup_ids_max`, the ids of finished tasks that stay reserved
+/// for deduplication: about 60 MB per node (P8.2).
 pub const DEDUP_IDS_MAX: usize = 1_000_000;
+/// The highest `dedup_ids_max`: 6 GB per node, and a full window at 27,000 tasks per second.
+pub const DEDUP_IDS_CEILING: u64 = 100_000_000;
 /// How long the id of a finished task stays reserved (P8.2).
 pub const DEDUP_WINDOW: Duration = Duration::from_secs(3_600);
 /// A client's request id (P8.3). It can be as long as a task id.
@@ -202,7 +212,7 @@ pub const NUMBER_MAX: u64 = 1 << 62;
 
 /// A free-text note, such as the reason for a pause.
 pub const NOTE_BYTES_MAX: usize = 1_000;
-/// Queues that are paused at one time. Each is a row that every plan may visit.
+/// Queues that are paused at one time.
 pub const QUEUES_PAUSED_MAX: usize = 10_000;
 /// Access tokens in a cluster. Every node keeps them all in memory.
 pub const GRANTS_MAX: usize = 10_000;

@@ -300,7 +300,9 @@ tests:
       - series: 'up{job="dtask",instance="n1"}'
         values: '1x200'
       - series: 'dtask_live_tasks{job="dtask",instance="n1"}'
-        values: '7000000x10 9000000x10'
+        values: '700x10 900x10'
+      - series: 'dtask_live_tasks_max{job="dtask",instance="n1"}'
+        values: '1000x21'
     promql_expr_test:
       - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 15m

@@ -155,15 +155,15 @@ groups:
             limit of every node.
 
       - alert: DTaskTaskLimitNear
-        expr: max by (job) (dtask_live_tasks) > 8000000
+        expr: max by (job) (dtask_live_tasks) > 0.8 * max by (job) (dtask_live_tasks_max)
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: The cluster holds {{ $value | humanize }} tasks in memory
           description: >-
-            New tasks are rejected at 10 million unfinished tasks. Find the backlog with `dtask
-            queue list`, then add workers or cancel tasks.
+            That is over 80% of the setting live_tasks_max, at which new tasks are rejected. Find
+            the backlog with `dtask queue list`, then add workers, cancel tasks or raise the limit.
 
       - alert: DTaskNamespaceFull
         expr: max by (job, name) (dtask_namespace_full) == 1
@@ -173,7 +173,8 @@ groups:
         annotations:
           summary: Namespace {{ $labels.name }} has reached its memory quota
           description: >-
-            Its new tasks are rejected. Add workers for its queues, or cancel its queued tasks.
+            Its new tasks are rejected. Add workers for its queues, cancel its queued tasks, or
+            raise its quota with `dtask cluster settings`.
 
       - alert: DTaskSubmitsRejected
         expr: sum by (job) (rate(dtask_refused_total{reason="QUEUE_FULL"}[2m])) > 0

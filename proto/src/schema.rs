@@ -123,9 +123,10 @@ fn shape(message: &DescriptorProto, field: &FieldDescriptorProto) -> Value {
             && field.type_name().ends_with(&format!(".{}.{}", message.name(), nested.name()))
     });
     if is_map {
-        // Only this map has messages as values, and each of them is a plain array in JSON.
-        let values = match message.name() {
-            "LatestRunsResponse" => json!({"type": "array", "items": refers("Run")}),
+        let values = match (message.name(), name) {
+            (_, "namespace_quotas") => json!({"type": "integer", "minimum": 0}),
+            // Only this map has messages as values, and each of them is a plain array in JSON.
+            ("LatestRunsResponse", _) => json!({"type": "array", "items": refers("Run")}),
             _ => json!({"type": "string"}),
         };
         return json!({"type": "object", "additionalProperties": values});

@@ -1,4 +1,4 @@
-//! Default notifications reach a webhook from a real cluster, for a failed task and a lost node.
+//! The settings of a real cluster: default notifications reach a webhook, and limits apply.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use dtask_tests::cluster::{Cluster, ProcessOptions};
 use dtask_tests::process::run_cli;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 const WARNING: &str = "no connected worker handles type http in queue notify";
@@ -74,6 +74,63 @@ fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
     cluster.start(leader)?;
     let body = next()?;
     ensure!(body["event"] == "node_recovered", "{body}");
+    Ok(())
+}
+
+#[test]
+fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.until("level 2", PATIENCE, |cluster| {
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == 2))
+    })?;
+    let server = cluster.address(1);
+    let run = |line: &str, succeeds: bool, expected: &str| {
+        let (status, said) = run_cli(&server, &line.split(' ').collect::<Vec<_>>())?;
+        ensure!((status == 0) == succeeds && said.contains(expected), "{line}: {status} {said}");
+        Ok(())
+    };
+    run("cluster settings --namespace-quota 1GB", false, "\"1GB\" is not a size")?;
+    run("cluster settings --live-tasks-max 0", false, "range from 1 to 100000000")?;
+    let quotas = "--namespace-quota 2GiB --namespace-quota my-shop=1MiB --namespace-quota a-b=1TiB";
+    run(&format!("cluster settings --dedup-ids-max 7 {quotas}"), true, "1 TiB")?;
+    run("cluster settings --reset namespace-quotas.a-b", true, "namespace_quotas.my-shop")?;
+
+    // HTTP reports a refusal at once, while the command line would retry it.
+    let submit = |tasks: Vec<Value>| -> Result<String> {
+        let url = format!("http://127.0.0.1:{}/v1/tasks/batch", cluster.http_port(1));
+        Ok(ureq::post(url).send_json(json!({ "tasks": tasks }))?.body_mut().read_to_string()?)
+    };
+    let payload = "x".repeat(600_000);
+    let task = |n| json!({"id": format!("my-shop/{n}"), "type": "t", "payload": payload});
+    let said = submit((0..3).map(task).collect())?;
+    let refusal = "quota of 1 MiB, the setting namespace_quotas.my-shop";
+    ensure!(said.matches(refusal).count() == 1, "{said:.2000}");
+    run("cluster settings --live-tasks-max 1", true, "")?;
+    let said = submit(vec![json!({"type": "t"})])?;
+    ensure!(said.contains("limit of 1 unfinished tasks, the setting live_tasks_max"), "{said}");
+    cluster.until("the doctor names both limits", PATIENCE, |_| {
+        let (_, said) = run_cli(&server, &["cluster", "doctor"])?;
+        let texts = ["my-shop has reached its quota of 1 MiB", "limit of 1 unfinished tasks"];
+        Ok(texts.iter().all(|text| said.contains(text)).then_some(()))
+    })?;
+
+    let (file, data) = (cluster.folder().join("backup"), cluster.data(1));
+    run(&format!("cluster backup {}", file.display()), true, "")?;
+    cluster.kill_all();
+    std::fs::remove_dir_all(&data)?;
+    let restore = format!("{} --data {} --history none", file.display(), data.display());
+    run(&format!("cluster restore {restore}"), true, "")?;
+    cluster.set_history_url("none".into());
+    cluster.start_all()?;
+    let settings = cluster.until("the settings are readable", PATIENCE, |cluster| {
+        Ok(cluster.http(1, "/v1/cluster/settings").ok())
+    })?;
+    ensure!(settings["namespace_quota"] == 2_u64 << 30, "{settings}");
+    ensure!(settings["namespace_quotas"] == json!({"my-shop": 1 << 20}), "{settings}");
+    let view = cluster.http(1, "/v1/cluster")?;
+    let limits = (&view["limits"]["live_tasks_max"], &view["limits"]["dedup_ids_max"]);
+    ensure!(limits == (&json!(1), &json!(7)) && view["live_tasks"] == 2, "{view}");
     Ok(())
 }
 

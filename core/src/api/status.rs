@@ -60,8 +60,12 @@ pub struct ClusterView {
     pub live_tasks: u64,
     /// The number of live tasks that are schedules with a next fire time.
     pub active_schedules: u64,
-    /// Namespaces that have used their memory quota and accept no new work.
-    pub full_namespaces: Vec<Box<str>>,
+    /// The number of live tasks at which new ones are refused.
+    pub live_tasks_max: u64,
+    /// The capacity of the dedup table that is in effect.
+    pub dedup_ids_max: u64,
+    /// Namespaces that have used their memory quota and accept no new work, with that quota in bytes.
+    pub full_namespaces: Vec<(Box<str>, u64)>,
     /// The number of attempts ever started: the newest fencing token, minus the jumps of restores.
     pub attempts_opened: u64,
     pub attempts_running: u64,

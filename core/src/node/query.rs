@@ -231,6 +231,8 @@ impl Node {
             changes: self.state.changes(),
             live_tasks: self.state.live_tasks(),
             active_schedules: self.state.active_schedules(),
+            live_tasks_max: self.state.quotas().live_tasks_max,
+            dedup_ids_max: self.state.dedup_capacity(),
             full_namespaces: self.state.full_namespaces(),
             attempts_opened: self.state.attempts_opened(),
             attempts_running: self.state.attempts_running(),

@@ -15,6 +15,7 @@ mod names;
 pub mod outcome;
 pub mod overlap;
 pub mod qualify;
+pub mod quotas;
 pub mod rate;
 pub mod schedule;
 pub mod secret;
@@ -35,6 +36,7 @@ pub use draft::TaskDraft;
 pub use error::{FieldError, InvalidReason};
 pub use outcome::{AttemptOutcome, StopReason};
 pub use overlap::{Debounce, Overlap};
+pub use quotas::{Quotas, QuotasDraft, QuotasUpdate};
 pub use rate::Rate;
 pub use settings::{ClusterSettings, NotifyTargets, SettingsDraft, SettingsUpdate};
 pub use task::{

@@ -1,5 +1,5 @@
-//! Cluster-wide settings: default notifications, the web UI's URL and the default retention.
-//! They exist from feature level 2.
+//! Cluster-wide settings: default notifications, the web UI's URL, the default retention and the
+//! limits. They exist from feature level 2.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::conditions::{KEEP_FOREVER, NotifyEvent, check_notify_url, check_retain};
 use super::defaults;
 use super::error::{FieldError, excerpt};
+use super::quotas::{Quotas, QuotasDraft, QuotasUpdate};
 use super::text::{check_duration, format_duration_ms};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
@@ -37,6 +38,7 @@ pub struct ClusterSettings {
     pub ui_url: Box<str>,
     /// The retention of tasks that set none, or [`KEEP_FOREVER`].
     pub retain_ms: u64,
+    pub quotas: Quotas,
 }
 
 /// An update of [`ClusterSettings`]. A field that is `None` keeps its value.
@@ -50,6 +52,7 @@ pub struct SettingsUpdate {
     pub retain_ms: Option<u64>,
     /// Also applies `retain_ms` to history from before there was a default retention.
     pub retain_existing: bool,
+    pub quotas: QuotasUpdate,
 }
 
 /// An unvalidated [`SettingsUpdate`], as a client sent it.
@@ -67,6 +70,7 @@ pub struct SettingsDraft<'a> {
     pub retain_ms: Option<i64>,
     /// Valid only together with `retain_ms`.
     pub retain_existing: bool,
+    pub quotas: QuotasDraft<'a>,
     /// Names of the settings to return to their defaults.
     pub reset: &'a [String],
 }
@@ -80,6 +84,7 @@ impl Default for ClusterSettings {
             node_fault_after_ms: 60_000,
             ui_url: Box::default(),
             retain_ms: KEEP_FOREVER,
+            quotas: Quotas::INITIAL,
         }
     }
 }
@@ -116,7 +121,9 @@ fn read_url(from: &mut Cursor<'_>) -> Result<Box<str>, DecodeError> {
 }
 
 impl ClusterSettings {
-    pub fn update(&mut self, update: &SettingsUpdate) {
+    /// Applies an update. `quotas` is the result of its limits, from [`Quotas::updated`].
+    pub fn update(&mut self, update: &SettingsUpdate, quotas: Quotas) {
+        self.quotas = quotas;
         if let Some(notify) = &update.notify {
             self.notify.clone_from(notify);
         }
@@ -134,6 +141,7 @@ impl ClusterSettings {
         out.put_u64(self.node_fault_after_ms);
         out.put_text(&self.ui_url);
         out.put_u64(self.retain_ms);
+        self.quotas.put(out);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -143,15 +151,16 @@ impl ClusterSettings {
             node_fault_after_ms: from.u64()?,
             ui_url: read_url(from)?,
             retain_ms: from.u64()?,
+            quotas: Quotas::read(from)?,
         })
     }
 }
 
 impl SettingsUpdate {
-    /// The total length of the update's URLs.
+    /// The total length of the update's URLs and namespaces.
     pub fn bytes(&self) -> usize {
         let urls = self.notify.iter().flat_map(NotifyTargets::named).map(|(_, url)| url.len());
-        urls.sum::<usize>() + self.ui_url.as_deref().map_or(0, str::len)
+        urls.sum::<usize>() + self.ui_url.as_deref().map_or(0, str::len) + self.quotas.bytes()
     }
 
     /// The detail of the update's audit entry. It omits notification URLs, which are often secret.
@@ -173,7 +182,7 @@ impl SettingsUpdate {
             },
             self.retain_existing.then(|| "retain_existing".into()),
         ];
-        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        parts.into_iter().flatten().chain(self.quotas.audit_parts()).collect::<Vec<_>>().join(" ")
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
@@ -183,6 +192,7 @@ impl SettingsUpdate {
         out.put_option(self.ui_url.as_deref(), Vec::put_text);
         out.put_option(self.retain_ms, Vec::put_u64);
         out.put_flag(self.retain_existing);
+        self.quotas.put(out);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -193,6 +203,7 @@ impl SettingsUpdate {
             ui_url: from.option(read_url)?,
             retain_ms: from.option(Cursor::u64)?,
             retain_existing: from.flag()?,
+            quotas: QuotasUpdate::read(from)?,
         })
     }
 }
@@ -208,6 +219,7 @@ impl SettingsDraft<'_> {
             ui_url: (!self.ui_url.is_empty()).then(|| check_ui_url(self.ui_url)).transpose()?,
             retain_ms: self.retain_ms.map(check_retain).transpose()?,
             retain_existing: self.retain_existing,
+            quotas: self.quotas.check()?,
         };
         if update.retain_existing && update.retain_ms.is_none_or(|ms| ms == KEEP_FOREVER) {
             let hint = "set retain to a duration in the same request";
@@ -252,11 +264,11 @@ fn reset(update: &mut SettingsUpdate, name: &str) -> Result<(), FieldError> {
         }
         "ui_url" => update.ui_url.replace(default.ui_url).is_some(),
         "retain" => update.retain_ms.replace(default.retain_ms).is_some(),
-        _ => {
-            let hint = "use notify, late_after, node_fault_after, ui_url or retain";
-            let detail = format!("unknown setting {:?}", excerpt(name));
-            return Err(FieldError::invalid("reset", detail, hint));
-        }
+        _ => update.quotas.reset(name)?.ok_or_else(|| {
+            let hint = "use notify, late_after, node_fault_after, ui_url, retain, live_tasks_max, \
+                        dedup_ids_max, namespace_quota, namespace_quotas or namespace_quotas.NAME";
+            FieldError::invalid("reset", format!("unknown setting {:?}", excerpt(name)), hint)
+        })?,
     };
     if was_set {
         let hint = "either set it or reset it, once";

@@ -1,4 +1,5 @@
-//! Namespace quotas (P12.10), and the mutations that change what a record costs its namespace.
+//! The limits in effect (P12.10, P17.12), and the mutations that change what a record costs its
+//! namespace.
 //!
 //! The cost depends on the record's body, profile, rule, retained payloads and run conditions.
 //! Change those only through this module, which keeps the namespace's usage current.
@@ -8,47 +9,126 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::State;
-use crate::limits;
-use crate::spec::{Recurrence, RecurrenceRule};
+use crate::spec::{Quotas, Recurrence, RecurrenceRule};
 use crate::state::index::usage::{Cost, NamespaceUsage};
 use crate::state::rows::extras::{RetainedPayload, TaskExtras};
 use crate::state::rows::record::{PackedBody, Record};
 use crate::state::rows::run_conditions::RunConditionsTable;
 use crate::state::rows::schedules::RunSeries;
+use crate::state::rows::settings::FormerLimits;
+use crate::{limits, namespace};
+
+/// The limits of a cluster without a settings row.
+static INITIAL: Quotas = Quotas::INITIAL;
 
 impl State {
-    /// The namespaces that are too full to accept a task of a new type.
-    pub fn full_namespaces(&self) -> Vec<Box<str>> {
-        // Such a task also costs a match class, so it is refused before others are.
-        let max = limits::NAMESPACE_QUOTA - 2 * limits::CLASS_COST;
-        let all = self.classes.usage.all();
-        all.filter(|(_, it)| it.bytes >= max).map(|it| it.0.into()).collect()
+    /// The configured limits.
+    pub fn quotas(&self) -> &Quotas {
+        self.settings().map_or(&INITIAL, |row| &row.values.quotas)
+    }
+
+    /// The capacity of the dedup table that is in effect (P8.2, P17.12).
+    pub fn dedup_capacity(&self) -> u64 {
+        let Some(row) = self.settings() else { return self.meta.dedup_capacity };
+        let former =
+            if self.meta.at < row.former.dedup_until { row.former.dedup_ids_max } else { 0 };
+        row.values.quotas.dedup_ids_max.unwrap_or(self.meta.dedup_capacity).max(former)
+    }
+
+    /// The number of entries in the dedup table.
+    pub fn remembered_ids(&self) -> usize {
+        self.ids.dedup_len()
+    }
+
+    /// Whether the cluster has reached `live_tasks_max`, and so accepts no new tasks.
+    pub fn is_at_task_limit(&self) -> bool {
+        self.live_tasks >= self.quotas().live_tasks_max
+    }
+
+    /// The number of tasks and runs in memory at which accepted work stops growing.
+    pub fn records_max(&self) -> u64 {
+        2 * self.task_allowance()
+    }
+
+    /// The namespaces that are too full to accept a task of a new type, with their quotas.
+    pub fn full_namespaces(&self) -> Vec<(Box<str>, u64)> {
+        let full = self.classes.usage.all().filter_map(|(name, used)| {
+            let quota = self.quotas().quota_of(name);
+            // Such a task also costs a match class, so it is refused before others are.
+            let margin = (2 * limits::CLASS_COST).min(quota / 8);
+            (used.bytes >= quota - margin).then(|| (name.into(), quota))
+        });
+        full.collect()
     }
 
     /// Whether the namespace of a profile has reached its quota, and so accepts no new work.
     pub(super) fn is_at_quota(&self, profile: u32) -> bool {
-        self.usage_by_profile(profile).bytes >= limits::NAMESPACE_QUOTA
+        self.charged_queue(profile).is_some_and(|queue| {
+            self.classes.usage.of(queue).bytes >= self.quotas().quota_of(namespace::of(queue))
+        })
     }
 
-    /// Whether the namespace of a record has reached twice its quota. Accepted work can grow until
+    /// Whether the namespace of a record has reached its hard limit. Accepted work can grow until
     /// then, through fire times, steps and edits.
     pub(super) fn is_at_hard_quota(&self, slot: u32) -> bool {
-        self.usage_of(slot).bytes >= 2 * limits::NAMESPACE_QUOTA
+        let queue = self.slab.get(slot).and_then(|record| self.charged_queue(record.profile));
+        queue.is_some_and(|queue| {
+            self.classes.usage.of(queue).bytes >= 2 * self.allowance_of(namespace::of(queue))
+        })
+    }
+
+    /// The current limits that must still apply to accepted work once `new` replaces them. Upholds
+    /// P17.12: whatever is lowered, accepted work keeps its hard limit or has room to double.
+    pub(super) fn former_limits_under(&self, new: &Quotas) -> FormerLimits {
+        let mut former = FormerLimits::default();
+        if self.slab.len() as u64 > new.live_tasks_max.max(limits::LIVE_TASKS_MAX) {
+            former.live_tasks_max = self.task_allowance();
+        }
+        if new.dedup_ids_max.is_some_and(|max| self.remembered_ids() as u64 > max) {
+            former.dedup_ids_max = self.dedup_capacity();
+            former.dedup_until = match self.settings() {
+                Some(row) if row.values.quotas.dedup_ids_max == new.dedup_ids_max => {
+                    row.former.dedup_until
+                }
+                Some(_) | None => self.meta.at + limits::DEDUP_WINDOW,
+            };
+        }
+        let is_over =
+            |name, used: Cost| used.bytes > new.quota_of(name).max(limits::NAMESPACE_QUOTA);
+        let over = self.classes.usage.all().filter(|(name, used)| is_over(name, *used));
+        // Each of these uses more than the initial quota, so no node has the memory for more.
+        let over = over.take(limits::NAMESPACE_QUOTAS_MAX);
+        former.namespace_quotas =
+            over.map(|(name, _)| (name.into(), self.allowance_of(name))).collect();
+        former
+    }
+
+    /// Half of the cluster's hard limit on records.
+    fn task_allowance(&self) -> u64 {
+        let former = self.settings().map_or(0, |row| row.former.live_tasks_max);
+        self.quotas().live_tasks_max.max(former).max(limits::LIVE_TASKS_MAX)
+    }
+
+    /// Half of a namespace's hard limit, in bytes.
+    fn allowance_of(&self, namespace: &str) -> u64 {
+        let former = self.settings().and_then(|row| row.former.namespace_quotas.get(namespace));
+        let quota = self.quotas().quota_of(namespace);
+        quota.max(former.copied().unwrap_or(0)).max(limits::NAMESPACE_QUOTA)
     }
 
     pub(super) fn usage_of(&self, slot: u32) -> Cost {
-        self.slab.get(slot).map(|record| self.usage_by_profile(record.profile)).unwrap_or_default()
+        let queue = self.slab.get(slot).and_then(|record| self.charged_queue(record.profile));
+        queue.map(|queue| self.classes.usage.of(queue)).unwrap_or_default()
     }
 
-    /// The queue determines the namespace, because a task's id may be outside it.
-    fn usage_by_profile(&self, profile: u32) -> Cost {
+    /// The queue of a profile, if a quota applies to it. The queue determines the namespace, because
+    /// a task's id may be outside it.
+    fn charged_queue(&self, profile: u32) -> Option<&str> {
         if self.classes.usage.is_empty() || self.ignores_quotas {
-            return Cost::default();
+            return None;
         }
-        self.profiles
-            .get(profile)
-            .map(|it| self.classes.usage.of(&it.profile.queue))
-            .unwrap_or_default()
+        let queue = &*self.profiles.get(profile)?.profile.queue;
+        (!namespace::of(queue).is_empty()).then_some(queue)
     }
 
     /// Stores a record in the lowest free slot. Returns `None` if no slot is left.

@@ -13,10 +13,16 @@ fn settings_have_their_json() {
         retain: Some(86_400_000),
         retain_starts_at: Some(NINE),
         notifications_suppressed: 7,
+        live_tasks_max: 10_000_000,
+        dedup_ids_max: 1_000_000,
+        namespace_quota: 512 << 20,
+        namespace_quotas: [("shop".to_owned(), 2 << 30)].into(),
     };
     let update = UpdateSettingsRequest {
         notify: notify.into(),
         retain: Some(dtask_proto::json::retention::FOREVER),
+        live_tasks_max: Some(20_000_000),
+        namespace_quotas: [("shop".to_owned(), 2 << 30)].into(),
         reset: vec!["ui_url".into()],
         ..UpdateSettingsRequest::default()
     };

@@ -139,6 +139,11 @@ impl World {
             ChangeKind::PauseQueue => self.draw_queue_pause(if heads { "" } else { queue }),
             ChangeKind::Limit => self.draw_queue_limit(queue),
             ChangeKind::AccessToken => self.draw_token_request(),
+            ChangeKind::Settings if rng.chance(1, 3) => {
+                let request = super::settings::draw_quotas(rng, &self.config);
+                self.undo_later(super::settings::lift_quotas());
+                request
+            }
             ChangeKind::Settings => super::settings::draw_request(rng),
         };
         self.send_request(who, request, Purpose::Change, 0);
@@ -293,8 +298,9 @@ impl World {
         let limits = limits.map(|queue| {
             Request::Mutate(Mutation::SetQueueLimits { queue: queue.into(), new: LIFTED })
         });
+        let quotas = ledger.has_lowered_quotas().then(super::settings::lift_quotas);
         let requests: Vec<Request> =
-            valves.chain(limits).chain(tasks).take(RESUMED_AT_ONCE).collect();
+            valves.chain(quotas).chain(limits).chain(tasks).take(RESUMED_AT_ONCE).collect();
         for request in requests {
             self.send_probe(leader, request);
         }
@@ -304,7 +310,10 @@ impl World {
     pub(super) fn is_all_resumed(&self) -> bool {
         let ledger = self.chain.ledger();
         let tasks = self.editors.keeps_tasks_paused || ledger.paused().all(|task| task.deleted);
-        tasks && ledger.paused_queues().next().is_none() && ledger.limited_queues().next().is_none()
+        tasks
+            && !ledger.has_lowered_quotas()
+            && ledger.paused_queues().next().is_none()
+            && ledger.limited_queues().next().is_none()
     }
 }
 

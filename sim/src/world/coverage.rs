@@ -16,9 +16,9 @@ use dtask_core::member::NodeInfo;
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Misfire, NewTask, NotifyEvent,
-    NotifyTargets, OnFailure, Overlap, Profile, Rate, Recurrence, RecurrenceRule, RetryPolicy,
-    Schedule, ScheduleDetails, SettingsUpdate, TaskMetadata, TraceContext, UpstreamResult,
-    WorkerRequirements,
+    NotifyTargets, OnFailure, Overlap, Profile, QuotasUpdate, Rate, Recurrence, RecurrenceRule,
+    RetryPolicy, Schedule, ScheduleDetails, SettingsUpdate, TaskMetadata, TraceContext,
+    UpstreamResult, WorkerRequirements,
 };
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Command, LimitsPatch, MissedFires, Patch, RerunKind, RunInput};
@@ -156,14 +156,18 @@ cover! {
     Role { Role::Worker, Role::Read, Role::Submit, Role::Operate, Role::Admin, Role::Metrics, }
     SettingsUpdate {
         SettingsUpdate {
-            notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing,
-        } => [notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing],
+            notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing, quotas,
+        } => [notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing, quotas],
+    }
+    QuotasUpdate {
+        QuotasUpdate { live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces }
+            => [live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces],
     }
     NotifyTargets { NotifyTargets { tasks, node } => [tasks, node], }
 
     NewTask {
-        NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: recalled, trace }
-            => [id, name, payload, priority, schedule, profile, recalled, trace],
+        NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: recalled, absent_as_of, trace }
+            => [id, name, payload, priority, schedule, profile, recalled, absent_as_of, trace],
     }
     Profile {
         Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions }

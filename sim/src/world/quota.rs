@@ -184,6 +184,7 @@ impl World {
             schedule: Schedule::At(self.workload_now().plus_micros(DAY_MICROS)),
             profile: Profile { kind: id.into(), queue: queue.into(), ..self.fresh_profile() },
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: TraceContext::default(),
         }
     }

@@ -6,11 +6,12 @@ use alloc::format;
 use crate::api::{Accepted, Rejection, Reply};
 use crate::id::RecordRef;
 use crate::leader::Leader;
-use crate::limits;
 use crate::spec::Profile;
+use crate::spec::quotas::format_size;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
+use crate::{limits, namespace};
 
 /// The rejection if a named object, such as a queue setting or an access token, was not stored. The
 /// tuple has the limit on such objects and their plural name.
@@ -50,12 +51,13 @@ pub(in crate::leader) fn accepted(
         Applied::Repeated { live } => Ok(repeated(id, live, at, state)),
         Applied::Refused(Refusal::IdConflict) => Err(Rejection::IdConflict { id: id.into() }),
         Applied::Refused(Refusal::Forgotten) => Err(Rejection::Forgotten),
+        Applied::Refused(Refusal::Evicted) => Err(Rejection::Evicted(state.dedup_position())),
         Applied::Refused(Refusal::Deleted) => Err(Rejection::Deleted { id: id.into() }),
         Applied::Refused(Refusal::Forbidden) => Err(Rejection::Forbidden),
         Applied::Refused(Refusal::UpstreamUnknown) => Err(Rejection::UpstreamUnknown),
         Applied::Refused(Refusal::TooManyDependents) => Err(awaited()),
-        Applied::Refused(Refusal::Full) => Err(full(state)),
-        Applied::Refused(Refusal::NamespaceFull) => Err(namespace_full()),
+        Applied::Refused(Refusal::Full) => Err(cluster_full(state)),
+        Applied::Refused(Refusal::NamespaceFull) => Err(namespace_full(id, state)),
         Applied::Refused(_)
         | Applied::Opened { .. }
         | Applied::Closed { .. }
@@ -83,8 +85,8 @@ pub(in crate::leader) fn refused(
         }
         Refusal::NotFound | Refusal::StaleToken => Rejection::NotFound { id: id.into() },
         Refusal::IdConflict => Rejection::IdConflict { id: id.into() },
-        Refusal::Full => full(state),
-        Refusal::NamespaceFull => namespace_full(),
+        Refusal::Full => full(id, state),
+        Refusal::NamespaceFull => namespace_full(id, state),
         Refusal::RetainedPayloadsFull => Rejection::Full {
             what: format!(
                 "unfinished runs still use {} MiB of this task's earlier payloads, which is the \
@@ -108,7 +110,7 @@ pub(in crate::leader) fn refused(
                  run or wait until it starts"
                     .into(),
         },
-        Refusal::Forgotten => Rejection::Forgotten,
+        Refusal::Forgotten | Refusal::Evicted => Rejection::Forgotten,
         Refusal::UpstreamUnknown => Rejection::UpstreamUnknown,
         Refusal::TooManyDependents => awaited(),
         Refusal::UpstreamsChanged => Rejection::Invalid {
@@ -168,40 +170,60 @@ fn awaited() -> Rejection {
     Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
 }
 
-fn namespace_full() -> Rejection {
+/// The rejection for a task whose namespace has reached its quota.
+fn namespace_full(id: &str, state: &State) -> Rejection {
+    let (quotas, name) = (state.quotas(), namespace::of(id));
+    let size = format_size(quotas.quota_of(name));
+    let quota = if quotas.namespace_quotas.contains_key(name) {
+        format!("of {size}, the setting namespace_quotas.{name}")
+    } else if name.is_empty() && !quotas.namespace_quotas.is_empty() {
+        // Only the task's queue is in the namespace.
+        format!("(its entry in the setting namespace_quotas, or else namespace_quota of {size})")
+    } else {
+        format!("of {size}, the setting namespace_quota")
+    };
     let what = format!(
-        "the namespace has used its memory quota of {} MiB (each task counts as its payload plus \
-         {} bytes, and each combination of queue, type and labels as {} KiB); wait for tasks to \
-         finish, or cancel some",
-        limits::NAMESPACE_QUOTA >> 20,
+        "the namespace has used its memory quota {quota} (each task counts as its payload plus {} \
+         bytes, and each combination of queue, type and labels as {} KiB); wait for tasks to \
+         finish, cancel some, or raise the quota with `dtask cluster settings`",
         limits::RECORD_COST,
         limits::CLASS_COST >> 10
     );
     Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
 }
 
-/// The rejection that names which limit on tasks and runs is reached.
-fn full(state: &State) -> Rejection {
-    let (live, limit) = (state.live_tasks(), limits::LIVE_TASKS_MAX);
-    let records = state.records() as u64;
-    let what = if live >= limit {
-        format!(
-            "the cluster has {live} unfinished tasks, and the limit is {limit}; try again later"
-        )
-    } else if records >= 2 * limit {
+/// The rejection that names which limit keeps a task from getting another run.
+fn full(id: &str, state: &State) -> Rejection {
+    let runs = limits::UNFINISHED_RUNS_MAX;
+    let is_own_limit = state.find(id).is_some_and(|task| {
+        let is_live = state.task_summary(task).is_some_and(|task| !task.status.is_terminal());
+        state.unfinished_runs(task) >= runs || is_live && !state.is_at_task_limit()
+    });
+    if !is_own_limit || state.records() as u64 >= state.records_max() {
+        return cluster_full(state);
+    }
+    let what = format!(
+        "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel some"
+    );
+    // This limit lasts as long as the task's runs, so the retry delay is longer.
+    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+}
+
+/// The rejection that names which of the cluster's limits on tasks and runs is reached. A later
+/// command of the same entry may have finished tasks, so the count can be below the limit again.
+fn cluster_full(state: &State) -> Rejection {
+    let (records, records_max) = (state.records() as u64, state.records_max());
+    let what = if records >= records_max && !state.is_at_task_limit() {
         format!(
             "{records} tasks and runs are in memory until the history database stores them, and \
-             the limit is {}; check the database with `dtask cluster doctor`",
-            2 * limit
+             the limit is {records_max}; check the database with `dtask cluster doctor`"
         )
     } else {
-        let runs = limits::UNFINISHED_RUNS_MAX;
-        let what = format!(
-            "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel \
-             some"
-        );
-        // This limit lasts as long as the task's runs, so the retry delay is longer.
-        return Rejection::Full { what: what.into(), retry_after_ms: 10_000 };
+        format!(
+            "the cluster has reached its limit of {} unfinished tasks, the setting \
+             live_tasks_max; try again later, or raise the limit with `dtask cluster settings`",
+            state.quotas().live_tasks_max
+        )
     };
     Rejection::Full { what: what.into(), retry_after_ms: 1_000 }
 }

@@ -1,10 +1,10 @@
-//! Applies updates of the cluster's settings (P17.10).
+//! Applies updates of the cluster's settings (P17.10, P17.12).
 
 use crate::spec::conditions::KEEP_FOREVER;
-use crate::spec::{Conditions, NotifyEvent, SettingsUpdate};
+use crate::spec::{Conditions, NotifyEvent, QuotasUpdate, SettingsUpdate};
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
-use crate::state::{Applied, State};
+use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
 
 impl State {
@@ -25,13 +25,21 @@ impl State {
     }
 
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Applied {
+        let Some(quotas) = self.quotas().updated(&update.quotas) else {
+            return Applied::Refused(Refusal::Full);
+        };
+        let former =
+            (update.quotas != QuotasUpdate::default()).then(|| self.former_limits_under(&quotas));
         let (at, next_serial) = (self.meta.at, self.meta.next_serial);
         let late = |row: &SettingsRow| {
             row.values.notify.url(NotifyEvent::Late).map(|_| row.values.late_after_ms)
         };
         self.edit_settings(|row| {
             let (late_before, had_retention) = (late(row), row.retention().is_some());
-            row.values.update(update);
+            row.values.update(update, quotas);
+            if let Some(former) = former {
+                row.former = former;
+            }
             if late(row) != late_before {
                 row.late_from_serial = next_serial;
             }

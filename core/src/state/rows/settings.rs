@@ -1,13 +1,15 @@
 //! The row that holds the cluster's settings and the state that depends on them. A cluster whose
 //! settings were never changed has no such row.
 
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::NodeId;
 use crate::limits;
 use crate::spec::conditions::KEEP_FOREVER;
-use crate::spec::{ClusterSettings, NotifyEvent};
+use crate::spec::{ClusterSettings, NotifyEvent, quotas};
 use crate::time::Timestamp;
 
 /// Every kind of fault on every node, and as many again for nodes that were just removed.
@@ -27,6 +29,37 @@ pub struct SettingsRow {
     pub suppressed: u64,
     /// The faults that were reported and have not ended, oldest first.
     pub faults: Vec<ClusterFault>,
+    pub former: FormerLimits,
+}
+
+/// Limits that were lowered below their use. They still apply to accepted work (P17.12).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FormerLimits {
+    /// The former `live_tasks_max`, or 0.
+    pub live_tasks_max: u64,
+    /// The former capacity of the dedup table, which applies before `dedup_until`.
+    pub dedup_ids_max: u64,
+    pub dedup_until: Timestamp,
+    /// The former quotas of namespaces.
+    pub namespace_quotas: BTreeMap<Box<str>, u64>,
+}
+
+impl FormerLimits {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u64(self.live_tasks_max);
+        out.put_u64(self.dedup_ids_max);
+        out.put_time(self.dedup_until);
+        quotas::put_namespace_quotas(out, &self.namespace_quotas);
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            live_tasks_max: quotas::read_live_tasks_max(from)?,
+            dedup_ids_max: quotas::read_dedup_ids_max(from)?,
+            dedup_until: from.time()?,
+            namespace_quotas: quotas::read_namespace_quotas(from)?,
+        })
+    }
 }
 
 /// One window of the limit on default notifications. The first notification opens it.
@@ -159,6 +192,7 @@ impl SettingsRow {
         out.put_option(self.window.as_ref(), NotifyWindow::put);
         out.put_u64(self.suppressed);
         out.put_list(&self.faults, |out, fault| fault.put(out));
+        self.former.put(out);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -169,6 +203,7 @@ impl SettingsRow {
             window: from.option(NotifyWindow::read)?,
             suppressed: from.u64()?,
             faults: from.list(FAULTS_MAX, ClusterFault::read)?,
+            former: FormerLimits::read(from)?,
         })
     }
 }

@@ -19,10 +19,12 @@ mod pauses;
 mod plain;
 mod property;
 mod queues;
+mod quota_settings;
 mod quotas;
 mod reconcile;
 mod recurring;
 mod reruns;
+mod resends;
 mod steps;
 mod times;
 mod troubles;
@@ -171,6 +173,7 @@ fn create(id: &str) -> Create<'_> {
         start: Start::Ready,
         open: None,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: "",
     }
 }

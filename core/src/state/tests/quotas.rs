@@ -72,7 +72,7 @@ fn accepted_work_stops_growing_at_twice_the_quota() {
     let schedule = Command::Create(Create { start, ..create("shop/report") });
     let target = created(rig.run_with(&of("shop/default"), &[schedule])[0]);
     let tasks = fill(&mut rig);
-    assert_eq!(rig.state.full_namespaces(), ["shop".into()]);
+    assert_eq!(rig.state.full_namespaces(), [("shop".into(), limits::NAMESPACE_QUOTA)]);
     let payload = alloc::vec![0; limits::PAYLOAD_BYTES_MAX];
     let last = Command::Create(Create { payload: &payload, ..create("shop/last") });
     created(rig.run_unchecked(&of("shop/default"), last));

@@ -149,13 +149,15 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: backup::RestoreArgs,
     },
-    /// Show or change the default notifications, the web UI's URL and the default retention
+    /// Show or change the default notifications, the default retention, limits and quotas
     ///
     /// Without options, prints the settings. Options change only the settings that they name, and
     /// require the admin role.
     #[command(after_help = "Examples:\n  dtask cluster settings\n  \
         dtask cluster settings --notify secret:slack-ops --ui-url https://dtask.example.com\n  \
-        dtask cluster settings --retain 30d\n  dtask cluster settings --reset notify")]
+        dtask cluster settings --retain 30d\n  \
+        dtask cluster settings --namespace-quota 256MiB --namespace-quota shop=4GiB\n  \
+        dtask cluster settings --reset notify")]
     Settings(Box<settings::SettingsArgs>),
     /// Set the target number of voting nodes (seats)
     ///

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::quotas::format_size;
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -41,6 +42,17 @@ pub(crate) struct SettingsArgs {
     /// With --retain: also delete expired history from before there was a default
     #[arg(long, requires = "retain")]
     retain_existing: bool,
+    /// Reject new tasks while this many are unfinished (initially 10000000)
+    #[arg(long, value_name = "N")]
+    live_tasks_max: Option<u64>,
+    /// Remember this many finished ids for deduplication (initially 1000000). A value below the
+    /// current number takes effect after 1h
+    #[arg(long, value_name = "N")]
+    dedup_ids_max: Option<u64>,
+    /// Memory quota of a namespace, such as shop=4GiB, or shop=default to remove it (repeatable).
+    /// Without a name, sets the quota of all other namespaces (initially 512MiB)
+    #[arg(long, value_name = "[NAME=]SIZE")]
+    namespace_quota: Vec<String>,
     /// Return these settings (comma-separated) to their initial values
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     reset: Vec<String>,
@@ -71,16 +83,55 @@ impl SettingsArgs {
             return Err(Failure::usage("--notify: `none` applies only to tasks")
                 .hint("remove the default notifications with --reset notify"));
         }
-        Ok(v1::UpdateSettingsRequest {
+        let mut request = v1::UpdateSettingsRequest {
             notify: notify(&self.notify, ALL_EVENTS)?,
             late_after: duration_ms("late_after", self.late_after.as_ref())?,
             node_fault_after: duration_ms("node_fault_after", self.node_fault_after.as_ref())?,
             ui_url: self.ui_url.clone().unwrap_or_default(),
             retain: retain(self.retain.as_ref())?,
             retain_existing: self.retain_existing,
-            reset: self.reset.iter().map(|name| name.replace('-', "_")).collect(),
-        })
+            reset: self.reset.iter().map(|name| setting_name(name)).collect(),
+            live_tasks_max: self.live_tasks_max,
+            dedup_ids_max: self.dedup_ids_max,
+            ..v1::UpdateSettingsRequest::default()
+        };
+        for text in &self.namespace_quota {
+            let is_repeated = match text.split_once('=') {
+                None => request.namespace_quota.replace(size(text)?).is_some(),
+                Some((name, "default")) => {
+                    request.reset.push(format!("namespace_quotas.{name}"));
+                    false
+                }
+                Some((name, quota)) => {
+                    request.namespace_quotas.insert(name.to_owned(), size(quota)?).is_some()
+                }
+            };
+            if is_repeated {
+                let message = format!("--namespace-quota: {text:?} sets a quota a second time");
+                return Err(Failure::usage(message).hint("give each quota once"));
+            }
+        }
+        Ok(request)
     }
+}
+
+/// Accepts a setting's name with hyphens, as in its option. A namespace after a dot keeps its own.
+fn setting_name(name: &str) -> String {
+    let (setting, namespace) = name.split_at(name.find('.').unwrap_or(name.len()));
+    setting.replace('-', "_") + namespace
+}
+
+/// Parses a whole number of bytes, KiB, MiB, GiB or TiB.
+fn size(text: &str) -> Result<u64, Failure> {
+    let (number, unit) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let units = ["", "KiB", "MiB", "GiB", "TiB"];
+    let power = units.iter().position(|known| known.eq_ignore_ascii_case(unit.trim_start()));
+    let bytes = power.and_then(|power| number.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
+    bytes.ok_or_else(|| {
+        Failure::usage(format!("--namespace-quota: {text:?} is not a size"))
+            .hint("use a whole number with the unit MiB, GiB or TiB, such as 512MiB or shop=4GiB")
+    })
 }
 
 fn table(settings: &v1::Settings) -> String {
@@ -108,7 +159,14 @@ fn table(settings: &v1::Settings) -> String {
         ("ui_url", ui_url.to_owned()),
         ("retain", retain),
         ("notifications_suppressed", settings.notifications_suppressed.to_string()),
+        ("live_tasks_max", settings.live_tasks_max.to_string()),
+        ("dedup_ids_max", settings.dedup_ids_max.to_string()),
+        ("namespace_quota", format_size(settings.namespace_quota)),
     ];
     rows.extend(others.map(|(name, value)| (name.to_owned(), value)));
+    let quotas = settings.namespace_quotas.iter();
+    rows.extend(
+        quotas.map(|(name, bytes)| (format!("namespace_quotas.{name}"), format_size(*bytes))),
+    );
     out::key_values(rows.into_iter().map(|(name, value)| (name, Some(value))))
 }

@@ -51,6 +51,7 @@ pub fn task(view: TaskView) -> v1::Task {
         schedule,
         profile: Arc::unwrap_or_clone(view.profile),
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: TraceContext::default(),
     };
     v1::Task {
@@ -79,8 +80,17 @@ pub fn task(view: TaskView) -> v1::Task {
 
 /// Converts a validated spec to a task that has every default filled in and no status.
 pub fn from_spec(spec: NewTask) -> v1::Task {
-    let NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: _, trace: _ } =
-        spec;
+    let NewTask {
+        id,
+        name,
+        payload,
+        priority,
+        schedule,
+        profile,
+        archived_upstreams: _,
+        absent_as_of: _,
+        trace: _,
+    } = spec;
     let Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions } = profile;
     let mut task = v1::Task {
         name: if name.is_empty() { id.clone().into() } else { name.into() },
@@ -242,6 +252,7 @@ pub fn queue(view: QueueView) -> v1::Queue {
 
 pub fn cluster(view: ClusterView) -> v1::Cluster {
     let (spare, trouble) = (view.fault_tolerance(), view.trouble());
+    let limits = cluster_limits(&view);
     let superseded_by = view.paused.as_ref().and_then(|it| stored_text::superseded_by(&it.note));
     v1::Cluster {
         superseded_by: superseded_by.map(|id| format!("{:016x}", id.0)),
@@ -262,7 +273,7 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         }),
         history_lag: view.history_lag,
         paused: view.paused.map(pause),
-        limits: Some(cluster_limits(view.outbox_bytes_max)),
+        limits: Some(limits),
         nodes: view.nodes.into_iter().map(node).collect(),
         live_tasks: view.live_tasks,
         at: view.at.as_micros(),
@@ -294,8 +305,8 @@ fn node(view: NodeView) -> v1::Node {
     }
 }
 
-/// Returns the cluster's limits. Only the history backlog's limit is configurable.
-pub fn cluster_limits(outbox_bytes_max: u64) -> v1::Limits {
+/// Returns the limits that are in effect.
+fn cluster_limits(view: &ClusterView) -> v1::Limits {
     v1::Limits {
         payload_bytes_max: limits::PAYLOAD_BYTES_MAX as u64,
         result_bytes_max: limits::RESULT_BYTES_MAX as u64,
@@ -304,10 +315,10 @@ pub fn cluster_limits(outbox_bytes_max: u64) -> v1::Limits {
         batch_bytes_max: limits::BATCH_BYTES_MAX as u64,
         name_chars_max: limits::NAME_CHARS_MAX as u64,
         cron_chars_max: limits::CRON_CHARS_MAX as u64,
-        live_tasks_max: limits::LIVE_TASKS_MAX,
+        live_tasks_max: view.live_tasks_max,
         inflight_bytes_max: limits::INFLIGHT_BYTES_MAX as u64,
-        outbox_bytes_max,
-        dedup_ids_max: limits::DEDUP_IDS_MAX as u64,
+        outbox_bytes_max: view.outbox_bytes_max,
+        dedup_ids_max: view.dedup_ids_max,
         dedup_window: i64::try_from(limits::DEDUP_WINDOW.as_millis()).unwrap_or(i64::MAX),
     }
 }

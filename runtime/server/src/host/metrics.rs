@@ -77,6 +77,7 @@ pub struct GaugeValues {
     pub history_lag: u64,
     pub history_age: Duration,
     pub live_tasks: u64,
+    pub live_tasks_max: u64,
     /// How far this node's clock is ahead of the voters' median, in milliseconds.
     pub clock_offset_ms: i64,
     /// Whether this node's state differs from the majority's.
@@ -129,6 +130,7 @@ pub struct Metrics {
     history_lag: Gauge,
     history_age: Gauge<f64, AtomicU64>,
     live_tasks: Gauge,
+    live_tasks_max: Gauge,
     clock_offset: Gauge<f64, AtomicU64>,
     diverged: Gauge,
     worker_slots: Family<StateLabel, Gauge>,
@@ -167,6 +169,7 @@ impl Metrics {
             history_lag: Gauge::default(),
             history_age: Gauge::default(),
             live_tasks: Gauge::default(),
+            live_tasks_max: Gauge::default(),
             clock_offset: Gauge::default(),
             diverged: Gauge::default(),
             worker_slots: Family::default(),
@@ -280,6 +283,7 @@ impl Metrics {
         self.history_lag.set(signed(reading.history_lag));
         self.history_age.set(reading.history_age.as_secs_f64());
         self.live_tasks.set(signed(reading.live_tasks));
+        self.live_tasks_max.set(signed(reading.live_tasks_max));
         // The value is below 2^53, so the conversion is exact.
         self.clock_offset.set(reading.clock_offset_ms as f64 / 1_000.0);
         self.diverged.set(i64::from(reading.diverged));

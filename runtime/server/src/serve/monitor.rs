@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtask_core::api::{ClusterView, Reply, Request};
+use dtask_core::spec::quotas::format_size;
 
 use crate::host::inbox::NodeHandle;
 use crate::host::memory;
@@ -21,7 +22,7 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
         let certificates = status.authenticator().tls().into_iter().flat_map(|tls| tls.troubles());
         let history = lost_history(&cluster).filter(|_| history_unsaid);
         let others =
-            lagging_members(&cluster, &mut commits).into_iter().chain(full_namespaces(&cluster));
+            lagging_members(&cluster, &mut commits).into_iter().chain(reached_limits(&cluster));
         let memory = memory::shortage().map(|it| it.to_string());
         for trouble in certificates.chain(history).chain(others).chain(memory) {
             status.troubles().report(&trouble);
@@ -43,16 +44,26 @@ fn lost_history(cluster: &ClusterView) -> Option<String> {
     })
 }
 
-/// Warns of namespaces at their quota, because skipped fire times could go unnoticed.
-fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
+/// Warns of limits that reject new tasks, because skipped fire times could go unnoticed.
+fn reached_limits(cluster: &ClusterView) -> impl Iterator<Item = String> {
     let leads = cluster.leader == Some(cluster.node);
-    cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {
+    let tasks = (cluster.live_tasks >= cluster.live_tasks_max).then(|| {
         format!(
-            "namespace {name} has reached its quota and rejects new tasks; see its backlog with \
-             `dtask queue list --namespace {name}`, then add workers or cancel tasks that you do \
-             not need"
+            "the cluster has reached its limit of {} unfinished tasks (the setting live_tasks_max) \
+             and rejects new tasks; see its backlog with `dtask queue list`, then add workers, \
+             cancel tasks, or raise the limit with `dtask cluster settings --live-tasks-max N`",
+            cluster.live_tasks_max
         )
-    })
+    });
+    let namespaces = cluster.full_namespaces.iter().map(|(name, quota)| {
+        format!(
+            "namespace {name} has reached its quota of {} and rejects new tasks; see its backlog \
+             with `dtask queue list --namespace {name}`, then add workers, cancel tasks, or raise \
+             the quota with `dtask cluster settings --namespace-quota {name}=SIZE`",
+            format_size(*quota)
+        )
+    });
+    tasks.into_iter().chain(namespaces).filter(move |_| leads)
 }
 
 /// Warns of members that respond to the leader but do not catch up, and so could not replace a

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtask_core::api::ClusterView;
+use dtask_core::api::StoredId;
 use dtask_core::id;
 use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::spec::{AttemptOutcome, Profile, TaskMetadata};
@@ -14,8 +15,8 @@ use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 use dtask_history::read::{
-    BadRunQuery, ExecutionQuery, HistoryUnavailable, QueryFuture, RunQuery, SearchPosition,
-    StatsQuery, StatsRow, TaskQuery,
+    BadRunQuery, ExecutionQuery, HistoryUnavailable, QueryFuture, ResentId, RunQuery,
+    SearchPosition, StatsQuery, StatsRow, TaskQuery,
 };
 use dtask_proto::v1;
 use futures_util::FutureExt as _;
@@ -143,6 +144,10 @@ impl HistoryRead for RacingHistory {
         self.read_once(Some(task(TaskStatus::Running)), Some(task(end)))
     }
 
+    fn stored_ids(&self, _: Vec<ResentId>) -> QueryFuture<'_, Vec<StoredId>> {
+        self.read_once(Vec::new(), Vec::new())
+    }
+
     fn is_before_gap<'a>(&'a self, _: &'a str) -> QueryFuture<'a, bool> {
         self.read_once(self.gap, self.gap)
     }
@@ -232,6 +237,8 @@ fn cluster_view() -> ClusterView {
         changes: 9,
         full_namespaces: Vec::new(),
         live_tasks: 0,
+        live_tasks_max: 1,
+        dedup_ids_max: 1,
         active_schedules: 0,
         attempts_opened: 0,
         attempts_running: 0,

@@ -124,6 +124,7 @@ impl Ledger {
     ) -> Result<Vec<LedgerEvent>, Violation> {
         let mut meanings = Vec::new();
 
+        self.check_quotas(state, changes)?;
         self.update_alarms();
         self.time_out_workflows(state);
         for &made in &changes.spawned {

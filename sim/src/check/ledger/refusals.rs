@@ -36,15 +36,22 @@ impl Reasons {
 impl Ledger {
     /// S67, before the ledger applies the command.
     pub(super) fn s67_refusal_has_a_reason(
-        &self,
+        &mut self,
         entry: EntryContext<'_>,
         command: &Command<'_>,
         answer: Applied,
     ) -> Verdict {
-        let Some(reasons) = self.reasons_to_refuse(entry, command, answer) else { return Ok(()) };
+        let is_at_task_limit = self.s67_admission_respects_quotas(entry, command, answer)?;
+        let Some(mut reasons) = self.reasons_to_refuse(entry, command, answer) else {
+            return Ok(());
+        };
+        // The end of the entry checks this reason.
+        reasons.may(Refusal::Full, is_at_task_limit);
         let is_right = match answer {
             Applied::Repeated { .. }
-            | Applied::Refused(Refusal::RequestReused | Refusal::Forgotten) => true,
+            | Applied::Refused(Refusal::RequestReused | Refusal::Forgotten | Refusal::Evicted) => {
+                true
+            }
             Applied::Refused(why) => {
                 reasons.certain.contains(&why) || reasons.possible.contains(&why)
             }
@@ -262,11 +269,11 @@ impl Ledger {
     }
 
     /// Whether the namespace of `queue` can have reached its quota, if every task and run that it
-    /// ever had is still in memory and has a class of its own.
+    /// ever had is still in memory and has a class of its own, as does the new one.
     fn may_be_over_quota(&self, queue: &str) -> bool {
         let own =
             self.records.values().filter(|it| namespace(&it.profile.queue) == namespace(queue));
         let most = limits::CLASS_COST + limits::FREQUENT_SCHEDULE_COST + self.largest_payload;
-        !namespace(queue).is_empty() && own.count() as u64 * most >= limits::NAMESPACE_QUOTA
+        !namespace(queue).is_empty() && (own.count() as u64 + 1) * most >= self.quota_of(queue)
     }
 }

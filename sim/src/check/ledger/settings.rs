@@ -1,6 +1,8 @@
 //! S48: default notifications follow the cluster's settings, stay within their limit, and report each
 //! fault once.
 
+mod quotas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -36,6 +38,10 @@ pub(super) struct SettingsModel {
     reports: Vec<Notification>,
     window: Option<LimitWindow>,
     suppressed: u64,
+    /// The decisions of the current entry that depended on `live_tasks_max`.
+    admissions: Vec<quotas::Admission>,
+    /// The capacity of the dedup table and its size after the previous entry.
+    dedup: quotas::DedupModel,
 }
 
 #[derive(Clone, Debug)]
@@ -63,8 +69,12 @@ impl SettingsModel {
             ui_url,
             retain_ms,
             retain_existing,
+            quotas,
         } = update.clone();
         let old = self.settings.clone();
+        if quotas.dedup_ids_max.is_some_and(|max| Some(max) != old.quotas.dedup_ids_max) {
+            self.dedup.changed_at = at;
+        }
         if retain_existing {
             self.retain_since = Timestamp::default();
         } else if old.retain_ms == KEEP_FOREVER {
@@ -76,6 +86,7 @@ impl SettingsModel {
             node_fault_after_ms: node_fault_after_ms.unwrap_or(old.node_fault_after_ms),
             ui_url: ui_url.unwrap_or(old.ui_url),
             retain_ms: retain_ms.unwrap_or(old.retain_ms),
+            quotas: quotas::updated(old.quotas, quotas),
         };
     }
 
@@ -237,7 +248,8 @@ impl Ledger {
     }
 
     pub(super) fn s48_settings_match(&self, row: &SettingsRow) -> Verdict {
-        // The notifications themselves show the effect of the other two fields.
+        // The notifications themselves show the effect of the other two fields, and the
+        // absence of skipped and failed work shows that of the former limits.
         let SettingsRow {
             values,
             retain_since,
@@ -245,6 +257,7 @@ impl Ledger {
             faults,
             late_from_serial: _,
             window: _,
+            former: _,
         } = row;
         let expected = &self.defaults;
         let agrees = (values, retain_since, suppressed)

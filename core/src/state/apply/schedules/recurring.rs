@@ -203,7 +203,7 @@ impl State {
     }
 
     pub(in crate::state::apply) fn check_record_limit(&self) -> Result<(), Refusal> {
-        let full = self.slab.len() as u64 >= 2 * limits::LIVE_TASKS_MAX;
+        let full = self.slab.len() as u64 >= self.records_max();
         if full { Err(Refusal::Full) } else { Ok(()) }
     }
 

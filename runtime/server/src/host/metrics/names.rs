@@ -98,6 +98,8 @@ impl Metrics {
             self.history_lag.clone(),
         );
         r.register("live_tasks", "Tasks held in memory", self.live_tasks.clone());
+        let help = "Unfinished tasks at which new ones are rejected (a cluster setting)";
+        r.register("live_tasks_max", help, self.live_tasks_max.clone());
         r.register(
             "worker_slots",
             "Slots of connected workers, by state (taken or free)",

@@ -68,6 +68,7 @@ impl Api {
                 None => 0,
             }),
             live_tasks: view.live_tasks,
+            live_tasks_max: view.live_tasks_max,
             clock_offset_ms: own.and_then(|node| node.clock_offset_ms).unwrap_or_default(),
             diverged: own.is_some_and(|node| node.diverged),
             has_leader: view.leader.is_some(),
@@ -83,7 +84,7 @@ impl Api {
             };
             reading.members = view.nodes.iter().map(health).collect();
             let full = view.full_namespaces.iter().take(QUEUES_MAX);
-            reading.full_namespaces = full.map(ToString::to_string).collect();
+            reading.full_namespaces = full.map(|(name, _)| name.to_string()).collect();
             self.read_as_leader(&mut reading).await?;
         }
         Ok(reading)
