@@ -115,6 +115,7 @@ impl StateBench {
                 start: start(self.created),
                 open: None,
                 archived_upstreams: Vec::new(),
+                absent_as_of: None,
                 trace: "",
             }));
         }

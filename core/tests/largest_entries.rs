@@ -50,6 +50,7 @@ fn entries() -> Vec<Bytes> {
         start: Start::Ready,
         open: None,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: "",
     };
     drafts.create(at, &profile, largest, Origin::Superseded);

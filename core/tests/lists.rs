@@ -124,6 +124,7 @@ fn large(number: usize) -> NewTask {
         priority: 5,
         schedule: Schedule::Now,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: dtask_core::spec::TraceContext::default(),
     }
 }

@@ -7,6 +7,7 @@ mod mutation;
 mod rejection;
 mod reply;
 mod request;
+mod resend;
 mod status;
 mod trouble;
 
@@ -18,5 +19,6 @@ pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
 pub use rejection::Rejection;
 pub use reply::{Accepted, Joined, ProgressView, Reply};
 pub use request::{MembershipRequest, Request, TaskFilter};
+pub use resend::{ResendVerdict, StoredId};
 pub use status::{ClusterView, NodeView, WorkerView};
 pub use trouble::{AffectedTask, Trouble, TroubleKind};

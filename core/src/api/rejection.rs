@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 
 use crate::id::NodeId;
+use crate::state::DedupPosition;
 use crate::state::view::TaskStatus;
 
 /// Why a request was refused. docs/reference/errors.md lists every reason.
@@ -42,6 +43,9 @@ pub enum Rejection {
     /// A resend names an unknown id while ids are being forgotten early. The task may have run
     /// already, so it is not run now. HTTP 503.
     Forgotten,
+    /// A resent submit names an unknown id while ids are being evicted early, and the history
+    /// database can tell whether it was accepted. See [`StoredId`](super::StoredId). HTTP 503.
+    Evicted(DedupPosition),
     /// A resend names a task that was deleted. It is not created again (P8.2). HTTP 410.
     Deleted { id: Box<str> },
     /// The task's outcome was lost in a history gap (P9.5), so the task is not changed. HTTP 409.

@@ -218,6 +218,7 @@ impl Leader {
                 priority,
                 profile,
                 archived_upstreams,
+                absent_as_of,
                 trace,
                 schedule: _,
             } = task;
@@ -231,6 +232,7 @@ impl Leader {
                 start,
                 open,
                 archived_upstreams,
+                absent_as_of,
                 // Dropped instead of refused: tracing must not fail submits during an upgrade.
                 trace: if state.level() >= LEVEL_2 { trace.as_stored() } else { "" },
             };

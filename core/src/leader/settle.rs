@@ -135,11 +135,9 @@ impl Leader {
                 out.push(Effect::Reply { ticket, reply });
             }
             Origin::Settings { ticket } => {
-                let reply = if let Applied::Refused(refusal) = answer {
-                    refused("", refusal, None, state)
-                } else {
-                    Reply::settings(state)
-                };
+                let limit = (limits::NAMESPACE_QUOTAS_MAX, "namespaces with their own quota");
+                let reply = rejection_if_refused(answer, "", limit, state)
+                    .unwrap_or_else(|| Reply::settings(state));
                 out.push(Effect::Reply { ticket, reply });
             }
             // P7.2: the result is committed or stale. Either way the worker can forget it.
@@ -225,6 +223,7 @@ impl Leader {
             | Refusal::TypeOrQueueChanged
             | Refusal::Backfilling
             | Refusal::Forgotten
+            | Refusal::Evicted
             | Refusal::Deleted
             | Refusal::Forbidden
             | Refusal::UpstreamUnknown

@@ -147,6 +147,7 @@ impl TaskDraft<'_> {
                         conditions,
                     },
                     archived_upstreams: Vec::new(),
+                    absent_as_of: None,
                     trace: trace.unwrap_or_default(),
                 };
                 let Profile { queue, conditions, .. } = &mut task.profile;

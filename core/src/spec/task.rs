@@ -31,6 +31,9 @@ pub struct NewTask {
     pub profile: Profile,
     /// The results of dependencies that exist only in the history database. Not part of the spec.
     pub archived_upstreams: ArchivedUpstreams,
+    /// Set once history has shown that no recent task has this id, to the `as_of` of the position
+    /// that it was read for (P8.2). Not part of the spec.
+    pub absent_as_of: Option<u64>,
     /// The submitter's trace context. Not part of the spec, and always empty for a schedule.
     pub trace: TraceContext,
 }

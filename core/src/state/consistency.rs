@@ -389,10 +389,16 @@ impl State {
             let row = digest.row(kind::PAUSE, |out| codec::put_queue_pause(out, queue, pause));
             digest.add(row);
         }
-        let (first, end) = self.ids.dedup_range();
-        for number in first..end {
-            let Some(ended) = self.ids.dedup_at(number) else { continue };
-            let row = digest.dedup_entry(number, &ended);
+        let table = self.ids.table();
+        for partition in table.partitions() {
+            let entries = table.positions(partition).filter_map(|it| table.get(partition, it));
+            for (number, ended) in entries {
+                let row = digest.dedup_entry(number, &ended);
+                digest.add(row);
+            }
+        }
+        for (partition, mark) in table.marks() {
+            let row = digest.eviction_mark(partition, mark);
             digest.add(row);
         }
         demand!(digest.sum == self.digest.sum, "the digest differs from the rows'");

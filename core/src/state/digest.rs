@@ -17,7 +17,7 @@ use crate::state::index::profiles::Profiles;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
-use crate::state::rows::dedup::DedupEntry;
+use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 use crate::state::rows::extras::{AllExtras, TaskExtras};
 use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
@@ -108,6 +108,10 @@ impl Digest {
         self.row(kind::SKIPS, |out| out.put_time(through))
     }
 
+    pub(crate) fn eviction_mark(&mut self, partition: PartitionId, mark: EvictionMark) -> u128 {
+        self.row(kind::EVICTIONS, |out| mark.put(out, partition))
+    }
+
     pub(crate) fn resumed(&mut self, queue: &str, at: Timestamp) -> u128 {
         self.row(kind::RESUMED, |out| codec::put_resumed(out, queue, at))
     }
@@ -156,7 +160,7 @@ impl State {
         self.meta.put(&mut row);
         row.put_u64(newest);
         row.put_u64(stored);
-        row.put_u64(self.ids.dedup_range().1);
+        row.put_u64(self.ids.table().next_number());
         self.digest.sum.wrapping_add(xxh3_128_with_seed(&row, self.digest.seed))
     }
 

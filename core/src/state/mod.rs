@@ -53,7 +53,7 @@ pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::RestoreError;
 pub use rows::audit_log::{AuditAction, AuditEntry};
-pub use rows::dedup::FinishedTask;
+pub use rows::dedup::{DedupPosition, FinishedTask};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
 

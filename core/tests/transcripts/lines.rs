@@ -169,6 +169,7 @@ fn rejected(why: &Rejection) -> String {
         }
         Rejection::OutcomeUnknown => "outcome unknown".to_owned(),
         Rejection::Deleted { id } => format!("{id} was accepted, and deleted since"),
+        Rejection::Evicted(_) => "outcome unknown, history can tell".to_owned(),
         Rejection::Forgotten => "outcome unknown, the id may be forgotten".to_owned(),
         Rejection::QuorumAtRisk { detail } => format!("refused, {detail}"),
         Rejection::InGap => "refused, history has a gap".to_owned(),

@@ -164,6 +164,7 @@ impl<'a> CommandLine<'a> {
                 .boxed(),
             },
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: dtask_core::spec::TraceContext::default(),
         }
     }

@@ -137,6 +137,7 @@ fn create<'a>(u: &mut Unstructured<'_>, payload: &'a [u8]) -> Result<Create<'a>>
         open: maybe_instance(u)?,
         is_resend: u.ratio(1, 8)?,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: "",
     })
 }

@@ -130,6 +130,7 @@ pub(crate) fn check_applies(task: &NewTask) {
             start,
             open: None,
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: "",
         };
         drafts.create(at, &task.profile, create, Origin::Superseded);

@@ -98,6 +98,7 @@ fn commands() -> Vec<Command<'static>> {
             start,
             open: Some(InstanceId(7)),
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: "",
         })
     };

@@ -45,6 +45,8 @@ pub mod sqlite;
 #[cfg(not(madsim))]
 mod stats;
 #[cfg(not(madsim))]
+mod stored_ids;
+#[cfg(not(madsim))]
 mod sweep;
 #[cfg(not(madsim))]
 mod tables;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::api::TaskFilter;
+use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{AttemptRow, RunRow};
@@ -232,6 +232,15 @@ pub enum RowKind {
     },
 }
 
+/// The id of a resent submit, for [`HistoryRead::stored_ids`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResentId {
+    pub id: Box<str>,
+    /// The size of the resent payload. At most 1 byte more is read of the stored one, so that a
+    /// batch of small tasks cannot load gigabytes.
+    pub payload_bytes: usize,
+}
+
 /// The rows of one task that [`HistoryRead::stored_task`] reads.
 #[derive(Debug)]
 pub struct HistoryTask {
@@ -279,6 +288,8 @@ pub trait HistoryRead: Send + Sync + 'static {
             Ok(HistoryTask { rejected, task, execution })
         })
     }
+    /// One result for each id, in order. Each result comes from one snapshot of the database.
+    fn stored_ids(&self, ids: Vec<ResentId>) -> QueryFuture<'_, Vec<StoredId>>;
     /// A page of tasks, without payloads.
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>>;
     /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dtask_core::api::StoredId;
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::TaskView;
@@ -18,11 +19,11 @@ use super::rows::Columns;
 use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::stats::MINUTES;
-use super::{claim, losses, overviews, queries, rows};
+use super::{claim, losses, overviews, queries, rows, stored_ids};
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
-    HistoryUnavailable, QueryFuture, RejectedQuery, RejectedRow, RunQuery, SearchPosition,
-    StatsQuery, StatsRow, TaskQuery, TaskSummary,
+    HistoryUnavailable, QueryFuture, RejectedQuery, RejectedRow, ResentId, RunQuery,
+    SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -265,6 +266,16 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
                 })
             };
             self.several(wanted.into_iter().flatten().collect(), decode).await
+        })
+    }
+
+    fn stored_ids(&self, ids: Vec<ResentId>) -> QueryFuture<'_, Vec<StoredId>> {
+        let queries = ids.chunks(stored_ids::IDS_AT_ONCE).map(stored_ids::query).collect();
+        self.several(queries, move |tables| {
+            let rows = tables.iter().flatten().map(|row| stored_ids::decode(&**row));
+            let stored = rows.collect::<sqlx::Result<Vec<_>>>()?;
+            // A database without a cursor returns nothing.
+            if stored.len() == ids.len() { Ok(stored) } else { Err(sqlx::Error::RowNotFound) }
         })
     }
 

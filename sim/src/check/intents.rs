@@ -217,7 +217,7 @@ fn intents_of_request(request: &Request, level: u32) -> Vec<Intent<'_>> {
                 let dropped = (level < LEVEL_2 && !trace.is_empty()).then_some("");
                 intents.extend(dropped.into_iter().chain([trace]).map(|trace| Intent::Submit {
                     spec: Spec::of_task(task),
-                    recalled: format!("{:?}", task.archived_upstreams),
+                    recalled: format!("{:?} {:?}", task.archived_upstreams, task.absent_as_of),
                     trace,
                     is_resend,
                 }));
@@ -340,13 +340,14 @@ fn intents_of_command<'a>(
                 is_resend,
                 start,
                 archived_upstreams,
+                absent_as_of,
                 trace,
                 profile: _,
                 open: _,
             } = create;
             let submit = |profile| Intent::Submit {
                 spec: Spec::of_command(id, name, payload, *priority, start, profile),
-                recalled: format!("{archived_upstreams:?}"),
+                recalled: format!("{archived_upstreams:?} {absent_as_of:?}"),
                 trace,
                 is_resend: *is_resend,
             };
@@ -454,6 +455,7 @@ impl<'a> Spec<'a> {
             schedule,
             profile,
             archived_upstreams: _,
+            absent_as_of: _,
             trace: _,
         } = task;
         let (at, recurrence) = match schedule {

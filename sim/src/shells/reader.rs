@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use dtask_core::api::StoredId;
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_history::read::{
-    BadRunQuery, ExecutionQuery, HistoryRead, HistoryUnavailable, QueryFuture, RunPosition,
-    RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
+    BadRunQuery, ExecutionQuery, HistoryRead, HistoryUnavailable, QueryFuture, ResentId,
+    RunPosition, RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 
@@ -59,6 +60,14 @@ impl HistoryRead for SimReader {
 
     fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
         self.read(move |db| db.task(id).filter(|row| !row.deleted).map(|row| row.view.clone()))
+    }
+
+    fn stored_ids(&self, ids: Vec<ResentId>) -> QueryFuture<'_, Vec<StoredId>> {
+        let stored = self.read(move |db| {
+            ids.iter().map(|resent| db.stored_id(&resent.id)).collect::<Option<Vec<_>>>()
+        });
+        async move { stored.await?.ok_or_else(|| HistoryUnavailable("it has no cursor".into())) }
+            .boxed()
     }
 
     fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool> {

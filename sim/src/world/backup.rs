@@ -101,6 +101,7 @@ impl World {
             start: Start::Ready,
             open: None,
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: "",
         }));
         state.apply(state.applied_index() + 1, &entry.finish(), &mut changes).ok()?;

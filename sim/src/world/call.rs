@@ -199,6 +199,13 @@ impl World {
             {
                 return;
             }
+            Reply::Submitted(mut results) => {
+                match self.check_resends_in_history(node, ticket, &mut results) {
+                    Ok(true) => return,
+                    Ok(false) => Reply::Submitted(results),
+                    Err(violation) => return self.violate(violation),
+                }
+            }
             reply => reply,
         };
         let Some(call) = self.calls.open.get(&ticket) else { return };

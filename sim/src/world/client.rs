@@ -193,6 +193,12 @@ impl World {
                             self.probes.hit(Probe::ConflictRefused)
                         }
                         Err(Rejection::Forgotten) => self.probes.hit(Probe::ForgottenRefused),
+                        Err(Rejection::Full { what, .. }) if what.contains("live_tasks_max") => {
+                            self.probes.hit(Probe::TaskLimitRefused);
+                        }
+                        Err(Rejection::Full { what, .. }) if what.contains("namespace_quotas.") => {
+                            self.probes.hit(Probe::OwnQuotaRefused);
+                        }
                         Ok(_) | Err(_) => {}
                     }
                 }
@@ -200,6 +206,8 @@ impl World {
                     results.iter().any(|result| result == &Err(Rejection::OutcomeUnknown));
                 if unknown {
                     self.on_client_rejection(call, &Rejection::OutcomeUnknown);
+                } else if results.iter().any(|it| matches!(it, Err(Rejection::Evicted(_)))) {
+                    self.retry_later(call);
                 } else if call.tries < 3 && results.contains(&Err(Rejection::UpstreamUnknown)) {
                     // The next try carries what history knows. It resends the batch's other tasks.
                     self.retry_later(mark_as_resend(call));
@@ -233,6 +241,7 @@ impl World {
             Rejection::InGap => self.probes.hit(Probe::RefusedInGap),
             Rejection::IdConflict { .. }
             | Rejection::Forgotten
+            | Rejection::Evicted(_)
             | Rejection::Deleted { .. }
             | Rejection::RequestReused
             | Rejection::NotFound { .. }

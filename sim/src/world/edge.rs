@@ -16,10 +16,10 @@ use super::handlers::result_of;
 use super::trace::Probe;
 
 /// How often history is read for one request. Other commands can overtake each read.
-const READS_MAX: u32 = 3;
+pub(super) const READS_MAX: u32 = 3;
 /// The duration of a read. A slow one lets other commands come in between.
-const READ_MICROS: u64 = 3_000;
-const SLOW_READ_MICROS: u64 = 4_000_000;
+pub(super) const READ_MICROS: u64 = 3_000;
+pub(super) const SLOW_READ_MICROS: u64 = 4_000_000;
 
 impl World {
     /// Handles a reply that the task is not in memory. Returns the reply for the client, or `None`

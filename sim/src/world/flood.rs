@@ -98,6 +98,7 @@ impl World {
             schedule: if now { Schedule::Now } else { Schedule::At(later) },
             profile: self.fresh_profile(),
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: dtask_core::spec::TraceContext::default(),
         };
         self.send_probe(node, Request::Submit(vec![task]));

@@ -13,6 +13,7 @@ use super::call::ClientCall;
 use super::client::Purpose;
 use super::config::FaultProfile as Bias;
 use super::event::SimEvent;
+use super::resends::has_unknown_id;
 use super::trace::Probe;
 use crate::check::{Violation, hold};
 
@@ -129,6 +130,7 @@ impl World {
                     schedule: Schedule::Now,
                     profile: profile.clone(),
                     archived_upstreams: Vec::new(),
+                    absent_as_of: None,
                     trace: dtask_core::spec::TraceContext::default(),
                 })
                 .collect();
@@ -140,7 +142,7 @@ impl World {
     pub(super) fn on_fill_reply(&mut self, call: ClientCall, reply: &Reply) {
         match reply {
             // It is unknown whether the tasks exist, and so whether the slots can be filled (P8.2).
-            Reply::Submitted(results) if results.contains(&Err(Rejection::Forgotten)) => {
+            Reply::Submitted(results) if has_unknown_id(results) => {
                 self.idle_period = IdlePeriod::Over;
             }
             Reply::Submitted(_) => {}

@@ -3,7 +3,7 @@
 //! (L4) and converge (L5).
 
 use bytes::Bytes;
-use dtask_core::api::{Rejection, Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::spec::{Backoff, NewTask, Profile, RetryPolicy, Schedule, TaskMetadata};
 use dtask_core::state::view::TaskStatus;
 
@@ -13,6 +13,7 @@ use super::client::Purpose;
 use super::divergence::FRAGILE;
 use super::event::SimEvent;
 use super::names::FRESH_KIND;
+use super::resends::has_unknown_id;
 use crate::check::{Verdict, hold};
 
 /// L1's time limit: 10 of the longest election timeouts, and as long again until the leader is
@@ -239,6 +240,7 @@ impl World {
             schedule,
             profile: self.fresh_profile(),
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: dtask_core::spec::TraceContext::default(),
         };
         self.send_request(0, Request::Submit(vec![task]), Purpose::Liveness(number), 0);
@@ -252,7 +254,7 @@ impl World {
         };
         match reply {
             // The task may have run. To be sure of a run, the client uses another id.
-            Reply::Submitted(results) if results.contains(&Err(Rejection::Forgotten)) => {
+            Reply::Submitted(results) if has_unknown_id(&results) => {
                 self.fresh_submit(number, format!("{id}-again").into());
             }
             Reply::Submitted(results) if results.iter().all(Result::is_ok) => {

@@ -49,6 +49,7 @@ mod reasons;
 mod recovery;
 pub mod releases;
 mod requests;
+mod resends;
 pub mod response_times;
 mod restored;
 mod schedules;
@@ -406,6 +407,7 @@ fn envelope_name(envelope: &Envelope) -> &'static str {
         EnvelopeBody::Founders { .. } => "receives founders",
         EnvelopeBody::Removed { .. } => "receives farewell",
         EnvelopeBody::Announce { .. } => "receives announcement",
+        EnvelopeBody::HistoryWanted { .. } => "receives history request",
         EnvelopeBody::Raft(_) => "receives raft",
         EnvelopeBody::Snapshot(_) => "receives snapshot",
     }
@@ -419,6 +421,7 @@ fn envelope_numbers(envelope: &Envelope) -> [u64; 3] {
         EnvelopeBody::Reject { reason } => reason.len() as u64,
         EnvelopeBody::Founders { founders } => founders.len() as u64,
         EnvelopeBody::Removed { changes } => *changes,
+        EnvelopeBody::HistoryWanted { change } => *change,
         EnvelopeBody::Announce(member) => (member.grpc.len() + member.http.len()) as u64,
         EnvelopeBody::Raft(messages) => {
             for message in messages {

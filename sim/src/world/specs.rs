@@ -68,6 +68,7 @@ impl Specs<'_> {
             schedule,
             profile,
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: if self.rng.chance(1, 3) {
                 draw_trace(self.rng)
             } else {

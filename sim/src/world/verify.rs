@@ -272,8 +272,12 @@ impl World {
                     tasks.len()
                 );
                 for (task, result) in tasks.iter().zip(results) {
-                    if result == &Err(Rejection::Forgotten) {
+                    if let Err(Rejection::Forgotten | Rejection::Evicted(_)) = result {
                         self.s9_only_resend_is_forgotten(call)?;
+                    }
+                    if result == &Err(Rejection::Forgotten) {
+                        let has_gap = self.history.gaps().next().is_some();
+                        self.chain.ledger().s9_forgotten_submit_has_a_cause(&task.id, has_gap)?;
                     }
                     let Ok(accepted) = result else { continue };
                     let (id, serial) = (&task.id, accepted.serial);

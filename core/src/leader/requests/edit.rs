@@ -89,6 +89,7 @@ impl Leader {
             profile,
             schedule: _,
             archived_upstreams: _,
+            absent_as_of: _,
             trace: _,
         } = *task;
         let update = Update {

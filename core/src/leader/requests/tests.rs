@@ -136,6 +136,7 @@ fn task(id: &str, kind: &str, priority: u8, schedule: Schedule) -> NewTask {
         schedule,
         profile,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: crate::spec::TraceContext::default(),
     }
 }

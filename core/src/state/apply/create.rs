@@ -38,19 +38,17 @@ impl State {
         let profile = table.resolve(self, create.profile)?;
         let hash = id_hash(self.key, create.id.as_bytes());
         // Upholds S9: an id has one task, and a repeated submit gets the same reply.
-        let deleted = match self.look_up_id(create, profile, hash) {
+        let (was_deleted, deleted) = match self.look_up_id(create, profile, hash) {
             IdLookup::Taken(answer) => return answer,
-            IdLookup::Free { deleted } => deleted,
+            IdLookup::Unknown => (false, None),
+            IdLookup::Deleted { slot } => (true, slot),
         };
         // Upholds S9: the original submit may have run and then been evicted from the dedup table.
-        if create.is_resend && self.has_evicted_early() {
-            return Err(Refusal::Forgotten);
+        if create.is_resend {
+            self.check_resend(create, was_deleted)?;
         }
-        if self.live_tasks >= limits::LIVE_TASKS_MAX
-            || self.slab.len() as u64 >= 2 * limits::LIVE_TASKS_MAX
-        {
-            return Err(Refusal::Full);
-        }
+        self.check_live_task_limit()?;
+        self.check_record_limit()?;
         self.check_quota(profile)?;
         let upstreams =
             match self.profiles.are_plain() || matches!(create.start, Start::Recurring { .. }) {
@@ -94,6 +92,7 @@ impl State {
             start: Start::Ready,
             open: None,
             archived_upstreams: Vec::new(),
+            absent_as_of: None,
             trace: "",
         };
         let slot = self.insert_task(&create, profile, id_hash(self.key, id.as_bytes()));
@@ -111,12 +110,6 @@ impl State {
 
     pub(super) fn check_quota_of(&self, task: u32) -> Result<(), Refusal> {
         self.slab.get(task).map_or(Ok(()), |task| self.check_quota(task.profile))
-    }
-
-    /// Whether ids were evicted from the dedup table that are still within their window (P8.2).
-    pub(super) fn has_evicted_early(&self) -> bool {
-        let forgot = self.meta.evicted_through;
-        forgot != Timestamp::default() && self.meta.at < forgot + limits::DEDUP_WINDOW
     }
 
     /// Checks that an id and a name fit in a record.
@@ -142,7 +135,7 @@ impl State {
             None => self.ids.finished(hash).map(|it| ((Some(it.spec), None), it.deleted, None)),
         };
         let Some(((known, first), deleted, live)) = known else {
-            return IdLookup::Free { deleted: None };
+            return IdLookup::Unknown;
         };
         let texts = (create.id, create.name, create.payload);
         let spec = self.spec_hash_of(texts, create.priority, profile, &create.start);
@@ -157,7 +150,7 @@ impl State {
             return IdLookup::Taken(Err(Refusal::Deleted));
         }
         if deleted {
-            return IdLookup::Free { deleted: stored };
+            return IdLookup::Deleted { slot: stored };
         }
         IdLookup::Taken(Err(Refusal::IdConflict))
     }
@@ -342,8 +335,10 @@ impl State {
 enum IdLookup {
     /// A current or recent task has the id, which decides the result.
     Taken(Result<Applied, Refusal>),
-    /// The id is available. `deleted` is the slot of a deleted task that still holds it.
-    Free { deleted: Option<u32> },
+    /// Neither a task in memory nor a dedup entry has the id.
+    Unknown,
+    /// The id is available because its task was deleted. That task may still be in `slot`.
+    Deleted { slot: Option<u32> },
 }
 
 /// A name that equals the id counts as no name, because history cannot tell the two apart.

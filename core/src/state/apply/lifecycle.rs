@@ -287,6 +287,7 @@ impl State {
             finished_at: record.updated_at,
             status,
             deleted: record.has(flag::DELETED),
+            partition: self.partition_of(record.body.id()),
         };
         let number = self.ids.retire(slot, ended);
         let row = self.digest.dedup_entry(number, &ended);

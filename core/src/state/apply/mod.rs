@@ -8,6 +8,7 @@ mod attempt;
 mod changes;
 mod conditions;
 mod create;
+mod dedup;
 mod edit;
 mod flow_control;
 mod history;
@@ -31,6 +32,7 @@ use alloc::vec::Vec;
 
 use super::{Command, State};
 use crate::limits;
+use crate::member::LEVEL_2;
 use crate::state::command::entry::EntryRef;
 use crate::state::rows::record::Phase;
 
@@ -62,6 +64,9 @@ impl State {
         }
         self.meta.applied = index;
         let newest = self.outbox.newest();
+        if self.meta.level >= LEVEL_2 {
+            self.meta.change_ages.advance(self.meta.at, newest);
+        }
         self.close_notify_window(changes);
         self.wake(changes);
         self.promote_touched_keys();
@@ -170,22 +175,6 @@ impl State {
             self.touch_run(slot);
             self.timers.remove(&mut self.slab, slot);
             self.admit(slot, None, changes);
-        }
-    }
-
-    /// Evicts a limited number of dedup entries that exceed the table's size or window (P8.2).
-    fn evict_dedup_entries(&mut self) {
-        for _ in 0..limits::ROWS_PER_COMMAND_MAX {
-            if !self.ids.needs_eviction(self.meta.dedup_capacity, self.meta.at) {
-                return;
-            }
-            self.keep_dedup_image();
-            let Some((number, removed)) = self.ids.evict_oldest() else { return };
-            if !removed.is_out_of_window(self.meta.at) {
-                self.meta.evicted_through = self.meta.evicted_through.max(removed.finished_at);
-            }
-            let row = self.digest.dedup_entry(number, &removed);
-            self.digest.subtract(row);
         }
     }
 

@@ -47,6 +47,8 @@ pub enum Refusal {
     /// The request is a resend with an unknown id, and the dedup table has evicted ids within their
     /// window. The original request may have been applied (P8.2).
     Forgotten,
+    /// Like [`Self::Forgotten`], but history can tell whether the submit was accepted. Level 2.
+    Evicted,
     /// The request resends an accepted submit whose task has since been deleted (P8.2).
     Deleted,
     /// The record is not in memory, was deleted, or is another incarnation.

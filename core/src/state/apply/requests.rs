@@ -23,7 +23,7 @@ impl State {
         }
         let Some(known) = self.ids.finished(self.request_hash(request)) else {
             // Upholds S9: the original request may have been applied and then evicted.
-            let lost = is_resend && self.has_evicted_early();
+            let lost = is_resend && self.may_be_forgotten(request);
             return lost.then_some(Err(Refusal::Forgotten));
         };
         let same = known.spec == content;
@@ -67,6 +67,7 @@ impl State {
             finished_at: at,
             status: TaskStatus::Running,
             deleted: false,
+            partition: self.partition_of(key.request),
         };
         let number = self.ids.push(entry);
         let row = self.digest.dedup_entry(number, &entry);

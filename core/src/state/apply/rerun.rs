@@ -104,7 +104,9 @@ impl State {
                 return Err(Refusal::Stale);
             }
             Some((_, ended)) if ended.deleted => return Err(Refusal::NotFound),
-            None if self.ids.dedup_range().0 > archived.as_of => return Err(Refusal::Stale),
+            None if self.evictions_for(archived.id).below > archived.as_of => {
+                return Err(Refusal::Stale);
+            }
             Some(_) | None => {}
         }
         if !is_finished_status(archived.status)
@@ -124,7 +126,7 @@ impl State {
     }
 
     pub(super) fn check_live_task_limit(&self) -> Result<(), Refusal> {
-        if self.live_tasks < limits::LIVE_TASKS_MAX { Ok(()) } else { Err(Refusal::Full) }
+        if self.is_at_task_limit() { Err(Refusal::Full) } else { Ok(()) }
     }
 
     /// Recreates the record of an archived task, which makes history write its row again.

@@ -178,12 +178,18 @@ fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
     out.put_text(create.name);
     out.put_bytes(create.payload);
     out.put_u16(create.profile);
-    let priority = create.priority | if create.is_resend { priority::RESEND } else { 0 };
-    if create.trace.is_empty() {
-        out.put_u8(priority);
-    } else {
-        out.put_u8(priority | priority::TRACED);
+    let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+    out.put_u8(
+        create.priority
+            | flag(create.is_resend, priority::RESEND)
+            | flag(!create.trace.is_empty(), priority::TRACED)
+            | flag(create.absent_as_of.is_some(), priority::ABSENT),
+    );
+    if !create.trace.is_empty() {
         out.put_text(create.trace);
+    }
+    if let Some(as_of) = create.absent_as_of {
+        out.put_u64(as_of);
     }
     put_instance(out, create.open);
     put_start(out, &create.start);

@@ -1,6 +1,6 @@
 //! The feature level that each command needs.
 
-use super::{Command, Rerun};
+use super::{Command, Create, Rerun};
 use crate::member::{LEVEL_1, LEVEL_2};
 
 impl Command<'_> {
@@ -19,6 +19,7 @@ impl Command<'_> {
         let is_new = matches!(
             self,
             Self::Revive { .. }
+                | Self::Create(Create { absent_as_of: Some(_), .. })
                 | Self::Settings(_)
                 | Self::Fault { .. }
                 | Self::Trigger { rerun: Rerun { original: Some(_), .. }, .. }

@@ -213,6 +213,9 @@ pub struct Create<'a> {
     /// The client sent this submit before and does not know the outcome. It is refused if the id is
     /// unknown but may have been evicted from the dedup table (P8.2).
     pub is_resend: bool,
+    /// History had no recent task with this id when this was the next dedup entry's number. The
+    /// evictions of earlier entries then do not refuse a resend. Level 2.
+    pub absent_as_of: Option<u64>,
     pub start: Start,
     /// The worker on which to start the task if it becomes ready (P2.2). The leader sets it when it
     /// knows a free slot and no compatible run is queued or in flight.

@@ -169,6 +169,7 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             profile,
             priority: m.which % 10,
             is_resend: m.which > 127,
+            absent_as_of: (m.which > 191).then_some(m.numbers[0]),
             start,
             open,
             archived_upstreams: Vec::new(),

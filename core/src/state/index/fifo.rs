@@ -21,10 +21,6 @@ impl<T: Copy> Fifo<T> {
         Self { chunks: VecDeque::new(), first, taken: 0, len: 0 }
     }
 
-    pub(crate) const fn len(&self) -> usize {
-        self.len
-    }
-
     pub(crate) const fn first(&self) -> u64 {
         self.first
     }

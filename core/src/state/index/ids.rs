@@ -5,38 +5,38 @@
 
 use alloc::vec::Vec;
 
-use super::fifo::Fifo;
+use super::dedup::{DedupTable, PAGE};
 use super::table::HashIndex;
 use crate::limits;
-use crate::state::rows::dedup::DedupEntry;
-use crate::time::Timestamp;
+use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 
-/// Marks an index value as a dedup entry, not a slot. The rest is the low bits of its number.
+/// Marks an index value as the place of a dedup entry, not a slot.
 const DEDUP_BIT: u32 = 1 << 31;
+/// The places in the partly used first and last pages of all partitions.
+const UNUSED_PLACES_MAX: u64 = 2 * PAGE * (u16::MAX as u64 + 1);
 
-// A slot never has this bit, and 31 bits distinguish all entries of the dedup table.
-const _: () = assert!(4 * limits::LIVE_TASKS_MAX < DEDUP_BIT as u64);
-const _: () = assert!((limits::DEDUP_IDS_MAX as u64) < DEDUP_BIT as u64);
+// Neither a slot nor a place ever has this bit.
+const _: () = assert!(4 * limits::LIVE_TASKS_CEILING < DEDUP_BIT as u64);
+const _: () = assert!(2 * limits::DEDUP_IDS_CEILING + UNUSED_PLACES_MAX < DEDUP_BIT as u64);
 
 /// The id index and the dedup table.
 #[derive(Debug)]
 pub(crate) struct IdIndex {
-    /// The dedup table, oldest entry first.
-    finished: Fifo<DedupEntry>,
+    finished: DedupTable,
     /// Keyed by id hash. Derived.
     index: HashIndex,
     /// How many index entries are tasks in memory. Derived.
     live: usize,
     /// How many deleted tasks in memory have released their ids. Derived.
     released: usize,
-    /// Pending index updates as (hash, slot, entry number). Empty between commands.
-    pending: Vec<(u64, u32, u64)>,
+    /// Pending index updates as (hash, slot, place). Empty between commands.
+    pending: Vec<(u64, u32, u32)>,
 }
 
 impl IdIndex {
     pub(crate) fn starting_at(first: u64) -> Self {
         Self {
-            finished: Fifo::starting_at(first),
+            finished: DedupTable::starting_at(first),
             index: HashIndex::default(),
             live: 0,
             released: 0,
@@ -75,9 +75,9 @@ impl IdIndex {
     /// Moves a task's id to the dedup table and returns the entry's number. Call [`IdIndex::flush`]
     /// before the next lookup.
     pub(crate) fn retire(&mut self, slot: u32, ended: DedupEntry) -> u64 {
-        let number = self.finished.end();
-        self.finished.push(ended);
-        self.pending.push((ended.id, slot, number));
+        let number = self.finished.next_number();
+        let place = self.finished.push(number, ended);
+        self.pending.push((ended.id, slot, place));
         number
     }
 
@@ -85,34 +85,34 @@ impl IdIndex {
     /// prefetching them together overlaps the misses.
     pub(crate) fn flush(&mut self) {
         self.index.prefetch(self.pending.iter().map(|(hash, ..)| *hash));
-        for (hash, slot, number) in self.pending.drain(..) {
-            if self.index.replace(hash, slot, mark(number)) {
+        for (hash, slot, place) in self.pending.drain(..) {
+            if self.index.replace(hash, slot, place | DEDUP_BIT) {
                 self.live -= 1;
             } else {
-                self.index.insert(hash, mark(number));
+                self.index.insert(hash, place | DEDUP_BIT);
             }
         }
     }
 
     /// Appends a dedup entry for an id that has no task in memory, and returns its number.
     pub(crate) fn push(&mut self, ended: DedupEntry) -> u64 {
-        let number = self.finished.end();
-        self.finished.push(ended);
-        self.index.insert(ended.id, mark(number));
+        let number = self.finished.next_number();
+        self.push_numbered(number, ended);
         number
+    }
+
+    /// Appends a dedup entry under a number that is above the others of its partition.
+    pub(crate) fn push_numbered(&mut self, number: u64, ended: DedupEntry) {
+        let place = self.finished.push(number, ended);
+        self.index.insert(ended.id, place | DEDUP_BIT);
     }
 
     pub(crate) const fn dedup_len(&self) -> usize {
         self.finished.len()
     }
 
-    /// The numbers of the oldest dedup entry and of the next one.
-    pub(crate) const fn dedup_range(&self) -> (u64, u64) {
-        (self.finished.first(), self.finished.end())
-    }
-
-    pub(crate) fn dedup_at(&self, number: u64) -> Option<DedupEntry> {
-        self.finished.get(number)
+    pub(crate) const fn table(&self) -> &DedupTable {
+        &self.finished
     }
 
     /// The newest dedup entry for this id.
@@ -123,14 +123,11 @@ impl IdIndex {
     /// The newest dedup entry for this id, with its number. Each rerun adds an entry (P8.5).
     pub(crate) fn newest(&self, hash: u64) -> Option<(u64, DedupEntry)> {
         let mut newest = None;
-        self.index.find(hash, |marked| {
-            if marked >= DEDUP_BIT {
-                let number = widen(self.finished.first(), marked);
-                if newest.is_none_or(|(stored, _)| stored < number)
-                    && let Some(ended) = self.finished.get(number).filter(|ended| ended.id == hash)
-                {
-                    newest = Some((number, ended));
-                }
+        self.index.find(hash, |value| {
+            if let Some((number, ended)) = self.entry(hash, value)
+                && newest.is_none_or(|(stored, _)| stored < number)
+            {
+                newest = Some((number, ended));
             }
             false
         });
@@ -139,43 +136,35 @@ impl IdIndex {
 
     /// Whether a task with this id and spec was deleted, even if the id was reused since.
     pub(crate) fn was_deleted(&self, hash: u64, spec: u64) -> bool {
-        let found = self.index.find(hash, |marked| {
-            marked >= DEDUP_BIT
-                && self
-                    .finished
-                    .get(widen(self.finished.first(), marked))
-                    .is_some_and(|it| it.id == hash && it.spec == spec && it.deleted)
+        let found = self.index.find(hash, |value| {
+            self.entry(hash, value).is_some_and(|(_, it)| it.spec == spec && it.deleted)
         });
         found.is_some()
     }
 
-    /// Whether the oldest dedup entry has expired, or there are more than `max` entries.
-    pub(crate) fn needs_eviction(&self, max: u64, at: Timestamp) -> bool {
-        self.finished.len() as u64 > max
-            || self
-                .finished
-                .get(self.finished.first())
-                .is_some_and(|ended| ended.is_out_of_window(at))
+    /// The dedup entry that an index value points to, if it has this id hash.
+    fn entry(&self, hash: u64, value: u32) -> Option<(u64, DedupEntry)> {
+        let place = value.checked_sub(DEDUP_BIT)?;
+        self.finished.at(place).filter(|(_, ended)| ended.id == hash)
     }
 
-    pub(crate) fn evict_oldest(&mut self) -> Option<(u64, DedupEntry)> {
-        let number = self.finished.first();
-        let ended = self.finished.pop()?;
-        self.index.remove(ended.id, mark(number));
+    /// Evicts the oldest entry of a partition. The caller must then raise the floor or the mark.
+    pub(crate) fn evict(&mut self, partition: PartitionId) -> Option<(u64, DedupEntry)> {
+        let (place, number, ended) = self.finished.pop(partition)?;
+        self.index.remove(ended.id, place | DEDUP_BIT);
         Some((number, ended))
+    }
+
+    pub(crate) const fn raise_floor(&mut self, floor: u64) {
+        self.finished.raise_floor(floor);
+    }
+
+    pub(crate) fn set_mark(&mut self, partition: PartitionId, mark: EvictionMark) {
+        self.finished.set_mark(partition, mark);
     }
 
     /// The number of index entries, for tasks and dedup entries together.
     pub(crate) fn index_len(&self) -> usize {
         self.index.len()
     }
-}
-
-const fn mark(number: u64) -> u32 {
-    number as u32 | DEDUP_BIT
-}
-
-/// Recovers an entry's full number from its low 31 bits. The table holds far fewer than 2^31.
-const fn widen(first: u64, marked: u32) -> u64 {
-    first + (marked.wrapping_sub(first as u32) & !DEDUP_BIT) as u64
 }

@@ -1,6 +1,7 @@
 //! The containers and indexes of the state: records by slot, id, due time, ready queue and
 //! concurrency key. The indexes are not stored in snapshots, and are rebuilt on load.
 
+pub(super) mod dedup;
 pub(super) mod fifo;
 pub(super) mod ids;
 pub(super) mod keys;

@@ -9,6 +9,7 @@ use crate::spec::StopReason;
 use crate::state::State;
 use crate::state::index::table::id_hash;
 use crate::state::rows::attempts::Attempt;
+use crate::state::rows::dedup::DedupPosition;
 use crate::state::rows::dedup::FinishedTask;
 use crate::state::rows::record::{Record, flag};
 use crate::time::Timestamp;
@@ -77,7 +78,17 @@ impl State {
     }
 
     pub const fn next_dedup_number(&self) -> u64 {
-        self.ids.dedup_range().1
+        self.ids.table().next_number()
+    }
+
+    pub const fn dedup_position(&self) -> DedupPosition {
+        DedupPosition {
+            as_of: self.next_dedup_number(),
+            epoch: self.meta.epoch,
+            stored: self.outbox.stored(),
+            expired: self.meta.change_ages.expired(),
+            at: self.meta.at,
+        }
     }
 
     /// Whether this incarnation is in memory.

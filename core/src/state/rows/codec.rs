@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::attempts::{Attempt, AttemptEnd};
-use super::dedup::DedupEntry;
+use super::dedup::{DedupEntry, PartitionId};
 use super::extras::{RetainedPayload, TaskExtras};
 use super::instances::Instance;
 use super::record::{NONE, PackedBody, Phase, Record, flag};
@@ -379,6 +379,9 @@ pub(crate) fn put_dedup_entry(out: &mut Vec<u8>, number: u64, ended: &DedupEntry
         out.put_u8(ended.status as u8);
         out.put_flag(ended.deleted);
     });
+    if ended.partition != PartitionId::SHARED {
+        out.put_u16(ended.partition.0);
+    }
 }
 
 pub(crate) fn read_dedup_entry(from: &mut Cursor<'_>) -> Result<(u64, DedupEntry), DecodeError> {
@@ -391,6 +394,7 @@ pub(crate) fn read_dedup_entry(from: &mut Cursor<'_>) -> Result<(u64, DedupEntry
         finished_at: from.time()?,
         status: read_status(from)?,
         deleted: from.flag()?,
+        partition: from.trailing(Cursor::u16)?.map_or(PartitionId::SHARED, PartitionId),
     };
     Ok((number, ended))
 }

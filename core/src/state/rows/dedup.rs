@@ -1,11 +1,73 @@
-//! The entries of the dedup table, which remembers the ids of tasks that have left memory so that a
-//! repeated submit does not run again (P8.2). The table is a FIFO, limited by count and by age.
+//! The rows of the dedup table, which remembers the ids of tasks that have left memory so that a
+//! repeated submit does not run again (P8.2). The table is limited by count and by age.
 
-use crate::limits;
+use alloc::vec::Vec;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cursor::{Cursor, DecodeError, Put};
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
+use crate::{limits, namespace};
 
-/// The 48-byte dedup entry of a task that has left memory, or of a request id.
+/// Identifies a FIFO queue of the dedup table. It is a hash of the namespace, which limits the
+/// number of queues. Two namespaces share one with a probability of 1 in 65,535.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PartitionId(pub(crate) u16);
+
+impl PartitionId {
+    /// Holds the entries that were added at level 1, whatever their namespace.
+    pub(crate) const SHARED: Self = Self(0);
+
+    /// The partition of a task id or request id from level 2 on.
+    pub(crate) fn of(id: &str) -> Self {
+        Self(1 + (xxh3_64(namespace::of(id).as_bytes()) % u64::from(u16::MAX)) as u16)
+    }
+}
+
+/// What a partition has evicted. Level 2.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EvictionMark {
+    /// Every evicted entry had a lower number.
+    pub(crate) below: u64,
+    /// The latest finish time of an entry that was evicted within its window, or 0.
+    pub(crate) early_through: Timestamp,
+}
+
+impl EvictionMark {
+    pub(crate) fn max(self, other: Self) -> Self {
+        let early_through = self.early_through.max(other.early_through);
+        Self { below: self.below.max(other.below), early_through }
+    }
+
+    pub(crate) fn put(self, out: &mut Vec<u8>, partition: PartitionId) {
+        out.put_u16(partition.0);
+        out.put_u64(self.below);
+        out.put_time(self.early_through);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<(PartitionId, Self), DecodeError> {
+        Ok((PartitionId(from.u16()?), Self { below: from.u64()?, early_through: from.time()? }))
+    }
+}
+
+/// A moment of the replicated state, against which an evicted id is looked up in history (P8.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DedupPosition {
+    /// The number of the next dedup entry. Every task with an earlier entry has left memory, unless
+    /// its id has been taken again.
+    pub as_of: u64,
+    /// The epoch of the history database.
+    pub epoch: u64,
+    /// The last change that has left memory.
+    pub stored: u64,
+    /// The changes up to this number are older than the deduplication window.
+    pub expired: u64,
+    pub at: Timestamp,
+}
+
+/// The dedup entry of a task that has left memory, or of a request id. With its number, it takes 56
+/// bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DedupEntry {
     /// The keyed hash of the id.
@@ -17,6 +79,7 @@ pub(crate) struct DedupEntry {
     pub(crate) finished_at: Timestamp,
     pub(crate) status: TaskStatus,
     pub(crate) deleted: bool,
+    pub(crate) partition: PartitionId,
 }
 
 impl DedupEntry {

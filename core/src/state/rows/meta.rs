@@ -2,9 +2,10 @@
 
 use alloc::vec::Vec;
 
+use super::change_ages::ChangeAges;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::member::{LEVEL_1, TEST_LEVEL};
+use crate::member::{LEVEL_1, LEVEL_2, TEST_LEVEL};
 use crate::time::Timestamp;
 
 /// The largest counter that a snapshot may have, so that `apply` cannot overflow it.
@@ -31,8 +32,11 @@ pub(crate) struct Meta {
     pub(crate) dropped: DroppedRows,
     /// The capacity of the dedup table (P8.2). It is replicated because evictions affect results.
     pub(crate) dedup_capacity: u64,
-    /// The finish time of the newest dedup entry that was evicted within its window, or 0.
+    /// Tasks that finished up to this time may be unknown even to history, or 0. A restore sets it.
+    /// At level 1, so does the eviction of a dedup entry within its window.
     pub(crate) evicted_through: Timestamp,
+    /// It is not stored below level 2.
+    pub(crate) change_ages: ChangeAges,
 }
 
 impl Default for Meta {
@@ -49,6 +53,7 @@ impl Default for Meta {
             dropped: DroppedRows::default(),
             dedup_capacity: limits::DEDUP_IDS_MAX as u64,
             evicted_through: Timestamp::default(),
+            change_ages: ChangeAges::default(),
         }
     }
 }
@@ -70,6 +75,9 @@ impl Meta {
         out.put_u64(self.dropped.attempts);
         out.put_u64(self.dedup_capacity);
         out.put_time(self.evicted_through);
+        if self.level >= LEVEL_2 {
+            self.change_ages.put(out);
+        }
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -86,6 +94,11 @@ impl Meta {
             dropped: DroppedRows { tasks: from.u64()?, runs: from.u64()?, attempts: from.u64()? },
             dedup_capacity: from.u64()?,
             evicted_through: from.time()?,
+            change_ages: if level >= LEVEL_2 {
+                ChangeAges::read(from)?
+            } else {
+                ChangeAges::default()
+            },
         };
         let DroppedRows { tasks, runs, attempts } = read.dropped;
         let counters = [read.applied, read.next_serial, read.next_token, read.next_sequence];

@@ -2,6 +2,7 @@
 
 pub(super) mod attempts;
 pub(super) mod audit_log;
+pub(crate) mod change_ages;
 pub(crate) mod codec;
 pub(super) mod dedup;
 pub(super) mod extras;

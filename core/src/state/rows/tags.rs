@@ -55,6 +55,8 @@ pub(crate) mod start {
 
 /// Flags in the priority byte of a `Create` command. A priority is at most 9.
 pub(crate) mod priority {
+    /// The number of a dedup entry follows, after any trace context (P8.2).
+    pub(crate) const ABSENT: u8 = 0x20;
     /// A trace context follows.
     pub(crate) const TRACED: u8 = 0x40;
     /// The request is a resend (P8.2).
@@ -110,6 +112,7 @@ pub(crate) mod kind {
     pub(crate) const RESUMED: u8 = 15;
     pub(crate) const SKIPS: u8 = 16;
     pub(crate) const SETTINGS: u8 = 17;
+    pub(crate) const EVICTIONS: u8 = 18;
 }
 
 /// The phase in the row of a record.

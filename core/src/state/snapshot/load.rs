@@ -17,6 +17,7 @@ use crate::state::outbox::{ChangeRef, HistoryOutbox};
 use crate::state::rows::audit_log::{put_audit_entry, read_audit_entry};
 use crate::state::rows::codec;
 use crate::state::rows::codec::read_lease;
+use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::rows::grants::{put_named_grant, read_grant};
 use crate::state::rows::instances::Instance;
 use crate::state::rows::limits::{put_limits, read_limits};
@@ -170,6 +171,7 @@ impl SnapshotLoader {
                 self.change(number, ChangeRef::Audit)?;
             }
             kind::DEDUP => load_dedup_entry(self.state()?, &mut from)?,
+            kind::EVICTIONS => load_eviction_mark(self.state()?, &mut from)?,
             kind::END => {
                 self.state()?;
                 self.is_complete = true;
@@ -260,7 +262,7 @@ impl SnapshotLoader {
                 ));
             }
         }
-        if slot as usize >= 4 * limits::LIVE_TASKS_MAX as usize
+        if slot as usize >= 4 * limits::LIVE_TASKS_CEILING as usize
             || record.serial >= state.meta.next_serial
             || record.last_token >= state.meta.next_token
             || record.has(flag::RECURRING) != schedule.is_some()
@@ -435,11 +437,33 @@ fn load_audit_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, Sna
 
 fn load_dedup_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (number, ended) = codec::read_dedup_entry(from)?;
-    if number != state.ids.dedup_range().1 {
+    let table = state.ids.table();
+    let is_next = if state.meta.level < member::LEVEL_2 {
+        number == table.next_number() && ended.partition == PartitionId::SHARED
+    } else {
+        let last = table.positions(ended.partition).next_back();
+        let last = last.and_then(|position| table.get(ended.partition, position));
+        number <= u64::MAX / 2 && last.is_none_or(|(last, _)| last < number)
+    };
+    if !is_next {
         return Err(SnapshotError::Inconsistent("finished task ids are out of order"));
     }
     let row = state.digest.dedup_entry(number, &ended);
     state.digest.add(row);
-    state.ids.push(ended);
+    state.ids.push_numbered(number, ended);
+    Ok(())
+}
+
+fn load_eviction_mark(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+    let (partition, mark) = EvictionMark::read(from)?;
+    if state.meta.level < member::LEVEL_2
+        || mark.below > u64::MAX / 2
+        || state.ids.table().mark(partition).is_some()
+    {
+        return Err(SnapshotError::Inconsistent("an eviction mark is out of range"));
+    }
+    let row = state.digest.eviction_mark(partition, mark);
+    state.digest.add(row);
+    state.ids.set_mark(partition, mark);
     Ok(())
 }

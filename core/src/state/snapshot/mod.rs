@@ -23,6 +23,7 @@ use super::State;
 use crate::cursor::{DecodeError, Put};
 use crate::member::{FeatureLevels, release};
 use crate::state::rows::codec;
+use crate::state::rows::dedup::PartitionId;
 use crate::state::rows::grants::put_named_grant;
 use crate::state::rows::limits::put_limits;
 use crate::state::rows::tags::kind;
@@ -83,7 +84,7 @@ impl State {
             self.meta.put(out);
             out.put_u64(self.outbox.newest());
             out.put_u64(self.outbox.stored());
-            out.put_u64(self.ids.dedup_range().0);
+            out.put_u64(self.ids.table().floor());
             out.put_u128(self.digest());
         });
         for (id, known) in self.instances.all() {
@@ -109,6 +110,9 @@ impl State {
         }
         if let Some(settings) = &self.settings {
             walk.hashed_item(kind::SETTINGS, |out| settings.put(out));
+        }
+        for (partition, mark) in self.ids.table().marks() {
+            walk.hashed_item(kind::EVICTIONS, |out| mark.put(out, partition));
         }
         self.walk = Some(Box::new(walk));
     }
@@ -172,10 +176,10 @@ impl State {
         }
     }
 
-    /// Saves the oldest dedup entry before it is evicted.
-    pub(super) fn keep_dedup_image(&mut self) {
+    /// Saves the oldest dedup entry of a partition before it is evicted.
+    pub(super) fn keep_dedup_image(&mut self, partition: PartitionId) {
         if let Some(mut walk) = self.walk.take() {
-            walk.keep_oldest_dedup_entry(self);
+            walk.keep_oldest_dedup_entry(self, partition);
             self.walk = Some(walk);
         }
     }

@@ -7,6 +7,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::SnapshotError;
 use crate::cursor::Put;
@@ -15,6 +16,7 @@ use crate::state::digest::{Digest, record_hash, seed};
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::audit_log::put_audit_entry;
 use crate::state::rows::codec;
+use crate::state::rows::dedup::PartitionId;
 use crate::state::rows::record::Record;
 use crate::state::rows::tags::kind;
 
@@ -38,9 +40,8 @@ pub struct SnapshotWalk {
     token: u64,
     token_end: u64,
     early_tokens: BTreeSet<u64>,
-    /// The next dedup entry to encode.
-    dedup: u64,
-    dedup_end: u64,
+    /// The positions of the dedup entries that remain to be encoded. No range is empty.
+    dedup: BTreeMap<PartitionId, Range<u64>>,
     /// The change number from which audit entries remain to be encoded.
     audit: u64,
     audit_end: u64,
@@ -52,7 +53,7 @@ pub struct SnapshotWalk {
 
 impl SnapshotWalk {
     pub(super) fn new(state: &State) -> Self {
-        let (dedup, dedup_end) = state.ids.dedup_range();
+        let table = state.ids.table();
         Self {
             out: Vec::new(),
             digest: Digest::new(seed(state.key)),
@@ -64,8 +65,7 @@ impl SnapshotWalk {
             token: 0,
             token_end: state.meta.next_token,
             early_tokens: BTreeSet::new(),
-            dedup,
-            dedup_end,
+            dedup: table.partitions().map(|it| (it, table.positions(it))).collect(),
             audit: 0,
             audit_end: state.outbox.newest() + 1,
             profiles: BTreeMap::new(),
@@ -80,8 +80,8 @@ impl SnapshotWalk {
                 self.visit_slot(state);
             } else if self.token < self.token_end {
                 self.visit_token(state);
-            } else if self.dedup < self.dedup_end {
-                self.visit_dedup_entry(state);
+            } else if let Some((&partition, _)) = self.dedup.first_key_value() {
+                self.visit_dedup_entry(state, partition);
             } else if self.audit < self.audit_end {
                 self.visit_audit_entry(state);
             } else {
@@ -116,10 +116,14 @@ impl SnapshotWalk {
         }
     }
 
-    fn visit_dedup_entry(&mut self, state: &State) {
-        let number = self.dedup;
-        self.dedup += 1;
-        if let Some(ended) = state.ids.dedup_at(number) {
+    fn visit_dedup_entry(&mut self, state: &State, partition: PartitionId) {
+        let Some(rest) = self.dedup.get_mut(&partition) else { return };
+        let position = rest.next();
+        if rest.is_empty() {
+            self.dedup.remove(&partition);
+        }
+        if let Some((number, ended)) = position.and_then(|it| state.ids.table().get(partition, it))
+        {
             self.hashed_item(kind::DEDUP, |out| codec::put_dedup_entry(out, number, &ended));
         }
     }
@@ -171,11 +175,11 @@ impl SnapshotWalk {
         }
     }
 
-    /// Encodes the oldest dedup entry before its eviction, and advances the cursor past it.
-    pub(super) fn keep_oldest_dedup_entry(&mut self, state: &State) {
-        let (oldest, _) = state.ids.dedup_range();
-        if oldest == self.dedup && oldest < self.dedup_end {
-            self.visit_dedup_entry(state);
+    /// Encodes a partition's oldest entry before its eviction, and advances the cursor past it.
+    pub(super) fn keep_oldest_dedup_entry(&mut self, state: &State, partition: PartitionId) {
+        let oldest = state.ids.table().positions(partition).start;
+        if self.dedup.get(&partition).is_some_and(|rest| rest.start == oldest) {
+            self.visit_dedup_entry(state, partition);
         }
     }
 

@@ -8,6 +8,7 @@ mod concurrency;
 mod overviews;
 mod pages;
 mod rejected;
+mod resends;
 mod sweeps;
 
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub(crate) use concurrency::*;
 pub(crate) use overviews::*;
 pub(crate) use pages::*;
 pub(crate) use rejected::*;
+pub(crate) use resends::*;
 pub(crate) use sweeps::*;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);

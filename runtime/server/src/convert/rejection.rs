@@ -84,6 +84,13 @@ pub fn rejected(rejection: Rejection) -> ApiError {
         Rejection::NotLeader { leader: _ } | Rejection::NoLeader => ApiError::no_leader(),
         Rejection::OutcomeUnknown => ApiError::outcome_unknown(),
         Rejection::Forgotten => ApiError::forgotten(),
+        Rejection::Evicted(_) => ApiError::new(
+            Code::Unknown,
+            Reason::OutcomeUnknown,
+            "this id may have been evicted early from the deduplication window, and the history \
+             database is unavailable or behind; retry with the same id",
+        )
+        .retry_after_ms(1_000),
         Rejection::Deleted { id } => ApiError::new(
             Code::NotFound,
             Reason::Deleted,

@@ -140,6 +140,7 @@ fn step_to_proto(step: WorkflowStep, task: &v1::Task) -> v1::Step {
         schedule: Schedule::Now,
         profile,
         archived_upstreams,
+        absent_as_of: None,
         trace,
     });
     let delivery = |it: &v1::Task| or_inherit(it.delivery, &Delivery::AtLeastOnce.into());

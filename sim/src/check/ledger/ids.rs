@@ -23,7 +23,7 @@ pub(super) fn hash_spec(id: &str, name: &str, priority: u8, payload: &[u8], star
 
 impl LedgerRecord {
     /// Whether the task was submitted with this spec.
-    fn had_original_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
+    pub(super) fn had_original_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
         match &self.original_spec {
             Some(first) => first.0 == spec_hash && first.1 == *profile,
             None => self.has_spec(spec_hash, profile),

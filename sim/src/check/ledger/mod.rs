@@ -29,6 +29,7 @@ mod refusals;
 mod rejections;
 mod requests;
 mod reruns;
+mod resends;
 mod revivals;
 mod runs;
 mod settings;
@@ -69,6 +70,9 @@ pub struct Ledger {
     requests: BTreeMap<Box<str>, (RequestContent, Timestamp)>,
     /// An upper bound on the ids that have entered the deduplication table.
     ids_kept: u64,
+    /// The part of `ids_kept` from level 1, where all namespaces share one partition.
+    ids_kept_at_level_1: u64,
+    ids_kept_by_namespace: BTreeMap<Box<str>, u64>,
     /// The capacity of the deduplication table.
     ids_max: u64,
     newest_token: Token,

@@ -63,7 +63,7 @@ impl Ledger {
         let new = known.as_ref().is_none_or(|(_, then)| at.since(*then) >= limits::DEDUP_WINDOW);
         hold!("S9", new, "request {request} is carried out for {content:?}, it was {known:?}");
         self.requests.insert(request.into(), (content, at));
-        self.ids_kept += 1;
+        self.count_kept_id(request);
         Ok(LedgerEvent::Nothing)
     }
 

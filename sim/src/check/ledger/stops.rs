@@ -26,7 +26,7 @@ impl Ledger {
         record.flow.outcome.status = Some(record.run_status());
         let outcome = record.flow.outcome.clone();
         let RecordKind::Run { parent } = record.kind else {
-            self.ids_kept += 1;
+            self.count_kept_task(serial);
             self.last_finished = serial;
             return self.notify_downstream(serial, &outcome);
         };
@@ -44,7 +44,7 @@ impl Ledger {
                 task.kind = RecordKind::Rerun { unfinished: BTreeSet::new() };
                 (task.done, task.done_at, task.paused) = (Some(end), at, None);
                 self.paused.remove(&parent);
-                self.ids_kept += 1;
+                self.count_kept_task(parent);
             }
             Some(_) | None => {}
         }
@@ -61,7 +61,7 @@ impl Ledger {
             record.done = Some(*end);
             (record.done_at, record.paused) = (at, None);
             self.paused.remove(&serial);
-            self.ids_kept += 1;
+            self.count_kept_task(serial);
             self.notify_downstream(serial, &PassedOutcome::default());
         }
     }
@@ -181,8 +181,8 @@ impl Ledger {
             return Err(Violation::new("S8", format!("unknown {serial} is deleted")));
         };
         record.deleted = true;
-        self.ids_kept += 1;
         let id = record.id.clone();
+        self.count_kept_id(&id);
         let running = self.stop(serial, StopReason::Cancelled) == Some(true);
         hold!("S13", cancel || !running, "{id} is deleted while it runs");
         Ok(LedgerEvent::Deleted { serial })

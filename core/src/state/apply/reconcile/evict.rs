@@ -103,6 +103,7 @@ impl State {
             finished_at: view.finished_at.unwrap_or(view.updated_at),
             status: view.status,
             deleted: row.deleted,
+            partition: self.partition_of(&view.id),
         });
         self.evict_dedup_entries();
         Ok(())

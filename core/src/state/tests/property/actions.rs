@@ -389,6 +389,7 @@ fn create(id: u8, spec: u8, open: Option<InstanceId>, ids: &[String]) -> Create<
         start,
         open,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: "",
     }
 }

@@ -14,6 +14,7 @@ mod lists;
 mod nodes;
 mod overview;
 mod reruns;
+mod resends;
 mod retries;
 mod schedules;
 mod search;

@@ -116,7 +116,7 @@ impl Api {
         let changes = self.read_barrier().await?;
         let at = self.cluster().await?.at;
         let level = match self.verified_history().await {
-            Ok(Some(history)) => history.covers(changes, CATCH_UP_MAX).await,
+            Ok(Some(history)) => self.await_history(history, changes, CATCH_UP_MAX).await,
             Ok(None) => true,
             Err(_away) => false,
         };

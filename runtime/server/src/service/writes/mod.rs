@@ -6,6 +6,7 @@ mod delayed;
 pub(super) mod edit;
 mod late_cancel;
 pub(super) mod order;
+mod resend;
 mod seen;
 mod single;
 mod steps;

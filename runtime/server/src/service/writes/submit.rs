@@ -245,7 +245,7 @@ impl Api {
             dependents.map(|(index, task)| (index, task.clone())).collect();
         // A batch that may have to be proposed again keeps its turn until it is accepted.
         let turn = turn.filter(|_| dependents.is_empty());
-        let mut results = self.propose(tasks, retry, turn).await?;
+        let mut results = self.propose_checked(tasks, retry, turn).await?;
         loop {
             dependents
                 .retain(|(index, _)| results.get(*index) == Some(&Err(Rejection::UpstreamUnknown)));
@@ -255,7 +255,7 @@ impl Api {
             let (places, mut tasks): (Vec<usize>, Vec<NewTask>) = dependents.into_iter().unzip();
             let copy = Box::pin(async {
                 match self.load_upstreams(&mut tasks).await? {
-                    true => self.propose(tasks.clone(), retry, None).await.map(Some),
+                    true => self.propose_checked(tasks.clone(), retry, None).await.map(Some),
                     false => Ok(None),
                 }
             });
@@ -276,8 +276,22 @@ impl Api {
         }
     }
 
+    /// Proposes tasks, and checks resent ones in history if necessary. They may have to be proposed
+    /// again, so they keep their turn.
+    async fn propose_checked(
+        &self,
+        tasks: Vec<NewTask>,
+        retry: bool,
+        turn: Option<&mut BatchTurn>,
+    ) -> Result<Vec<Result<Accepted, Rejection>>, NotServed> {
+        match retry {
+            true => Box::pin(self.propose_resent(tasks)).await,
+            false => self.propose(tasks, false, turn).await,
+        }
+    }
+
     /// Ends `turn` as soon as the tasks are in the node's queue.
-    async fn propose(
+    pub(super) async fn propose(
         &self,
         tasks: Vec<NewTask>,
         retry: bool,

@@ -1,0 +1,96 @@
+//! Evicts entries from the dedup table, and decides what the absence of an id then proves (P8.2).
+
+use crate::limits;
+use crate::member::LEVEL_2;
+use crate::state::rows::dedup::{EvictionMark, PartitionId};
+use crate::state::{Create, Refusal, State};
+use crate::time::Timestamp;
+
+impl State {
+    /// The partition for a new entry of this task id or request id.
+    pub(super) fn partition_of(&self, id: &str) -> PartitionId {
+        if self.meta.level >= LEVEL_2 { PartitionId::of(id) } else { PartitionId::SHARED }
+    }
+
+    /// Evicts a limited number of dedup entries that exceed the table's size or window.
+    pub(super) fn evict_dedup_entries(&mut self) {
+        let (capacity, at) = (self.dedup_capacity(), self.meta.at);
+        // Consecutive evictions from one partition update its mark once.
+        let mut run: Option<(PartitionId, EvictionMark)> = None;
+        for _ in 0..limits::ROWS_PER_COMMAND_MAX {
+            let Some(partition) = self.ids.table().next_to_evict(capacity, at) else { break };
+            self.keep_dedup_image(partition);
+            let Some((number, removed)) = self.ids.evict(partition) else { break };
+            let row = self.digest.dedup_entry(number, &removed);
+            self.digest.subtract(row);
+            let early_through = if removed.is_out_of_window(at) {
+                Timestamp::default()
+            } else {
+                removed.finished_at
+            };
+            let mark = EvictionMark { below: number + 1, early_through };
+            if let Some((previous, mark)) = run.take_if(|(previous, _)| *previous != partition) {
+                self.record_evictions(previous, mark);
+            }
+            run = Some((partition, run.map_or(mark, |(_, earlier)| earlier.max(mark))));
+        }
+        if let Some((partition, mark)) = run {
+            self.record_evictions(partition, mark);
+        }
+    }
+
+    fn record_evictions(&mut self, partition: PartitionId, mut mark: EvictionMark) {
+        if self.meta.level < LEVEL_2 {
+            self.ids.raise_floor(mark.below);
+            self.meta.evicted_through = self.meta.evicted_through.max(mark.early_through);
+            return;
+        }
+        if let Some(before) = self.ids.table().mark(partition) {
+            let row = self.digest.eviction_mark(partition, before);
+            self.digest.subtract(row);
+            mark = mark.max(before);
+        }
+        let row = self.digest.eviction_mark(partition, mark);
+        self.digest.add(row);
+        self.ids.set_mark(partition, mark);
+    }
+
+    /// The evictions that can have affected this task id or request id.
+    pub(super) fn evictions_for(&self, id: &str) -> EvictionMark {
+        self.ids.table().evictions(self.partition_of(id))
+    }
+
+    /// Whether this id may have been evicted while it is still within its window.
+    pub(super) fn may_be_forgotten(&self, id: &str) -> bool {
+        self.is_in_window(self.meta.evicted_through)
+            || self.is_in_window(self.evictions_for(id).early_through)
+    }
+
+    /// Refuses a resend whose original may have been accepted and then evicted. `was_deleted` says
+    /// that a deleted task with another spec had the id.
+    pub(super) fn check_resend(
+        &self,
+        create: &Create<'_>,
+        was_deleted: bool,
+    ) -> Result<(), Refusal> {
+        if !self.may_be_forgotten(create.id) {
+            return Ok(());
+        }
+        // History lacks what a restore has lost, and it keeps only the latest task of each id.
+        if was_deleted || self.is_in_window(self.meta.evicted_through) {
+            return Err(Refusal::Forgotten);
+        }
+        // Upholds S9: since history was read, another resend may have created the task, and it may
+        // have finished and been evicted too.
+        let below = self.evictions_for(create.id).below;
+        if create.absent_as_of.is_some_and(|as_of| below <= as_of) {
+            return Ok(());
+        }
+        Err(Refusal::Evicted)
+    }
+
+    /// Whether an id that finished at this time is still reserved. Time 0 means that there is none.
+    fn is_in_window(&self, finished_at: Timestamp) -> bool {
+        finished_at != Timestamp::default() && self.meta.at < finished_at + limits::DEDUP_WINDOW
+    }
+}

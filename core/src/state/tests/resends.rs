@@ -1,0 +1,191 @@
+//! Tests of resent submits after early evictions, and of the dedup table's partitions (P8.2).
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::levels::{announce, raise};
+use super::{KEY, StateFixture, create, created, profile};
+use crate::api::{Rejection, ResendVerdict, StoredId};
+use crate::member::FeatureLevels;
+use crate::spec::{NewTask, Schedule};
+use crate::state::outbox::TaskRow;
+use crate::state::snapshot::SnapshotLoader;
+use crate::state::{Applied, ArchivedTaskRef, Command, Create, Refusal, State};
+
+const EVICTED: Applied = Applied::Refused(Refusal::Evicted);
+const FORGOTTEN: Applied = Applied::Refused(Refusal::Forgotten);
+const REPEATED: Applied = Applied::Repeated { live: None };
+
+fn at_level_1(capacity: u64) -> StateFixture {
+    StateFixture::on(State::new(KEY).with_dedup_capacity(capacity))
+}
+
+fn raised(mut rig: StateFixture) -> StateFixture {
+    rig.one(announce(1, FeatureLevels::SUPPORTED));
+    assert_eq!(rig.one(raise(&[1])), Applied::Done);
+    rig
+}
+
+/// Cancels a task and moves it to the dedup table. Returns its history row.
+fn archive(rig: &mut StateFixture, id: &str) -> TaskRow {
+    let target = rig.state.find(id).expect("it is in memory");
+    rig.one(Command::Cancel { target, key: None });
+    let mut batch = rig.state.history_batch(rig.state.stored(), 100).expect("it has changed");
+    rig.store_all();
+    // The next entry evicts.
+    rig.advance(1);
+    batch.tasks.pop().expect("its row")
+}
+
+fn finish(rig: &mut StateFixture, id: &str) -> TaskRow {
+    rig.submit(id);
+    archive(rig, id)
+}
+
+fn resend(rig: &mut StateFixture, id: &str, absent_as_of: Option<u64>) -> Applied {
+    rig.one(Command::Create(Create { is_resend: true, absent_as_of, ..create(id) }))
+}
+
+#[test]
+fn absence_from_history_counts_until_a_later_entry_is_evicted() {
+    let mut rig = raised(at_level_1(1));
+    finish(&mut rig, "a");
+    finish(&mut rig, "b");
+    assert_eq!(resend(&mut rig, "lost", None), EVICTED);
+    let as_of = Some(rig.state.dedup_position().as_of);
+    // This evicts `b`, which history had when it was read.
+    finish(&mut rig, "c");
+    rig.restart();
+    created(resend(&mut rig, "lost", as_of));
+
+    // A second resend has read history at the same position, and is slow.
+    archive(&mut rig, "lost");
+    assert_eq!(resend(&mut rig, "lost", as_of), REPEATED);
+    finish(&mut rig, "d");
+    assert_eq!(resend(&mut rig, "lost", as_of), EVICTED);
+}
+
+#[test]
+fn busy_namespace_evicts_only_its_own_ids() {
+    let mut rig = raised(at_level_1(6));
+    let quiet = ["quiet/a", "quiet/b", "plain"].map(|id| finish(&mut rig, id));
+    for number in 0..300 {
+        finish(&mut rig, &format!("busy/{number}"));
+    }
+    rig.restart();
+    assert_eq!(rig.state.ids.dedup_len(), 6);
+    for id in ["quiet/a", "quiet/b", "plain", "busy/297"] {
+        assert_eq!(resend(&mut rig, id, None), REPEATED, "{id}");
+    }
+    assert_eq!(resend(&mut rig, "busy/296", None), EVICTED);
+    created(resend(&mut rig, "quiet/lost", None));
+
+    // Entries expire in every partition.
+    rig.advance(3_600);
+    assert_eq!(rig.state.ids.dedup_len(), 0);
+    created(resend(&mut rig, "busy/296", None));
+    // A row that was read before its entry was added and evicted may be outdated (P8.5).
+    let archived = ArchivedTaskRef::of(&quiet[0].view, 0).into();
+    let delete = Command::DeleteArchived { archived, cancel: false };
+    assert_eq!(rig.one(delete), Applied::Refused(Refusal::Stale));
+}
+
+#[test]
+fn entries_of_level_1_are_evicted_first_and_affect_every_namespace() {
+    let mut rig = at_level_1(3);
+    finish(&mut rig, "quiet/old");
+    let mut rig = raised(rig);
+    for id in ["busy/a", "busy/b", "busy/c"] {
+        finish(&mut rig, id);
+    }
+    rig.restart();
+    assert_eq!(resend(&mut rig, "busy/a", None), REPEATED);
+    assert_eq!(resend(&mut rig, "quiet/old", None), EVICTED);
+}
+
+#[test]
+fn history_cannot_vouch_for_a_restore_or_an_overwritten_task() {
+    let mut rig = raised(at_level_1(1));
+    finish(&mut rig, "a");
+    finish(&mut rig, "b");
+    let target = created(rig.one(Command::Create(Create { payload: b"other", ..create("a") })));
+    rig.one(Command::Delete { target, cancel: true });
+    assert_eq!(resend(&mut rig, "a", Some(u64::MAX)), FORGOTTEN);
+
+    rig.state.restore(rig.at, "restored").expect("the clock is right");
+    rig.index = rig.state.applied_index();
+    assert_eq!(resend(&mut rig, "lost", Some(u64::MAX)), FORGOTTEN);
+}
+
+#[test]
+fn snapshot_includes_entries_that_are_evicted_while_it_runs() {
+    let mut rig = raised(at_level_1(8));
+    let id = |number: u32| format!("team{}/{number}", number % 3);
+    for number in 0..10 {
+        finish(&mut rig, &id(number));
+    }
+    let (digest, mut loader) = (rig.state.digest(), SnapshotLoader::new());
+    rig.state.begin_snapshot();
+    for number in 10.. {
+        let step = rig.state.step_snapshot(1).expect("digest matches");
+        loader.push(&step.data).expect("valid input");
+        if step.done {
+            break;
+        }
+        if number % 2 == 0 {
+            finish(&mut rig, &id(number));
+        }
+    }
+    assert_eq!(loader.finish().expect("valid snapshot").digest(), digest);
+}
+
+#[test]
+fn history_row_decides_a_resend_unless_it_may_be_outdated() {
+    let mut rig = raised(at_level_1(0));
+    let row = finish(&mut rig, "a");
+    let now = rig.state.dedup_position();
+    rig.advance(4_200);
+    let later = rig.state.dedup_position();
+    let task = NewTask {
+        id: "a".into(),
+        name: "".into(),
+        payload: Bytes::from_static(b"payload"),
+        priority: 5,
+        schedule: Schedule::Now,
+        profile: profile(3),
+        archived_upstreams: Vec::new(),
+        absent_as_of: None,
+        trace: Default::default(),
+    };
+    let stored =
+        StoredId { epoch: now.epoch, through: now.stored, lost_through: 0, row: Some(row.clone()) };
+    let refused = |why| ResendVerdict::Answer(Err(why));
+
+    let ResendVerdict::Answer(Ok(accepted)) = stored.decide(&task, now) else { panic!("a repeat") };
+    assert_eq!((accepted.new, accepted.serial), (false, row.view.serial));
+    assert_eq!(stored.decide(&task, later), ResendVerdict::Absent, "the id is free again");
+
+    let other = NewTask { priority: 6, ..task.clone() };
+    assert_eq!(stored.decide(&other, now), refused(Rejection::IdConflict { id: "a".into() }));
+    let mut edited = row.clone();
+    edited.view.revision = 2;
+    let edited = StoredId { row: Some(edited), ..stored };
+    assert_eq!(edited.decide(&other, now), refused(Rejection::Forgotten));
+    let deleted = StoredId { row: Some(TaskRow { deleted: true, ..row }), ..stored };
+    assert_eq!(deleted.decide(&task, now), refused(Rejection::Deleted { id: "a".into() }));
+    assert_eq!(deleted.decide(&other, now), refused(Rejection::Forgotten));
+
+    let absent = StoredId { row: None, ..stored };
+    assert_eq!(absent.decide(&task, now), ResendVerdict::Absent);
+    for id in [&stored, &absent] {
+        let in_gap = StoredId { lost_through: now.stored, ..id.clone() };
+        assert_eq!(in_gap.decide(&task, now), refused(Rejection::Forgotten));
+        assert_eq!(in_gap.decide(&task, later), ResendVerdict::Absent, "the gap is too old");
+        let behind = StoredId { through: now.stored - 1, ..id.clone() };
+        assert_eq!(behind.decide(&task, now), ResendVerdict::Unavailable);
+        let replaced = StoredId { epoch: now.epoch + 1, ..id.clone() };
+        assert_eq!(replaced.decide(&task, now), ResendVerdict::Unavailable);
+    }
+}

@@ -1,0 +1,137 @@
+//! Resent submits in a cluster whose dedup table is too small for its load (P8.2).
+
+use dtask_proto::v1;
+use futures_util::{TryStreamExt as _, stream};
+use serde_json::{Value, json};
+
+use super::http::{HttpReply, call};
+use super::nodes::{TestCluster, submit_all, task};
+
+/// Starts a cluster that has run the tasks `done-0` to `done-9`, and remembers only 2 other ids.
+async fn overflowed(nodes: usize) -> (TestCluster, Vec<v1::SubmitTaskResponse>) {
+    let cluster = TestCluster::start(nodes, None);
+    let body = r#"{"dedup_ids_max": 2}"#;
+    let set = async || call(&cluster, 0, "PATCH /v1/cluster/settings", "", body).await.status;
+    cluster.until("the table is small", async || (set().await == 200).then_some(())).await;
+    let _worker = cluster.worker();
+    let accepted = run(&cluster, (0..10).map(done)).await;
+    run(&cluster, ["last-1", "last-2"].map(|id| task(id, "noop"))).await;
+    (cluster, accepted)
+}
+
+fn done(number: usize) -> v1::TaskSpec {
+    v1::TaskSpec {
+        name: "Monthly report".into(),
+        payload: "[1]".into(),
+        at: Some(1_000_001),
+        tags: [("team".into(), "shop".into())].into(),
+        ..task(&format!("done-{number}"), "noop")
+    }
+}
+
+/// Runs tasks and waits until they have left memory.
+async fn run(
+    cluster: &TestCluster,
+    tasks: impl IntoIterator<Item = v1::TaskSpec>,
+) -> Vec<v1::SubmitTaskResponse> {
+    let accepted = submit_all(&mut cluster.tasks(0).await, tasks).await;
+    for task in &accepted {
+        call(cluster, 0, &format!("GET /v1/tasks/{}/wait?timeout=60s", task.id), "", "").await;
+    }
+    all_stored(cluster).await;
+    accepted
+}
+
+async fn all_stored(cluster: &TestCluster) {
+    let is_stored = async || (cluster.view(0).await.history_lag == 0).then_some(());
+    cluster.until("history has every change", is_stored).await;
+}
+
+async fn resend(cluster: &TestCluster, node: usize, task: &Value) -> HttpReply {
+    call(cluster, node, "POST /v1/tasks", "Idempotency-Retry: true\r\n", &task.to_string()).await
+}
+
+/// "new", the creation time of the repeated task, or the error's reason.
+fn outcomes(response: v1::SubmitTasksResponse) -> Vec<String> {
+    let outcome = |result: v1::SubmitResult| match result.accepted {
+        Some(accepted) if accepted.created => "new".to_owned(),
+        Some(accepted) => accepted.created_at.to_string(),
+        None => result.error.expect("accepted or refused").reason,
+    };
+    response.results.into_iter().map(outcome).collect()
+}
+
+/// Resends tasks that have run and tasks that never arrived: in a batch, in a stream and over HTTP.
+async fn resend_round(
+    cluster: &TestCluster,
+    node: usize,
+    round: u32,
+) -> Result<Vec<String>, tonic::Status> {
+    let lost = |name: &str| task(&format!("lost-{round}-{name}"), "nobody");
+    let batch = |tasks| v1::SubmitTasksRequest { tasks, retry: true, ..Default::default() };
+    let mut client = cluster.tasks(node).await;
+
+    let changed = v1::TaskSpec { payload: "[1] ".into(), ..done(4) };
+    let dependent = v1::TaskSpec { after_task: vec!["done-5".into()], ..lost("dependent") };
+    let tasks = vec![done(node), lost("batch"), changed, done(9), dependent];
+    let mut seen = outcomes(client.submit_tasks(batch(tasks)).await?.into_inner());
+
+    let batches = [vec![lost("stream"), done(node)], vec![lost("next")]].map(batch);
+    let responses = client.submit_stream(stream::iter(batches)).await?.into_inner();
+    seen.extend(responses.try_collect::<Vec<_>>().await?.into_iter().flat_map(outcomes));
+
+    let single = json!({"id": lost("http").id, "type": "nobody"});
+    for task in [&single, &single, &json!({"id": "last-1", "type": "noop"})] {
+        seen.push(resend(cluster, node, task).await.status.to_string());
+    }
+    Ok(seen)
+}
+
+#[tokio::test]
+async fn resends_are_answered_from_history_at_the_leader_and_at_followers() {
+    let (cluster, first) = overflowed(3).await;
+    assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/done-9", "", "").await.status, 200);
+    let worker = cluster.worker();
+    all_stored(&cluster).await;
+    run(&cluster, ["last-3", "last-4"].map(|id| task(id, "noop"))).await;
+    drop(worker);
+
+    let mut rounds = 0..;
+    for (node, original) in first.iter().enumerate().take(3) {
+        // An election fails requests in flight, so only a round within one term counts.
+        let seen = cluster.until("a round is answered within one term", async || {
+            let term = cluster.view(cluster.leader().await).await.term;
+            let seen = resend_round(&cluster, node, rounds.next()?).await;
+            (cluster.view(cluster.leader().await).await.term == term).then_some(seen)
+        });
+        let repeat = &*original.created_at.to_string();
+        let batch = [repeat, "new", "ID_CONFLICT", "DELETED", "new"];
+        let expected = [&batch[..], &["new", repeat, "new"], &["201", "200", "200"]].concat();
+        assert_eq!(seen.await.expect("responses"), expected, "at node {node}");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn resend_is_retryable_while_history_is_unreadable_and_refused_after_a_gap() {
+    let (cluster, _) = overflowed(1).await;
+    let lost = json!({"id": "lost", "type": "nobody"});
+    let refusal = async || {
+        let reply = resend(&cluster, 0, &lost).await;
+        assert_eq!(reply.body["reason"], "OUTCOME_UNKNOWN", "{}", reply.text);
+        reply.head.to_lowercase()
+    };
+    cluster.change_history("ALTER TABLE dtask_gaps RENAME TO hidden");
+    assert!(refusal().await.contains("retry-after"));
+    cluster.change_history("ALTER TABLE hidden RENAME TO dtask_gaps");
+
+    cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1)");
+    assert!(!refusal().await.contains("retry-after"));
+    // This row is newer than the gap.
+    let repeat = resend(&cluster, 0, &json!({"id": "last-1", "type": "noop"})).await;
+    assert_eq!(repeat.status, 200, "{}", repeat.text);
+
+    cluster.change_history("DELETE FROM dtask_gaps");
+    assert_eq!(resend(&cluster, 0, &lost).await.status, 201);
+    cluster.stop_all().await;
+}

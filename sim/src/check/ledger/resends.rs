@@ -1,0 +1,80 @@
+//! Checks the replies to resent submits whose ids may have been evicted early (S9).
+
+use dtask_core::api::{Accepted, Rejection};
+use dtask_core::member::LEVEL_2;
+use dtask_core::namespace;
+use dtask_core::spec::{NewTask, Schedule};
+use dtask_core::state::Start;
+
+use super::Ledger;
+use super::ids::hash_spec;
+use crate::check::{Verdict, Violation, hold};
+
+impl Ledger {
+    /// Counts a task id or request id that will enter the deduplication table.
+    pub(super) fn count_kept_id(&mut self, id: &str) {
+        self.ids_kept += 1;
+        self.ids_kept_at_level_1 += u64::from(self.level < LEVEL_2);
+        *self.ids_kept_by_namespace.entry(namespace::of(id).into()).or_default() += 1;
+    }
+
+    pub(super) fn count_kept_task(&mut self, serial: u64) {
+        let id = self.records[&serial].id.clone();
+        self.count_kept_id(&id);
+    }
+
+    /// S9: only a namespace that has exceeded an equal part of the table loses ids early.
+    pub fn s9_evicted_namespace_exceeded_its_part(&self, id: &str) -> Verdict {
+        let kept = &self.ids_kept_by_namespace;
+        let own = kept.get(namespace::of(id)).copied().unwrap_or(0);
+        let shared_overflowed = self.ids_kept_at_level_1 > 0 && self.ids_kept > self.ids_max;
+        hold!(
+            "S9",
+            own * kept.len() as u64 > self.ids_max || shared_overflowed,
+            "{id} may be evicted from a table of {}, but the namespaces have used {kept:?}",
+            self.ids_max
+        );
+        Ok(())
+    }
+
+    /// S9: a resent submit is finally refused only if history cannot tell its outcome.
+    pub fn s9_forgotten_submit_has_a_cause(&self, id: &str, history_has_gap: bool) -> Verdict {
+        let is_overwritten =
+            self.records.values().any(|it| *it.id == *id && (it.deleted || it.revision > 1));
+        hold!(
+            "S9",
+            history_has_gap || is_overwritten || self.ids_kept_at_level_1 > self.ids_max,
+            "a resend of {id} is refused as forgotten, although history can tell its outcome"
+        );
+        Ok(())
+    }
+
+    /// S9: a reply that is based on the history row of task `serial` agrees with the log.
+    pub fn s9_answer_from_history_is_true(
+        &self,
+        task: &NewTask,
+        serial: u64,
+        answer: &Result<Accepted, Rejection>,
+    ) -> Verdict {
+        let Some(record) = self.record(serial).filter(|it| it.id == task.id) else {
+            return Err(Violation::new("S9", format!("{} never had serial {serial}", task.id)));
+        };
+        let start = match &task.schedule {
+            Schedule::Now => Start::Ready,
+            Schedule::At(at) => Start::At(*at),
+            Schedule::Recurring(rule) => Start::Recurring { recurrence: rule.clone(), next: None },
+        };
+        let spec = hash_spec(&task.id, &task.name, task.priority, &task.payload, &start);
+        let is_original = record.had_original_spec(spec, &task.profile);
+        // The ledger does not keep the revisions between the first and the current one.
+        let may_match = is_original || record.has_spec(spec, &task.profile) || record.revision > 2;
+        let is_true = match answer {
+            Ok(accepted) => may_match && !accepted.new && accepted.serial == serial,
+            Err(Rejection::Deleted { .. }) => may_match && record.deleted,
+            Err(Rejection::IdConflict { .. }) => !is_original,
+            Err(why) => *why == Rejection::Forgotten,
+        };
+        hold!("S9", is_true, "history answers {answer:?} to {task:?}, but the log has {record:?}");
+        Ok(())
+    }
+}
