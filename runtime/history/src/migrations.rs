@@ -32,6 +32,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0011_payloads_of_runs"
     "0012_rejected_rows"
     "0013_minutes"
+    "0014_smaller_indexes"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":

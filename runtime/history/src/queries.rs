@@ -345,8 +345,8 @@ fn executions_of(
     rows.order(sql, direction, &format!("id {direction}"));
 }
 
-/// The access path of a page. PostgreSQL has an index for every filter. SQLite has none for values
-/// that most rows share, and uses spans for those unless another index is more selective.
+/// The access path of a page. PostgreSQL has indexes for types, queues and workers. SQLite has
+/// none, and uses spans for those unless another index is more selective.
 struct AccessPath<'q> {
     table: &'static str,
     /// The first column of the page's sort order.
@@ -397,7 +397,7 @@ impl<'q> AccessPath<'q> {
     }
 }
 
-/// SQLite's status indexes exclude `succeeded`, and are used only if the query excludes it too.
+/// The status indexes exclude `succeeded`, and are used only if the query excludes it too.
 fn of_status(sql: &mut Sql, status: &str) {
     sql.push(" AND status = ").text(status);
     if is_rare(Some(status)) {

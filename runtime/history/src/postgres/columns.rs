@@ -31,6 +31,12 @@ const TIMESTAMPTZ_ARRAY: Oid = Oid(1185);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PgTimestamp(pub(super) Timestamp);
 
+impl PgTimestamp {
+    pub(super) fn to_binary(self) -> [u8; 8] {
+        self.0.as_micros().saturating_sub(EPOCH_MICROS).max(FIRST_MICROS).to_be_bytes()
+    }
+}
+
 impl Type<Postgres> for PgTimestamp {
     fn type_info() -> PgTypeInfo {
         PgTypeInfo::with_oid(TIMESTAMPTZ)
@@ -49,8 +55,7 @@ impl PgHasArrayType for PgTimestamp {
 
 impl Encode<'_, Postgres> for PgTimestamp {
     fn encode_by_ref(&self, buffer: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
-        let micros = self.0.as_micros().saturating_sub(EPOCH_MICROS).max(FIRST_MICROS);
-        buffer.extend_from_slice(&micros.to_be_bytes());
+        buffer.extend_from_slice(&self.to_binary());
         Ok(IsNull::No)
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use sqlx::postgres::{PgArguments, PgConnection, PgRow};
+use sqlx::postgres::{PgArguments, PgConnection, PgCopyIn, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Connection as _, Error, Executor as _, Postgres, Result};
 
@@ -73,6 +73,11 @@ impl PgSession {
     /// As [`Self::execute`], but returns the rows.
     pub(super) async fn fetch(&mut self, statement: Statement<'_>) -> Result<Vec<PgRow>> {
         self.inner.fetch_all(statement.persistent(self.keeps_statements)).await
+    }
+
+    /// Starts a `COPY … FROM STDIN`. The caller must finish it or drop the connection.
+    pub(super) async fn copy_in(&mut self, sql: &str) -> Result<PgCopyIn<&mut PgConnection>> {
+        self.inner.copy_in_raw(sql).await
     }
 
     /// Ends the session cleanly, so that the server logs no error.

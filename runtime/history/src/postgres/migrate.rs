@@ -39,6 +39,13 @@ pub(super) async fn run(connection: &mut PgSession, statement_max: Duration) -> 
     Ok(())
 }
 
+/// Whether migration 14 has kept the earlier indexes, and the operator has not replaced them yet.
+pub(super) async fn has_larger_indexes(connection: &mut PgSession) -> Result<bool> {
+    let sql = "SELECT 1 FROM pg_index \
+               WHERE indexrelid = to_regclass('execution_logs_by_status') AND indpred IS NULL";
+    Ok(connection.first(sql).await?.is_some())
+}
+
 /// Returns false if no migration is missing.
 async fn apply_next(connection: &mut PgSession) -> Result<bool> {
     connection.begin().await?;

@@ -1,17 +1,19 @@
-//! The PostgreSQL writer's statements. Each column is bound as an array (UNNEST), so a batch takes
-//! only a few round trips.
+//! The PostgreSQL writer's statements. New tasks and attempts are copied. An upsert binds each
+//! column as an array (UNNEST), so a batch takes only a few round trips.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, TaskRow};
 use dtask_core::time::Timestamp;
 use sqlx::postgres::PgArguments;
 use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
 
 use super::columns::{PgTimestamp, storable};
 use super::connection::PgSession;
+use super::copy;
+use super::new_rows::NewRows;
 use crate::changes::KEPT;
 use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
@@ -78,8 +80,61 @@ pub(super) async fn changes(db: &mut PgSession, changes: &ChangeEvents) -> Resul
     db.execute(statement).await.map(drop)
 }
 
-pub(super) async fn tasks(db: &mut PgSession, rows: &[TaskRow]) -> Result<()> {
-    // An upsert can touch each row only once, but a batch can hold two incarnations of an id.
+/// A batch's tasks and attempts, divided by the statement that writes them.
+pub(super) struct WritePlan<'b> {
+    pub(super) batch: &'b HistoryBatch,
+    upserted_tasks: Vec<&'b TaskRow>,
+    copied_tasks: Vec<&'b TaskRow>,
+    upserted_attempts: Vec<&'b AttemptRow>,
+    copied_attempts: Vec<&'b AttemptRow>,
+}
+
+impl<'b> WritePlan<'b> {
+    /// A plan that works whichever rows exist.
+    pub(super) fn upserting(batch: &'b HistoryBatch) -> Self {
+        Self {
+            batch,
+            upserted_tasks: newest_of_each_id(&batch.tasks),
+            copied_tasks: Vec::new(),
+            upserted_attempts: batch.attempts.iter().collect(),
+            copied_attempts: Vec::new(),
+        }
+    }
+
+    /// A plan that copies the new rows. It marks all rows as sent.
+    pub(super) fn copying(batch: &'b HistoryBatch, new: &mut NewRows) -> Self {
+        let mut plan = Self::upserting(batch);
+        let may_copy = !new.is_paused();
+        let is_copied = |row: &mut &TaskRow| new.tasks.take(row.view.serial) && may_copy;
+        plan.copied_tasks = plan.upserted_tasks.extract_if(.., is_copied).collect();
+        let is_copied = |row: &mut &AttemptRow| new.attempts.take(row.view.token.0) && may_copy;
+        plan.copied_attempts = plan.upserted_attempts.extract_if(.., is_copied).collect();
+        plan
+    }
+
+    pub(super) const fn copies(&self) -> bool {
+        !(self.copied_tasks.is_empty() && self.copied_attempts.is_empty())
+    }
+
+    /// Writes the batch's tasks, runs, attempts and audit entries.
+    pub(super) async fn write(&self, db: &mut PgSession) -> Result<()> {
+        let runs = Vec::from_iter(&self.batch.runs);
+        let audit_entries = Vec::from_iter(&self.batch.audit_entries);
+        copy::insert(db, &TASKS, &self.copied_tasks, whole_task).await?;
+        upsert(db, &TASKS, &UPSERT_TASKS, &self.upserted_tasks, whole_task).await?;
+        upsert(db, &RUNS, &UPSERT_RUNS, &runs, tables::run).await?;
+        copy::insert(db, &ATTEMPTS, &self.copied_attempts, tables::attempt).await?;
+        upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, &self.upserted_attempts, tables::attempt).await?;
+        upsert(db, &AUDIT, &INSERT_AUDIT, &audit_entries, tables::audit_entry).await
+    }
+}
+
+fn whole_task<'r>(row: &mut impl BindRow<'r>, task: &'r TaskRow) {
+    tables::task(row, task, false);
+}
+
+/// A statement can write each key only once, but a batch can hold two incarnations of an id.
+fn newest_of_each_id(rows: &[TaskRow]) -> Vec<&TaskRow> {
     let mut newest: HashMap<&str, usize> = HashMap::with_capacity(rows.len());
     let age = |row: &TaskRow| (row.view.serial, row.number);
     for (index, row) in rows.iter().enumerate() {
@@ -90,35 +145,20 @@ pub(super) async fn tasks(db: &mut PgSession, rows: &[TaskRow]) -> Result<()> {
     }
     let mut kept: Vec<usize> = newest.into_values().collect();
     kept.sort_unstable();
-    let kept = kept.into_iter().map(|index| &rows[index]);
-    upsert(db, &TASKS, &UPSERT_TASKS, kept, |row, task| tables::task(row, task, false)).await
+    kept.into_iter().map(|index| &rows[index]).collect()
 }
 
-pub(super) async fn runs(db: &mut PgSession, rows: &[RunRow]) -> Result<()> {
-    upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), tables::run).await
-}
-
-pub(super) async fn attempts(db: &mut PgSession, rows: &[AttemptRow]) -> Result<()> {
-    upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), tables::attempt).await
-}
-
-/// Inserts audit entries, skipping those that exist.
-pub(super) async fn audit_entries(db: &mut PgSession, rows: &[AuditRow]) -> Result<()> {
-    upsert(db, &AUDIT, &INSERT_AUDIT, rows.iter(), tables::audit_entry).await
-}
-
-async fn upsert<'r, R: 'r>(
+async fn upsert<'r, R>(
     db: &mut PgSession,
     table: &TableSchema,
     sql: &'static str,
-    rows: impl Iterator<Item = &'r R>,
+    mut rows: &[&'r R],
     bind: fn(&mut ColumnArrays<'r>, &'r R),
 ) -> Result<()> {
-    let mut rows = rows.peekable();
-    while rows.peek().is_some() {
+    while !rows.is_empty() {
         let mut statement = ColumnArrays::of(table);
         while !statement.is_full()
-            && let Some(row) = rows.next()
+            && let Some(&row) = rows.split_off_first()
         {
             bind(&mut statement, row);
             statement.end_row();

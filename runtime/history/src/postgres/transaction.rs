@@ -8,7 +8,8 @@ use sqlx::{AssertSqlSafe, Error, Result};
 
 use super::columns::{arguments, sqlstate};
 use super::connection::{PgSession, with_timeout};
-use super::{statements, stats};
+use super::statements::{self, WritePlan};
+use super::stats;
 use crate::changes;
 use crate::claim::cluster_text;
 use crate::rejected::{self, BisectTransaction, RejectedRow};
@@ -22,15 +23,21 @@ pub(super) fn is_data_error(error: &Error) -> bool {
     sqlstate(error).is_some_and(|code| DATA_ERRORS.iter().any(|class| code.starts_with(class)))
 }
 
+/// Whether the server does not support a statement, such as COPY under row-level security.
+pub(super) fn is_unsupported(error: &Error) -> bool {
+    sqlstate(error).is_some_and(|code| code == "0A000")
+}
+
 /// Stores all rows or none. Returns false if the cursor was not at `after`.
 /// After an error, the transaction may still be open.
-pub(super) async fn store_all(db: &mut PgSession, batch: &HistoryBatch) -> Result<bool> {
+pub(super) async fn store_all(db: &mut PgSession, plan: &WritePlan<'_>) -> Result<bool> {
+    let batch = plan.batch;
     db.begin().await?;
     if !move_cursor(db, batch).await? {
         db.run("ROLLBACK").await?;
         return Ok(false);
     }
-    write_rows(db, batch).await?;
+    write_rows(db, plan).await?;
     write_events(db, batch).await?;
     db.run("COMMIT").await?;
     Ok(true)
@@ -79,12 +86,9 @@ async fn move_cursor(db: &mut PgSession, batch: &HistoryBatch) -> Result<bool> {
     Ok(true)
 }
 
-async fn write_rows(db: &mut PgSession, batch: &HistoryBatch) -> Result<()> {
-    statements::tasks(db, &batch.tasks).await?;
-    statements::runs(db, &batch.runs).await?;
-    statements::attempts(db, &batch.attempts).await?;
-    statements::audit_entries(db, &batch.audit_entries).await?;
-    stats::add_batch(db, batch).await
+async fn write_rows(db: &mut PgSession, plan: &WritePlan<'_>) -> Result<()> {
+    plan.write(db).await?;
+    stats::add_batch(db, plan.batch).await
 }
 
 async fn write_events(db: &mut PgSession, batch: &HistoryBatch) -> Result<()> {
@@ -107,7 +111,7 @@ impl BisectTransaction for Bisection<'_> {
         let db = &mut *self.connection;
         let step = async {
             db.run("SAVEPOINT part").await?;
-            match write_rows(db, part).await {
+            match write_rows(db, &WritePlan::upserting(part)).await {
                 Ok(()) => db.run("RELEASE part").await.map(|_| None),
                 Err(error) if is_data_error(&error) => {
                     db.run("ROLLBACK TO part; RELEASE part").await?;

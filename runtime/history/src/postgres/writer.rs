@@ -12,7 +12,9 @@ use sqlx::{Error, Result, Row as _};
 use super::columns::PgTimestamp;
 use super::connection::{PgSession, limits, with_timeout};
 use super::connector::{ConnectionPurpose, Connector};
+use super::new_rows::NewRows;
 use super::settings::CONNECT_TIMEOUT;
+use super::statements::WritePlan;
 use super::url::PostgresUrl;
 use super::{encoding, migrate, transaction};
 use crate::DefaultSweep;
@@ -32,11 +34,14 @@ pub struct PostgresWriter {
     connector: Connector,
     statement_max: Duration,
     connection: Option<PgSession>,
+    new_rows: NewRows,
     /// The retention sweep's position between slices.
     sweep_position: i64,
     rejected_at: Option<Timestamp>,
     /// The warning about the database's encoding has been logged.
     warned: bool,
+    /// The note about the indexes of an earlier release has been logged.
+    noted_indexes: bool,
 }
 
 /// The single row of `dtask_cursor`.
@@ -47,14 +52,16 @@ struct CursorRow {
 
 impl PostgresWriter {
     /// Does not connect yet. The first leader to open the database creates the tables.
-    pub const fn new(url: PostgresUrl) -> Self {
+    pub fn new(url: PostgresUrl) -> Self {
         Self {
             connector: Connector::new(url, ConnectionPurpose::Write),
             statement_max: STATEMENT_MAX,
             connection: None,
+            new_rows: NewRows::default(),
             sweep_position: 0,
             rejected_at: None,
             warned: false,
+            noted_indexes: false,
         }
     }
 
@@ -98,6 +105,14 @@ impl PostgresWriter {
             tracing::warn!("{warning}");
         }
         migrate::run(&mut connection, self.statement_max).await?;
+        if with_timeout(self.statement_max, migrate::has_larger_indexes(&mut connection)).await?
+            && !std::mem::replace(&mut self.noted_indexes, true)
+        {
+            tracing::info!(
+                "the history database has the larger indexes of an earlier release; to make writes \
+                 cheaper, see \"Replacing the indexes\" in docs/operations/history-database.md"
+            );
+        }
         let claim = with_timeout(self.statement_max, async {
             // Two leaders of one cluster may race here. The first insert wins.
             let insert = format!(
@@ -117,20 +132,31 @@ impl PostgresWriter {
             rows.first().map(|row| row.try_get(0)).transpose()
         });
         self.rejected_at = latest.await?.map(|PgTimestamp(at)| at);
+        with_timeout(self.statement_max, self.new_rows.reset(&mut connection)).await?;
         Ok((connection, claim))
     }
 
     /// Stores a batch and returns the rows that the database rejected. Returns `None`, and writes
     /// nothing, if the cursor was not at `after`.
     async fn try_store(
-        &self,
+        &mut self,
         connection: &mut PgSession,
         batch: &HistoryBatch,
     ) -> Result<Option<Vec<RejectedRow>>> {
         // A frozen server does not enforce its own timeouts, so the client has one too.
         let max = self.transaction_max();
-        match with_timeout(max, transaction::store_all(connection, batch)).await {
-            Err(error) if transaction::is_data_error(&error) => {
+        let plan = WritePlan::copying(batch, &mut self.new_rows);
+        let stored = with_timeout(max, transaction::store_all(connection, &plan)).await;
+        // After any failure, because a trigger or a proxy that only breaks COPY must not stop history.
+        if stored.is_err() && plan.copies() {
+            self.new_rows.pause();
+        }
+        match stored {
+            // The search uses upserts and first tries the whole batch, which is all that a reused
+            // task id needs.
+            Err(error)
+                if transaction::is_data_error(&error) || transaction::is_unsupported(&error) =>
+            {
                 with_timeout(max, connection.run("ROLLBACK")).await?;
                 transaction::store_accepted(connection, batch, max).await
             }

@@ -3,10 +3,14 @@
 
 mod contract;
 #[cfg(feature = "real")]
+mod copy;
+#[cfg(feature = "real")]
 mod deployments;
 #[cfg(feature = "real")]
 mod encodings;
 mod id_reuse;
+#[cfg(feature = "real")]
+mod indexes;
 #[cfg(feature = "real")]
 mod libpq;
 #[cfg(feature = "real")]
@@ -45,6 +49,7 @@ macro_rules! contract_tests {
             rejected_rows_are_recorded_and_all_other_rows_are_stored
             rejected_row_is_no_longer_lost_once_a_later_row_is_stored
             database_without_the_table_of_rejected_rows_is_readable
+            stored_ids_come_with_the_cursor_and_the_losses
             only_a_later_change_replaces_a_row
             pages_cover_all_tasks_in_both_orders
             filtered_pages_cover_all_matching_tasks

@@ -25,8 +25,8 @@ use crate::rows::{attempt, one_shot};
 crate::contract_tests!(PostgresDatabase);
 
 /// A database on the server that all tests of this process share.
-struct PostgresDatabase {
-    name: String,
+pub(crate) struct PostgresDatabase {
+    pub(crate) name: String,
 }
 
 impl PostgresDatabase {
@@ -45,7 +45,7 @@ impl PostgresDatabase {
     }
 }
 
-fn server() -> &'static Postgres {
+pub(crate) fn server() -> &'static Postgres {
     Postgres::shared().expect("PostgreSQL starts")
 }
 
@@ -310,8 +310,16 @@ fn pages() -> Vec<(ExplainQuery, &'static str)> {
     let some = vec![Some(AttemptOutcome::Failed), Some(AttemptOutcome::Lost)];
     let one = vec![TaskStatus::Failed];
     let two = vec![TaskStatus::Failed, TaskStatus::Cancelled];
+    let (succeeded, exec) = (vec![TaskStatus::Succeeded], Some("exec".into()));
+    let outcomes = vec![Some(AttemptOutcome::Succeeded)];
     vec![
         (tasks(all.clone()), "tasks_by_creation"),
+        (tasks(TaskFilter { statuses: succeeded, ..all.clone() }), "tasks_by_creation"),
+        (tasks(TaskFilter { kind: exec, queue: text(), ..all.clone() }), "tasks_by_queue"),
+        (
+            ExplainQuery::Executions(ExecutionQuery { outcomes, ..base.clone() }),
+            "execution_logs_pkey",
+        ),
         (tasks(TaskFilter { statuses: one, ..all.clone() }), "tasks_by_status"),
         (tasks(TaskFilter { statuses: two, ..all.clone() }), "tasks_by_status"),
         (tasks(TaskFilter { kind: text(), ..all.clone() }), "tasks_by_type"),
@@ -376,6 +384,25 @@ async fn each_page_uses_an_ordered_index() {
         assert!(!plan.contains("Seq Scan on"), "{page:?}:\n{plan}");
         assert!(!plan.contains("Bitmap"), "{page:?} is not read in its order:\n{plan}");
     }
+}
+
+#[tokio::test]
+async fn page_of_a_type_reads_only_its_own_part_of_the_index() {
+    let mut db = Database::<PostgresDatabase>::fresh().await;
+    let mut batch = db.task_batch(1, 10_000);
+    batch.attempts.clear();
+    for row in batch.tasks.iter_mut().filter(|row| row.number % 500 < 5) {
+        std::sync::Arc::make_mut(&mut row.view.profile).kind = "rare".into();
+    }
+    db.writer.store(&batch).await.expect("stored");
+    db.backend.execute("ANALYZE").await;
+    let filter = TaskFilter { kind: Some("rare".into()), ..Default::default() };
+    let query = TaskQuery { filter, newest_first: true, after: None, limit: 11 };
+    let plan = db.reader().explain(ExplainQuery::Tasks(query)).await.expect("explained");
+    let scan = plan.iter().find(|line| line.contains("tasks_by_type"));
+    let rows = scan.and_then(|line| line.rsplit_once("rows=")?.1.split([' ', '.']).next());
+    let rows: Option<u32> = rows.and_then(|rows| rows.parse().ok());
+    assert!(rows.is_some_and(|rows| rows < 50), "the type has 100 tasks:\n{}", plan.join("\n"));
 }
 
 #[tokio::test]
