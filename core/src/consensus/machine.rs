@@ -44,6 +44,7 @@ pub struct Consensus {
     outgoing: Vec<(NodeId, RaftMessage)>,
     chunks: Vec<SnapshotChunk>,
     announced: Vec<(NodeId, NodeInfo)>,
+    history_wanted: Vec<u64>,
     warnings: Vec<String>,
     pub(super) halt: Option<String>,
     newly_formed: Option<ClusterId>,
@@ -76,6 +77,7 @@ impl Consensus {
             outgoing: Vec::new(),
             chunks: Vec::new(),
             announced: Vec::new(),
+            history_wanted: Vec::new(),
             warnings: Vec::new(),
             halt: None,
             newly_formed: None,
@@ -126,8 +128,14 @@ impl Consensus {
                     self.announced.push((from.0, member));
                 }
             }
+            EnvelopeBody::HistoryWanted { change } if self.is_member(from, cluster) => {
+                if self.history_wanted.len() < limits::NODES_MAX {
+                    self.history_wanted.push(change);
+                }
+            }
             EnvelopeBody::Raft(_)
             | EnvelopeBody::Snapshot(_)
+            | EnvelopeBody::HistoryWanted { .. }
             | EnvelopeBody::Announce(_)
             | EnvelopeBody::Removed { .. } => {}
         }
@@ -281,6 +289,11 @@ impl Consensus {
         }
     }
 
+    /// Tells `to` that a reader waits for the history database to have `change` (P9.6).
+    pub fn want_history(&mut self, to: NodeId, change: u64) {
+        self.replies.push(self.envelope(to, EnvelopeBody::HistoryWanted { change }));
+    }
+
     /// Ends the turn, and appends all resulting work to `turn`.
     pub fn drain(&mut self, now: Now, turn: &mut Turn) {
         self.wake(now);
@@ -292,6 +305,7 @@ impl Consensus {
         turn.formed = self.newly_formed.take();
         turn.chunks.append(&mut self.chunks);
         turn.announced.append(&mut self.announced);
+        turn.history_wanted.append(&mut self.history_wanted);
         match &mut self.stage {
             ConsensusStage::Bootstrapping { bootstrap, tick } => {
                 turn.sends.append(&mut self.replies);

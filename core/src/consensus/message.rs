@@ -76,6 +76,10 @@ pub enum EnvelopeBody {
     },
     /// P3.6, P15.2: the sender's addresses and levels, for the leader to replicate. It may be lost.
     Announce(NodeInfo),
+    /// P9.6: a reader on the sender waits for history to have this change. It may be lost.
+    HistoryWanted {
+        change: u64,
+    },
     /// The Raft messages of one event-loop iteration, in order.
     Raft(Vec<RaftMessage>),
     Snapshot(SnapshotChunk),

@@ -35,6 +35,8 @@ pub struct Turn {
     pub formed: Option<ClusterId>,
     /// The addresses and feature levels that members announced (P3.6).
     pub announced: Vec<(NodeId, NodeInfo)>,
+    /// The changes for which readers on other members wait (P9.6).
+    pub history_wanted: Vec<u64>,
     /// Set if the role, term or leader has changed.
     pub role: Option<RoleState>,
     /// The node must print this message and stop. Consensus ignores all further input.

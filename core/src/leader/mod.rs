@@ -52,6 +52,7 @@ use crate::state::State;
 use crate::time::{Instant, Now, Timestamp};
 
 pub use confirm::Unconfirmed;
+pub use history::delay::HistoryPacing;
 pub use history::fit::HistoryCursor;
 
 #[derive(Clone, Debug)]
@@ -68,6 +69,7 @@ pub struct LeaderConfig {
     pub outbox_bytes_max: u64,
     /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
     pub finished_kept: u64,
+    pub history_pacing: HistoryPacing,
 }
 
 /// The volatile state of one node's leadership in one term.
@@ -116,7 +118,7 @@ impl Leader {
         self.clock = EntryClock::new(state.at(), now);
         self.workers.adopt_open_attempts(now, state);
         self.roster.on_announcement(self.config.node, self.config.member.clone());
-        self.history.open(self.config.cluster, now.mono, out);
+        self.history.open(&self.config, now.mono, out);
         out.push(Effect::Note(LogEvent::Leading { term: self.term }));
     }
 

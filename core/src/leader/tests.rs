@@ -60,6 +60,7 @@ pub(super) fn create(id: &str, open: Option<InstanceId>) -> Create<'_> {
         start: Start::Ready,
         open,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: "",
     }
 }
@@ -96,6 +97,7 @@ pub(super) fn leading(state: &State) -> Leader {
         delivery_bytes_max: crate::limits::ASSIGNMENT_BYTES_PER_TURN_MAX,
         outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
         finished_kept: 10,
+        history_pacing: super::HistoryPacing::DEFAULT,
     };
     let mut leader = Leader::new(terms, 2, at(0));
     leader.wake(at(0), state, &mut Outbox::new());

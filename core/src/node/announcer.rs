@@ -1,4 +1,5 @@
-//! Publishes this node's addresses to the leader, and its peers and access tokens to the host.
+//! Publishes this node's addresses and the changes that its readers wait for to the leader, and its
+//! peers and access tokens to the host.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,6 +10,7 @@ use crate::consensus::{Consensus, Membership};
 use crate::effect::{Effect, PeerAddresses};
 use crate::id::NodeId;
 use crate::machine::Outbox;
+use crate::member::LEVEL_2;
 use crate::state::State;
 use crate::time::{Instant, Now};
 
@@ -23,6 +25,8 @@ pub(super) struct Announcer {
     announce_at: Instant,
     peers: PeerAddresses,
     grants_published: bool,
+    /// The newest change that a reader of history has asked for in this turn.
+    wanted: Option<u64>,
 }
 
 impl Announcer {
@@ -55,6 +59,28 @@ impl Announcer {
         let Some(leader) = leader else { return };
         self.announce_at = now.mono + ANNOUNCE_INTERVAL;
         consensus.announce(leader, own);
+    }
+
+    /// Records that a reader waits for the history database to have `change`.
+    pub(super) fn want_history(&mut self, change: u64, state: &State) {
+        if change > state.stored() && change <= state.changes() {
+            self.wanted = self.wanted.max(Some(change));
+        }
+    }
+
+    /// Passes this turn's wanted change to the leader (P9.6). Below level 2, the leader delays
+    /// nothing and may not know the message.
+    pub(super) fn forward_wanted(
+        &mut self,
+        state: &State,
+        leader: Option<NodeId>,
+        consensus: &mut Consensus,
+    ) {
+        if let (Some(change), Some(leader)) = (self.wanted.take(), leader)
+            && state.level() >= LEVEL_2
+        {
+            consensus.want_history(leader, change);
+        }
     }
 
     /// Sends the replicated token grants to the host (P12.1).

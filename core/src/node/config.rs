@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{GroupId, Incarnation, NodeId};
+use crate::leader::HistoryPacing;
 use crate::limits;
 use crate::member::{FeatureLevels, NodeInfo};
 
@@ -49,6 +50,7 @@ pub struct NodeConfig {
     pub finished_ids_max: u64,
     /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
     pub finished_kept: u64,
+    pub history_pacing: HistoryPacing,
 }
 
 /// The `host:port` addresses on which clients and peers reach a node.
@@ -91,6 +93,7 @@ impl NodeConfig {
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
             finished_ids_max: limits::DEDUP_IDS_MAX as u64,
             finished_kept: limits::FINISHED_KEPT,
+            history_pacing: HistoryPacing::DEFAULT,
         }
     }
 }

@@ -88,6 +88,11 @@ pub enum Input {
         owner: ClusterId,
         epoch: u64,
     },
+    /// A reader waits for the history database to have this change, so the leader must not delay it
+    /// (P9.6). The request can be lost, so the host repeats it while the reader waits.
+    HistoryWanted {
+        change: u64,
+    },
     /// Stop taking work, and transfer leadership if a follower can take it.
     Shutdown,
 }

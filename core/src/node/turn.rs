@@ -23,6 +23,7 @@ impl Node {
         self.check_health(now, out);
         let leader = self.other_leader();
         self.announcer.announce(now, &self.config, &self.state, leader, &mut self.consensus);
+        self.announcer.forward_wanted(&self.state, leader, &mut self.consensus);
         let applied = self.state.applied_index();
         // The loop ends because a proposal must be durable before it commits (P3.1), which takes a
         // later turn. The second pass therefore has nothing more to propose or read.
@@ -120,6 +121,11 @@ impl Node {
         for (node, member) in turn.announced.drain(..) {
             if let Some(leader) = &mut self.leader {
                 leader.roster.on_announcement(node, member);
+            }
+        }
+        for change in turn.history_wanted.drain(..) {
+            if let Some(leader) = &mut self.leader {
+                leader.history.on_wanted(change);
             }
         }
         for persist in turn.persists.drain(..) {
@@ -249,6 +255,7 @@ impl Node {
             delivery_bytes_max: self.config.delivery_bytes_max,
             outbox_bytes_max: self.config.outbox_bytes_max,
             finished_kept: self.config.finished_kept,
+            history_pacing: self.config.history_pacing,
         };
         self.sampler.lead(term);
         self.leader = Some(Box::new(Leader::new(terms, term, now)));

@@ -49,6 +49,7 @@ pub fn encode_envelope(envelope: Envelope) -> pb::PeerEnvelope {
                 level_to: levels.max,
             })
         }
+        EnvelopeBody::HistoryWanted { change } => Wire::HistoryWanted(change),
         EnvelopeBody::Raft(messages) => Wire::Raft(pb::PeerRaft {
             messages: messages.into_iter().map(encode_message).collect(),
         }),
@@ -88,6 +89,7 @@ pub fn decode_envelope(message: pb::PeerEnvelope) -> Result<Envelope, EnvelopeEr
             let levels = FeatureLevels { min: level_from, max: level_to };
             EnvelopeBody::Announce(NodeInfo { grpc: grpc.into(), http: http.into(), levels })
         }
+        Wire::HistoryWanted(change) => EnvelopeBody::HistoryWanted { change },
         Wire::Raft(raft) => EnvelopeBody::Raft(
             raft.messages.into_iter().map(decode_message).collect::<Result<_, EnvelopeError>>()?,
         ),
@@ -271,6 +273,7 @@ mod tests {
         });
         assert_round_trip(EnvelopeBody::Reject { reason: "an empty disk".into() });
         let levels = FeatureLevels { min: 2, max: 3 };
+        assert_round_trip(EnvelopeBody::HistoryWanted { change: 7 });
         assert_round_trip(EnvelopeBody::Announce(NodeInfo {
             grpc: "a:7100".into(),
             http: "".into(),

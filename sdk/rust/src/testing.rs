@@ -135,6 +135,7 @@ impl TempNode {
             connections_max: limits::CONNECTIONS_MAX,
             history: HistoryChoice::Sqlite(self.folder.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
+            history_delay: None,
             max_level: None,
             credentials: None,
             own_certificate: None,

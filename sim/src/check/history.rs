@@ -1,6 +1,8 @@
 //! S18: checks the rows of the history database as each transaction commits, and all of them once
 //! the backlog is empty.
 
+pub mod delay;
+
 use std::collections::BTreeMap;
 
 use dtask_core::id::Token;

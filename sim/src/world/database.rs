@@ -1,7 +1,11 @@
 //! How a node's host uses the history database: it connects with retries, sends one transaction at
 //! a time, and may lose an acknowledgment.
 
+use std::time::Duration;
+
+use dtask_core::effect::Effect;
 use dtask_core::id::ClusterId;
+use dtask_core::leader::HistoryPacing;
 use dtask_core::limits::OUTBOX_BYTES_MAX;
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
@@ -14,6 +18,7 @@ use super::event::{ProcessRef, SimEvent};
 use super::faults::HistoryFaults;
 use super::history::Aborted;
 use super::trace::Probe;
+use crate::check::Verdict;
 use crate::check::gaps::s18_batch_gap_was_lost;
 use crate::check::history::{s18_rows_are_committed, s18_run_number_is_unique};
 
@@ -47,6 +52,17 @@ impl HistoryFaults {
         if rng.chance(1, odds) {
             self.replace_every = log_uniform(rng, 3_000_000, 60_000_000);
         }
+        if rng.chance(1, 3) {
+            self.pacing = Some(HistoryPacing {
+                delay: Duration::from_micros(log_uniform(rng, 200_000, 3_000_000)),
+                busy_changes: log_uniform(rng, 1, 20),
+                queued_changes: log_uniform(rng, 1, 20),
+            });
+        }
+    }
+
+    pub fn pacing(&self) -> HistoryPacing {
+        self.pacing.unwrap_or(HistoryPacing { delay: Duration::ZERO, ..HistoryPacing::DEFAULT })
     }
 
     /// The limit of the history backlog, in bytes (P9.5).
@@ -112,8 +128,25 @@ impl World {
         let life = ProcessRef { who, incarnation: host.incarnation };
         let generation = host.history.generation;
         let commit = around(&mut self.rng.history, self.config.history.commit_micros);
-        let at = self.at + 1 + commit + self.history_slow();
+        let begin = self.at.max(self.nodes[who].history.busy_until);
+        if begin > self.at {
+            self.probes.hit(Probe::HistoryBatchQueued);
+        }
+        let at = begin + 1 + commit + self.history_slow();
+        self.nodes[who].history.busy_until = at;
         self.agenda.push(at, SimEvent::HistoryStore(life, generation, batch));
+    }
+
+    /// Checks L20 at the end of a node's turn.
+    pub(super) fn l20_history_is_sent(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+        let host = &mut self.nodes[who];
+        let Some(driver) = &host.driver else { return Ok(()) };
+        let (now, newest) = (host.clock.now(self.at).mono, driver.machine().state().changes());
+        let delay = self.config.history.pacing().delay;
+        if host.history.checker.l20_due_changes_are_sent(now, newest, delay, effects)? {
+            self.probes.hit(Probe::HistoryDelayed);
+        }
+        Ok(())
     }
 
     /// Draws the extra delay of an occasionally slow database or network.

@@ -107,4 +107,6 @@ pub struct HistoryFaults {
     pub outbox_bytes_max: u64,
     /// How long the database stays unavailable after the healing.
     pub outage_after_heal: u64,
+    /// Thresholds that the simulated load reaches (P9.6). `None` turns the delay off.
+    pub pacing: Option<dtask_core::leader::HistoryPacing>,
 }

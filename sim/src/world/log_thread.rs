@@ -271,6 +271,7 @@ impl World {
             snapshot_ahead_bytes_max: self.config.snapshot_ahead_bytes as usize,
             finished_ids_max: self.config.ended_ids_max,
             outbox_bytes_max: self.config.history.backlog_limit(),
+            history_pacing: self.config.history.pacing(),
             ..NodeConfig::new(id, voters, incarnation, self.rng.node.next_u64())
         }
     }

@@ -1,7 +1,9 @@
 //! Performs a scheduler node's effects in the simulated environment, and traces its log events.
 
+use dtask_core::api::Reply;
 use dtask_core::effect::{Effect, LogEvent, UnfitReason};
 use dtask_core::id::{NodeId, Ticket};
+use dtask_core::node::Input;
 
 use super::World;
 use super::trace::Probe;
@@ -42,8 +44,12 @@ impl World {
         }
     }
 
-    fn answer(&mut self, who: usize, ticket: Ticket, reply: dtask_core::api::Reply) {
+    fn answer(&mut self, who: usize, ticket: Ticket, reply: Reply) {
         self.note(who as u32 + 1, "replies", [ticket.0, 0, 0]);
+        // After a barrier, the real host waits for history.
+        if let (Reply::Applied { changes, .. }, Some(_)) = (&reply, self.config.history.pacing) {
+            self.node_feed(who, Input::HistoryWanted { change: *changes });
+        }
         self.send_reply(who, ticket, reply);
     }
 

@@ -1,7 +1,7 @@
 //! The leader's side of writing history: batches for the database, and its position in the log.
 
+pub mod delay;
 pub mod fit;
-
 pub mod projection;
 mod sync;
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! Sends the history backlog to the database in batches (P9.1–P9.3), one at a time and again after
-//! a failure. No scheduling decision depends on the database.
+//! Sends the history backlog to the database in batches (P9.1–P9.3), and again after a failure.
+//! A second batch is queued behind the first, so that a writer that is behind does not wait for the
+//! event loop. No scheduling decision depends on the database.
 //!
 //! ```text
 //!            the database's cursor                a batch is sent
@@ -25,11 +26,14 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use core::time::Duration;
 
+use super::delay::{DueChanges, HistoryPacing, WriteDelay};
 use super::fit::{self, CursorFit, HistoryCursor};
 use crate::effect::{Effect, LogEvent};
 use crate::id::ClusterId;
+use crate::leader::LeaderConfig;
 use crate::limits;
 use crate::machine::Outbox;
+use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::outbox::{HistoryBatch, HistoryGap};
@@ -63,6 +67,12 @@ pub enum CursorAction {
 pub struct Projection {
     cluster: ClusterId,
     phase: ProjectionPhase,
+    pacing: HistoryPacing,
+    delay: WriteDelay,
+    /// The size of the history backlog from which no change is held back.
+    held_bytes_max: u64,
+    /// Checked only a few times per second, because the check visits every namespace.
+    has_full_namespace: bool,
     /// Why nothing is being stored. The next stored batch clears it.
     trouble: Option<Box<str>>,
     /// The cursor of a database that a ReadIndex round has proven to belong to another log.
@@ -74,17 +84,42 @@ enum ProjectionPhase {
     /// The database is not open. The host is asked to open it at `reopen_at`.
     Closed { reopen_at: Instant },
     /// The next batch starts after the cursor, once the log names this database.
-    Idle { cursor: HistoryCursor, pending_since: Option<Instant> },
+    Idle { cursor: HistoryCursor, wait: IdleWait },
     /// The database lacks changes that have left memory, so current tasks are being rewritten.
     Behind { epoch: u64, rewrite: Rewrite },
-    /// A batch up to `through` is in flight. `then` is a rewrite to continue afterwards.
-    Storing { through: u64, then: Option<Rewrite>, reopen_at: Instant },
+    /// A batch that moves the cursor to `target` is in flight.
+    Storing { target: HistoryCursor, then: AfterBatch, reopen_at: Instant },
     /// The cursor does not match this node's state: a newer leader or another log wrote it. Nothing
     /// is stored until a ReadIndex round or a step-down shows which.
     Doubtful(HistoryCursor),
     /// `--history none`: the leader evicts finished tasks itself, and sends batches only for
     /// metrics. Changes up to `counted` are sent, and the next small batch is due at `next_at`.
     Disabled { counted: u64, next_at: Instant },
+}
+
+/// Why an idle projection has not sent a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum IdleWait {
+    NoChanges,
+    /// All unsent changes are held back (P9.6).
+    Held {
+        check_at: Instant,
+    },
+    /// A few changes are due, and wait for more.
+    Lingering {
+        since: Instant,
+    },
+}
+
+/// What follows the batch in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AfterBatch {
+    Nothing,
+    /// The host already has the next batch. If the first one fails, the database refuses it.
+    Queued {
+        through: u64,
+    },
+    Rewrite(Rewrite),
 }
 
 /// The progress of a pass that rewrites all current tasks after a gap.
@@ -95,9 +130,18 @@ struct Rewrite {
 }
 
 impl Projection {
-    pub fn open(cluster: ClusterId, now: Instant, out: &mut Outbox<Effect>) -> Self {
-        let phase = ProjectionPhase::Closed { reopen_at: now };
-        let mut projection = Self { cluster, phase, trouble: None, foreign: None };
+    pub fn open(config: &LeaderConfig, now: Instant, out: &mut Outbox<Effect>) -> Self {
+        let mut projection = Self {
+            cluster: config.cluster,
+            phase: ProjectionPhase::Closed { reopen_at: now },
+            pacing: config.history_pacing,
+            delay: WriteDelay::new(config.history_pacing),
+            held_bytes_max: (config.outbox_bytes_max / 8)
+                .min(limits::HISTORY_BATCH_BYTES_MAX as u64),
+            has_full_namespace: false,
+            trouble: None,
+            foreign: None,
+        };
         projection.request_open(now, out);
         projection
     }
@@ -138,7 +182,7 @@ impl Projection {
             self.phase = ProjectionPhase::Doubtful(cursor);
             return CursorAction::Confirm(cursor);
         }
-        self.phase = ProjectionPhase::Idle { cursor, pending_since: None };
+        self.phase = ProjectionPhase::Idle { cursor, wait: IdleWait::NoChanges };
         let advanced = state.history_epoch() != cursor.epoch || cursor.through > state.stored();
         if advanced { CursorAction::Propose(cursor) } else { CursorAction::Nothing }
     }
@@ -173,28 +217,36 @@ impl Projection {
         state: &State,
         out: &mut Outbox<Effect>,
     ) -> CursorAction {
-        let ProjectionPhase::Storing { through: expected, then, .. } = self.phase else {
+        let ProjectionPhase::Storing { target, then, .. } = self.phase else {
             return CursorAction::Nothing;
         };
-        if cursor.through < expected {
+        if cursor.through < target.through {
             return CursorAction::Nothing;
         }
         self.trouble = None;
-        if cursor.through > expected {
+        if cursor.through > target.through {
             // Another leader has moved the cursor, so treat the database as newly opened.
             self.phase = ProjectionPhase::Closed { reopen_at: now };
             return self.on_ready(now, cursor, state, out);
         }
         match then {
-            Some(rewrite) => {
+            AfterBatch::Rewrite(rewrite) => {
                 self.phase = ProjectionPhase::Behind { epoch: cursor.epoch, rewrite };
-                CursorAction::Nothing
+                return CursorAction::Nothing;
             }
-            None => {
-                self.phase = ProjectionPhase::Idle { cursor, pending_since: None };
-                CursorAction::Propose(cursor)
+            AfterBatch::Queued { through } => {
+                self.await_batch(now, HistoryCursor { through, ..target }, AfterBatch::Nothing);
+            }
+            AfterBatch::Nothing => {
+                self.phase = ProjectionPhase::Idle { cursor, wait: IdleWait::NoChanges };
             }
         }
+        CursorAction::Propose(cursor)
+    }
+
+    /// Handles a reader that waits for the database to have `change`.
+    pub fn on_wanted(&mut self, change: u64) {
+        self.delay.on_wanted(change);
     }
 
     /// Whether the node runs without a history database (P9.5).
@@ -228,13 +280,24 @@ impl Projection {
 
     /// Emits the next batch or open request if one is due.
     pub fn poll(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
+        if self.delay.observe(now, state.changes()) {
+            self.has_full_namespace = !state.full_namespaces().is_empty();
+        }
         match self.phase {
-            ProjectionPhase::Closed { reopen_at } | ProjectionPhase::Storing { reopen_at, .. } => {
-                if reopen_at <= now {
-                    self.request_open(now, out);
+            ProjectionPhase::Closed { reopen_at } | ProjectionPhase::Storing { reopen_at, .. }
+                if reopen_at <= now =>
+            {
+                self.request_open(now, out);
+            }
+            ProjectionPhase::Storing { target, then: AfterBatch::Nothing, reopen_at } => {
+                if let Some(through) = self.queue_next(now, target, state, out) {
+                    let then = AfterBatch::Queued { through };
+                    self.phase = ProjectionPhase::Storing { target, then, reopen_at };
                 }
             }
-            ProjectionPhase::Doubtful(_) => {}
+            ProjectionPhase::Closed { .. }
+            | ProjectionPhase::Storing { .. }
+            | ProjectionPhase::Doubtful(_) => {}
             ProjectionPhase::Disabled { counted, next_at } => {
                 self.count(now, (counted, next_at), state, out)
             }
@@ -248,8 +311,8 @@ impl Projection {
                 let rewrite = Rewrite { gap: state.gap_after(cursor.through), slot: 0 };
                 self.store_rewrite(now, cursor.epoch, rewrite, state, out);
             }
-            ProjectionPhase::Idle { cursor, pending_since } => {
-                self.store_next(now, cursor, pending_since, state, out);
+            ProjectionPhase::Idle { cursor, wait } => {
+                self.store_next(now, cursor, wait, state, out)
             }
         }
     }
@@ -273,28 +336,64 @@ impl Projection {
         }
     }
 
-    /// Stores the next changes once there are enough, or the first has waited for [`LINGER`].
+    /// The changes after `sent` that are due. Upholds L20.
+    fn due(&mut self, now: Instant, sent: u64, state: &State) -> DueChanges {
+        self.delay.set_sent(sent);
+        self.delay.due(now, || {
+            // Below level 2, a node may be unable to ask for changes. Without a running attempt, no
+            // change is about to be superseded. Finished tasks count against quotas until stored.
+            state.level() >= LEVEL_2
+                && state.attempts_running() > 0
+                && state.outbox_bytes() < self.held_bytes_max
+                && !self.has_full_namespace
+        })
+    }
+
+    /// Stores the due changes once there are enough, or the first has waited for [`LINGER`].
     fn store_next(
         &mut self,
         now: Instant,
         cursor: HistoryCursor,
-        pending_since: Option<Instant>,
+        wait: IdleWait,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let waiting = state.changes().saturating_sub(cursor.through);
-        if waiting == 0 {
-            return;
+        let due = self.due(now, cursor.through, state);
+        let waiting = due.through.saturating_sub(cursor.through);
+        let since = match wait {
+            IdleWait::Lingering { since } => since,
+            IdleWait::NoChanges | IdleWait::Held { .. } => now,
+        };
+        let wait = if waiting == 0 && state.changes() > cursor.through {
+            IdleWait::Held { check_at: now + LINGER }
+        } else if (1..BATCH_CHANGES_MIN).contains(&waiting) && now < since + LINGER {
+            IdleWait::Lingering { since }
+        } else if let Some(batch) =
+            state.history_batch_until(cursor.through, due.through, due.rows_max)
+        {
+            let target = self.send(cursor.epoch, batch, out);
+            return self.await_batch(now, target, AfterBatch::Nothing);
+        } else {
+            IdleWait::NoChanges
+        };
+        self.phase = ProjectionPhase::Idle { cursor, wait };
+    }
+
+    /// Sends the batch that follows the one in flight, if it is large, and returns its last change.
+    /// A small batch waits, because it can still grow and its changes can be superseded.
+    fn queue_next(
+        &mut self,
+        now: Instant,
+        after: HistoryCursor,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) -> Option<u64> {
+        let due = self.due(now, after.through, state);
+        if due.through.saturating_sub(after.through) < self.pacing.queued_changes {
+            return None;
         }
-        let since = pending_since.unwrap_or(now);
-        if waiting < BATCH_CHANGES_MIN && now < since + LINGER {
-            self.phase = ProjectionPhase::Idle { cursor, pending_since: Some(since) };
-            return;
-        }
-        match state.history_batch(cursor.through, limits::HISTORY_BATCH_CHANGES_MAX) {
-            Some(batch) => self.store(now, cursor.epoch, batch, None, out),
-            None => self.phase = ProjectionPhase::Idle { cursor, pending_since: None },
-        }
+        let batch = state.history_batch_until(after.through, due.through, due.rows_max)?;
+        Some(self.send(after.epoch, batch, out).through)
     }
 
     /// Rewrites the next current tasks that the database lacks. The last batch records the gap.
@@ -310,39 +409,49 @@ impl Projection {
         if Bug::GapSkipsTaskRewrite.is_on() {
             batch.tasks.clear();
         }
-        let then = next.map(|slot| Rewrite { gap, slot });
-        match then {
+        match next.map(|slot| Rewrite { gap, slot }) {
             // No task in this range is newer than the database. The next turn continues the pass.
             Some(rewrite) if batch.tasks.is_empty() => {
                 self.phase = ProjectionPhase::Behind { epoch, rewrite }
             }
-            Some(_) | None => self.store(now, epoch, batch, then, out),
+            rest => {
+                let target = self.send(epoch, batch, out);
+                let then = rest.map_or(AfterBatch::Nothing, AfterBatch::Rewrite);
+                self.await_batch(now, target, then);
+            }
         }
     }
 
-    fn store(
+    /// Emits a batch, and returns the cursor that the database has after storing it.
+    fn send(
         &mut self,
-        now: Instant,
         epoch: u64,
         mut batch: HistoryBatch,
-        then: Option<Rewrite>,
         out: &mut Outbox<Effect>,
-    ) {
+    ) -> HistoryCursor {
         (batch.cluster, batch.epoch) = (self.cluster, epoch);
-        self.phase =
-            ProjectionPhase::Storing { through: batch.through, then, reopen_at: now + SILENCE_MAX };
+        let through = batch.through;
+        self.delay.set_sent(through);
         out.push(Effect::StoreHistory(Box::new(batch)));
+        HistoryCursor { epoch, through }
+    }
+
+    fn await_batch(&mut self, now: Instant, target: HistoryCursor, then: AfterBatch) {
+        self.phase = ProjectionPhase::Storing { target, then, reopen_at: now + SILENCE_MAX };
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.phase {
-            ProjectionPhase::Idle { pending_since: Some(since), .. } => Some(since + LINGER),
+            ProjectionPhase::Idle { wait: IdleWait::Lingering { since }, .. } => {
+                Some(since + LINGER)
+            }
+            ProjectionPhase::Idle { wait: IdleWait::Held { check_at }, .. } => Some(check_at),
             ProjectionPhase::Closed { reopen_at } | ProjectionPhase::Storing { reopen_at, .. } => {
                 Some(reopen_at)
             }
             ProjectionPhase::Behind { .. } => Some(Instant::from_micros(0)),
             // Without a database, Raft's ticks provide enough turns for counting.
-            ProjectionPhase::Idle { pending_since: None, .. }
+            ProjectionPhase::Idle { wait: IdleWait::NoChanges, .. }
             | ProjectionPhase::Doubtful(_)
             | ProjectionPhase::Disabled { .. } => None,
         }

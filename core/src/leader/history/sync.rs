@@ -40,11 +40,11 @@ pub(crate) struct HistorySync {
 impl HistorySync {
     pub(in crate::leader) fn open(
         &mut self,
-        cluster: ClusterId,
+        config: &LeaderConfig,
         now: Instant,
         out: &mut Outbox<Effect>,
     ) {
-        self.projection = Some(Projection::open(cluster, now, out));
+        self.projection = Some(Projection::open(config, now, out));
     }
 
     /// Handles an opened database. Returns a cursor that needs a ReadIndex round before it is used.
@@ -90,6 +90,13 @@ impl HistorySync {
     ) {
         if let Some(projection) = &mut self.projection {
             projection.on_confirmed(now, cursor, state, out);
+        }
+    }
+
+    /// Handles a reader that waits for the database to have `change` (P9.6).
+    pub(crate) fn on_wanted(&mut self, change: u64) {
+        if let Some(projection) = &mut self.projection {
+            projection.on_wanted(change);
         }
     }
 

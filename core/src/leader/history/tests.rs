@@ -139,6 +139,26 @@ fn changes_dropped_while_the_gap_is_stored_cost_only_the_tasks_that_they_touched
     assert!(further.tasks.is_empty(), "{further:?}");
 }
 
+#[test]
+fn one_full_batch_is_queued_behind_the_batch_in_flight_and_a_failure_drops_both() {
+    let mut state = one_attempt();
+    let mut leader = leading(&state);
+    for n in 0..5 * limits::HISTORY_BATCH_CHANGES_MAX {
+        apply(&mut state, Command::Create(create(&alloc::format!("t{n}"), None)));
+    }
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
+    let out = &mut Outbox::new();
+    leader.history.on_ready(at(1).mono, cursor(EPOCH, 0), &state, out);
+    let (first, second) = (stores(&mut leader, at(1), &state), stores(&mut leader, at(1), &state));
+    assert_eq!(second.after, first.through);
+    assert_eq!(turn(&mut leader, at(1), &state), HistoryEffect::Nothing);
+    leader.history.on_stored(at(2).mono, cursor(EPOCH, first.through), &state, out);
+    assert_eq!(stores(&mut leader, at(2), &state).after, second.through);
+    leader.history.on_failed(at(3).mono, "unplugged".into());
+    leader.history.on_ready(at(3).mono, cursor(EPOCH, first.through), &state, out);
+    assert_eq!(stores(&mut leader, at(3), &state), second);
+}
+
 fn drop_all(state: &mut State) {
     while state.stored() < state.changes() {
         let through = state.changes();

@@ -18,7 +18,13 @@ impl State {
     /// Returns `None` if there are none, or if those changes have left memory. The caller sets
     /// `cluster`, and also `epoch` while the state has none.
     pub fn history_batch(&self, after: u64, max: usize) -> Option<HistoryBatch> {
-        if after < self.stored() || after >= self.changes() {
+        self.history_batch_until(after, self.changes(), max)
+    }
+
+    /// Like [`Self::history_batch`], but ends at change `last` at the latest.
+    pub fn history_batch_until(&self, after: u64, last: u64, max: usize) -> Option<HistoryBatch> {
+        let last = last.min(self.changes());
+        if after < self.stored() || after >= last {
             return None;
         }
         let mut batch = HistoryBatch {
@@ -34,13 +40,13 @@ impl State {
         };
         // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
         // growing these vectors would take half of this function's time.
-        let expected = max.min((self.changes() - after) as usize) / 2 + 1;
+        let expected = max.min((last - after) as usize) / 2 + 1;
         batch.tasks.reserve(expected);
         batch.attempts.reserve(expected);
         let (mut rows, mut bytes) = (0, 0);
         // Superseded changes are cheap to skip but not free, so limit them too.
         let scan = (max as u64).saturating_mul(8);
-        for number in after + 1..=self.changes().min(after.saturating_add(scan)) {
+        for number in after + 1..=last.min(after.saturating_add(scan)) {
             if rows >= max || bytes >= limits::HISTORY_BATCH_BYTES_MAX {
                 break;
             }

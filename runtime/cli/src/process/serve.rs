@@ -3,11 +3,13 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::time::Duration;
 
 use clap::Args;
 use dtask_client::address;
 use dtask_client::credentials::node::CredentialSource;
 use dtask_core::id::NodeId;
+use dtask_core::leader::HistoryPacing;
 use dtask_core::limits;
 use dtask_history::PostgresUrl;
 use dtask_server::serve::config::{DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT};
@@ -147,6 +149,17 @@ pub(crate) struct ServeArgs {
         help_heading = "History database"
     )]
     history_memory: u64,
+    /// How long a busy leader may delay history writes, so that a short task is written only once.
+    /// At most 5s; 0s turns the delay off
+    #[arg(
+        long,
+        env = "DTASK_HISTORY_DELAY",
+        value_name = "DURATION",
+        default_value = "5s",
+        value_parser = parse_history_delay,
+        help_heading = "History database"
+    )]
+    history_delay: Duration,
     /// Hold the cluster at this feature level during an upgrade, so that you can still roll back.
     /// Restart without it to let the level rise
     #[arg(
@@ -238,6 +251,7 @@ impl ServeArgs {
             connections_max: serve::config::connection_limit(1, 0).map_err(failure)?,
             history,
             outbox_bytes_max: self.history_memory,
+            history_delay: Some(self.history_delay),
             max_level: self.max_level,
             credentials,
             own_certificate: self.tls_cert.zip(self.tls_key),
@@ -245,6 +259,13 @@ impl ServeArgs {
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
         })
     }
+}
+
+fn parse_history_delay(text: &str) -> Result<Duration, String> {
+    let millis = u64::try_from(dtask_proto::json::duration::parse(text)?).ok();
+    let max = HistoryPacing::DELAY_MAX;
+    let delay = millis.map(Duration::from_millis).filter(|delay| *delay <= max);
+    delay.ok_or_else(|| format!("must be between 0s and {}s", max.as_secs()))
 }
 
 /// Makes new files private to the user, because a data directory contains task payloads.

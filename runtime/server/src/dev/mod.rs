@@ -154,6 +154,7 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
             connections_max,
             history: HistoryChoice::Sqlite(config.dir.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
+            history_delay: None,
             max_level: None,
             credentials: None,
             own_certificate: None,

@@ -18,7 +18,7 @@ use super::retention::RetentionPasses;
 use crate::host::inbox::NodeHandle;
 use crate::ports::{HistorySink, TroubleCallback};
 
-/// The capacity of the thread's queue. A node has one batch in flight and rarely opens or closes,
+/// The capacity of the thread's queue. A node has 2 batches in flight and rarely opens or closes,
 /// so a full queue means that the thread is stuck. Further commands are dropped.
 const COMMANDS_MAX: usize = 16;
 const RETRY_FIRST: Duration = Duration::from_millis(100);
@@ -155,6 +155,8 @@ impl<W: HistoryWriter> HistoryThread<W> {
     /// Serves one leadership, and returns the command that ended it.
     async fn serve(&mut self, cluster: ClusterId) -> Option<HistoryCommand> {
         let mut pause = Duration::ZERO;
+        // The cursor that a failed batch would have set, until the next batch arrives.
+        let mut unreached = None;
         loop {
             // Back off only after a failure to open or store, because batches are discarded during
             // the backoff. The node may have requested a second open while this thread was
@@ -168,6 +170,7 @@ impl<W: HistoryWriter> HistoryThread<W> {
             pause = (pause * 2).clamp(RETRY_FIRST, RETRY_MAX);
             match self.writer.open(cluster).await.and_then(CursorPosition::checked) {
                 Ok(cursor) => {
+                    unreached.take_if(|through| *through == cursor.through);
                     if self.opened.replace(cursor.epoch) != Some(cursor.epoch) {
                         tracing::info!(cursor.epoch, cursor.through, "history database opened");
                     }
@@ -199,6 +202,9 @@ impl<W: HistoryWriter> HistoryThread<W> {
                     },
                 };
                 match command {
+                    // The node queued it behind the failed batch, and sends both again.
+                    Some(HistoryCommand::Store(batch)) if unreached.take() == Some(batch.after) => {
+                    }
                     Some(HistoryCommand::Store(batch)) => match self.writer.store(&batch).await {
                         Ok(through) => {
                             pause = Duration::ZERO;
@@ -207,6 +213,7 @@ impl<W: HistoryWriter> HistoryThread<W> {
                             self.send(Input::HistoryStored { epoch, through }).await;
                         }
                         Err(error) => {
+                            unreached = (batch.through > batch.after).then_some(batch.through);
                             self.report_failure(&error).await;
                             break;
                         }
@@ -380,6 +387,8 @@ mod tests {
         history.store(batch(0, 5));
         assert_eq!(next_input(&mut inbox), Input::HistoryStored { epoch: 3, through: 5 });
         history.store(batch(5, 9));
+        // This batch was queued behind the one that fails, so it gets no reply.
+        history.store(batch(9, 12));
         assert!(matches!(next_input(&mut inbox), Input::HistoryFailed { .. }));
         assert_eq!(next_input(&mut inbox), Input::HistoryReady { epoch: 3, through: 5 });
         history.store(batch(5, 9));

@@ -130,7 +130,9 @@ impl Peers {
             EnvelopeBody::Raft(messages) if messages.is_empty() && envelope.vitals.is_none() => {
                 return;
             }
-            EnvelopeBody::Raft(_) | EnvelopeBody::Snapshot(_) => &link.append,
+            EnvelopeBody::Raft(_)
+            | EnvelopeBody::Snapshot(_)
+            | EnvelopeBody::HistoryWanted { .. } => &link.append,
             EnvelopeBody::Introduce { .. }
             | EnvelopeBody::Founders { .. }
             | EnvelopeBody::Reject { .. }

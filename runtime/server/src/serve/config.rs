@@ -57,6 +57,8 @@ pub struct ServeConfig {
     pub history: HistoryChoice,
     /// The size limit of the history backlog, in bytes.
     pub outbox_bytes_max: u64,
+    /// How long a busy leader may delay history writes; `None` selects the default.
+    pub history_delay: Option<std::time::Duration>,
     /// The feature level at which this node holds the cluster; `None` lets the level rise.
     pub max_level: Option<u32>,
     /// The cluster key or node certificate. `None` disables TLS and authentication.
@@ -244,6 +246,7 @@ mod tests {
             connections_max: 1_000,
             history: HistoryChoice::None,
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
+            history_delay: None,
             max_level: None,
             credentials: None,
             own_certificate: None,

@@ -154,6 +154,7 @@ fn start_with(
         addresses: Addresses { grpc: own_grpc.into(), http: own_http.into() },
         peers: config.peers,
         outbox_bytes_max: config.outbox_bytes_max,
+        history_delay: config.history_delay,
         max_level: config.max_level,
         snapshot_log_bytes_min: config.snapshot_log_bytes_min,
         opened,
@@ -209,6 +210,7 @@ struct ThreadParts {
     addresses: Addresses,
     peers: Vec<(NodeId, String)>,
     outbox_bytes_max: u64,
+    history_delay: Option<std::time::Duration>,
     max_level: Option<u32>,
     snapshot_log_bytes_min: Option<u64>,
     opened: OpenedLog,
@@ -281,6 +283,7 @@ fn node_config(parts: &ThreadParts, incarnation: Incarnation) -> NodeConfig {
     node.addresses = parts.addresses.clone();
     node.peers = parts.peers.iter().map(|(id, at)| (*id, at.as_str().into())).collect();
     node.outbox_bytes_max = parts.outbox_bytes_max;
+    node.history_pacing.delay = parts.history_delay.unwrap_or(node.history_pacing.delay);
     node.max_level = parts.max_level.unwrap_or(node.max_level);
     if let Some(bytes) = parts.snapshot_log_bytes_min {
         node.snapshot_log_bytes_min = bytes;

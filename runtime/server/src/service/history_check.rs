@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ClusterView, Reply, Request};
+use dtask_core::node::Input;
 use dtask_history::read::{HistoryRead, HistoryUnavailable};
 use tokio::time::Instant;
 use tonic::Code;
@@ -15,6 +16,9 @@ use super::{Api, unexpected_reply};
 
 /// How long a successful check is trusted. An operator can replace the database at any time.
 const VERIFIED_FOR: Duration = Duration::from_secs(5);
+
+/// How often a waiting reader asks the leader again, because the request can be lost.
+const WANT_EVERY: Duration = Duration::from_millis(250);
 
 /// When the history database was last verified to belong to this cluster.
 #[derive(Debug, Default)]
@@ -44,6 +48,28 @@ impl Api {
                       longer in memory; retry later";
         Err(ApiError::new(Code::Unavailable, Reason::HistoryUnavailable, detail)
             .retry_after_ms(2_000))
+    }
+
+    /// Tells the leader that a reader waits for `change`, so that it is not delayed (P9.6).
+    pub(super) async fn want_history(&self, change: u64) {
+        let _or_stopped = self.node.send(Input::HistoryWanted { change }).await;
+    }
+
+    /// Waits until the database has `change`, which may not have been sent to it yet. Returns false
+    /// if that takes longer than `within`.
+    pub(super) async fn await_history(
+        &self,
+        history: &dyn HistoryRead,
+        change: u64,
+        within: Duration,
+    ) -> bool {
+        let mut covered = history.covers(change, within);
+        loop {
+            self.want_history(change).await;
+            if let Ok(is_covered) = tokio::time::timeout(WANT_EVERY, &mut covered).await {
+                return is_covered;
+            }
+        }
     }
 
     /// The history reader, limited by the caller's quota. It does not verify the database.

@@ -1,11 +1,12 @@
-//! Reads from a history database that is readable but incomplete: it is behind, or rejected a row.
+//! Reads from a history database that is readable but incomplete: it is behind, its writes are
+//! delayed, or it rejected a row.
 
 use dtask_proto::v1;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::http::{HttpReply, call};
-use super::nodes::{TestCluster, submit, task};
+use super::nodes::{TestCluster, submit, submit_all, task};
 
 /// Makes every write fail with an error that is not a data error, as a full disk does.
 const STOP_WRITES: &str =
@@ -156,5 +157,37 @@ async fn rejected_rows_are_reported_and_never_read_as_missing_or_outdated() {
     assert!(troubles.text.contains("dtask_rejected"), "{}", troubles.text);
     let retried = call(&cluster, 0, "POST /v1/tasks/a/retry", "", "").await;
     assert_eq!(retried.status, 200, "other tasks are not affected: {}", retried.text);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn list_on_any_node_is_complete_while_a_busy_leader_delays_writes() {
+    let cluster = TestCluster::start(3, None);
+    let _worker = cluster.worker();
+    let leader = cluster.leader().await;
+    let (mut client, mut loader) = (cluster.tasks(leader).await, cluster.tasks(leader).await);
+    submit(&mut client, task("running", "stays")).await;
+    let load = async {
+        for round in 0.. {
+            submit_all(&mut loader, (0..100).map(|n| task(&format!("{round}-{n}"), "idle"))).await;
+            tokio::time::sleep(std::time::Duration::from_millis(80)).await;
+        }
+    };
+    let lists = async {
+        for node in [leader, (leader + 1) % 3] {
+            let is_held = async || (cluster.view(leader).await.history_lag >= 500).then_some(());
+            cluster.until("changes are held back", is_held).await;
+            let name = format!("latest{node}");
+            submit(&mut client, task(&name, &name)).await;
+            let page = call(&cluster, node, &format!("GET /v1/tasks?type={name}"), "", "").await;
+            let found = (&page.body["tasks"][0]["id"], &page.body["partial"]);
+            assert_eq!(found, (&json!(name), &json!(false)), "{}", page.text);
+        }
+    };
+    tokio::select! {
+        () = load => unreachable!("the load does not end"),
+        () = lists => {}
+    }
+    all_stored(&cluster).await;
     cluster.stop_all().await;
 }

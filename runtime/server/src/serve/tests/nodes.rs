@@ -72,6 +72,7 @@ impl TestCluster {
             connections_max: 1_000,
             history: HistoryChoice::Sqlite(self.folder.path().join("history.db")),
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
+            history_delay: None,
             max_level: self.max_level,
             credentials: None,
             own_certificate: None,

@@ -87,6 +87,7 @@ impl EventReader {
     async fn poll(&mut self) -> Result<Option<Vec<v1::Event>>, HistoryDown> {
         let history =
             self.api.verified_history().await.map_err(|_| HistoryDown)?.ok_or(HistoryDown)?;
+        self.api.want_history(self.after.saturating_add(1)).await;
         let Some(changes) = history.changes(self.after).await.map_err(|_| HistoryDown)? else {
             return Ok(None);
         };

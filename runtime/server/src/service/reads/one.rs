@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Reply, Request};
 use dtask_core::id::Token;
+use dtask_core::leader::HistoryPacing;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_history::read::{HistoryRead, RejectedQuery};
@@ -20,6 +21,8 @@ use crate::service::{Api, unexpected_reply};
 pub(in crate::service) const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// How long a stale read waits for the cursor of a database that seems to be behind.
 const STALE_CATCH_UP_MAX: Duration = Duration::from_millis(200);
+/// How long a stale read waits for changes that a busy leader may be holding back (P9.6).
+const STALE_DELAYED_MAX: Duration = Duration::from_secs(1);
 /// How long to wait for the leader when it only adds details to a response.
 pub(super) const DETAILS_MAX: Duration = Duration::from_secs(1);
 /// How far this node may lag behind the leader and still be ready.
@@ -92,7 +95,7 @@ impl Api {
 
     /// Waits until this node has applied everything committed so far, and the database has stored
     /// it. Returns false if the database stays behind. A stale read waits for neither, unless the
-    /// history backlog is already older than `CATCH_UP_MAX`.
+    /// history backlog is already older than `CATCH_UP_MAX`, or large enough to have been held back.
     pub(in crate::service) async fn catch_up(
         &self,
         history: &dyn HistoryRead,
@@ -100,11 +103,18 @@ impl Api {
     ) -> Result<bool, ApiError> {
         if stale {
             let view = self.local_view().await?;
-            let keeps_up = Duration::from_millis(view.history_age_ms) < CATCH_UP_MAX;
-            return Ok(keeps_up || history.covers(view.changes, STALE_CATCH_UP_MAX).await);
+            let age = Duration::from_millis(view.history_age_ms);
+            let keeps_up = age < CATCH_UP_MAX;
+            let may_be_held = view.history_lag >= HistoryPacing::DEFAULT.busy_changes
+                && age < HistoryPacing::DELAY_MAX + CATCH_UP_MAX;
+            if keeps_up && !may_be_held {
+                return Ok(true);
+            }
+            let within = if may_be_held { STALE_DELAYED_MAX } else { STALE_CATCH_UP_MAX };
+            return Ok(self.await_history(history, view.changes, within).await || keeps_up);
         }
         let changes = self.read_barrier().await?;
-        Ok(history.covers(changes, CATCH_UP_MAX).await)
+        Ok(self.await_history(history, changes, CATCH_UP_MAX).await)
     }
 
     /// Waits until this node has applied all committed entries. Returns the latest change number.
@@ -149,7 +159,8 @@ impl Api {
         let mut row = read().await?;
         if row.is_none() && stale && level {
             // The execution may be in memory, where it cannot be found without its task's id.
-            level = history.covers(self.local_view().await?.changes, CATCH_UP_MAX).await;
+            let changes = self.local_view().await?.changes;
+            level = self.await_history(history, changes, CATCH_UP_MAX).await;
             row = read().await?;
         }
         if let Some(running) = row.take_if(|row| row.view.outcome.is_none()) {
