@@ -1,7 +1,7 @@
 //! The leases of open attempts (P7.3, P7.6, P7.8). The leader times each on its monotonic clock,
 //! and never ends one earlier than its worker expects.
 
-use alloc::collections::{BTreeMap, BinaryHeap};
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -51,6 +51,7 @@ pub enum AttemptExpiry {
 #[derive(Debug, Default)]
 pub struct Leases {
     open: BTreeMap<Token, Lease>,
+    by_instance: BTreeSet<(InstanceId, Token)>,
     progress: BTreeMap<Token, ProgressView>,
     /// The next deadline of each lease. An entry may be too early, or belong to a closed attempt.
     heap: BinaryHeap<Reverse<(Instant, Token)>>,
@@ -94,6 +95,7 @@ impl Leases {
             stop_by: None,
         };
         self.open.insert(token, lease);
+        self.by_instance.insert((instance, token));
         self.heap.push(Reverse((lease.next_deadline(), token)));
     }
 
@@ -133,6 +135,9 @@ impl Leases {
 
     pub fn close(&mut self, token: Token) -> Option<Lease> {
         let lease = self.open.remove(&token);
+        if let Some(lease) = &lease {
+            self.by_instance.remove(&(lease.instance, token));
+        }
         self.progress.remove(&token);
         if self.heap.len() > 2 * self.open.len() + 64 {
             self.rebuild();
@@ -161,6 +166,12 @@ impl Leases {
 
     pub fn iter(&self) -> impl Iterator<Item = (Token, &Lease)> {
         self.open.iter().map(|(token, lease)| (*token, lease))
+    }
+
+    /// The leases of one worker, in order of fencing token.
+    pub fn held_by(&self, instance: InstanceId) -> impl Iterator<Item = (Token, &Lease)> {
+        let own = self.by_instance.range((instance, Token(0))..=(instance, Token(u64::MAX)));
+        own.filter_map(|(_, token)| Some((*token, self.open.get(token)?)))
     }
 
     /// Extends every lease by `gap`, during which this process was paused (P7.8).
@@ -269,6 +280,17 @@ mod tests {
     #[test]
     fn another_instance_extends_nothing() {
         assert!(!one_lease().extend(at(1), Token(1), InstanceId(8)));
+    }
+
+    #[test]
+    fn worker_holds_only_its_own_open_leases() {
+        let mut leases = one_lease();
+        leases.start(at(0), Token(2), TARGET, (InstanceId(8), TTL), HOUR);
+        leases.start(at(0), Token(3), TARGET, (WORKER, TTL), HOUR);
+        leases.start(at(0), Token(4), TARGET, (WORKER, TTL), HOUR);
+        leases.close(Token(3));
+        let held: Vec<Token> = leases.held_by(WORKER).map(|(token, _)| token).collect();
+        assert_eq!((held, leases.by_instance.len()), ([Token(1), Token(4)].into(), 3));
     }
 
     #[test]

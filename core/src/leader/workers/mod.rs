@@ -314,15 +314,9 @@ impl Workers {
         state: &State,
     ) {
         let held: BTreeSet<Token> = held.iter().copied().collect();
-        let is_own = |(_, lease): &(Token, &Lease)| lease.instance == instance;
-        let named = held.iter().filter_map(|token| Some((*token, self.leases.lease(*token)?)));
-        let mut own: Vec<_> = named.filter(is_own).collect();
-        // Usually `held` is complete, so 10,000 reconnecting workers do not each scan every lease.
-        if own.len() < self.sessions.load(instance).running as usize {
-            own = self.leases.iter().filter(is_own).collect();
-        }
-        let own: Vec<_> = own
-            .into_iter()
+        let own: Vec<_> = self
+            .leases
+            .held_by(instance)
             .filter(|(_, lease)| !lease.is_over(now))
             .map(|(token, lease)| (token, lease.target, lease.sent))
             .collect();
