@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dtask_core::frame::Hello;
 use dtask_core::id::{IndexKey, InstanceId, SessionId};
-use dtask_core::leader::dispatch::{SlotPool, pair};
+use dtask_core::leader::dispatch::Planner;
 use dtask_core::leader::workers::sessions::Sessions;
 use dtask_core::limits::{ENTRY_COMMANDS_MAX, LEASE_TTL};
 use dtask_core::machine::Outbox;
@@ -68,6 +68,7 @@ fn state(queues: usize, runs: usize, concurrency: Option<u32>) -> State {
                     start: Start::Ready,
                     open: None,
                     archived_upstreams: Vec::new(),
+                    absent_as_of: None,
                     trace: "",
                 }));
             }
@@ -97,6 +98,7 @@ fn create(id: &str, priority: u8) -> Command<'_> {
         start,
         open,
         archived_upstreams: Vec::new(),
+        absent_as_of: None,
         trace: "",
     })
 }
@@ -184,12 +186,12 @@ fn cpu() -> Duration {
 }
 
 fn measure(name: &str, state: &State) {
-    let (mut sessions, mut slots) = (workers(), SlotPool::default());
+    let (mut sessions, mut planner) = (workers(), Planner::default());
     let (begun, mut plans) = (cpu(), 0);
     while cpu() - begun < CASE_DURATION {
         for _ in 0..100 {
-            slots.refresh(NOW, &mut sessions);
-            let (pairings, _) = pair(START, state, (&mut slots, &sessions), ENTRY_COMMANDS_MAX);
+            planner.refresh(NOW, START, state, &mut sessions);
+            let pairings = planner.pair(START, state, &sessions, ENTRY_COMMANDS_MAX);
             assert_eq!(black_box(pairings).len(), 10);
         }
         plans += 100;

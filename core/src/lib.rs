@@ -11,6 +11,8 @@ extern crate alloc;
 
 #[cfg(feature = "node")]
 pub mod api;
+#[cfg(feature = "node")]
+mod change_list;
 pub mod client;
 #[cfg(feature = "node")]
 pub mod consensus;

@@ -19,6 +19,7 @@ const CORE: Layers = Layers {
     folder: "core/src",
     prefix: "crate::",
     base: &[
+        "change_list",
         "id",
         "time",
         "limits",

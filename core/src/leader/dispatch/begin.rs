@@ -2,80 +2,63 @@
 //! leader also chooses the workers (P18.7).
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::cell::LazyCell;
 
 use super::Pairing;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::leader::workers::Workers;
 use crate::limits;
-use crate::spec::steps;
 use crate::state::{ClassId, Command, ReadyRun, State};
 use crate::time::{Instant, Timestamp};
 
-/// Plans the `Begin` commands of workflows and broadcasts.
-#[derive(Debug, Default)]
-pub(super) struct WorkflowStarter {
-    /// For each broadcast class that no worker can run: the class's `generation`, which detects a
-    /// reused id, and the number of worker arrivals that were already checked.
-    unmet: BTreeMap<ClassId, (u64, u64)>,
-}
-
-impl WorkflowStarter {
-    /// Begins the oldest ready runs, up to about 1,000 steps per entry (P1.5).
-    pub(super) fn plan(
-        &mut self,
-        now: Instant,
-        at: Timestamp,
-        state: &State,
-        opens: &[Pairing],
-        workers: &Workers,
-        drafts: &mut Drafts,
-    ) {
-        // While due alarms are pending, workflows that have already begun go first.
-        if state.is_plain() || state.has_overdue_alarms() {
+/// Begins the oldest ready runs of `classes`, up to about 1,000 steps per entry (P1.5). `opens` are
+/// the starts of the same plan.
+pub(super) fn plan(
+    now: Instant,
+    at: Timestamp,
+    state: &State,
+    (classes, opens): (&[ClassId], &[Pairing]),
+    workers: &Workers,
+    drafts: &mut Drafts,
+) {
+    // While due alarms are pending, workflows that have already begun go first.
+    if classes.is_empty() || state.is_plain() || state.has_overdue_alarms() {
+        return;
+    }
+    let sessions = workers.sessions();
+    let reconnected = LazyCell::new(|| workers.registry().have_workers_reconnected(now, sessions));
+    // `Begin` commands precede `opens` in the entry, so they must not take a concurrency key from
+    // an older run.
+    let keyed_opens: BTreeSet<_> = opens.iter().filter_map(|open| open.key_position).collect();
+    let free = |run: &ReadyRun| {
+        let is_first = |key| keyed_opens.range((key, 0)..(key, run.sequence)).next().is_none();
+        !state.is_key_full(run.key) && run.key.is_none_or(is_first)
+    };
+    let (mut worker_sets, mut runs) = (Vec::<Vec<Box<str>>>::new(), Vec::new());
+    for &class in classes {
+        let Some((queue, kind, needs)) = state.names_of(class) else { continue };
+        let mut names = BTreeSet::new();
+        if needs.broadcast && *reconnected {
+            let able = sessions.serving(queue, kind).filter(|it| it.meets(needs));
+            names.extend(able.map(|session| &session.hello.name));
+        }
+        if !names.is_empty() || !needs.broadcast {
+            let first = state.ready(class).filter(free).take(limits::ENTRY_COMMANDS_MAX);
+            runs.extend(first.map(|run| (run, worker_sets.len())));
+            worker_sets.push(names.into_iter().take(limits::STEPS_MAX).cloned().collect());
+        }
+    }
+    runs.sort_unstable_by_key(|(run, _)| run.sequence);
+    let mut begun = 0;
+    for (ReadyRun { target, .. }, set) in runs {
+        let workers: Vec<&str> = worker_sets[set].iter().map(|name| &**name).collect();
+        begun += 1 + workers.len() + state.steps_len(target);
+        drafts.push(at, &Command::Begin { target, workers }, Origin::Begin);
+        if begun >= limits::STEPS_MAX {
             return;
-        }
-        let sessions = workers.sessions();
-        // `Begin` commands precede `opens` in the entry, so they must not take a concurrency key
-        // from an older run.
-        let keyed_opens: BTreeSet<_> = opens.iter().filter_map(|open| open.key_position).collect();
-        let free = |run: &ReadyRun| {
-            let is_first = |key| keyed_opens.range((key, 0)..(key, run.sequence)).next().is_none();
-            !state.is_key_full(run.key) && run.key.is_none_or(is_first)
-        };
-        let (mut worker_sets, mut runs) = (Vec::<Vec<Box<str>>>::new(), Vec::new());
-        for line in state.startable_queues(at) {
-            let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
-            let mut names = BTreeSet::new();
-            if needs.broadcast && workers.registry().have_workers_reconnected(now, sessions) {
-                // Thousands of broadcasts may have no worker, so only new arrivals are checked.
-                let known =
-                    self.unmet.get(&line.class).filter(|(born, _)| *born == line.generation);
-                let mut new = sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));
-                if !new.any(|it| sessions.serves(it, queue, kind) && it.meets(needs)) {
-                    self.unmet.insert(line.class, (line.generation, sessions.arrivals()));
-                    continue;
-                }
-                let able = sessions.serving(queue, kind).filter(|it| it.meets(needs));
-                names.extend(able.map(|session| &session.hello.name));
-            }
-            if !names.is_empty() || kind == steps::KIND && !needs.broadcast {
-                let first = state.ready(line.class).filter(free).take(limits::ENTRY_COMMANDS_MAX);
-                runs.extend(first.map(|run| (run, worker_sets.len())));
-                worker_sets.push(names.into_iter().take(limits::STEPS_MAX).cloned().collect());
-            }
-        }
-        runs.sort_unstable_by_key(|(run, _)| run.sequence);
-        let mut begun = 0;
-        for (ReadyRun { target, .. }, set) in runs {
-            let workers: Vec<&str> = worker_sets[set].iter().map(|name| &**name).collect();
-            begun += 1 + workers.len() + state.steps_len(target);
-            drafts.push(at, &Command::Begin { target, workers }, Origin::Begin);
-            if begun >= limits::STEPS_MAX {
-                return;
-            }
         }
     }
 }

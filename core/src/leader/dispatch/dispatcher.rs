@@ -1,8 +1,10 @@
 //! Turns dispatch decisions into commands, and reserves each slot that a command is given until
 //! that command is applied or lost (P2.3).
 
-use super::begin::WorkflowStarter;
-use super::{Pairing, SlotPool, pair};
+use alloc::boxed::Box;
+
+use super::observer::{DispatchEvent, DispatchObserver};
+use super::{Pairing, Planner, begin};
 use crate::id::InstanceId;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
@@ -21,9 +23,9 @@ const WAKING_MAX: usize = 100;
 /// Assigns free worker slots: first to ready runs, then to runs that the plan creates (P2.2).
 #[derive(Debug, Default)]
 pub(in crate::leader) struct Dispatcher {
-    pool: SlotPool,
-    starter: WorkflowStarter,
+    planner: Planner,
     next_start: Option<Timestamp>,
+    pub(super) observer: Option<Box<dyn DispatchObserver>>,
 }
 
 impl Dispatcher {
@@ -34,9 +36,12 @@ impl Dispatcher {
         state: &State,
         sessions: &mut Sessions,
     ) {
-        self.pool.evict_stale(state.classes_len());
-        self.pool.refresh(now, sessions);
-        Self::mark_waking(at, state, &mut self.pool);
+        self.planner.refresh(now, at, state, sessions);
+        self.withhold_for_waking(at, state);
+        self.report(DispatchEvent::Began { now, at, state, sessions });
+        if self.planner.is_building() {
+            self.report(DispatchEvent::WithheldAll);
+        }
     }
 
     /// Starts ready runs on free slots, and begins workflows and broadcasts.
@@ -48,18 +53,30 @@ impl Dispatcher {
         workers: &mut Workers,
         drafts: &mut Drafts,
     ) {
-        let (pairings, complete) = pair(at, state, (&mut self.pool, workers.sessions()), OPENS_MAX);
-        self.starter.plan(now, at, state, &pairings, workers, drafts);
+        if self.planner.is_building() {
+            self.next_start = Some(at);
+            return;
+        }
+        let sessions = workers.sessions();
+        let pairings = self.planner.pair(at, state, sessions, OPENS_MAX);
+        let beginning = self.planner.beginning(state, sessions);
+        begin::plan(now, at, state, (&beginning, &pairings), workers, drafts);
         self.next_start = state.next_start(at);
+        self.report(DispatchEvent::Paired {
+            state,
+            sessions,
+            pairings: &pairings,
+            beginning: &beginning,
+            next_start: self.next_start,
+        });
+        if pairings.len() >= OPENS_MAX {
+            self.withhold_for_ready(at, state);
+        }
         let sessions = workers.sessions_mut();
         for Pairing { target, attempt, instance, slots, .. } in pairings {
-            sessions.started(instance);
             sessions.reserve(instance, slots);
             let command = Command::Open(Open { target, attempt, instance });
             drafts.push(at, &command, Origin::Open { instance, slots });
-        }
-        if !complete {
-            self.withhold_for_ready(at, state);
         }
     }
 
@@ -70,22 +87,26 @@ impl Dispatcher {
         profile: &Profile,
         sessions: &mut Sessions,
     ) -> Option<InstanceId> {
-        let instance = self.pool.take_unwanted(&profile.queue, &profile.kind)?;
-        sessions.reserve(instance, 1);
-        Some(instance)
+        let (queue, kind) = (&*profile.queue, &*profile.kind);
+        let instance = self.planner.take_unwanted(queue, kind);
+        self.report(DispatchEvent::Reserved { queue, kind, instance });
+        instance.inspect(|instance| sessions.reserve(*instance, 1))
     }
 
     /// Keeps the slots that ready runs could use from the new runs of this plan.
     pub(in crate::leader) fn withhold_for_ready(&mut self, at: Timestamp, state: &State) {
-        self.pool.mark_wanted(at, state);
+        self.planner.withhold_for_ready(state);
+        self.report(DispatchEvent::WithheldForReady { at, state });
     }
 
     /// Keeps all slots from the new runs of this plan.
     pub(in crate::leader) fn withhold_all(&mut self) {
-        self.pool.clear();
+        self.planner.withhold_all();
+        self.report(DispatchEvent::WithheldAll);
     }
 
-    /// When a rate limit next lets a ready run start, as of the latest plan.
+    /// When a rate limit next lets a ready run start, as of the latest plan. While the index is
+    /// being built, it is the time of that plan, so that the next one follows immediately.
     pub(in crate::leader) const fn next_start(&self) -> Option<Timestamp> {
         self.next_start
     }
@@ -96,17 +117,23 @@ impl Dispatcher {
     ///
     /// Only workers that can serve the waking runs are affected, so other submits still start
     /// within one commit. Each due timer is examined in every turn until it is applied.
-    fn mark_waking(at: Timestamp, state: &State, pool: &mut SlotPool) {
-        if state.next_wake().is_none_or(|due| due > at) || pool.is_full() {
+    fn withhold_for_waking(&mut self, at: Timestamp, state: &State) {
+        if state.next_wake().is_none_or(|due| due > at) || self.planner.is_full() {
             return;
         }
         for (seen, class) in state.waking(at).enumerate() {
             if seen == WAKING_MAX {
-                return pool.want_all();
+                return self.planner.withhold_all();
             }
             if let Some((queue, kind)) = class {
-                pool.want(queue, kind);
+                self.planner.withhold(queue, kind);
             }
+        }
+    }
+
+    fn report(&mut self, event: DispatchEvent<'_>) {
+        if let Some(observer) = &mut self.observer {
+            observer.observe(event);
         }
     }
 }

@@ -3,23 +3,35 @@
 //! The state changes only when the plan is applied, so this module tracks the runs taken so far.
 //! The next run of a concurrency key joins the end of its ready queue, as it will in the state.
 
-use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use super::pools::PoolId;
 use crate::seeded_bugs::Bug;
-use crate::state::{ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyQueue, ReadyRun, State};
+use crate::state::{ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyRun, State};
 use crate::time::Timestamp;
 
 /// The first position for runs that join a ready queue during the plan, above any in the state.
 const JOINED_START: u64 = 1 << 62;
 
+/// A run's place in dispatch order. The lowest value goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    priority: Reverse<u8>,
+    position: u64,
+    pub(super) class: ClassId,
+}
+
+/// A ready queue that the plan has opened, as a position in `DispatchOrder::lines`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Line(usize);
+
 /// The plan's position in one ready queue.
 #[derive(Debug)]
 struct QueueCursor {
     class: ClassId,
-    /// The index of the queue's class in the slot pool.
-    served: usize,
+    pool: PoolId,
     /// The index into `left`, if the task queue has a limit.
     budget: Option<usize>,
     rest: ReadyCursor,
@@ -27,63 +39,53 @@ struct QueueCursor {
 
 /// A ready run that may start next, with the ready queue that it comes from.
 #[derive(Clone, Copy, Debug)]
-pub struct Candidate {
-    line: usize,
+pub(super) struct Candidate {
+    line: Line,
     position: u64,
-    pub run: ReadyRun,
-    /// The index of the run's class in the slot pool.
-    pub served: usize,
+    pub(super) run: ReadyRun,
+    pub(super) class: ClassId,
+    pub(super) pool: PoolId,
 }
 
-/// A merged view of all ready queues that honours queue limits and concurrency keys.
+/// A merged view of the ready queues that the plan has reached. It honors queue limits and
+/// concurrency keys.
 #[derive(Debug)]
-pub struct DispatchOrder<'a> {
+pub(super) struct DispatchOrder<'a> {
     state: &'a State,
+    at: Timestamp,
     lines: Vec<QueueCursor>,
-    /// The head of each ready queue, and the runs that joined during the plan. A head that was
-    /// taken meanwhile stands for the run after it.
-    heads: BinaryHeap<(u8, Reverse<u64>, Reverse<usize>)>,
-    /// The ready queues by the sequence number of their oldest run. Built on first use.
-    by_age: Option<BTreeSet<(u64, usize)>>,
+    by_class: BTreeMap<ClassId, Line>,
+    /// The head of each merged ready queue, and the runs that joined during the plan. A head that
+    /// was taken meanwhile stands for the run after it.
+    heads: BinaryHeap<Reverse<(Rank, Line)>>,
+    budgets: BTreeMap<QueueId, usize>,
     /// How many more runs may start in each limited task queue.
     left: Vec<u32>,
     /// How many more runs may start for each concurrency key that the plan has used.
     keys: BTreeMap<KeyId, u32>,
     /// The runs that wait behind those keys, by ready queue, key and priority.
-    behind: BTreeMap<(usize, KeyId, u8), KeyWaiters<'a>>,
+    behind: BTreeMap<(Line, KeyId, u8), KeyWaiters<'a>>,
     /// The runs that joined a ready queue during the plan, by position.
     joined: BTreeMap<u64, ReadyRun>,
     last_position: u64,
 }
 
+impl Rank {
+    pub(super) const fn of(run: &ReadyRun, class: ClassId) -> Self {
+        Self { priority: Reverse(run.priority), position: run.sequence, class }
+    }
+}
+
 impl<'a> DispatchOrder<'a> {
-    /// Merges the ready queues whose runs may start at `at` and for which `served` returns a class.
-    pub fn of(
-        state: &'a State,
-        at: Timestamp,
-        mut served: impl FnMut(&ReadyQueue) -> Option<usize>,
-    ) -> Self {
-        let (mut lines, mut firsts) = (Vec::new(), Vec::new());
-        let (mut left, mut budgets) = (Vec::new(), BTreeMap::<QueueId, usize>::new());
-        for line in state.startable_queues(at) {
-            let Some(served) = served(&line) else { continue };
-            let rest = state.ready_cursor(line.class);
-            let Some(first) = state.first_of(&rest) else { continue };
-            let budget = (line.capacity < u32::MAX).then(|| {
-                *budgets.entry(line.queue).or_insert_with(|| {
-                    left.push(line.capacity);
-                    left.len() - 1
-                })
-            });
-            firsts.push((first.priority, Reverse(first.sequence), Reverse(lines.len())));
-            lines.push(QueueCursor { class: line.class, served, budget, rest });
-        }
+    pub(super) fn new(state: &'a State, at: Timestamp) -> Self {
         Self {
             state,
-            lines,
-            heads: firsts.into(),
-            by_age: None,
-            left,
+            at,
+            lines: Vec::new(),
+            by_class: BTreeMap::new(),
+            heads: BinaryHeap::new(),
+            budgets: BTreeMap::new(),
+            left: Vec::new(),
             keys: BTreeMap::new(),
             behind: BTreeMap::new(),
             joined: BTreeMap::new(),
@@ -91,60 +93,76 @@ impl<'a> DispatchOrder<'a> {
         }
     }
 
-    /// Removes the next run in priority order. [`Self::advance`] must then restore its queue.
-    pub fn first(&mut self) -> Option<Candidate> {
-        while let Some((_, Reverse(position), Reverse(line))) = self.heads.pop() {
-            let planned = &self.lines[line];
-            if !may_start(planned, &self.left) {
-                continue;
-            }
-            let served = planned.served;
-            if let Some(run) = self.joined.remove(&position) {
-                if !self.is_key_exhausted(&run) {
-                    return Some(Candidate { line, position, run, served });
-                }
-                continue;
-            }
-            let Some(run) = self.state.first_of(&planned.rest) else { continue };
-            if run.sequence == position && !self.is_key_exhausted(&run) {
-                return Some(Candidate { line, position, run, served });
-            }
-            self.push_head(line);
-        }
-        None
-    }
-
-    pub fn oldest(&mut self, could: impl Fn(usize) -> bool) -> Option<Candidate> {
-        if self.by_age.is_none() {
-            let age = |line: &QueueCursor| self.state.oldest_of(&line.rest).map(|run| run.sequence);
-            let ages = self.lines.iter().enumerate();
-            let ages = ages.filter_map(|(number, line)| Some((age(line)?, number)));
-            self.by_age = Some(ages.collect());
-        }
-        let mut from = (0, 0);
-        while let Some(&(age, line)) = self.by_age.iter().flat_map(|it| it.range(from..)).next() {
-            let planned = &self.lines[line];
-            let run = self.state.oldest_of(&planned.rest)?;
-            let blocked = Bug::FullKeyBlocksOldestRun.is_on() && self.is_key_exhausted(&run);
-            if blocked || !could(planned.served) || !may_start(planned, &self.left) {
-                from = (age, line + 1);
-            } else if self.is_key_exhausted(&run) {
-                // Another run took this key's last permit, so move on to the next run.
-                self.skip(line, &run);
-            } else {
-                return Some(Candidate {
-                    line,
-                    position: run.sequence,
-                    run,
-                    served: planned.served,
+    /// The ready queue of a class, or `None` if its task queue allows no more starts in this plan.
+    pub(super) fn open(&mut self, class: ClassId, pool: PoolId) -> Option<Line> {
+        let line = match self.by_class.get(&class) {
+            Some(line) => *line,
+            None => {
+                let ready = self.state.startable(class, self.at)?;
+                let budget = (ready.capacity < u32::MAX).then(|| {
+                    *self.budgets.entry(ready.queue).or_insert_with(|| {
+                        self.left.push(ready.capacity);
+                        self.left.len() - 1
+                    })
                 });
+                let (line, rest) = (Line(self.lines.len()), self.state.ready_cursor(class));
+                self.lines.push(QueueCursor { class, pool, budget, rest });
+                self.by_class.insert(class, line);
+                line
             }
+        };
+        self.may_start(line).then_some(line)
+    }
+
+    /// Merges a ready queue into the order, from its first run whose key allows it to start.
+    pub(super) fn merge(&mut self, line: Line) {
+        while let Some(run) = self.state.first_of(&self.lines[line.0].rest) {
+            if !self.is_key_exhausted(&run) {
+                return self.heads.push(Reverse((Rank::of(&run, self.lines[line.0].class), line)));
+            }
+            self.skip(line, &run);
         }
+    }
+
+    /// The rank of the entry that [`Self::pop`] removes next.
+    pub(super) fn peek(&self) -> Option<Rank> {
+        self.heads.peek().map(|Reverse((rank, _))| *rank)
+    }
+
+    /// Removes the first entry, and returns its run unless the entry is out of date. After a run is
+    /// returned, [`Self::advance`] must restore its queue.
+    pub(super) fn pop(&mut self) -> Option<Candidate> {
+        let Reverse((Rank { position, .. }, line)) = self.heads.pop()?;
+        if !self.may_start(line) {
+            return None;
+        }
+        if let Some(run) = self.joined.remove(&position) {
+            return (!self.is_key_exhausted(&run)).then(|| self.candidate(line, position, run));
+        }
+        let run = self.state.first_of(&self.lines[line.0].rest)?;
+        if run.sequence == position && !self.is_key_exhausted(&run) {
+            return Some(self.candidate(line, position, run));
+        }
+        self.merge(line);
         None
     }
 
-    pub fn take(&mut self, next: &Candidate) {
-        if let Some(budget) = self.lines[next.line].budget {
+    /// The oldest run of a ready queue, of any priority, whose key allows it to start.
+    pub(super) fn oldest(&mut self, line: Line) -> Option<Candidate> {
+        loop {
+            let run = self.state.oldest_of(&self.lines[line.0].rest)?;
+            if !self.is_key_exhausted(&run) {
+                return Some(self.candidate(line, run.sequence, run));
+            }
+            if Bug::FullKeyBlocksOldestRun.is_on() {
+                return None;
+            }
+            self.skip(line, &run);
+        }
+    }
+
+    pub(super) fn take(&mut self, next: &Candidate) {
+        if let Some(budget) = self.lines[next.line.0].budget {
             self.left[budget] -= 1;
         }
         if next.position < JOINED_START {
@@ -156,23 +174,23 @@ impl<'a> DispatchOrder<'a> {
     }
 
     /// Restores the ready queue from which `first` was removed. `taken` may be a different run.
-    pub fn advance(&mut self, first: &Candidate, taken: &Candidate) {
+    pub(super) fn advance(&mut self, first: &Candidate, taken: &Candidate) {
         if first.position < JOINED_START {
-            self.push_head(first.line);
+            self.merge(first.line);
         } else if first.position != taken.position {
             self.join(first.line, first.position, first.run);
         }
     }
 
     /// Charges a start to `key`. If the key allows more, its next run joins the ready queue.
-    fn charge_key(&mut self, line: usize, key: KeyId, priority: u8) {
+    fn charge_key(&mut self, line: Line, key: KeyId, priority: u8) {
         let state = self.state;
         let left = self.keys.entry(key).or_insert_with(|| state.key_capacity(key));
         *left = left.saturating_sub(1);
         if *left == 0 {
             return;
         }
-        let class = self.lines[line].class;
+        let class = self.lines[line.0].class;
         let behind = self.behind.entry((line, key, priority));
         let behind = behind.or_insert_with(|| state.key_waiters(key, class, priority));
         if let Some(run) = behind.next().and_then(|slot| state.key_waiter(slot)) {
@@ -181,29 +199,23 @@ impl<'a> DispatchOrder<'a> {
         }
     }
 
-    fn join(&mut self, line: usize, turn: u64, run: ReadyRun) {
-        self.joined.insert(turn, run);
-        self.heads.push((run.priority, Reverse(turn), Reverse(line)));
+    fn join(&mut self, line: Line, position: u64, run: ReadyRun) {
+        self.joined.insert(position, run);
+        let rank = Rank { position, ..Rank::of(&run, self.lines[line.0].class) };
+        self.heads.push(Reverse((rank, line)));
     }
 
-    /// Pushes the ready queue's first run whose key allows it to start.
-    fn push_head(&mut self, line: usize) {
-        while let Some(run) = self.state.first_of(&self.lines[line].rest) {
-            if !self.is_key_exhausted(&run) {
-                return self.heads.push((run.priority, Reverse(run.sequence), Reverse(line)));
-            }
-            self.skip(line, &run);
-        }
+    fn skip(&mut self, line: Line, run: &ReadyRun) {
+        self.state.advance_cursor(&mut self.lines[line.0].rest, run);
     }
 
-    fn skip(&mut self, line: usize, run: &ReadyRun) {
-        let rest = &mut self.lines[line].rest;
-        let before = self.by_age.as_ref().and_then(|_| self.state.oldest_of(rest));
-        self.state.advance_cursor(rest, run);
-        if let (Some(ages), Some(before)) = (&mut self.by_age, before) {
-            ages.remove(&(before.sequence, line));
-            ages.extend(self.state.oldest_of(rest).map(|run| (run.sequence, line)));
-        }
+    fn candidate(&self, line: Line, position: u64, run: ReadyRun) -> Candidate {
+        let QueueCursor { class, pool, .. } = self.lines[line.0];
+        Candidate { line, position, run, class, pool }
+    }
+
+    fn may_start(&self, line: Line) -> bool {
+        self.lines[line.0].budget.is_none_or(|budget| self.left[budget] > 0)
     }
 
     /// Whether the run's concurrency key is at its limit, counting the starts of this plan.
@@ -213,8 +225,4 @@ impl<'a> DispatchOrder<'a> {
             None => self.state.is_key_full(run.key),
         }
     }
-}
-
-fn may_start(line: &QueueCursor, left: &[u32]) -> bool {
-    line.budget.is_none_or(|budget| left[budget] > 0)
 }

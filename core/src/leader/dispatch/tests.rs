@@ -6,7 +6,8 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{SlotPool, pair};
+use super::Planner;
+use super::classes::SLICE_CLASSES;
 use crate::frame::Hello;
 use crate::id::{IndexKey, InstanceId, SessionId, Slot, Token};
 use crate::leader::tests::profile;
@@ -26,11 +27,11 @@ fn concurrency_limit(concurrency: u32) -> LimitsPatch {
     LimitsPatch { concurrency: Patch::Set(concurrency), ..LimitsPatch::default() }
 }
 
-/// A state with connected workers and a slot pool, without a leader.
+/// A state with connected workers and a planner, without a leader.
 struct DispatchFixture {
     state: State,
     sessions: Sessions,
-    pool: SlotPool,
+    planner: Planner,
     index: u64,
 }
 
@@ -44,8 +45,8 @@ struct StartedRun {
 impl DispatchFixture {
     /// Each worker is given by its slots and its queues. No queues means all.
     fn new(workers: &[(u32, &[&str])]) -> Self {
-        let (sessions, pool) = (Sessions::default(), SlotPool::default());
-        let mut rig = Self { state: State::new(IndexKey([7; 16])), sessions, pool, index: 0 };
+        let (sessions, planner) = (Sessions::default(), Planner::default());
+        let mut rig = Self { state: State::new(IndexKey([7; 16])), sessions, planner, index: 0 };
         for (number, (slots, queues)) in (1..).zip(workers) {
             rig.join(number, *slots, queues);
         }
@@ -114,13 +115,12 @@ impl DispatchFixture {
 
     /// Makes one plan and starts its runs.
     fn begin(&mut self) -> Vec<StartedRun> {
-        self.pool.refresh(NOW, &mut self.sessions);
-        let (pairings, _) =
-            pair(self.state.at(), &self.state, (&mut self.pool, &self.sessions), 1_000);
+        let at = self.state.at();
+        self.planner.refresh(NOW, at, &self.state, &mut self.sessions);
+        let pairings = self.planner.pair(at, &self.state, &self.sessions, 1_000);
         let mut begun = Vec::new();
         for pairing in pairings {
             let (target, attempt, worker) = (pairing.target, pairing.attempt, pairing.instance);
-            self.sessions.started(worker);
             let id = self.state.task_view(target).expect("it is there").id;
             let open = Open { target, attempt, instance: worker };
             let opened = self.apply(&[Command::Open(open)], "");
@@ -325,4 +325,73 @@ fn small_urgent_runs_do_not_starve_a_large_one() {
         }
     }
     panic!("it never started");
+}
+
+impl DispatchFixture {
+    /// Submits one task for each number, with the profile that `profile_of` returns for it.
+    fn submit_classes(&mut self, count: usize, profile_of: impl Fn(usize) -> Profile) {
+        for number in 0..count {
+            let (id, mut entry) =
+                (format!("{}", self.index), EntryBuilder::new(1, self.state.at()));
+            entry.intern(&profile_of(number));
+            entry.push(&Command::Create(crate::leader::tests::create(&id, None)));
+            self.index += 1;
+            let applied = self.state.apply(self.index, &entry.finish(), &mut Changes::default());
+            applied.expect("the level is supported");
+        }
+    }
+}
+
+fn in_queue(number: usize) -> Profile {
+    Profile { queue: format!("queue-{number}").into(), ..profile() }
+}
+
+fn requiring(number: usize) -> Profile {
+    let require = alloc::vec![format!("number={number}").into()];
+    let needs = WorkerRequirements { require, ..WorkerRequirements::default() };
+    Profile { conditions: Conditions { needs, ..Conditions::default() }.boxed(), ..profile() }
+}
+
+#[test]
+fn new_leader_indexes_in_slices_and_then_starts_the_oldest_run() {
+    let mut rig = DispatchFixture::new(&[(1, &[])]);
+    let oldest = format!("{}", rig.index);
+    rig.submit_classes(2 * SLICE_CLASSES + 1, in_queue);
+    for _ in 0..2 {
+        assert!(rig.begin().is_empty() && rig.planner.is_building());
+        assert_eq!(rig.planner.take_unwanted("default", "exec"), None);
+    }
+    assert_eq!(rig.plan(), [(oldest.into(), 1)]);
+}
+
+#[test]
+fn classes_that_cannot_start_are_not_visited_again() {
+    let mut rig = DispatchFixture::new(&[(1, &["default", "mail"]), (1, &["default"])]);
+    rig.apply(&[Command::SetQueuePause { queue: "mail", pause: Some("") }], "");
+    rig.submit("mail", 5, 0..1);
+    rig.submit_classes(100, in_queue);
+    rig.submit_classes(100, |number| requiring(number + 10));
+    rig.submit_classes(2, |_| requiring(1));
+    let running = rig.begin();
+    assert_eq!((running.len(), rig.begin().len()), (1, 0));
+    assert_eq!(rig.planner.pools.awake().count(), 0);
+
+    rig.end(&running[0]);
+    rig.join(50, 2, &["default", "queue-7"]);
+    rig.planner.refresh(NOW, rig.state.at(), &rig.state, &mut rig.sessions);
+    assert_eq!(rig.planner.pools.awake().count(), 3, "labels 1 and 50, and queue 7");
+    assert_eq!(rig.plan().iter().map(|(_, worker)| *worker).collect::<Vec<_>>(), [50, 50, 1]);
+}
+
+#[test]
+fn class_whose_idle_pool_was_evicted_starts_again() {
+    let mut rig = DispatchFixture::new(&[(1, &[])]);
+    rig.submit_classes(1, |_| requiring(1));
+    assert_eq!((rig.plan().len(), rig.plan().len()), (1, 0));
+    for number in 0..2_000 {
+        assert_eq!(rig.planner.take_unwanted("default", &format!("type-{number}")), None);
+    }
+    assert!(rig.plan().is_empty());
+    rig.submit_classes(1, |_| requiring(1));
+    assert_eq!(rig.plan().len(), 1);
 }

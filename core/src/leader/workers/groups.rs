@@ -2,7 +2,7 @@
 //! against a few groups, however many workers there are.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -27,14 +27,11 @@ pub struct Capabilities {
 #[derive(Debug, Default)]
 pub struct WorkerGroups {
     members: Vec<u32>,
-    /// How many ready runs each group has started. A group that reuses an id continues the count,
-    /// so that short-lived workers also reach a start by age.
-    starts: Vec<u32>,
+    /// The latest capabilities of each id. A new group has a new `Arc`, even with equal contents.
+    offers: Vec<Arc<Capabilities>>,
     by_capabilities: BTreeMap<Arc<Capabilities>, usize>,
-    /// Each id's latest capabilities, and the value of `formed` when that group was formed.
-    offers: Vec<(Arc<Capabilities>, u64)>,
-    /// The number of groups ever formed. While it is unchanged, every id keeps its meaning.
-    formed: u64,
+    /// The ids of empty groups.
+    unused: BTreeSet<usize>,
 }
 
 impl Capabilities {
@@ -48,12 +45,34 @@ impl Capabilities {
     }
 
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
-        let has =
-            |names: &[Box<str>], name| names.binary_search_by(|own| (**own).cmp(name)).is_ok();
-        let all = self.queues.is_empty() && self.namespaces.is_empty();
-        let within = || self.namespaces.iter().any(|word| namespace::matches(word, queue));
-        has(&self.kinds, kind) && (all || has(&self.queues, queue) || within())
+        contains(&self.queues, queue) && contains(&self.kinds, kind)
+            || self.serves_by_wildcard(queue, kind)
     }
+
+    /// Whether the worker serves this type in every queue whose name starts with `prefix`.
+    pub fn serves_by_wildcard(&self, prefix: &str, kind: &str) -> bool {
+        let all = self.queues.is_empty() && self.namespaces.is_empty();
+        let within = || self.namespaces.iter().any(|word| namespace::matches(word, prefix));
+        contains(&self.kinds, kind) && (all || within())
+    }
+
+    /// Whether the worker serves queues that it does not name.
+    pub const fn has_wildcard(&self) -> bool {
+        self.queues.is_empty() || !self.namespaces.is_empty()
+    }
+
+    pub fn kinds(&self) -> impl Iterator<Item = &str> {
+        self.kinds.iter().map(|kind| &**kind)
+    }
+
+    /// The queues that the worker lists by name.
+    pub fn queues(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.queues.iter().map(|queue| &**queue)
+    }
+}
+
+fn contains(sorted: &[Box<str>], name: &str) -> bool {
+    sorted.binary_search_by(|own| (**own).cmp(name)).is_ok()
 }
 
 impl WorkerGroups {
@@ -62,47 +81,26 @@ impl WorkerGroups {
             self.members[group] += 1;
             return WorkerGroupId(group);
         }
-        let empty = self.members.iter().position(|members| *members == 0);
-        let group = empty.unwrap_or_else(|| {
+        let group = self.unused.pop_first().unwrap_or_else(|| {
             self.members.push(0);
-            self.starts.push(0);
-            self.offers.push(Default::default());
+            self.offers.push(Arc::default());
             self.members.len() - 1
         });
         self.members[group] = 1;
-        self.formed += 1;
-        let offer = Arc::new(offer);
-        self.offers[group] = (offer.clone(), self.formed);
-        self.by_capabilities.insert(offer, group);
+        self.offers[group] = Arc::new(offer);
+        self.by_capabilities.insert(self.offers[group].clone(), group);
         WorkerGroupId(group)
     }
 
     pub fn leave(&mut self, group: WorkerGroupId) {
         self.members[group.0] -= 1;
         if self.members[group.0] == 0 {
-            self.by_capabilities.remove(&self.offers[group.0].0);
+            self.by_capabilities.remove(&self.offers[group.0]);
+            self.unused.insert(group.0);
         }
     }
 
-    pub fn started(&mut self, group: WorkerGroupId) {
-        self.starts[group.0] = self.starts[group.0].wrapping_add(1);
-    }
-
-    pub fn starts(&self, group: WorkerGroupId) -> u32 {
-        self.starts[group.0]
-    }
-
-    pub const fn formed(&self) -> u64 {
-        self.formed
-    }
-
-    pub fn capabilities(&self, group: WorkerGroupId) -> &Capabilities {
-        &self.offers[group.0].0
-    }
-
-    /// The groups that were formed since [`Self::formed`] returned `after`.
-    pub fn offers(&self, after: u64) -> impl Iterator<Item = (WorkerGroupId, &Arc<Capabilities>)> {
-        let new = self.offers.iter().enumerate().filter(move |(_, (_, formed))| *formed > after);
-        new.map(|(group, (offer, _))| (WorkerGroupId(group), offer))
+    pub fn capabilities(&self, group: WorkerGroupId) -> &Arc<Capabilities> {
+        &self.offers[group.0]
     }
 }

@@ -2,7 +2,7 @@
 //! the frames to send to it at the end of the turn.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::time::Duration;
@@ -47,7 +47,7 @@ pub struct WorkerSession {
     pub congested: bool,
     pub group: WorkerGroupId,
     /// The value of `Sessions::arrivals` when this session began, counted from 1.
-    arrival: u64,
+    pub arrival: u64,
     opens: Vec<Assignment>,
     acks: Vec<Token>,
     frames: Vec<LeaderFrame>,
@@ -74,7 +74,7 @@ impl WorkerLoad {
     }
 }
 
-/// All worker sessions and loads. It records which changed, so the slot pool refreshes only those.
+/// All worker sessions and loads. It records which changed, so dispatch recounts only those.
 #[derive(Debug, Default)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, WorkerSession>,
@@ -88,10 +88,9 @@ pub struct Sessions {
     large: BTreeMap<Token, u32>,
     /// The number of sessions ever opened.
     arrivals: u64,
-    by_arrival: BTreeMap<u64, SessionId>,
     /// The sessions that have queued frames, each listed once.
     pending_output: Vec<SessionId>,
-    changed_sessions: BTreeMap<SessionId, WorkerGroupId>,
+    changed_sessions: BTreeSet<SessionId>,
     changed_loads: Vec<InstanceId>,
     /// How many sessions [`Sessions::scan`] has visited in this turn.
     scanned: Cell<usize>,
@@ -129,7 +128,7 @@ impl Sessions {
         self.disconnected.remove(&hello.instance);
         let group = self.groups.join(Capabilities::of(&hello));
         self.arrivals += 1;
-        self.by_arrival.insert(self.arrivals, id);
+        self.changed_sessions.insert(id);
         let session = WorkerSession {
             hello,
             active: false,
@@ -165,8 +164,7 @@ impl Sessions {
     fn remove(&mut self, id: SessionId) -> Option<WorkerSession> {
         let session = self.sessions.remove(&id)?;
         self.groups.leave(session.group);
-        self.by_arrival.remove(&session.arrival);
-        self.changed_sessions.insert(id, session.group);
+        self.changed_sessions.insert(id);
         Some(session)
     }
 
@@ -181,7 +179,7 @@ impl Sessions {
     /// Returns a session for modification, and marks it as changed.
     pub fn session_mut(&mut self, id: SessionId) -> Option<&mut WorkerSession> {
         let session = self.sessions.get_mut(&id)?;
-        self.changed_sessions.insert(id, session.group);
+        self.changed_sessions.insert(id);
         Some(session)
     }
 
@@ -190,14 +188,13 @@ impl Sessions {
         self.sessions.get_mut(&id).is_some_and(|it| core::mem::replace(&mut it.congested, behind))
     }
 
-    /// Removes the next session whose free slots may have changed since the last plan.
-    pub fn next_changed(&mut self) -> Option<(SessionId, WorkerGroupId)> {
+    /// Removes the next session that has opened, ended or may have other free slots since the last
+    /// plan.
+    pub fn next_changed(&mut self) -> Option<SessionId> {
         while let Some(instance) = self.changed_loads.pop() {
             self.loads.entry(instance).and_modify(|load| load.changed = false);
-            if let Some(found) =
-                self.id_of(instance).and_then(|id| Some((id, self.session(id)?.group)))
-            {
-                return Some(found);
+            if let Some(id) = self.id_of(instance) {
+                return Some(id);
             }
         }
         self.changed_sessions.pop_last()
@@ -224,15 +221,6 @@ impl Sessions {
 
     pub fn load(&self, instance: InstanceId) -> WorkerLoad {
         self.loads.get(&instance).copied().unwrap_or_default()
-    }
-
-    pub const fn arrivals(&self) -> u64 {
-        self.arrivals
-    }
-
-    /// The sessions that opened since [`Self::arrivals`] returned `arrivals`.
-    pub fn arrived_after(&self, arrivals: u64) -> impl Iterator<Item = &WorkerSession> {
-        self.by_arrival.range(arrivals + 1..).filter_map(|(_, id)| self.session(*id))
     }
 
     /// The sessions that accept new attempts of this queue and type.
@@ -264,13 +252,6 @@ impl Sessions {
     /// Reserves slots for a command until [`Self::release`] is called.
     pub fn reserve(&mut self, instance: InstanceId, slots: u32) {
         self.load_mut(instance).reserved += slots;
-    }
-
-    pub fn started(&mut self, instance: InstanceId) {
-        let session = self.id_of(instance).and_then(|id| self.sessions.get(&id));
-        if let Some(group) = session.map(|session| session.group) {
-            self.groups.started(group);
-        }
     }
 
     pub fn release(&mut self, instance: InstanceId, slots: u32) {
@@ -309,7 +290,7 @@ impl Sessions {
         let mut to_notify = Vec::new();
         for (id, session) in named {
             session.dismissed = true;
-            self.changed_sessions.insert(*id, session.group);
+            self.changed_sessions.insert(*id);
             if session.active && !session.hello.draining {
                 to_notify.push(*id);
             }

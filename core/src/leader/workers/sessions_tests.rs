@@ -69,13 +69,14 @@ fn neighbouring_tokens_are_acknowledged_as_ranges() {
 }
 
 #[test]
-fn slot_pool_tracks_load_silence_and_disconnects() {
+fn planner_tracks_load_silence_and_disconnects() {
     let (now, id) = (Instant::from_micros(0), SessionId(1));
-    let (mut sessions, mut floor) =
-        (Sessions::default(), crate::leader::dispatch::SlotPool::default());
+    let state = crate::state::State::new(crate::id::IndexKey::default());
+    let (mut sessions, mut planner) =
+        (Sessions::default(), crate::leader::dispatch::Planner::default());
     let mut has_room = |now, sessions: &mut Sessions| {
-        floor.refresh(now, sessions);
-        floor.take_unwanted("default", "exec").is_some()
+        planner.refresh(now, state.at(), &state, sessions);
+        planner.take_unwanted("default", "exec").is_some()
     };
     sessions.hello(
         now,
@@ -92,8 +93,8 @@ fn slot_pool_tracks_load_silence_and_disconnects() {
     sessions.release(InstanceId(7), 1);
     assert!(has_room(now, &mut sessions));
     let mut is_full = |now, sessions: &mut Sessions| {
-        floor.refresh(now, sessions);
-        floor.is_full()
+        planner.refresh(now, state.at(), &state, sessions);
+        planner.is_full()
     };
     let later = now + SILENCE_MAX;
     assert!(!is_full(now, &mut sessions) && is_full(later, &mut sessions));

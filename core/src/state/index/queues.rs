@@ -2,11 +2,13 @@
 //! queue exists while a profile, a pause or a limit refers to it.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use crate::change_list::ChangeList;
 use crate::spec::WorkerRequirements;
 use crate::state::rows::limits::QueueLimits;
+use crate::time::Timestamp;
 
 /// Identifies a queue on one node. The id is reused once nothing refers to the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +35,8 @@ pub(crate) struct QueueState {
     /// The number of open attempts.
     pub(crate) open: u32,
     pub(crate) gate: QueueGate,
+    /// The number of classes that have a ready run.
+    pub(super) ready_classes: u32,
     classes: BTreeMap<ClassKey, ClassId>,
 }
 
@@ -42,6 +46,29 @@ pub(crate) struct QueueIndex {
     queues: Vec<Option<QueueState>>,
     free: Vec<u32>,
     by_name: BTreeMap<Box<str>, QueueId>,
+    /// Records each change to a queue that is restricted before or after it.
+    changes: ChangeList,
+    /// Each queue's [`QueueState::next_rated_start`].
+    rated_starts: BTreeSet<(Timestamp, QueueId)>,
+}
+
+impl QueueState {
+    /// Whether the queue has a pause, a concurrency limit or a rate limit.
+    pub(crate) const fn is_restricted(&self) -> bool {
+        let QueueGate { paused, limits } = &self.gate;
+        *paused || limits.concurrency.is_some() || limits.rate.is_some()
+    }
+
+    /// Whether the pause or the concurrency limit allows no start, so that waiting does not help.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.gate.paused || self.gate.limits.concurrency.is_some_and(|max| self.open >= max)
+    }
+
+    /// When the rate limit allows the next start, if a run is ready and nothing else blocks it.
+    fn next_rated_start(&self) -> Option<Timestamp> {
+        let QueueLimits { rate, next_start, .. } = self.gate.limits;
+        (rate.is_some() && self.ready_classes > 0 && !self.is_blocked()).then_some(next_start)
+    }
 }
 
 impl QueueIndex {
@@ -53,16 +80,39 @@ impl QueueIndex {
         self.queues.get(queue.0 as usize)?.as_ref()
     }
 
-    pub(crate) fn get_mut(&mut self, queue: QueueId) -> Option<&mut QueueState> {
+    fn get_mut(&mut self, queue: QueueId) -> Option<&mut QueueState> {
         self.queues.get_mut(queue.0 as usize)?.as_mut()
     }
 
-    pub(crate) fn set_gate(&mut self, name: &str, valve: QueueGate) {
-        let queue = self.find_or_insert(name);
-        if let Some(entry) = self.get_mut(queue) {
-            entry.gate = valve;
+    /// Changes a queue's gate or counts, and updates the indexes that depend on them.
+    pub(super) fn update(&mut self, id: QueueId, change: impl FnOnce(&mut QueueState)) {
+        let Some(queue) = self.get_mut(id) else { return };
+        let (was_restricted, before) = (queue.is_restricted(), queue.next_rated_start());
+        change(queue);
+        if !was_restricted && !queue.is_restricted() {
+            return;
         }
+        let after = queue.next_rated_start();
+        self.changes.record(id.0 as usize);
+        if let Some(start) = before {
+            self.rated_starts.remove(&(start, id));
+        }
+        self.rated_starts.extend(after.map(|start| (start, id)));
+    }
+
+    pub(crate) fn set_gate(&mut self, name: &str, gate: QueueGate) {
+        let queue = self.find_or_insert(name);
+        self.update(queue, |entry| entry.gate = gate);
         self.remove_if_unused(queue);
+    }
+
+    pub(crate) const fn changes(&self) -> &ChangeList {
+        &self.changes
+    }
+
+    /// The earliest time later than `after` at which a rate limit allows a ready run to start.
+    pub(crate) fn next_rated_start(&self, after: Timestamp) -> Option<Timestamp> {
+        self.rated_starts.range((after.plus_micros(1), QueueId(0))..).next().map(|it| it.0)
     }
 
     pub(super) fn class(&self, name: &str, key: &ClassKey) -> Option<ClassId> {
@@ -93,7 +143,13 @@ impl QueueIndex {
             return queue;
         }
         let gate = QueueGate::default();
-        let new = QueueState { name: name.into(), open: 0, gate, classes: BTreeMap::new() };
+        let new = QueueState {
+            name: name.into(),
+            open: 0,
+            gate,
+            ready_classes: 0,
+            classes: BTreeMap::new(),
+        };
         let queue = match self.free.pop() {
             Some(number) => {
                 self.queues[number as usize] = Some(new);

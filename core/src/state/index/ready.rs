@@ -12,6 +12,7 @@ use super::keys::{KeyId, KeyIndex};
 use super::queues::{ClassId, QueueId, QueueIndex, QueueState};
 use super::slab::Slab;
 use super::usage::{Cost, NamespaceUsage};
+use crate::change_list::ChangeList;
 use crate::id::RecordRef;
 use crate::spec::WorkerRequirements;
 use crate::state::rows::record::{NONE, Phase};
@@ -48,6 +49,8 @@ pub(crate) struct Classes {
     pub(crate) keys: KeyIndex,
     pub(crate) usage: NamespaceUsage,
     nonempty: BTreeSet<ClassId>,
+    /// Records each class in which a run is queued or removed.
+    changes: ChangeList,
     /// How many classes were ever created.
     generation: u64,
 }
@@ -102,8 +105,8 @@ impl Classes {
         self.classes.get(class.0 as usize)?.as_ref()
     }
 
-    pub(crate) const fn len(&self) -> usize {
-        self.classes.len() - self.free.len()
+    pub(crate) const fn changes(&self) -> &ChangeList {
+        &self.changes
     }
 
     /// The classes that have a ready run, in order of id.
@@ -124,7 +127,9 @@ impl Classes {
         entry.len += 1;
         if entry.len == 1 {
             self.nonempty.insert(class);
+            self.update_queue(class, |queue| queue.ready_classes += 1);
         }
+        self.changes.record(class.0 as usize);
         link(slab, before, |_, next| *next = slot);
         link(slab, slot, |prev, next| (*prev, *next) = (before, NONE));
     }
@@ -138,6 +143,7 @@ impl Classes {
         };
         let behind = core::mem::replace(&mut entry.lists[priority].head, slot);
         entry.len += 1;
+        self.changes.record(class.0 as usize);
         link(slab, behind, |prev, _| *prev = slot);
         link(slab, slot, |prev, next| (*prev, *next) = (NONE, behind));
     }
@@ -157,7 +163,9 @@ impl Classes {
         entry.len -= 1;
         if entry.len == 0 {
             self.nonempty.remove(&class);
+            self.update_queue(class, |queue| queue.ready_classes -= 1);
         }
+        self.changes.record(class.0 as usize);
         link(slab, prev, |_, link| *link = next);
         link(slab, next, |link, _| *link = prev);
     }
@@ -189,28 +197,21 @@ impl Classes {
         self.get(class).map_or([NONE; PRIORITIES], |entry| entry.lists.map(|list| list.head))
     }
 
-    pub(crate) fn has_ready(&self, queue: QueueId) -> bool {
-        let mut classes = self.queues.classes(queue).filter_map(|class| self.get(class));
-        classes.any(|class| class.len > 0)
-    }
-
     pub(crate) fn queue_of(&self, class: ClassId) -> Option<&QueueState> {
         self.queues.get(self.get(class)?.queue)
     }
 
     pub(crate) fn opened(&mut self, class: ClassId) {
-        if let Some(queue) =
-            self.get(class).map(|entry| entry.queue).and_then(|it| self.queues.get_mut(it))
-        {
-            queue.open += 1;
-        }
+        self.update_queue(class, |queue| queue.open += 1);
     }
 
     pub(crate) fn closed(&mut self, class: ClassId) {
-        if let Some(queue) =
-            self.get(class).map(|entry| entry.queue).and_then(|it| self.queues.get_mut(it))
-        {
-            queue.open -= 1;
+        self.update_queue(class, |queue| queue.open -= 1);
+    }
+
+    fn update_queue(&mut self, class: ClassId, change: impl FnOnce(&mut QueueState)) {
+        if let Some(queue) = self.get(class).map(|entry| entry.queue) {
+            self.queues.update(queue, change);
         }
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct Cost {
 pub(crate) struct NamespaceUsage(BTreeMap<Box<str>, Cost>);
 
 impl Cost {
-    /// The cost of a match class, which every dispatch pass has to visit.
+    /// The cost of a match class, including its share of the leader's dispatch indexes.
     pub(crate) const CLASS: Self = Self { bytes: limits::CLASS_COST, result_bytes: 0 };
 
     /// The cost of a profile with this encoded size. It is held both encoded and decoded.

@@ -1,6 +1,7 @@
 //! Read access to the ready queues for dispatch. It uses numeric ids, so planning compares no
 //! strings however many queues there are.
 
+use crate::change_list::ChangeList;
 use crate::id::RecordRef;
 use crate::limits;
 use crate::spec::WorkerRequirements;
@@ -8,6 +9,7 @@ use crate::state::State;
 use crate::state::index::keys::{KeyId, KeyWaiters};
 use crate::state::index::queues::{ClassId, QueueId};
 use crate::state::index::ready::{PRIORITIES, ReadyClass, ReadyRun};
+use crate::state::rows::limits::AHEAD_MICROS;
 use crate::state::rows::record::{NONE, Phase, Record};
 use crate::time::Timestamp;
 
@@ -15,8 +17,6 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadyQueue {
     pub class: ClassId,
-    /// Distinguishes the class from earlier ones with the same id.
-    pub generation: u64,
     pub queue: QueueId,
     /// How many runs the queue's limits allow to start, or `u32::MAX` without limits.
     pub capacity: u32,
@@ -72,37 +72,74 @@ impl State {
     }
 
     pub fn is_ready(&self, run: RecordRef) -> bool {
-        self.record(run).is_some_and(|record| matches!(record.phase, Phase::Ready { .. }))
+        self.ready_class_of(run).is_some()
     }
 
-    /// The classes with ready runs that may start at `at`, in order of id.
-    pub fn startable_queues(&self, at: Timestamp) -> impl Iterator<Item = ReadyQueue> + '_ {
-        self.classes.nonempty().filter_map(move |class| {
-            let entry = self.classes.get(class)?;
-            let capacity = self.class_capacity(class, at);
-            (capacity > 0).then_some(ReadyQueue {
-                class,
-                generation: entry.generation,
-                queue: entry.queue,
-                capacity,
-            })
-        })
+    /// The class in whose ready queue the run is.
+    pub fn ready_class_of(&self, run: RecordRef) -> Option<ClassId> {
+        let record = self.record(run).filter(|it| matches!(it.phase, Phase::Ready { .. }))?;
+        Some(self.profiles.get(record.profile)?.class)
     }
 
-    /// The number of classes, including those without ready runs.
-    pub const fn classes_len(&self) -> usize {
-        self.classes.len()
+    /// All classes with ready runs, including those of paused or full queues, in order of id.
+    pub fn ready_class_ids(&self) -> impl Iterator<Item = ClassId> + '_ {
+        self.classes.nonempty()
+    }
+
+    /// The class's queue, unless a pause or limit allows no start at `at`.
+    pub fn startable(&self, class: ClassId, at: Timestamp) -> Option<ReadyQueue> {
+        let (queue, capacity) = (self.queue_of_class(class)?, self.class_capacity(class, at));
+        (capacity > 0).then_some(ReadyQueue { class, queue, capacity })
+    }
+
+    /// A number that distinguishes the class from earlier ones with the same id.
+    pub fn class_generation(&self, class: ClassId) -> Option<u64> {
+        Some(self.classes.get(class)?.generation)
+    }
+
+    pub fn queue_of_class(&self, class: ClassId) -> Option<QueueId> {
+        Some(self.classes.get(class)?.queue)
+    }
+
+    pub(crate) fn queue_id(&self, name: &str) -> Option<QueueId> {
+        self.classes.queues.find(name)
+    }
+
+    pub(crate) fn classes_in(&self, queue: QueueId) -> impl Iterator<Item = ClassId> + '_ {
+        self.classes.queues.classes(queue)
+    }
+
+    /// Records the id of each class in which a run is queued or removed.
+    pub(crate) const fn class_changes(&self) -> &ChangeList {
+        self.classes.changes()
+    }
+
+    /// Records the id of each queue for which [`Self::is_restricted`] or [`Self::closed_until`] may
+    /// have changed.
+    pub(crate) const fn queue_changes(&self) -> &ChangeList {
+        self.classes.queues.changes()
+    }
+
+    /// Whether the queue has its own pause, a concurrency limit or a rate limit.
+    pub(crate) fn is_restricted(&self, queue: QueueId) -> bool {
+        self.classes.queues.get(queue).is_some_and(|queue| queue.is_restricted())
+    }
+
+    /// `None` if the queue's own pause and limits allow a start at `at`. Otherwise the time at
+    /// which they do, which is `Timestamp::MAX` if the state must change first.
+    pub fn closed_until(&self, queue: QueueId, at: Timestamp) -> Option<Timestamp> {
+        let queue = self.classes.queues.get(queue)?;
+        if queue.is_blocked() {
+            return Some(Timestamp::MAX);
+        }
+        let limits = &queue.gate.limits;
+        (limits.starts_at(at) == 0).then(|| limits.next_start.plus_micros(-AHEAD_MICROS))
     }
 
     /// The earliest time at which a rate limit releases a ready run that nothing else blocks.
     pub fn next_start(&self, at: Timestamp) -> Option<Timestamp> {
-        let closed = self.limits.iter().filter(|(_, limits)| limits.starts_at(at) == 0);
-        let waited_for = closed.filter(|(name, limits)| {
-            let queue = self.classes.queues.find(name);
-            queue.is_some_and(|queue| self.classes.has_ready(queue))
-                && self.capacity_at(name, limits.next_start) > 0
-        });
-        waited_for.map(|(_, limits)| limits.next_start).min()
+        let next = self.classes.queues.next_rated_start(at.plus_micros(AHEAD_MICROS));
+        next.filter(|_| self.pause_of("").is_none())
     }
 
     /// The position of a task's queued run, from 1. `None` if it has none within `POSITION_MAX`.
