@@ -64,7 +64,9 @@ impl ApiError {
     /// The id of a resent request may have left the deduplication window. Retrying cannot help.
     pub fn forgotten() -> Self {
         let detail = "this id may have been evicted early from the deduplication window, so the \
-                      task may already have run; it was not submitted again";
+                      task may already have run; it was not submitted again. Check whether it \
+                      ran before you use a new id. The cluster setting dedup_ids_max limits how \
+                      many ids are remembered";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
     }
 
