@@ -140,4 +140,9 @@ impl<M: Machine> Driver<M> {
     pub const fn machine(&self) -> &M {
         &self.machine
     }
+
+    /// Lets a test host configure the machine. Inputs must still go through the driver.
+    pub const fn machine_mut(&mut self) -> &mut M {
+        &mut self.machine
+    }
 }

@@ -43,6 +43,7 @@ use crate::consensus::{Consensus, RoleState, Turn};
 use crate::effect::{Effect, UnfitReason};
 use crate::frame::{LeaderFrame, WorkerFrame};
 use crate::id::{NodeId, SessionId, Ticket};
+use crate::leader::dispatch::observer::DispatchObserver;
 use crate::leader::{HistoryCursor, Leader, Unconfirmed};
 use crate::machine::{Deadline, Machine, Outbox, WakeTime};
 use crate::state::{Changes, State};
@@ -163,6 +164,10 @@ impl Machine for Node {
                     leader.history.on_foreign(owner, epoch, &self.state);
                 }
             }
+            Input::HistoryWanted { change } => match &mut self.leader {
+                Some(leader) => leader.history.on_wanted(change),
+                None => self.announcer.want_history(change, &self.state),
+            },
             Input::Shutdown => self.shutdown(),
         }
     }
@@ -213,6 +218,14 @@ impl Node {
     /// Whether this node is the leader and has applied the first entry of its term (P2.4).
     pub fn is_leading(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.is_awake())
+    }
+
+    /// Gives the current leadership an observer, unless it has one. A test host calls this before
+    /// each turn.
+    pub fn observe_dispatch(&mut self, new: impl FnOnce() -> Box<dyn DispatchObserver>) {
+        if let Some(leader) = &mut self.leader {
+            leader.observe_dispatch(new);
+        }
     }
 
     fn abandon(&mut self, ticket: Ticket) {

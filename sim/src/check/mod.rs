@@ -19,6 +19,7 @@ pub mod ledger;
 pub mod levels;
 pub mod members;
 pub mod offers;
+pub mod planner;
 pub mod queued;
 pub mod replies;
 pub mod reports;

@@ -26,7 +26,9 @@ use crate::check::chain::WrittenEntries;
 use crate::check::durable::DiskModel;
 use crate::check::duties::Duties;
 use crate::check::fairness::FairnessChecker;
+use crate::check::history::delay::DelayChecker;
 use crate::check::offers::WorkerOffers;
+use crate::check::planner::ReferencePlanner;
 
 /// A scheduler process, its machine, and what the checkers track about it.
 pub struct NodeHost {
@@ -92,12 +94,15 @@ pub struct NodeHost {
 }
 
 /// The state of a host's connection to the history database.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct HistoryClient {
     /// The cluster for which the node wants the database open.
     pub wanted: Option<ClusterId>,
     /// Counts connections, so that replies on an earlier one are dropped.
     pub generation: u32,
+    /// When the latest transaction ends. The next one starts after it.
+    pub busy_until: u64,
+    pub checker: DelayChecker,
 }
 
 impl NodeHost {
@@ -205,6 +210,7 @@ impl World {
         let (at, turn) = (self.at, self.rng.turn.below(self.config.turn_micros));
         let host = &mut self.nodes[who];
         let Some(driver) = &mut host.driver else { return };
+        host.history.checker.on_input(driver.machine(), &input);
         driver.feed(host.clock.now(at), input);
         if host.turn_at.is_none() {
             let due = at + 1 + turn;
@@ -311,9 +317,14 @@ impl World {
         let host = &mut self.nodes[who];
         host.turn_at = None;
         let Some(driver) = &mut host.driver else { return };
+        driver.machine_mut().observe_dispatch(|| Box::<ReferencePlanner>::default());
         driver.flush(host.clock.now(at));
         let effects: Vec<Effect> = driver.effects().collect();
         if let Err(violation) = self.check_turn(who, &effects) {
+            self.violate(violation);
+            return;
+        }
+        if let Err(violation) = self.l20_history_is_sent(who, &effects) {
             self.violate(violation);
             return;
         }
