@@ -1,10 +1,12 @@
 //! The options of `dtask bench`. The load generator is in `dtask_server::bench`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use dtask_client::ClientConfig;
-use dtask_server::bench::{self, BenchConfig};
+use dtask_core::spec::text::parse_duration_ms;
+use dtask_server::bench::{self, BenchConfig, LocalConfig};
 
 use crate::failure::{Failure, code};
 use crate::show::out::Printer;
@@ -13,6 +15,7 @@ use crate::show::out::Printer;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   dtask bench --local 3 --tasks 100000 --clients 512
+  dtask bench --local 3 --rate 2000 --duration 1s --history postgres://USER@HOST/EMPTY
   dtask bench --server 127.0.0.1:7101 --batch 1000 -o json
 
 Without --local, the cluster needs a worker for the task type `bench`, unless you pass \
@@ -62,6 +65,18 @@ pub(crate) struct BenchArgs {
         help_heading = "Load"
     )]
     payload_bytes: u32,
+    /// Use random task ids instead of ids in time order
+    #[arg(long, help_heading = "Load")]
+    random_ids: bool,
+    /// Number of queues to spread the tasks over
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u64).range(1..),
+        help_heading = "Load"
+    )]
+    queues: u64,
     /// Start and measure a temporary cluster of N nodes. The other options in this group apply only
     /// to that cluster
     #[arg(
@@ -71,6 +86,9 @@ pub(crate) struct BenchArgs {
         help_heading = "Local cluster"
     )]
     local: Option<u32>,
+    /// Run the nodes from this `dtask` binary, to compare versions under the same load and workers
+    #[arg(long, value_name = "FILE", requires = "local", help_heading = "Local cluster")]
+    node_binary: Option<PathBuf>,
     /// Number of worker processes
     #[arg(
         long,
@@ -89,7 +107,35 @@ pub(crate) struct BenchArgs {
         help_heading = "Local cluster"
     )]
     slots: u32,
-    /// History database URL (default: a temporary SQLite file)
+    /// Number of additional workers with 1 slot each. They connect before the load and disconnect
+    /// after it
+    #[arg(long, value_name = "N", requires = "local", help_heading = "Local cluster")]
+    idle_workers: Option<u32>,
+    /// How long each task occupies its slot (default: it finishes immediately)
+    #[arg(
+        long,
+        value_name = "DURATION",
+        requires = "local",
+        conflicts_with = "waiting",
+        help_heading = "Local cluster"
+    )]
+    duration: Option<String>,
+    /// Make the tasks require N different sets of labels, all of which the workers have
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u64).range(..=bench::LABEL_SETS_MAX),
+        requires = "local",
+        help_heading = "Local cluster"
+    )]
+    label_sets: Option<u64>,
+    /// Keep N tasks waiting beside the load, each for a different label that no worker has
+    #[arg(long, value_name = "N", requires = "local", help_heading = "Local cluster")]
+    unmatched_label_sets: Option<u64>,
+    /// Keep N queues waiting beside the load, each with a task that no worker handles
+    #[arg(long, value_name = "N", requires = "local", help_heading = "Local cluster")]
+    unserved_queues: Option<u64>,
+    /// History database URL, or `none` (default: a temporary SQLite file)
     #[arg(
         long,
         value_name = "URL",
@@ -132,20 +178,35 @@ impl BenchArgs {
             batch: self.batch as usize,
             rate: self.rate,
             payload_bytes: self.payload_bytes as usize,
-            local: self.local.map(|nodes| nodes as usize),
-            workers: self.workers as usize,
-            slots: self.slots,
-            history: match &self.history_file {
-                Some(path) => Some(super::serve::read_url(path)?),
-                None => self.history.clone(),
-            },
+            random_ids: self.random_ids,
+            queues: self.queues,
             waiting: self.waiting,
-            failover: self.failover,
-            closed: self.closed,
+            local: self.local.map(|nodes| self.local_config(nodes)).transpose()?,
         };
         let figures = bench::run(config)
             .await
             .map_err(|error| Failure::new(code::REFUSED, format!("{error:#}")))?;
         out.show(&figures, ToString::to_string)
+    }
+
+    fn local_config(&self, nodes: u32) -> Result<LocalConfig, Failure> {
+        let millis = self.duration.as_ref().map(|text| parse_duration_ms("duration", text));
+        Ok(LocalConfig {
+            nodes: nodes as usize,
+            node_binary: self.node_binary.clone(),
+            history: match &self.history_file {
+                Some(path) => Some(super::serve::read_url(path)?),
+                None => self.history.clone(),
+            },
+            closed: self.closed,
+            workers: self.workers as usize,
+            slots: self.slots,
+            idle_workers: self.idle_workers.unwrap_or(0) as usize,
+            duration: Duration::from_millis(millis.transpose()?.unwrap_or(0)),
+            label_sets: self.label_sets.unwrap_or(0),
+            unmatched_label_sets: self.unmatched_label_sets.unwrap_or(0),
+            unserved_queues: self.unserved_queues.unwrap_or(0),
+            failover: self.failover,
+        })
     }
 }

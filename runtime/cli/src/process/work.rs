@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use dtask_client::ClientConfig;
 use dtask_core::spec::text::parse_duration_ms;
+use dtask_server::bench::with_bench_handler;
 use dtask_worker::watchdog::FailureReporter;
 use dtask_worker::{self, Grace, Handlers, HttpSettings, UrlPrefix, WorkConfig, WorkError};
 
@@ -111,6 +112,9 @@ pub(crate) struct WorkArgs {
     /// For `dtask bench`: complete tasks of this type immediately, without running anything
     #[arg(long, value_name = "TYPE", hide = true)]
     noop: Option<String>,
+    /// For `dtask bench`: how long each task of the --noop type takes
+    #[arg(long, value_name = "DURATION", requires = "noop", hide = true)]
+    noop_duration: Option<String>,
 }
 
 /// Options that `dtask work` and `dtask dev` share.
@@ -268,7 +272,10 @@ impl WorkArgs {
             handlers = handlers.http(self.requests()?).map_err(handler_failure)?;
         }
         if let Some(kind) = &self.noop {
-            handlers = handlers.noop(kind.as_str()).map_err(handler_failure)?;
+            let millis =
+                self.noop_duration.as_ref().map(|it| parse_duration_ms("noop_duration", it));
+            let duration = Duration::from_millis(millis.transpose()?.unwrap_or(0));
+            handlers = with_bench_handler(handlers, kind, duration).map_err(handler_failure)?;
         }
         Ok(WorkConfig {
             name: identity.name,

@@ -4,162 +4,130 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context as _, Result, ensure};
-use bytes::Bytes;
-use dtask_client::net::{Channel, ClientConfig};
+use anyhow::{Context as _, Result};
+use dtask_client::net::Channel;
+use dtask_core::limits;
+use dtask_proto::v1::ListExecutionsRequest;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
-use dtask_proto::v1::{ListExecutionsRequest, SubmitTaskRequest, SubmitTasksRequest, TaskSpec};
 use hdrhistogram::Histogram;
-use uuid::Uuid;
+use tokio::task::JoinSet;
 
+use super::BenchConfig;
+use super::leader::LeaderConnection;
 use super::percentiles::Percentiles;
-use super::{BenchConfig, KIND, connect};
+use super::submit::Submitter;
+use super::workload::Workload;
 
-/// The connections that all clients share. A single one would be limited by its HTTP/2 task.
-const CONNECTIONS: usize = 4;
 /// Tasks whose start latency is looked up afterwards.
-const SAMPLES: usize = 500;
-/// Attempts at one request before the benchmark fails.
-const TRIES_MAX: u32 = 100;
+const SAMPLES: u64 = 500;
 
-/// The combined results of all clients.
+/// The results of one client, or of all together.
 #[derive(Debug)]
-pub(crate) struct Load {
-    pub(crate) accepted: u64,
+pub(super) struct Load {
+    pub(super) accepted: u64,
+    /// The tasks for which the cluster could not tell whether it had accepted them.
+    pub(super) unknown: u64,
     /// The microseconds from each request to its response.
-    pub(crate) submit_us: Histogram<u64>,
+    pub(super) submit_us: Histogram<u64>,
     /// The ids and submit times of the sampled tasks.
     samples: Vec<(String, SystemTime)>,
 }
 
-struct ClientResults {
-    accepted: u64,
-    submit_us: Histogram<u64>,
-    samples: Vec<(String, SystemTime)>,
+/// The state that all clients share.
+struct Generator {
+    config: BenchConfig,
+    workload: Workload,
+    submitter: Submitter,
+    begin: Instant,
+    /// The number of the next task to submit.
+    next: AtomicU64,
+    /// The number of the first task that may be sampled.
+    sample_from: u64,
 }
 
-pub(crate) async fn submit(config: &BenchConfig, leader: &str) -> Result<Load> {
-    ensure!(config.clients > 0 && config.batch > 0, "--clients and --batch must be at least 1");
-    let mut channels = Vec::new();
-    for _ in 0..CONNECTIONS.min(config.clients) {
-        channels.push(connect(&config.client, leader).await?);
-    }
-    let next = Arc::new(AtomicU64::new(0));
-    let begin = Instant::now();
-    let callers: Vec<_> = (0..config.clients)
-        .map(|caller| {
-            let client = TaskServiceClient::new(channels[caller % channels.len()].clone())
-                .max_decoding_message_size(16 << 20);
-            tokio::spawn(run_client(config.clone(), client, next.clone(), begin))
-        })
-        .collect();
-    let mut load = Load { accepted: 0, submit_us: histogram()?, samples: Vec::new() };
-    for caller in callers {
-        let results = caller.await??;
+pub(super) async fn submit(
+    config: &BenchConfig,
+    submitter: &Submitter,
+    has_history: bool,
+) -> Result<Load> {
+    // Without a history database, only the latest finished tasks can be looked up.
+    let readable = if has_history { config.tasks } else { limits::FINISHED_KEPT / 2 };
+    let generator = Arc::new(Generator {
+        config: config.clone(),
+        workload: Workload::new(config)?,
+        submitter: submitter.clone(),
+        begin: Instant::now(),
+        next: AtomicU64::new(0),
+        sample_from: config.tasks.saturating_sub(readable),
+    });
+    let mut clients: JoinSet<_> =
+        (0..config.clients).map(|client| generator.clone().run_client(client)).collect();
+    let mut load = Load::new()?;
+    while let Some(results) = clients.join_next().await {
+        let results = results??;
         load.accepted += results.accepted;
+        load.unknown += results.unknown;
         load.submit_us.add(&results.submit_us)?;
         load.samples.extend(results.samples);
     }
     Ok(load)
 }
 
-async fn run_client(
-    config: BenchConfig,
-    mut client: TaskServiceClient<Channel>,
-    next: Arc<AtomicU64>,
-    begin: Instant,
-) -> Result<ClientResults> {
-    let payload = Bytes::from(vec![b'x'; config.payload_bytes]);
-    let at = config.waiting.then(in_an_hour).transpose()?;
-    let sample_every = (config.tasks / SAMPLES as u64).max(1);
-    let mut results = ClientResults { accepted: 0, submit_us: histogram()?, samples: Vec::new() };
-    loop {
-        let first = next.fetch_add(config.batch as u64, Ordering::Relaxed);
-        if first >= config.tasks {
-            return Ok(results);
-        }
-        if let Some(rate) = config.rate {
-            let due = begin + Duration::from_micros(first * 1_000_000 / rate.max(1));
-            tokio::time::sleep_until(due.into()).await;
-        }
-        let count = (config.tasks - first).min(config.batch as u64);
-        let ids: Vec<_> = (0..count).map(|_| Uuid::now_v7()).collect();
-        let sampled = (first..first + count).find(|n| n % sample_every == 0);
-        let sample = sampled.map(|n| ids[(n - first) as usize].to_string());
-        let (called, start) = (SystemTime::now(), Instant::now());
-        send(&mut client, &ids, |id| spec(id, &payload, at)).await?;
-        results.submit_us.saturating_record(start.elapsed().as_micros() as u64);
-        results.accepted += count;
-        results.samples.extend(sample.map(|id| (id, called)));
+impl Load {
+    fn new() -> Result<Self> {
+        Ok(Self { accepted: 0, unknown: 0, submit_us: histogram()?, samples: Vec::new() })
     }
 }
 
-/// Submits one batch, and retries with the same ids while the cluster is busy or unavailable.
-async fn send(
-    client: &mut TaskServiceClient<Channel>,
-    ids: &[Uuid],
-    spec: impl Fn(&Uuid) -> TaskSpec,
-) -> Result<()> {
-    for _ in 0..TRIES_MAX {
-        let refused = if let [id] = ids {
-            let request =
-                SubmitTaskRequest { task: Some(Box::new(spec(id))), ..Default::default() };
-            client.submit_task(request).await.err()
-        } else {
-            let request =
-                SubmitTasksRequest { tasks: ids.iter().map(&spec).collect(), ..Default::default() };
-            match client.submit_tasks(request).await {
-                Ok(response) => {
-                    let results = response.into_inner().results;
-                    let error = results.into_iter().find_map(|result| result.error);
-                    error.map(|e| tonic::Status::resource_exhausted(e.detail))
-                }
-                Err(status) => Some(status),
+impl Generator {
+    async fn run_client(self: Arc<Self>, client: usize) -> Result<Load> {
+        let BenchConfig { tasks, batch, rate, .. } = self.config;
+        let sample_every = ((tasks - self.sample_from) / SAMPLES).max(1);
+        let mut load = Load::new()?;
+        loop {
+            let first = self.next.fetch_add(batch as u64, Ordering::Relaxed);
+            if first >= tasks {
+                return Ok(load);
             }
-        };
-        match refused {
-            None => return Ok(()),
-            Some(status) => match status.code() {
-                tonic::Code::ResourceExhausted | tonic::Code::Unavailable => {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                _ => return Err(status).context("the cluster rejected a submit request"),
-            },
+            if let Some(rate) = rate {
+                let due = self.begin + Duration::from_micros(first * 1_000_000 / rate.max(1));
+                tokio::time::sleep_until(due.into()).await;
+            }
+            let count = (tasks - first).min(batch as u64);
+            let ids: Vec<_> = (0..count).map(|_| self.workload.new_id()).collect();
+            let spec = |index: usize| self.workload.spec(first + index as u64, ids[index]);
+            let (called, start) = (SystemTime::now(), Instant::now());
+            let unknown = self.submitter.send(client, ids.len(), spec).await?;
+            load.submit_us.saturating_record(start.elapsed().as_micros() as u64);
+            load.accepted += count - unknown.len() as u64;
+            load.unknown += unknown.len() as u64;
+            let sampled = first.max(self.sample_from).next_multiple_of(sample_every) - first;
+            let sample = ids.get(sampled as usize).filter(|_| unknown.is_empty());
+            load.samples.extend(sample.map(|id| (id.to_string(), called)));
         }
-    }
-    anyhow::bail!("the cluster rejected a submit request {TRIES_MAX} times in a row")
-}
-
-fn in_an_hour() -> Result<i64> {
-    let due = SystemTime::now() + Duration::from_secs(3_600);
-    Ok(i64::try_from(due.duration_since(SystemTime::UNIX_EPOCH)?.as_micros())?)
-}
-
-fn spec(id: &Uuid, payload: &Bytes, at: Option<i64>) -> TaskSpec {
-    TaskSpec {
-        at,
-        id: id.to_string(),
-        r#type: KIND.into(),
-        payload: payload.clone(),
-        ..TaskSpec::default()
     }
 }
 
 /// The time from submit to handler start of the sampled tasks, read from their executions.
-pub(crate) async fn start_latency(
-    config: &ClientConfig,
-    leader: &str,
+pub(super) async fn start_latency(
+    leader: &mut LeaderConnection,
     load: &Load,
 ) -> Result<Option<Percentiles>> {
-    let mut client = TaskServiceClient::new(connect(config, leader).await?);
     let mut histogram = histogram()?;
     for (id, at) in &load.samples {
-        let request = ListExecutionsRequest {
-            task_id: id.clone(),
-            view: dtask_proto::v1::View::Brief.into(),
-            ..Default::default()
+        let list = async |channel: Channel| {
+            let request = ListExecutionsRequest {
+                task_id: id.clone(),
+                view: dtask_proto::v1::View::Brief.into(),
+                ..Default::default()
+            };
+            TaskServiceClient::new(channel).list_executions(request).await
         };
-        let executions = client.list_executions(request).await?.into_inner().executions;
+        let executions = match leader.read(list).await? {
+            // Without a history database, a task that finished early has been forgotten.
+            Err(status) if status.code() == tonic::Code::NotFound => continue,
+            listed => listed.with_context(|| format!("cannot read task {id}"))?.executions,
+        };
         let started = executions.first().and_then(|execution| execution.started_at);
         let submitted = at.duration_since(SystemTime::UNIX_EPOCH)?.as_micros() as i64;
         if let Some(started) = started {

@@ -1,239 +1,151 @@
 //! Runs a benchmark cluster of node and worker processes in a temporary directory.
 
-use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use dtask_client::ClientConfig;
+use anyhow::{Context as _, Result, bail};
 use dtask_client::credentials::keys;
-use dtask_proto::v1::task_service_client::TaskServiceClient;
-use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
-use dtask_proto::v1::{ListExecutionsRequest, ListWorkersRequest, SubmitTaskRequest, TaskSpec};
 
-use super::{KIND, connect, postgres, usage};
-
-/// The interval between submits during the failover measurement.
-const FAILOVER_EVERY: Duration = Duration::from_millis(5);
-
-/// Attempts at one submit during a failover, 10 ms apart.
-const TRIES_MAX: usize = 400;
+use super::{KIND, LocalConfig, workload};
 
 /// A local benchmark cluster. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]
-pub(crate) struct LocalCluster {
+pub(super) struct LocalCluster {
     folder: PathBuf,
     /// The cluster key file, if the cluster is secured.
     pub(super) key: Option<PathBuf>,
-    nodes: Vec<Process>,
+    /// Each node with its gRPC address.
+    nodes: Vec<(Process, String)>,
     workers: Vec<Process>,
-    /// The id of PostgreSQL's main process, if the history database runs on this machine.
-    database: Option<u32>,
 }
 
 #[derive(Debug)]
 struct Process {
     name: String,
-    grpc: Option<String>,
+    log: PathBuf,
     child: Child,
 }
 
 impl LocalCluster {
-    /// Starts `nodes` nodes, and `workers` workers with `slots` slots each. Without a `history`
-    /// URL, they use a temporary SQLite file.
-    pub(crate) async fn start(
-        nodes: usize,
-        (workers, slots): (usize, u32),
-        history: Option<&str>,
-        secured: bool,
-    ) -> Result<Self> {
-        ensure!((1..=7).contains(&nodes), "--local must be 1 to 7 scheduler nodes, not {nodes}");
+    pub(super) fn start(options: &LocalConfig) -> Result<Self> {
         let folder = std::env::temp_dir().join(format!("dtask-bench-{}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
-        let database = match history {
-            Some(url) => postgres::main_process(url).await?,
-            None => None,
-        };
-        let key = secured.then(|| folder.join("key"));
-        if let Some(key) = &key {
+        let key = options.closed.then(|| folder.join("key"));
+        let mut local = Self { folder, key, nodes: Vec::new(), workers: Vec::new() };
+        if let Some(key) = &local.key {
             keys::create_file(key).map_err(anyhow::Error::msg)?;
         }
-        let mut local = Self { folder, key, nodes: Vec::new(), workers: Vec::new(), database };
-        let file = format!("sqlite:{}", local.folder.join("history.db").display());
-        let history = history.unwrap_or(&file).to_owned();
-        let ports = free_ports(2 * nodes)?;
-        let grpc: Vec<_> = (0..nodes).map(|i| format!("127.0.0.1:{}", ports[2 * i])).collect();
-        for (index, address) in grpc.iter().enumerate() {
-            let id = (index + 1).to_string();
-            let mut args = vec!["serve".to_owned(), "--id".into(), id.clone()];
-            args.extend(["--grpc".into(), address.clone()]);
-            args.extend(["--http".into(), format!("127.0.0.1:{}", ports[2 * index + 1])]);
-            for (peer, address) in grpc.iter().enumerate() {
-                args.extend(["--peer".into(), format!("{}={address}", peer + 1)]);
-            }
-            let path = |name: &str| local.folder.join(name).display().to_string();
-            args.extend(["--data".into(), path(&format!("node{id}"))]);
-            let child = local.spawn(&args, &format!("node{id}"), Some(&history))?;
-            let name = format!("scheduler {id}");
-            local.nodes.push(Process { name, grpc: Some(address.clone()), child });
-        }
-        for index in 1..=workers {
-            let name = format!("worker {index}");
-            let mut args = vec!["work".to_owned(), "--server".into(), grpc.join(",")];
-            args.extend(["--name".into(), format!("bench{index}")]);
-            args.extend(["--slots".into(), slots.to_string(), "--noop".into(), KIND.into()]);
-            let child = local.spawn(&args, &format!("worker{index}"), None)?;
-            local.workers.push(Process { name, grpc: None, child });
-        }
+        let own_binary = std::env::current_exe()?;
+        local.start_nodes(options.node_binary.as_ref().unwrap_or(&own_binary), options)?;
+        local.start_workers(&own_binary, options)?;
         Ok(local)
     }
 
-    fn spawn(&self, args: &[String], log: &str, history: Option<&str>) -> Result<Child> {
-        let log = std::fs::File::create(self.folder.join(format!("{log}.log")))?;
-        let mut command = Command::new(std::env::current_exe()?);
+    fn start_nodes(&mut self, binary: &Path, options: &LocalConfig) -> Result<()> {
+        let file = format!("sqlite:{}", self.folder.join("history.db").display());
+        let ports = free_ports(2 * options.nodes)?;
+        let addresses: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let (grpc, http) = addresses.split_at(options.nodes);
+        for (id, (address, http)) in (1..).zip(grpc.iter().zip(http)) {
+            let mut command = Command::new(binary);
+            command.args(["serve", "--id", &format!("{id}"), "--grpc", address, "--http", http]);
+            for (peer, address) in (1..).zip(grpc) {
+                command.args(["--peer", &format!("{peer}={address}")]);
+            }
+            command.arg("--data").arg(self.folder.join(format!("node{id}")));
+            // Not a flag, because the URL may contain a password.
+            command.env("DTASK_HISTORY", options.history.as_ref().unwrap_or(&file));
+            let process = self.spawn(command, format!("scheduler {id}"))?;
+            self.nodes.push((process, address.clone()));
+        }
+        Ok(())
+    }
+
+    fn start_workers(&mut self, binary: &Path, options: &LocalConfig) -> Result<()> {
+        let labels = workload::worker_labels(options.label_sets);
+        for number in 1..=options.workers {
+            let mut command = Command::new(binary);
+            command.args(["work", "--server", &self.servers().join(",")]);
+            command.args(["--name", &format!("bench{number}")]);
+            command.args(["--slots", &options.slots.to_string(), "--noop", KIND]);
+            command.args(["--noop-duration", &format!("{}ms", options.duration.as_millis())]);
+            command.args(labels.iter().flat_map(|label| ["--label", label]));
+            let process = self.spawn(command, format!("worker {number}"))?;
+            self.workers.push(process);
+        }
+        Ok(())
+    }
+
+    fn spawn(&self, mut command: Command, name: String) -> Result<Process> {
+        let log = self.folder.join(format!("{}.log", name.replace(' ', "")));
+        let file = std::fs::File::create(&log)?;
         // Do not inherit the credentials of another cluster.
         command.env_remove("DTASK_ACCESS").env_remove("DTASK_CLUSTER_KEY");
         command.envs(self.key.iter().map(|key| ("DTASK_CLUSTER_KEY", key)));
-        if let Some(url) = history {
-            // Not a flag, because the URL may contain a password.
-            command.env("DTASK_HISTORY", url);
-        }
-        command
-            .args(args)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .context("cannot start a node or worker for the benchmark")
+        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn();
+        let binary = Path::new(command.get_program()).display();
+        let child = child.with_context(|| format!("cannot start {binary} as {name}"))?;
+        Ok(Process { name, log, child })
     }
 
-    pub(crate) fn servers(&self) -> Vec<String> {
-        self.nodes.iter().filter_map(|node| node.grpc.clone()).collect()
-    }
-
-    pub(crate) async fn wait_for_workers(&self, client: &ClientConfig, leader: &str) -> Result<()> {
-        let mut admin = WorkerAdminServiceClient::new(connect(client, leader).await?);
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            let listed = admin.list_workers(ListWorkersRequest {}).await;
-            let known = listed.map_or(0, |answer| {
-                answer.into_inner().workers.iter().filter(|worker| worker.connected).count()
-            });
-            if known >= self.workers.len() {
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                let log = std::fs::read_to_string(self.folder.join("worker1.log"));
-                let log = log.unwrap_or_default();
-                let last = log.lines().last().unwrap_or("(empty)");
-                bail!(
-                    "only {known} workers connected within 30 s; last log line of worker 1: {last}"
-                );
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    pub(crate) fn cpu_times(&self) -> BTreeMap<String, Duration> {
-        let own = self.nodes.iter().chain(&self.workers);
-        let own = own.filter_map(|p| Some((p.name.clone(), usage::cpu_time(p.child.id()).ok()?)));
-        let database = self.database.and_then(|pid| usage::family_cpu_time(pid).ok());
-        own.chain(database.map(|time| ("PostgreSQL".to_owned(), time))).collect()
-    }
-
-    /// Microseconds of CPU time per task, by process. The leader is labelled.
-    pub(crate) fn cpu_per_task(
-        &self,
-        before: &BTreeMap<String, Duration>,
-        own: Duration,
-        tasks: u64,
-        leader: &str,
-    ) -> BTreeMap<String, f64> {
-        let per_task = |time: Duration| time.as_secs_f64() * 1e6 / tasks.max(1) as f64;
-        let leads = self.nodes.iter().find(|node| node.grpc.as_deref() == Some(leader));
-        let mut all: BTreeMap<String, f64> = self
-            .cpu_times()
-            .into_iter()
-            .map(|(name, time)| {
-                let used = time.saturating_sub(before.get(&name).copied().unwrap_or_default());
-                let shown = match leads {
-                    Some(node) if node.name == name => format!("{name} (leader)"),
-                    _ => name,
-                };
-                (shown, per_task(used))
-            })
-            .collect();
-        all.insert("load generator".into(), per_task(own));
-        all
-    }
-
-    /// The resident memory of each node, in bytes.
-    pub(crate) fn memory(&self) -> BTreeMap<String, u64> {
-        self.nodes
-            .iter()
-            .filter_map(|node| Some((node.name.clone(), usage::memory(node.child.id()).ok()?)))
-            .collect()
-    }
-
-    /// Bytes of resident memory that each task added, by scheduler.
-    pub(crate) fn memory_per_task(
-        &self,
-        before: &BTreeMap<String, u64>,
-        tasks: u64,
-    ) -> BTreeMap<String, f64> {
-        let grown = |name: &String, now: u64| {
-            now.saturating_sub(before.get(name).copied().unwrap_or_default()) as f64
-        };
-        self.memory()
-            .into_iter()
-            .map(|(name, now)| {
-                let bytes = grown(&name, now) / tasks.max(1) as f64;
-                (name, bytes)
-            })
-            .collect()
-    }
-
-    /// Kills the leader with SIGKILL under a light load, and returns the longest pause between two
-    /// handler starts around that time, in milliseconds.
-    pub(crate) async fn failover_gap(
+    /// Awaits `work`, but fails as soon as a node or worker exits.
+    pub(super) async fn unless_a_process_exits<T>(
         &mut self,
-        client: &ClientConfig,
-        leader: &str,
-    ) -> Result<f64> {
-        ensure!(
-            self.nodes.len() >= 3,
-            "measuring failover requires at least 3 nodes; pass --local 3"
-        );
-        let all = self.servers();
-        let survivors: Vec<String> = all.into_iter().filter(|server| server != leader).collect();
-        let load = tokio::spawn(trickle(client.clone(), survivors, Duration::from_secs(6)));
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let killed = SystemTime::now();
-        let victim = self.nodes.iter_mut().find(|node| node.grpc.as_deref() == Some(leader));
-        let child = &mut victim
-            .context("the leader is not one of the nodes that the benchmark started")?
-            .child;
-        child.kill()?;
-        child.wait()?;
-        let mut starts = load.await??;
-        starts.sort_unstable();
-        let killed = killed.duration_since(SystemTime::UNIX_EPOCH)?.as_micros() as i64;
-        let near = starts.partition_point(|start| *start < killed);
-        let gap = starts[near.saturating_sub(1)..]
-            .windows(2)
-            .take_while(|pair| pair[0] < killed + 1_000_000)
-            .map(|pair| pair[1] - pair[0])
-            .max()
-            .context("no handler started after the leader was killed")?;
-        Ok(gap as f64 / 1_000.0)
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            if let Ok(done) = tokio::time::timeout(Duration::from_millis(50), &mut work).await {
+                return done;
+            }
+            for process in self.processes() {
+                let Some(status) = process.child.try_wait()? else { continue };
+                let log = std::fs::read_to_string(&process.log).unwrap_or_default();
+                let lines: Vec<_> = log.lines().filter(|line| !line.is_empty()).collect();
+                let end = lines[lines.len().saturating_sub(3)..].join(" / ");
+                bail!("{} has exited ({status}); the end of its log: {end:?}", process.name);
+            }
+        }
+    }
+
+    pub(super) fn servers(&self) -> Vec<String> {
+        self.nodes.iter().map(|(_, address)| address.clone()).collect()
+    }
+
+    /// The name and process id of each node.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (&str, u32)> {
+        self.nodes.iter().map(|(node, _)| (&*node.name, node.child.id()))
+    }
+
+    /// The name and process id of each worker.
+    pub(super) fn workers(&self) -> impl Iterator<Item = (&str, u32)> {
+        self.workers.iter().map(|worker| (&*worker.name, worker.child.id()))
+    }
+
+    pub(super) fn node_name(&self, address: &str) -> Option<String> {
+        self.nodes.iter().find(|(_, own)| own == address).map(|(node, _)| node.name.clone())
+    }
+
+    /// Kills the node at `address` with SIGKILL.
+    pub(super) fn kill_node(&mut self, address: &str) -> Result<()> {
+        let found = self.nodes.iter_mut().find(|(_, own)| own == address);
+        let (node, _) =
+            found.with_context(|| format!("{address} is not a node that the benchmark started"))?;
+        node.child.kill()?;
+        node.child.wait()?;
+        Ok(())
+    }
+
+    fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
+        self.nodes.iter_mut().map(|(node, _)| node).chain(&mut self.workers)
     }
 }
 
 impl Drop for LocalCluster {
     fn drop(&mut self) {
-        for process in self.nodes.iter_mut().chain(&mut self.workers) {
+        for process in self.processes() {
             // These fail only if the process has already exited.
             let _ = process.child.kill();
             let _ = process.child.wait();
@@ -242,51 +154,6 @@ impl Drop for LocalCluster {
             eprintln!("cannot remove {}: {error}", self.folder.display());
         }
     }
-}
-
-/// Submits a task every few milliseconds for `time`, trying the servers in turn. Returns the tasks'
-/// start times in microseconds since 1970.
-async fn trickle(config: ClientConfig, servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
-    let mut clients = Vec::new();
-    for server in &servers {
-        clients.push(TaskServiceClient::new(connect(&config, server).await?));
-    }
-    let begin = Instant::now();
-    let mut calls = Vec::new();
-    let mut ticks = tokio::time::interval(FAILOVER_EVERY);
-    while begin.elapsed() < time {
-        ticks.tick().await;
-        let clients = clients.clone();
-        calls.push(tokio::spawn(async move {
-            let id = uuid::Uuid::now_v7().to_string();
-            let task = TaskSpec { id: id.clone(), r#type: KIND.into(), ..TaskSpec::default() };
-            for mut client in clients.into_iter().cycle().take(TRIES_MAX) {
-                let request = SubmitTaskRequest {
-                    task: Some(Box::new(task.clone())),
-                    retry: true,
-                    ..Default::default()
-                };
-                if client.submit_task(request).await.is_ok() {
-                    return Some(id);
-                }
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-            None
-        }));
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut starts = Vec::new();
-    for call in calls {
-        let id = call.await?.context("the cluster did not accept a task after the failover")?;
-        let request = ListExecutionsRequest {
-            task_id: id,
-            view: dtask_proto::v1::View::Brief.into(),
-            ..Default::default()
-        };
-        let answer = clients[0].list_executions(request).await?.into_inner();
-        starts.extend(answer.executions.iter().filter_map(|execution| execution.started_at));
-    }
-    Ok(starts)
 }
 
 fn free_ports(count: usize) -> Result<Vec<u16>> {

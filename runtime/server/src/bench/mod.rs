@@ -1,186 +1,204 @@
 //! `dtask bench`: a load generator that uses only the public API, as users do.
 //!
-//! It submits no-op tasks in a closed loop or at a fixed rate, waits until their completion is
-//! committed and stored in history, and prints rates, latencies and the CPU time of each process.
-//! With `--local N` it first starts N nodes and the workers as separate processes.
+//! It submits tasks in a closed loop or at a fixed rate, waits until their completion is committed
+//! and stored in history, and reports rates, latencies and resource usage. With `--local N` it
+//! first starts N nodes and the workers as separate processes. docs/operations/benchmarking.md
+//! defines each figure.
 
+mod accounting;
+mod config;
+mod failover;
 mod figures;
+mod idle_workers;
+mod leader;
 mod load;
 mod local;
+mod monitor;
 mod percentiles;
 mod postgres;
+mod side_runtime;
+mod submit;
 mod usage;
+mod workload;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use dtask_client::credentials::node::CredentialSource;
-use dtask_client::net::{Channel, ClientConfig};
-use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
-use dtask_proto::v1::{Cluster, GetClusterRequest};
-use tonic::transport::Endpoint;
 
+use accounting::ResourceUsage;
+pub use config::{BenchConfig, LocalConfig};
 pub use figures::BenchResults;
-
-#[derive(Clone, Debug)]
-pub struct BenchConfig {
-    /// The `host:port` of the nodes to submit to. Ignored with `local`.
-    pub servers: Vec<String>,
-    /// The credentials and the namespace. With `closed`, the local cluster adds its key.
-    pub client: ClientConfig,
-    pub tasks: u64,
-    /// The number of concurrent requests.
-    pub clients: usize,
-    /// The number of tasks in each request.
-    pub batch: usize,
-    /// Tasks per second. With `None`, each client submits again as soon as it has a response.
-    pub rate: Option<u64>,
-    pub payload_bytes: usize,
-    /// Starts this many nodes, and the workers, in a temporary directory.
-    pub local: Option<usize>,
-    /// Worker processes with `local`.
-    pub workers: usize,
-    /// Slots of each worker with `local`.
-    pub slots: u32,
-    /// The history database with `local`. The default is an SQLite file.
-    pub history: Option<String>,
-    /// Makes tasks due in an hour, so that none runs and their memory use can be measured.
-    pub waiting: bool,
-    /// Kills the leader at the end and measures the gap. Requires at least 3 `local` nodes.
-    pub failover: bool,
-    /// Secures the local cluster with a cluster key.
-    pub closed: bool,
-}
+use figures::{IdleWorkerResults, PhaseTimes};
+use idle_workers::IdleWorkers;
+pub use idle_workers::with_bench_handler;
+use leader::{LeaderConnection, finished_attempts};
+use local::LocalCluster;
+use monitor::LeaderMonitor;
+use postgres::PostgresHistory;
+use submit::Submitter;
+pub use workload::LABEL_SETS_MAX;
 
 /// The type of the benchmark's tasks: workers run it in-process with `--noop bench`.
 pub const KIND: &str = "bench";
 
-/// How long to wait for completion and for history after the last submit.
-const DRAIN: Duration = Duration::from_secs(120);
+/// How long the cluster may make no progress, beyond the duration of a task.
+const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// The future is boxed so that it is compiled with this crate's optimization level.
 pub fn run(
     config: BenchConfig,
 ) -> futures_util::future::LocalBoxFuture<'static, Result<BenchResults>> {
-    Box::pin(measure(config))
+    Box::pin(async move {
+        ensure!(config.clients > 0 && config.batch > 0, "--clients and --batch must be at least 1");
+        match config.local.clone() {
+            Some(local) => measure_local(config, &local).await,
+            None => {
+                let mut bench = Benchmark::connect(config).await?;
+                let (load, times) = bench.apply_load().await?;
+                bench.results(&load, times).await
+            }
+        }
+    })
 }
 
-async fn measure(mut config: BenchConfig) -> Result<BenchResults> {
-    let mut local = match config.local {
-        Some(nodes) => {
-            let workers = (config.workers, config.slots);
-            Some(
-                local::LocalCluster::start(
-                    nodes,
-                    workers,
-                    config.history.as_deref(),
-                    config.closed,
-                )
-                .await?,
-            )
-        }
-        None => None,
-    };
-    if let Some(key) = local.as_ref().and_then(|local| local.key.clone()) {
+/// Starts a cluster, prepares what waits beside the load, and measures the load and its cost.
+async fn measure_local(mut config: BenchConfig, options: &LocalConfig) -> Result<BenchResults> {
+    options.check()?;
+    let database = PostgresHistory::find(options.history.as_deref()).await?;
+    let mut local = LocalCluster::start(options)?;
+    config.servers = local.servers();
+    if let Some(key) = local.key.clone() {
         let secured = config.client.with_credentials_from(&CredentialSource::Key(key));
         config.client = secured.map_err(anyhow::Error::msg)?;
     }
-    let client = &config.client;
-    let servers =
-        local.as_ref().map_or_else(|| config.servers.clone(), local::LocalCluster::servers);
-    let leader = leader(client, &servers, Duration::from_secs(30)).await?;
-    if let Some(local) = &local {
-        local.wait_for_workers(client, &leader).await?;
+    let mut bench = local
+        .unless_a_process_exits(async {
+            let mut bench = Benchmark::connect(config).await?;
+            bench.leader.wait_for_workers(|count| count >= options.workers).await?;
+            Ok(bench)
+        })
+        .await?;
+    if let Some(database) = &database {
+        database.wait_for_tables(&bench.leader.status().await?.cluster_id).await?;
     }
-    let mut status = ClusterServiceClient::new(connect(client, &leader).await?);
-    let before = cluster(&mut status).await?;
-    let memory_before = local.as_ref().map(local::LocalCluster::memory).unwrap_or_default();
-    let cpu_before = local.as_ref().map(local::LocalCluster::cpu_times).unwrap_or_default();
-    let own_cpu = || usage::cpu_time(std::process::id()).ok();
-    let own_before = own_cpu();
+    bench.submit_unrunnable(options).await?;
+    let idle = match options.idle_workers {
+        0 => None,
+        _ => {
+            bench.monitor.take();
+            let begin = Instant::now();
+            let idle = IdleWorkers::connect(&bench.config, options, &mut bench.leader).await?;
+            Some((idle, begin.elapsed(), bench.monitor.take()))
+        }
+    };
 
-    let begin = Instant::now();
-    let load = load::submit(&config, &leader).await?;
-    let submitted = begin.elapsed();
-    let done = before.executions_opened - before.executions_running + load.accepted;
-    if !config.waiting {
-        until(&mut status, |c| c.executions_opened - c.executions_running >= done).await?;
-    }
-    let completed = begin.elapsed();
-    until(&mut status, |c| c.history_lag == 0).await?;
-    let stored = begin.elapsed();
+    let leader = local.node_name(&bench.leader.address().await?);
+    // The database is queried outside the period in which its CPU time is counted.
+    let storage = match &database {
+        Some(database) => Some((database, database.storage().await?)),
+        None => None,
+    };
+    let database_process = database.as_ref().and_then(PostgresHistory::main_process);
+    let before = ResourceUsage::read(&local, database_process);
+    let (load, times) = bench.apply_load().await?;
+    let used = ResourceUsage::read(&local, database_process).since(&before);
 
-    let mut figures = BenchResults::new(&config, &load, submitted, completed, stored);
-    if !config.waiting {
-        figures.start_ms = load::start_latency(client, &leader, &load).await?;
+    let mut results = bench.results(&load, times).await?;
+    results.add_usage(&used, leader.as_deref(), bench.config.waiting);
+    if let Some((database, before)) = &storage {
+        results.postgres = Some(database.results(before, used.database_cpu, load.accepted).await?);
     }
-    if let Some(local) = &mut local {
-        if let Some(own) = own_cpu().zip(own_before).map(|(now, before)| now - before) {
-            figures.cpu_us_per_task = local.cpu_per_task(&cpu_before, own, load.accepted, &leader);
-        }
-        if config.waiting {
-            figures.memory_bytes_per_task = local.memory_per_task(&memory_before, load.accepted);
-        }
-        if config.failover {
-            figures.failover_gap_ms = Some(local.failover_gap(client, &leader).await?);
-        }
+    if let Some((idle, connect_time, connecting)) = idle {
+        bench.monitor.take();
+        idle.disconnect(options, &mut bench.leader).await?;
+        let disconnecting = bench.monitor.take();
+        results.idle_workers = Some(IdleWorkerResults {
+            count: options.idle_workers,
+            connect_s: connect_time.as_secs_f64(),
+            connect_heartbeat_gap_ms: connecting.heartbeat_gap_ms(),
+            disconnect_heartbeat_gap_ms: disconnecting.heartbeat_gap_ms(),
+        });
     }
-    Ok(figures)
+    if options.failover {
+        let leader = bench.leader.address().await?;
+        let gap = failover::gap_ms(&mut local, &bench.config.client, &leader).await?;
+        results.failover_gap_ms = Some(gap);
+    }
+    Ok(results)
 }
 
-/// Waits for a leader, and returns its `host:port`.
-async fn leader(client: &ClientConfig, servers: &[String], within: Duration) -> Result<String> {
-    ensure!(!servers.is_empty(), "no server address was given; pass --server or --local");
-    let deadline = Instant::now() + within;
-    loop {
-        for server in servers {
-            let Ok(channel) = connect(client, server).await else { continue };
-            let Ok(view) = cluster(&mut ClusterServiceClient::new(channel)).await else { continue };
-            let found = view.nodes.iter().find(|node| Some(node.id) == view.leader);
-            if let Some(node) = found.filter(|node| !node.grpc.is_empty()) {
-                return Ok(node.grpc.clone());
-            }
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "no leader found at {} within {within:?}",
-            servers.join(",")
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
+/// The connections to the cluster that is measured.
+struct Benchmark {
+    config: BenchConfig,
+    leader: LeaderConnection,
+    monitor: LeaderMonitor,
+    submitter: Submitter,
+    /// False if the cluster runs with `--history none`.
+    has_history: bool,
+}
+
+impl Benchmark {
+    async fn connect(config: BenchConfig) -> Result<Self> {
+        let mut leader = LeaderConnection::new(&config.client, &config.servers)?;
+        let has_history = leader.has_history().await?;
+        let (address, _, view) = leader.confirm().await?;
+        let monitor = LeaderMonitor::start(leader.disconnected(), address, view.term)?;
+        let submitter = Submitter::connect(&config, monitor.leader_address()).await?;
+        Ok(Self { config, leader, monitor, submitter, has_history })
     }
-}
 
-async fn cluster(client: &mut ClusterServiceClient<Channel>) -> Result<Cluster> {
-    Ok(client.get_cluster(GetClusterRequest {}).await?.into_inner())
-}
-
-async fn until(
-    client: &mut ClusterServiceClient<Channel>,
-    reached: impl Fn(&Cluster) -> bool,
-) -> Result<()> {
-    let deadline = Instant::now() + DRAIN;
-    loop {
-        let view = cluster(client).await?;
-        if reached(&view) {
-            return Ok(());
+    /// Submits the tasks that no worker can run, and waits until history has them.
+    async fn submit_unrunnable(&mut self, options: &LocalConfig) -> Result<()> {
+        for batch in workload::unrunnable_batches(options) {
+            let unknown = self.submitter.send(0, batch.len(), |index| batch[index].clone()).await?;
+            ensure!(unknown.is_empty(), "the leader changed while the benchmark was being set up");
         }
-        ensure!(
-            Instant::now() < deadline,
-            "the benchmark did not finish within {DRAIN:?}: {} attempts started, {} still running, \
-             {} changes in the history backlog",
-            view.executions_opened,
-            view.executions_running,
-            view.history_lag
-        );
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        if self.has_history {
+            self.leader.wait_until(STALL_MAX, |view| view.history_lag == 0).await?;
+        }
+        Ok(())
     }
-}
 
-/// Connects with HTTP/2 windows that are large enough for a whole batch.
-async fn connect(client: &ClientConfig, server: &str) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{server}"))?
-        .connect_timeout(Duration::from_secs(2))
-        .initial_stream_window_size(8 << 20)
-        .initial_connection_window_size(16 << 20);
-    client.dial(endpoint, None).await.with_context(|| format!("cannot reach {server}"))
+    /// Submits the measured tasks, and waits until they are completed and stored.
+    async fn apply_load(&mut self) -> Result<(load::Load, PhaseTimes)> {
+        let duration = self.config.local.as_ref().map(|local| local.duration);
+        let stall_max = STALL_MAX + duration.unwrap_or_default();
+        let before = self.leader.status().await?;
+        self.monitor.take();
+        let begin = Instant::now();
+        let load = load::submit(&self.config, &self.submitter, self.has_history).await?;
+        let submitted = begin.elapsed();
+
+        let finished =
+            finished_attempts(&before) + if self.config.waiting { 0 } else { load.accepted };
+        if !self.config.waiting {
+            // After an election there can be more attempts than accepted tasks, because a task
+            // with an unknown outcome may run.
+            let is_complete = |view: &dtask_proto::v1::Cluster| {
+                finished_attempts(view) >= finished
+                    && (view.term == before.term
+                        || view.executions_running <= before.executions_running)
+            };
+            self.leader.wait_until(stall_max, is_complete).await?;
+        }
+        let completed = begin.elapsed();
+        if self.has_history {
+            // A new leader has an empty backlog until it has applied the log.
+            let is_stored = |view: &dtask_proto::v1::Cluster| {
+                view.history_lag == 0 && finished_attempts(view) >= finished
+            };
+            self.leader.wait_until(stall_max, is_stored).await?;
+        }
+        let stored = self.has_history.then(|| begin.elapsed());
+        Ok((load, PhaseTimes { submitted, completed, stored, leader: self.monitor.take() }))
+    }
+
+    async fn results(&mut self, load: &load::Load, times: PhaseTimes) -> Result<BenchResults> {
+        let mut results = BenchResults::new(&self.config, load, times);
+        if !self.config.waiting {
+            results.start_ms = load::start_latency(&mut self.leader, load).await?;
+        }
+        Ok(results)
+    }
 }

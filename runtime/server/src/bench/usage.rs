@@ -2,17 +2,30 @@
 //!
 //! The figures come from `/proc`. Without it every function fails, and `dtask bench` omits them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
 /// User and system time that a process has used.
 pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    Ok(own_time(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?))
+}
+
+/// The CPU time of a process's running threads, by thread id and name.
+pub(crate) fn thread_times(pid: u32) -> Result<BTreeMap<(u32, String), Duration>> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(|entry| {
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let (id, name) = stat.rsplit_once(") ")?.0.split_once(" (")?;
+        Some(((id.parse().ok()?, name.to_owned()), own_time(&stat)))
+    });
+    Ok(threads.collect())
+}
+
+fn own_time(stat: &str) -> Duration {
     // The second field is the program's name in parentheses and may hold spaces; utime and stime
     // are the 14th and 15th (proc_pid_stat(5)).
-    let ticks = fields(&stat, 11).take(2).sum();
-    Ok(ticks_time(ticks))
+    ticks_time(fields(stat, 11).take(2).sum())
 }
 
 /// Like [`cpu_time`], plus running children and those that have been reaped (fields 16 and 17).

@@ -1,0 +1,105 @@
+//! Watches the leader from its own thread, to follow elections and to bound the heartbeat gap.
+//!
+//! A status request is answered by the event loop that also sends Raft heartbeats. A heartbeat
+//! leaves in the first turn after it is due, so it is late by no more than the time between two
+//! responses. The bound needs nothing from the node, and is therefore comparable between releases.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use dtask_core::limits;
+use tokio::sync::watch;
+
+use super::leader::LeaderConnection;
+use super::side_runtime::SideRuntime;
+
+/// The pause between two status requests. A shorter one would add to the leader's CPU time.
+const PROBE_PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Debug)]
+pub(super) struct LeaderMonitor {
+    _runtime: SideRuntime,
+    address: watch::Receiver<String>,
+    period: Arc<Mutex<Period>>,
+}
+
+/// What the monitor saw during one phase of the benchmark.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LeaderObservations {
+    /// The longest time in which no leader responded.
+    longest_silence: Duration,
+    /// How often the leader's term changed.
+    pub(super) changes: u32,
+}
+
+#[derive(Debug)]
+struct Period {
+    observations: LeaderObservations,
+    /// The latest response, or the start of the period.
+    heard_at: Instant,
+    term: u64,
+}
+
+impl LeaderMonitor {
+    /// Starts watching. `address` and `term` are those of the current leader.
+    pub(super) fn start(mut leader: LeaderConnection, address: String, term: u64) -> Result<Self> {
+        let runtime = SideRuntime::start("monitor")?;
+        let (publisher, address) = watch::channel(address);
+        let observations = LeaderObservations::default();
+        let period = Arc::new(Mutex::new(Period { observations, heard_at: Instant::now(), term }));
+        let shared = period.clone();
+        runtime.spawn(async move {
+            loop {
+                // If the cluster stays without a leader, the load fails and reports the cause.
+                if let Ok((address, _, view)) = leader.confirm().await {
+                    lock(&shared).on_response(Instant::now(), view.term);
+                    publisher.send_replace(address);
+                }
+                tokio::time::sleep(PROBE_PAUSE).await;
+            }
+        });
+        Ok(Self { _runtime: runtime, address, period })
+    }
+
+    /// The `host:port` of the latest known leader.
+    pub(super) fn leader_address(&self) -> watch::Receiver<String> {
+        self.address.clone()
+    }
+
+    /// Returns the observations since the previous call, and starts a new period.
+    pub(super) fn take(&self) -> LeaderObservations {
+        lock(&self.period).take(Instant::now())
+    }
+}
+
+impl LeaderObservations {
+    /// An upper bound on the time between two heartbeats of the leader.
+    pub(super) fn heartbeat_gap_ms(self) -> f64 {
+        let interval = limits::TICK * limits::HEARTBEAT_TICKS as u32;
+        (interval + self.longest_silence).as_micros() as f64 / 1_000.0
+    }
+}
+
+impl Period {
+    fn on_response(&mut self, now: Instant, term: u64) {
+        self.end_silence(now);
+        if std::mem::replace(&mut self.term, term) != term {
+            self.observations.changes += 1;
+        }
+    }
+
+    fn take(&mut self, now: Instant) -> LeaderObservations {
+        self.end_silence(now);
+        std::mem::take(&mut self.observations)
+    }
+
+    fn end_silence(&mut self, now: Instant) {
+        let silence = now - std::mem::replace(&mut self.heard_at, now);
+        self.observations.longest_silence = self.observations.longest_silence.max(silence);
+    }
+}
+
+fn lock(period: &Mutex<Period>) -> MutexGuard<'_, Period> {
+    period.lock().unwrap_or_else(PoisonError::into_inner)
+}
