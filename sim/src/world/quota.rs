@@ -5,14 +5,16 @@
 use bytes::Bytes;
 use dtask_core::api::{BackfillRange, Mutation, Rejection, Reply, Request};
 use dtask_core::limits::{CLASS_COST, NAMESPACE_QUOTA, RECORD_COST};
+use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{
-    Misfire, NewTask, Overlap, Profile, Recurrence, RecurrenceRule, Schedule, ScheduleDetails,
-    TraceContext,
+    Misfire, NewTask, Overlap, Profile, QuotasUpdate, Recurrence, RecurrenceRule, Schedule,
+    ScheduleDetails, TraceContext,
 };
 use dtask_core::state::{MissedFires, RerunKind};
 
 use super::World;
 use super::client::Purpose;
+use super::settings::change_quotas;
 use super::trace::Probe;
 use crate::check::{Verdict, hold};
 
@@ -23,6 +25,10 @@ const ONE_SEED_IN: u64 = 23;
 const COST_MIN: u64 = CLASS_COST + 2 * RECORD_COST;
 /// The same with its id and the bytes of its profile.
 const COST_MAX: u64 = COST_MIN + 256;
+/// The namespace has a type before it is filled, that of [`SCHEDULE`].
+const PREPARED_CLASSES: u64 = 1;
+/// The quota that the namespace gets for itself in some seeds.
+const OWN_QUOTA: u64 = 16 << 20;
 /// How long to wait for a reply, or for a deleted task to leave memory.
 const WAIT_MICROS: u64 = 10_000_000;
 const DAY_MICROS: i64 = 86_400_000_000;
@@ -44,10 +50,10 @@ impl World {
         if !is_healthy || self.config.seed % ONE_SEED_IN != 1 {
             return Ok(());
         }
-        if self.prepare_targets().is_none() {
+        let Some(quota) = self.prepare_targets().and_then(|()| self.choose_quota()) else {
             return Ok(());
-        }
-        let (least, most) = (NAMESPACE_QUOTA / COST_MAX, NAMESPACE_QUOTA / COST_MIN + 1);
+        };
+        let (least, most) = (quota / COST_MAX - PREPARED_CLASSES, quota / COST_MIN + 1);
         let fill = (0..most + 8).map(|n| self.distant_task(&format!("quota/t{n}"), "quota/q"));
         let Some(accepted) = self.submit_and_wait(fill.collect()) else { return Ok(()) };
         let count = accepted.iter().filter(|accepted| **accepted).count() as u64;
@@ -78,6 +84,17 @@ impl World {
             self.probes.hit(Probe::QuotaReached);
         }
         Ok(())
+    }
+
+    /// Gives the namespace its own quota in half of the seeds that can. Returns its quota, or `None`
+    /// if that is unknown.
+    fn choose_quota(&mut self) -> Option<u64> {
+        if self.chain.state().level() < LEVEL_2 || self.config.seed.is_multiple_of(2) {
+            return Some(NAMESPACE_QUOTA);
+        }
+        let namespaces = vec![("quota".into(), Some(OWN_QUOTA))];
+        let request = change_quotas(QuotasUpdate { namespaces, ..QuotasUpdate::default() });
+        matches!(self.ask_and_wait(request)?, Reply::Settings(_)).then_some(OWN_QUOTA)
     }
 
     /// Creates the tasks that later requests refer to. Returns `None` if that fails.

@@ -9,7 +9,7 @@ use dtask_core::state::{Applied, Changes, Command, Refusal, State};
 use dtask_core::time::Timestamp;
 
 use crate::check::ledger::access::namespace;
-use crate::check::ledger::{EntryContext, Ledger};
+use crate::check::ledger::{EntryContext, Ledger, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 /// A request for another unfinished task.
@@ -82,7 +82,17 @@ impl Ledger {
             _ => false,
         };
         let limit = self.defaults.settings.quotas.live_tasks_max;
-        if adds_task && (is_full || is_accepted && limit < limits::LIVE_TASKS_MAX) {
+        // Counting a large backlog for each of its refusals would take most of a seed's time.
+        let is_surely_full = || {
+            let mut one_offs =
+                self.unfinished().filter(|(_, it)| matches!(it.kind, RecordKind::OneOff));
+            one_offs.nth(limit as usize - 1).is_some()
+        };
+        let needs_count = match is_accepted {
+            true => limit < limits::LIVE_TASKS_MAX,
+            false => is_full && !is_surely_full(),
+        };
+        if adds_task && needs_count {
             let live = self.live_tasks().len() as u64;
             self.defaults.admissions.push(Admission { is_accepted, live, limit });
         }
