@@ -154,6 +154,18 @@ fn number_of_namespaces_with_their_own_quota_is_limited() {
 }
 
 #[test]
+fn audit_entry_lists_each_changed_limit() {
+    let quotas = QuotasDraft { live_tasks_max: Some(5), ..own("shop", MIB) };
+    let reset = ["namespace_quotas.bank".into(), "dedup_ids_max".into()];
+    let update = SettingsDraft { quotas, reset: &reset, ..SettingsDraft::default() }.check();
+    assert_eq!(
+        update.expect("the update is valid").audit_detail(),
+        "live_tasks_max=5 dedup_ids_max=1000000 namespace_quotas.shop=1048576 \
+         namespace_quotas.bank=default"
+    );
+}
+
+#[test]
 fn invalid_limit_names_the_setting_and_its_range() {
     let error = |quotas, reset: &[String]| {
         let draft = SettingsDraft { quotas, reset, ..SettingsDraft::default() };
