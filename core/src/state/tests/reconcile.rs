@@ -11,6 +11,7 @@ use crate::id::{RunNumber, Token};
 use crate::spec::AttemptOutcome::Succeeded;
 use crate::spec::{Conditions, Profile};
 use crate::state::outbox::TaskRow;
+use crate::state::view::PauseView;
 use crate::state::{
     Applied, Command, Create, HistoryPosition, Reconciler, Rerun, Start, UncommittedTail,
 };
@@ -48,6 +49,22 @@ fn task_whose_row_expired_is_paused() {
     let rig = restored(backup, &rows[..1]);
     let paused = |id| rig.state.task_view(rig.state.find(id)?)?.paused;
     assert_eq!(["waits", "swept"].map(|id| paused(id).is_some()), [false, true]);
+}
+
+#[test]
+fn schedule_that_was_paused_after_its_end_finishes_with_a_warning() {
+    let (backup, mut lost) = (StateFixture::new(), StateFixture::new());
+    minutely(&mut lost);
+    let mut row = rows(&lost).remove(0);
+    row.view.recurrence.as_mut().expect("it recurs").details.ends_at = row.view.next_run_at.take();
+    row.view.paused = Some(PauseView { since: lost.at + DAY / 2, note: "".into() });
+    let found = HistoryPosition { epoch: 5, through: 50, token: 9 };
+    let mut recall =
+        Reconciler::begin(backup.state, found, backup.at + DAY).expect("valid position");
+    recall.add_task(row, &[], &[]).expect("valid row");
+    let warnings = recall.finish("").expect("valid state").1.warnings;
+    let is_warning = |line: &str| line.starts_with("task r: it was paused after its last fire");
+    assert!(warnings.iter().any(|line| is_warning(line)), "{warnings:?}");
 }
 
 #[test]

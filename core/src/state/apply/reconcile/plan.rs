@@ -119,6 +119,14 @@ impl TaskPlan {
             doubt("a backfill was in progress; start it again for the fire times that have no run");
         }
         let schedule = schedule(view, before, &all)?;
+        // The row of a paused task does not show a fire time that was overdue at the pause.
+        let has_ended = view.recurrence.is_some() && schedule.next_run_at.is_none();
+        if has_ended && view.paused.is_some() && runs.is_empty() && !row.deleted {
+            doubt(
+                "it was paused after its last fire time, so it has finished; fire times that were \
+                 overdue at the pause do not run",
+            );
+        }
         // The row looks the same whether the schedule was cancelled, or only its runs were
         // cancelled while it had no next fire time.
         let stops = |run: &UnfinishedRun| run.open.as_ref().is_some_and(|open| open.stop_requested);
