@@ -61,6 +61,11 @@ impl State {
         full.collect()
     }
 
+    /// Whether any namespace uses at least half of its quota.
+    pub fn has_half_full_namespace(&self) -> bool {
+        self.classes.usage.all().any(|(name, used)| used.bytes >= self.quotas().quota_of(name) / 2)
+    }
+
     /// Whether the namespace of a profile has reached its quota, and so accepts no new work.
     pub(super) fn is_at_quota(&self, profile: u32) -> bool {
         self.charged_queue(profile).is_some_and(|queue| {

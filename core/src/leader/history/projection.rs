@@ -35,8 +35,8 @@ use crate::limits;
 use crate::machine::Outbox;
 use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
-use crate::state::State;
 use crate::state::outbox::{HistoryBatch, HistoryGap};
+use crate::state::{ClusterFault, FaultKind, State};
 use crate::time::Instant;
 
 /// A smaller batch waits up to [`LINGER`] for more changes.
@@ -72,7 +72,7 @@ pub struct Projection {
     /// The size of the history backlog from which no change is held back.
     held_bytes_max: u64,
     /// Checked only a few times per second, because the check visits every namespace.
-    has_full_namespace: bool,
+    has_half_full_namespace: bool,
     /// Why nothing is being stored. The next stored batch clears it.
     trouble: Option<Box<str>>,
     /// The cursor of a database that a ReadIndex round has proven to belong to another log.
@@ -138,7 +138,7 @@ impl Projection {
             delay: WriteDelay::new(config.history_pacing),
             held_bytes_max: (config.outbox_bytes_max / 8)
                 .min(limits::HISTORY_BATCH_BYTES_MAX as u64),
-            has_full_namespace: false,
+            has_half_full_namespace: false,
             trouble: None,
             foreign: None,
         };
@@ -281,7 +281,7 @@ impl Projection {
     /// Emits the next batch or open request if one is due.
     pub fn poll(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
         if self.delay.observe(now, state.changes()) {
-            self.has_full_namespace = !state.full_namespaces().is_empty();
+            self.has_half_full_namespace = state.has_half_full_namespace();
         }
         match self.phase {
             ProjectionPhase::Closed { reopen_at } | ProjectionPhase::Storing { reopen_at, .. }
@@ -342,10 +342,13 @@ impl Projection {
         self.delay.due(now, || {
             // Below level 2, a node may be unable to ask for changes. Without a running attempt, no
             // change is about to be superseded. Finished tasks count against quotas until stored.
+            // A reported fault ends only once the backlog is young, which a delay could prevent.
+            let is_history = |fault: &ClusterFault| fault.kind == FaultKind::History;
             state.level() >= LEVEL_2
+                && !state.settings().is_some_and(|row| row.faults.iter().any(is_history))
                 && state.attempts_running() > 0
                 && state.outbox_bytes() < self.held_bytes_max
-                && !self.has_full_namespace
+                && !self.has_half_full_namespace
         })
     }
 

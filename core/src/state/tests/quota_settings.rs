@@ -201,3 +201,15 @@ fn invalid_limit_names_the_setting_and_its_range() {
         assert!(found.starts_with(expected), "{found}");
     }
 }
+
+#[test]
+fn namespace_is_half_full_long_before_it_refuses_work() {
+    let mut rig = at_level_2();
+    set(&mut rig, own("team", 16 * MIB));
+    assert!(!rig.state.has_half_full_namespace());
+    fill(&mut rig, "team");
+    set(&mut rig, own("team", 30 * MIB));
+    assert!(rig.state.has_half_full_namespace() && rig.state.full_namespaces().is_empty());
+    set(&mut rig, own("team", 34 * MIB));
+    assert!(!rig.state.has_half_full_namespace());
+}
