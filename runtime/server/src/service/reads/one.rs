@@ -111,7 +111,7 @@ impl Api {
                 return Ok(true);
             }
             let within = if may_be_held { STALE_DELAYED_MAX } else { STALE_CATCH_UP_MAX };
-            return Ok(self.await_history(history, view.changes, within).await || keeps_up);
+            return Ok(self.await_history(history, view.changes, within).await);
         }
         let changes = self.read_barrier().await?;
         Ok(self.await_history(history, changes, CATCH_UP_MAX).await)
