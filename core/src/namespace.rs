@@ -15,8 +15,11 @@ pub fn of(name: &str) -> &str {
 
 /// Strips `namespace` from `name`. A name in another namespace is returned unchanged.
 pub fn local_name<'a>(namespace: &str, name: &'a str) -> &'a str {
-    let rest = name.strip_prefix(namespace).filter(|_| !namespace.is_empty());
-    rest.and_then(|rest| rest.strip_prefix('/')).unwrap_or(name)
+    // `memcmp` is very slow on the dangling pointer of an empty string, so it is not called.
+    if namespace.is_empty() {
+        return name;
+    }
+    name.strip_prefix(namespace).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name)
 }
 
 /// Prefixes `name` with `namespace` if necessary. The result is always inside the namespace.
