@@ -17,6 +17,7 @@ pub enum Bug {
     DroppedHistoryLooksStored,
     EditChangesStartedRun,
     EveryFailureNotifies,
+    EvictedResendRunsAgain,
     FeatureLevelIgnored,
     FireAllRunsOnlyLatest,
     FloodDelaysFires,
@@ -50,6 +51,7 @@ pub enum Bug {
     SupersededClusterRuns,
     TimeoutLeaksSlot,
     VoteNotPersisted,
+    WantedHistoryHeldBack,
     WrongClockStampsEntries,
 }
 

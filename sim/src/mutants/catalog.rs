@@ -39,6 +39,7 @@ catalog! {
 
     // Requests
     ResendCreatesSecondTask: "A marked resend of a deleted task creates it again.",
+    EvictedResendRunsAgain: "A marked resend of an evicted id is accepted without a history check.",
     RequestIdForgotten: "A repeated request with an idempotency key executes again.",
     StaleRevisionAccepted: "An update applies although the task has a newer revision.",
     LastRevokeNotEnforced: "A node keeps accepting the last access token after its revocation.",
@@ -64,6 +65,7 @@ catalog! {
 
     // History and disaster recovery
     HistoryBacklogUnbounded: "The history backlog grows beyond its limit.",
+    WantedHistoryHeldBack: "A busy leader delays changes that a reader is waiting for.",
     GapSkipsTaskRewrite: "Tasks are not written again after a gap in history.",
     DroppedHistoryLooksStored: "The doctor takes dropped changes for a working database.",
     RecoveryDropsLogTail: "Recovery drops entries that the node did not know to be committed.",

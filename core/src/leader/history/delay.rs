@@ -8,6 +8,7 @@ use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::time::Instant;
 
 /// Changes that were applied within this time become due together, and so share a transaction.
@@ -105,7 +106,7 @@ impl WriteDelay {
     pub(super) fn due(&self, now: Instant, may_hold: impl FnOnce() -> bool) -> DueChanges {
         let newest = self.newest.unwrap_or(0);
         let all = DueChanges { through: newest, rows_max: limits::HISTORY_BATCH_CHANGES_MAX };
-        if self.wanted.is_some() {
+        if self.wanted.is_some() && !Bug::WantedHistoryHeldBack.is_on() {
             // A batch that ended between the wanted change and the newest one would lack the rows
             // that have changed again since, although the reader expects them.
             let fits = newest.saturating_sub(self.sent) <= WANTED_BATCH_MAX as u64;
