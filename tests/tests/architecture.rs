@@ -20,6 +20,7 @@ const CORE: Layers = Layers {
     prefix: "crate::",
     base: &[
         "change_list",
+        "fair_queue",
         "id",
         "time",
         "limits",
@@ -88,7 +89,7 @@ const CLIENT: Layers = Layers {
 const SERVER: Layers = Layers {
     folder: "runtime/server/src",
     prefix: "crate::",
-    base: &["convert"],
+    base: &["convert", "threads"],
     modules: &[
         ("edge", &[]),
         ("ports", &[]),

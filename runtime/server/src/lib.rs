@@ -3,7 +3,8 @@
 //! `host` runs the node's event loop, and `storage` and `history` write the Raft log and the history
 //! database. `edge` accepts and authenticates connections. `service` implements each API operation
 //! once, `grpc` and `http` expose it, and `convert` maps its messages to the types of `dtask-core`.
-//! `serve` and `dev` assemble these parts into a process, and `bench` generates load.
+//! `serve` and `dev` assemble these parts into a process, `threads` runs them on its threads, and
+//! `bench` generates load.
 //!
 //! Modules that also run under madsim must not use processes, SQL or real sockets.
 
@@ -21,3 +22,4 @@ pub mod ports;
 pub mod serve;
 pub mod service;
 pub mod storage;
+pub mod threads;

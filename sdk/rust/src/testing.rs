@@ -141,6 +141,7 @@ impl TempNode {
             own_certificate: None,
             insecure: false,
             snapshot_log_bytes_min: None,
+            threads: dtask_server::threads::ThreadLayout::SMALLEST,
         })
     }
 }

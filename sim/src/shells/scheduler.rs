@@ -10,6 +10,7 @@ use dtask_server::host::event_loop::StopReason;
 use dtask_server::host::inbox::inbox;
 use dtask_server::http::origin::AllowedHosts;
 use dtask_server::serve::lifecycle::{NodeParts, run_node};
+use dtask_server::threads::Spawners;
 
 use super::clock::SkewedClock;
 use super::cluster::SimCluster;
@@ -62,16 +63,16 @@ pub async fn run_scheduler(cluster: Arc<SimCluster>, place: usize) {
             grpc: own,
             http: cluster::http(place),
             names: AllowedHosts::default(),
+            threads: Spawners::default(),
         },
         cluster.stopping(place),
     )
     .await;
     let mut books = witness.books();
     match ended {
-        Ok(StopReason::ShutDown) => books.seen.hit(coverage::STOPPED),
-        Ok(StopReason::DiskFailed) => {}
-        Ok(StopReason::Halted(reason)) => books.record_verdict(Err(Violation::new("L7", reason))),
-        Err(error) => books.record_verdict(Err(Violation::new("L7", error.to_string()))),
+        StopReason::ShutDown => books.seen.hit(coverage::STOPPED),
+        StopReason::DiskFailed => {}
+        StopReason::Halted(reason) => books.record_verdict(Err(Violation::new("L7", reason))),
     }
     books.node_ends(place, "ends");
 }

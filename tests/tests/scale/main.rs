@@ -1,8 +1,10 @@
-//! Tests of the tools for large installations: `dtask bench`, and cells on one PostgreSQL server.
+//! Tests of the tools for large installations: `dtask bench`, cells on one PostgreSQL server, and
+//! several I/O threads.
 #![cfg(not(madsim))]
 
 mod bench;
 mod cells;
+mod threads;
 
 use std::process::Command;
 

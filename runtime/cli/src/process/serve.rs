@@ -1,6 +1,7 @@
 //! `dtask serve`, which runs a scheduler node, and helpers for the other long-running commands.
 
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use dtask_core::id::NodeId;
 use dtask_core::leader::HistoryPacing;
 use dtask_core::limits;
 use dtask_history::PostgresUrl;
-use dtask_server::serve::config::{DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT};
+use dtask_server::serve::config::{DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, ThreadLayout};
 use dtask_server::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
 use rustix::fs::Mode;
 
@@ -119,6 +120,16 @@ pub(crate) struct ServeArgs {
         help_heading = "Network"
     )]
     http_name: Vec<String>,
+    /// Number of threads that serve clients and workers, from 1 to 64 (default: the number of CPU
+    /// cores minus 3, at least 1 and at most 16)
+    #[arg(
+        long,
+        env = "DTASK_IO_THREADS",
+        value_name = "N",
+        value_parser = clap::value_parser!(u8).range(1..=64),
+        help_heading = "Network"
+    )]
+    io_threads: Option<u8>,
     /// Database that stores finished tasks, runs and attempts: `sqlite:PATH`,
     /// `postgres://USER@HOST:PORT/DATABASE` or `none` (default: no database)
     #[arg(
@@ -238,6 +249,8 @@ impl ServeArgs {
         check_listen("--grpc", &self.grpc, allow_remote)?;
         check_listen("--http", &self.http, allow_remote)?;
         let history = history_option(self.history_file.as_deref(), self.history.as_deref())?;
+        let io_threads = self.io_threads.and_then(|count| NonZeroUsize::new(count.into()));
+        let threads = ThreadLayout::for_this_machine(io_threads);
         Ok(ServeConfig {
             id: NodeId(id.unwrap_or_default()),
             data: self.data,
@@ -248,7 +261,9 @@ impl ServeArgs {
             advertise_grpc: self.advertise_grpc,
             advertise_http: self.advertise_http,
             http_names: self.http_name,
-            connections_max: serve::config::connection_limit(1, 0).map_err(failure)?,
+            connections_max: serve::config::connection_limit(1, threads.extra_files())
+                .map_err(failure)?,
+            threads,
             history,
             outbox_bytes_max: self.history_memory,
             history_delay: Some(self.history_delay),

@@ -5,7 +5,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use super::activity::Activity;
-use super::settings::{KEEP_ALIVE_AFTER, WINDOW_BYTES};
+use super::settings::{KEEP_ALIVE_AFTER, Traffic, WINDOW_BYTES};
 use super::transport::{Channel, ClientConfig};
 use crate::cause::cause;
 
@@ -30,6 +30,24 @@ impl ClientConfig {
         address: &'a str,
         activity: Activity,
     ) -> BoxFuture<'a, Result<Channel, Status>> {
+        self.open(address, activity, Traffic::Other)
+    }
+
+    /// Like [`ClientConfig::connect_with`], and announces that the connection is for Raft.
+    pub fn connect_peer<'a>(
+        &'a self,
+        address: &'a str,
+        activity: Activity,
+    ) -> BoxFuture<'a, Result<Channel, Status>> {
+        self.open(address, activity, Traffic::Raft)
+    }
+
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        activity: Activity,
+        traffic: Traffic,
+    ) -> BoxFuture<'a, Result<Channel, Status>> {
         // Unboxed, each caller's future would hold the handshake's state and compile HTTP/2 again.
         Box::pin(async move {
             let invalid =
@@ -40,7 +58,7 @@ impl ClientConfig {
                 .initial_connection_window_size(WINDOW_BYTES)
                 .http2_keep_alive_interval(KEEP_ALIVE_AFTER)
                 .keep_alive_while_idle(true);
-            let channel = self.dial_monitored(endpoint, activity).await;
+            let channel = self.dial_monitored(endpoint, activity, traffic).await;
             channel.map_err(|error| Status::unavailable(cause(&error)))
         })
     }

@@ -15,3 +15,10 @@ pub(super) const KEEP_ALIVE_AFTER: Duration = Duration::from_millis(500);
 /// A pinged connection fails if it receives nothing for this much longer. At 1.5 times the longest
 /// election timeout, an abandoned leader has been deposed, and a slow one keeps its workers.
 pub(super) const KEEP_ALIVE_WAIT: Duration = Duration::from_millis(1_500);
+
+/// The use of a long-lived connection, which selects the receiver's thread.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Traffic {
+    Raft,
+    Other,
+}

@@ -4,7 +4,7 @@ pub use tonic::transport::Channel;
 use tonic::transport::{Endpoint, Error};
 
 use super::activity::Activity;
-use super::settings::{CLIENT_CONNECT_MAX, CONNECT_MAX, KEEP_ALIVE_WAIT};
+use super::settings::{CLIENT_CONNECT_MAX, CONNECT_MAX, KEEP_ALIVE_WAIT, Traffic};
 
 /// Simulated clients have no credentials or namespace.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,7 @@ impl ClientConfig {
         &self,
         endpoint: Endpoint,
         _: Activity,
+        _: Traffic,
     ) -> Result<Channel, Error> {
         endpoint.connect_timeout(CONNECT_MAX).keep_alive_timeout(KEEP_ALIVE_WAIT).connect().await
     }

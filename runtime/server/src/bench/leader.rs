@@ -43,6 +43,10 @@ impl LeaderConnection {
         })
     }
 
+    pub(super) const fn client(&self) -> &ClientConfig {
+        &self.client
+    }
+
     /// A copy that opens its own connection.
     pub(super) fn disconnected(&self) -> Self {
         Self { client: self.client.clone(), servers: self.servers.clone(), current: None }
@@ -132,7 +136,8 @@ impl LeaderConnection {
         stall_max: Duration,
         reached: impl Fn(&Cluster) -> bool,
     ) -> Result<()> {
-        let (mut finished, mut backlog, mut progressed) = (0, 0, Instant::now());
+        let began = Instant::now();
+        let (mut finished, mut backlog, mut progressed) = (0, 0, began);
         loop {
             let view = self.status().await?;
             if reached(&view) {
@@ -151,7 +156,9 @@ impl LeaderConnection {
                 if view.history_trouble.is_empty() { "" } else { "; " },
                 view.history_trouble
             );
-            sleep(Duration::from_millis(2)).await;
+            // Polling is counted in the CPU time per task, so it is only frequent enough for 1%.
+            let pause = began.elapsed() / 100;
+            sleep(pause.clamp(Duration::from_millis(2), Duration::from_millis(50))).await;
         }
     }
 

@@ -3,6 +3,10 @@
 //! A status request is answered by the event loop that also sends Raft heartbeats. A heartbeat
 //! leaves in the first turn after it is due, so it is late by no more than the time between two
 //! responses. The bound needs nothing from the node, and is therefore comparable between releases.
+//! It also includes the delay of an I/O thread, so the leader's own histogram replaces it if that
+//! gives a tighter bound.
+
+mod gap_metric;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,15 +15,22 @@ use anyhow::Result;
 use dtask_core::limits;
 use tokio::sync::watch;
 
+use self::gap_metric::GapHistogram;
 use super::leader::LeaderConnection;
 use super::side_runtime::SideRuntime;
 
 /// The pause between two status requests. A shorter one would add to the leader's CPU time.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
+/// How long the leader may take to return its metrics.
+const SCRAPE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct LeaderMonitor {
-    _runtime: SideRuntime,
+    runtime: SideRuntime,
+    /// Not connected. Each scrape uses a copy.
+    scraper: LeaderConnection,
+    /// The histogram at the start of the period.
+    gaps: Mutex<Option<GapHistogram>>,
     address: watch::Receiver<String>,
     period: Arc<Mutex<Period>>,
 }
@@ -29,6 +40,8 @@ pub(super) struct LeaderMonitor {
 pub(super) struct LeaderObservations {
     /// The longest time in which no leader responded.
     longest_silence: Duration,
+    /// The bound on the heartbeat gap from the leader's own histogram.
+    measured_gap: Option<Duration>,
     /// How often the leader's term changed.
     pub(super) changes: u32,
 }
@@ -48,7 +61,7 @@ impl LeaderMonitor {
         let (publisher, address) = watch::channel(address);
         let observations = LeaderObservations::default();
         let period = Arc::new(Mutex::new(Period { observations, heard_at: Instant::now(), term }));
-        let shared = period.clone();
+        let (shared, scraper) = (period.clone(), leader.disconnected());
         runtime.spawn(async move {
             loop {
                 // If the cluster stays without a leader, the load fails and reports the cause.
@@ -59,7 +72,7 @@ impl LeaderMonitor {
                 tokio::time::sleep(PROBE_PAUSE).await;
             }
         });
-        Ok(Self { _runtime: runtime, address, period })
+        Ok(Self { runtime, scraper, gaps: Mutex::default(), address, period })
     }
 
     /// The `host:port` of the latest known leader.
@@ -67,9 +80,20 @@ impl LeaderMonitor {
         self.address.clone()
     }
 
-    /// Returns the observations since the previous call, and starts a new period.
+    /// Returns the observations since the previous call, and starts a new period. It blocks while
+    /// the leader's metrics are read, so call it only between phases.
     pub(super) fn take(&self) -> LeaderObservations {
-        lock(&self.period).take(Instant::now())
+        let observations = lock(&self.period).take(Instant::now());
+        let ((result, scraped), leader) = (std::sync::mpsc::channel(), self.scraper.disconnected());
+        self.runtime.spawn(async move {
+            let gaps = tokio::time::timeout(SCRAPE_MAX, GapHistogram::read(leader)).await;
+            drop(result.send(gaps.ok().flatten()));
+        });
+        let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = std::mem::replace(&mut *gaps, scraped.recv().ok().flatten());
+        let measured_gap =
+            gaps.as_ref().zip(earlier).and_then(|(now, then)| now.longest_since(&then));
+        LeaderObservations { measured_gap, ..observations }
     }
 }
 
@@ -77,7 +101,8 @@ impl LeaderObservations {
     /// An upper bound on the time between two heartbeats of the leader.
     pub(super) fn heartbeat_gap_ms(self) -> f64 {
         let interval = limits::TICK * limits::HEARTBEAT_TICKS as u32;
-        (interval + self.longest_silence).as_micros() as f64 / 1_000.0
+        let estimate = interval + self.longest_silence;
+        self.measured_gap.map_or(estimate, |gap| gap.min(estimate)).as_micros() as f64 / 1_000.0
     }
 }
 

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::serve::ServeError;
+use crate::serve::config::ThreadLayout;
 use crate::serve::config::{HistoryChoice, Listen, ServeConfig, connection_limit};
 use crate::serve::manual_clock::ManualClock;
 use crate::serve::node;
@@ -152,6 +153,7 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
             advertise_http: None,
             http_names: config.http_names.clone(),
             connections_max,
+            threads: ThreadLayout::SMALLEST,
             history: HistoryChoice::Sqlite(config.dir.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
             history_delay: None,

@@ -10,13 +10,14 @@ use dtask_client::api::ApiError;
 use dtask_proto::Rpc;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 
 use super::authn::Authenticator;
 use super::authz::Permission;
 use super::context::RequestContext;
+use crate::threads::Spawners;
 
 /// The address of one port of a node. It is bound when serving starts.
 pub type Socket = std::net::SocketAddr;
@@ -43,7 +44,9 @@ pub(crate) fn grpc_router<F>(server: Server, _http_address: impl Fn() -> F) -> S
 
 pub(crate) async fn serve_grpc<F>(
     router: Router,
+    _peer_router: Router,
     socket: Socket,
+    _threads: &Spawners,
     _is_ready: impl Fn() -> F,
 ) -> Result<(), tonic::transport::Error> {
     router.serve(socket).await
@@ -74,15 +77,11 @@ pub(crate) async fn admit_http(
 pub(crate) async fn serve_http(
     socket: Socket,
     router: axum::Router,
-    mut shutdown: watch::Receiver<bool>,
+    _threads: &Spawners,
 ) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::bind(socket).await?;
     loop {
-        let (stream, _) = tokio::select! {
-            biased;
-            _or_dropped = shutdown.wait_for(|stop| *stop) => return Ok(()),
-            accepted = listener.accept() => accepted?,
-        };
+        let (stream, _) = listener.accept().await?;
         let service = TowerToHyperService::new(router.clone());
         tokio::spawn(async move {
             let connection = hyper::server::conn::http1::Builder::new();

@@ -33,6 +33,10 @@ pub use self::health::MemberHealth;
 use self::pairs::{OUTCOMES, Pairs};
 use dtask_client::api::Reason;
 
+/// In seconds: fine from the heartbeat interval up to the election timeout.
+const HEARTBEAT_GAP_BUCKETS: [f64; 12] =
+    [0.11, 0.125, 0.15, 0.175, 0.2, 0.25, 0.3, 0.4, 0.5, 0.75, 1.0, 2.0];
+
 /// The statuses with which a scheduled run can finish.
 const FINAL_STATUSES: [TaskStatus; 4] =
     [TaskStatus::Succeeded, TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
@@ -120,6 +124,7 @@ pub struct Metrics {
     lateness_seconds: Histogram,
     commit_seconds: Histogram,
     fsync_seconds: Histogram,
+    heartbeat_gap_seconds: Histogram,
     leases_expired: Counter,
     fenced: Counter,
     violations: Counter,
@@ -159,6 +164,7 @@ impl Metrics {
             lateness_seconds: coarse(),
             commit_seconds: fine(),
             fsync_seconds: fine(),
+            heartbeat_gap_seconds: Histogram::new(HEARTBEAT_GAP_BUCKETS),
             leases_expired: Counter::default(),
             fenced: Counter::default(),
             violations: Counter::default(),
@@ -222,6 +228,11 @@ impl Metrics {
     /// Records the time that a log record took to become durable.
     pub fn synced(&self, took: Duration) {
         self.fsync_seconds.observe(took.as_secs_f64());
+    }
+
+    /// Records the time between two consecutive heartbeats to one peer.
+    pub fn heartbeat_gap(&self, gap: Duration) {
+        self.heartbeat_gap_seconds.observe(gap.as_secs_f64());
     }
 
     pub fn lease_expired(&self) {

@@ -6,6 +6,7 @@
 //! A message that does not fit is dropped, because Raft sends it again.
 
 mod backlog;
+mod heartbeats;
 pub(super) mod snapshot;
 
 use std::collections::BTreeMap;
@@ -32,10 +33,12 @@ use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
 use self::backlog::LogStreamState;
+use self::heartbeats::LastHeartbeat;
 use self::snapshot::transfer;
 use super::inbox::NodeHandle;
 use super::status::NodeStatus;
 use crate::ports::SnapshotRead;
+use crate::threads::{Spawner, WakeBatcher};
 
 /// The capacity of a log stream's queue. It is more than Raft keeps in flight.
 const APPEND_ENVELOPES_MAX: usize = 1_024;
@@ -48,11 +51,13 @@ const RETRY_LONGEST: Duration = Duration::from_millis(500);
 /// A stream that has lasted this long counts as healthy, and its earlier problems are cleared.
 const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 
-/// The outgoing streams to all other nodes.
+/// The outgoing streams to all other nodes. The event loop queues messages, and the peers thread
+/// encodes and sends them.
 pub struct Peers {
     links: BTreeMap<NodeId, PeerLink>,
     node: NodeHandle,
     status: Arc<NodeStatus>,
+    thread: Spawner,
     /// The header (group, cluster and sender) of the last envelope. Snapshot pieces reuse it.
     header: Option<Envelope>,
 }
@@ -94,16 +99,17 @@ impl AddressRotation {
 
 impl Peers {
     /// Starts without peers. The node lists them in `Effect::Links`.
-    pub const fn new(node: NodeHandle, status: Arc<NodeStatus>) -> Self {
-        Self { links: BTreeMap::new(), node, status, header: None }
+    pub const fn new(node: NodeHandle, status: Arc<NodeStatus>, thread: Spawner) -> Self {
+        Self { links: BTreeMap::new(), node, status, thread, header: None }
     }
 
-    /// Opens streams to these peers and closes all others. Must be called inside the async runtime.
+    /// Opens streams to these peers and closes all others.
     pub fn set_links(&mut self, links: &PeerAddresses) {
         self.links.retain(|id, _| links.contains_key(id));
         for (id, addresses) in links {
             let link = self.links.entry(*id);
-            link.or_insert_with(|| open(*id, &self.node, &self.status)).addresses.set(addresses);
+            let open = || open(*id, addresses, &self.node, &self.status, &self.thread);
+            link.or_insert_with(open).addresses.set(addresses);
         }
     }
 
@@ -156,13 +162,13 @@ impl Peers {
         let (Some(link), Some(stamp), Some(file)) = parts else {
             let node = self.node.clone();
             let input = Input::SnapshotSent { to, delivered: false };
-            tokio::spawn(async move { node.send(input).await });
+            self.thread.spawn(async move { node.send(input).await });
             return;
         };
         let head = Envelope { to, ..stamp.clone_head() };
         let (addresses, node) = (link.addresses.clone(), self.node.clone());
         let client = self.status.authenticator().client().clone();
-        tokio::spawn(async move {
+        self.thread.spawn(async move {
             let result = transfer(&client, &addresses, head, index, term, file).await;
             if let Err(error) = &result {
                 tracing::warn!(to = to.0, index, %error, "cannot send a snapshot to a peer");
@@ -173,18 +179,29 @@ impl Peers {
 }
 
 /// Spawns the tasks that keep the streams to a peer connected.
-fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> PeerLink {
+fn open(
+    id: NodeId,
+    known: &[Box<str>],
+    node: &NodeHandle,
+    status: &Arc<NodeStatus>,
+    thread: &Spawner,
+) -> PeerLink {
     let addresses = Arc::new(AddressRotation::default());
+    // The tasks may start before this function returns.
+    addresses.set(known);
     let (append, append_queue) = mpsc::channel(APPEND_ENVELOPES_MAX);
     let (vote, vote_queue) = mpsc::channel(VOTE_ENVELOPES_MAX);
     let appending = Activity::default();
     let backlog = LogStreamState::new(appending.clone());
     let lanes =
         [(Lane::Append, append_queue, appending), (Lane::Vote, vote_queue, Activity::default())];
+    let heartbeat = Arc::new(LastHeartbeat::default());
     for (lane, queue, activity) in lanes {
-        let queue = LaneStream(Arc::new(Mutex::new(queue)));
+        let queue =
+            LaneQueue { envelopes: Arc::new(Mutex::new(queue)), heartbeat: heartbeat.clone() };
         let (node, status) = (node.clone(), status.clone());
-        tokio::spawn(run_lane(lane, id, addresses.clone(), queue, activity, node, status));
+        let addresses = addresses.clone();
+        thread.spawn_essential(run_lane(lane, id, addresses, queue, activity, node, status));
     }
     PeerLink { addresses, append, vote, backlog }
 }
@@ -211,7 +228,7 @@ async fn run_lane(
     lane: Lane,
     to: NodeId,
     addresses: Arc<AddressRotation>,
-    queue: LaneStream,
+    queue: LaneQueue,
     activity: Activity,
     node: NodeHandle,
     status: Arc<NodeStatus>,
@@ -228,7 +245,7 @@ async fn run_lane(
         let result = match status
             .authenticator()
             .client()
-            .connect_with(&address, activity.clone())
+            .connect_peer(&address, activity.clone())
             .await
         {
             Ok(channel) => {
@@ -239,7 +256,7 @@ async fn run_lane(
                 tokio::select! {
                     biased;
                     wrong_peer = detect_wrong_peer(to, channel.clone(), &node, about) => Err(wrong_peer),
-                    ended = forward(lane, channel, queue.clone()) => ended,
+                    ended = forward(lane, channel, queue.clone(), status.clone()) => ended,
                 }
             }
             Err(status) => Err(status),
@@ -361,39 +378,61 @@ fn address_of(id: NodeId, own: &ClusterView) -> &str {
 }
 
 /// Sends the queued messages until the stream fails or the link is dropped.
-async fn forward(lane: Lane, channel: Channel, queue: LaneStream) -> Result<(), Status> {
+async fn forward(
+    lane: Lane,
+    channel: Channel,
+    queue: LaneQueue,
+    status: Arc<NodeStatus>,
+) -> Result<(), Status> {
     let mut client = PeerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
+    let stream = LaneStream { queue, status, wakes: WakeBatcher::default() };
     match lane {
-        Lane::Append => client.append_entries(queue).await?,
-        Lane::Vote => client.vote(queue).await?,
+        Lane::Append => client.append_entries(stream).await?,
+        Lane::Vote => client.vote(stream).await?,
     };
     Ok(())
 }
 
-/// A lane's queue as a gRPC request stream. It outlives each connection.
+/// A lane's queue. It outlives each connection.
 #[derive(Clone)]
-struct LaneStream(Arc<Mutex<mpsc::Receiver<Envelope>>>);
+struct LaneQueue {
+    envelopes: Arc<Mutex<mpsc::Receiver<Envelope>>>,
+    heartbeat: Arc<LastHeartbeat>,
+}
 
-impl LaneStream {
+impl LaneQueue {
     fn is_closed(&self) -> bool {
-        let queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = self.envelopes.lock().unwrap_or_else(PoisonError::into_inner);
         queue.is_closed() && queue.is_empty()
     }
 
     fn clear(&self) {
-        let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        self.heartbeat.forget();
+        let mut queue = self.envelopes.lock().unwrap_or_else(PoisonError::into_inner);
         while queue.try_recv().is_ok() {}
     }
+}
+
+/// A lane's queue as the gRPC request stream of one connection.
+struct LaneStream {
+    queue: LaneQueue,
+    status: Arc<NodeStatus>,
+    wakes: WakeBatcher,
 }
 
 impl Stream for LaneStream {
     type Item = PeerEnvelope;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<PeerEnvelope>> {
-        let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.poll_recv(context).map(|envelope| envelope.map(peer::encode_envelope))
+        let Self { queue, status, wakes } = self.get_mut();
+        let mut envelopes = queue.envelopes.lock().unwrap_or_else(PoisonError::into_inner);
+        let envelope = std::task::ready!(wakes.poll(context, |it| envelopes.poll_recv(it)));
+        if let Some(gap) = envelope.as_ref().and_then(|it| queue.heartbeat.gap_before(it)) {
+            status.metrics().heartbeat_gap(gap);
+        }
+        Poll::Ready(envelope.map(peer::encode_envelope))
     }
 }
 

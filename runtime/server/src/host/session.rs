@@ -11,6 +11,7 @@ use dtask_core::id::Token;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use crate::edge::quota::{ConnectionQuota, MemoryCharge};
+use crate::threads::WakeBatcher;
 
 /// The queue's capacity. A worker that falls further behind loses its session. Each input of an
 /// event-loop iteration can produce 3 frames.
@@ -42,13 +43,18 @@ pub struct FrameReceiver(Arc<FrameQueue>);
 #[derive(Debug)]
 struct FrameQueue {
     waiting: Mutex<Waiting>,
+    wakes: Mutex<WakeBatcher>,
     bytes: AtomicUsize,
 }
 
 /// Creates the queue. Queued bytes are charged to the connection's quota.
 pub(super) fn frame_channel(quota: Option<Arc<ConnectionQuota>>) -> (FrameSender, FrameReceiver) {
     let (frames, waiting) = mpsc::channel(FRAMES_MAX);
-    let queue = Arc::new(FrameQueue { waiting: Mutex::new(waiting), bytes: AtomicUsize::new(0) });
+    let queue = Arc::new(FrameQueue {
+        waiting: Mutex::new(waiting),
+        wakes: Mutex::default(),
+        bytes: AtomicUsize::new(0),
+    });
     (
         FrameSender { frames, queue: Arc::downgrade(&queue), sent: Mutex::default(), quota },
         FrameReceiver(queue),
@@ -115,7 +121,9 @@ impl FrameReceiver {
             self.0.bytes.fetch_sub(frame.size_bytes(), Ordering::Relaxed);
             frame
         };
-        self.0.waiting().poll_recv(context).map(|frame| frame.map(taken))
+        let mut wakes = self.0.wakes.lock().unwrap_or_else(PoisonError::into_inner);
+        let frame = wakes.poll(context, |context| self.0.waiting().poll_recv(context));
+        frame.map(|frame| frame.map(taken))
     }
 
     pub async fn recv(&self) -> Option<LeaderFrame> {

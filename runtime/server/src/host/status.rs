@@ -1,11 +1,12 @@
 //! A node's latest role, term and applied index, which any thread can read for response headers,
 //! readiness checks and metrics. This module also logs the node's events.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use dtask_core::effect::{DIVERGED, LogEvent};
 use dtask_core::id::NodeId;
+use dtask_core::spec::StrictDedup;
 
 use super::metrics::Metrics;
 use super::troubles::Troubles;
@@ -21,6 +22,7 @@ pub struct NodeStatus {
     applied: AtomicU64,
     metrics: Metrics,
     troubles: Troubles,
+    strict_dedup: RwLock<StrictDedup>,
     authenticator: Arc<Authenticator>,
 }
 
@@ -39,6 +41,7 @@ impl NodeStatus {
             applied: AtomicU64::new(0),
             metrics: Metrics::new(),
             troubles: Troubles::default(),
+            strict_dedup: RwLock::default(),
             authenticator,
         }
     }
@@ -71,6 +74,12 @@ impl NodeStatus {
         &self.troubles
     }
 
+    /// Whether the setting `strict_dedup` covers any of these task ids.
+    pub fn is_strict_for<'a>(&self, mut ids: impl Iterator<Item = &'a str>) -> bool {
+        let strict = self.strict_dedup.read().unwrap_or_else(PoisonError::into_inner);
+        ids.any(|id| strict.covers(id))
+    }
+
     /// Logs an event of the node, and updates the status and the metrics.
     pub fn record(&self, note: &LogEvent) {
         let node = self.id.0;
@@ -95,6 +104,9 @@ impl NodeStatus {
                 );
             }
             LogEvent::Applied { index } => self.applied.store(*index, Ordering::Relaxed),
+            LogEvent::StrictDedup(value) => {
+                *self.strict_dedup.write().unwrap_or_else(PoisonError::into_inner) = value.clone();
+            }
             LogEvent::Attempts(samples) => self.metrics.sampled(samples),
             LogEvent::LeaseExpired { token, task, worker } => {
                 self.metrics.lease_expired();

@@ -14,6 +14,7 @@ use crate::storage::{self, RaftLogOptions};
 use super::error::{ServeError, option};
 pub use super::listen::Listen;
 use crate::http::origin::AllowedHosts;
+pub use crate::threads::ThreadLayout;
 
 pub const DEFAULT_GRPC_PORT: u16 = 7100;
 pub const DEFAULT_HTTP_PORT: u16 = 7180;
@@ -54,6 +55,7 @@ pub struct ServeConfig {
     /// Allowed HTTP host names, in addition to the advertised ones.
     pub http_names: Vec<String>,
     pub connections_max: usize,
+    pub threads: ThreadLayout,
     pub history: HistoryChoice,
     /// The size limit of the history backlog, in bytes.
     pub outbox_bytes_max: u64,
@@ -252,6 +254,7 @@ mod tests {
             own_certificate: None,
             insecure: false,
             snapshot_log_bytes_min: None,
+            threads: ThreadLayout::SMALLEST,
         }
     }
 

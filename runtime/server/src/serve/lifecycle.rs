@@ -1,7 +1,7 @@
-//! Runs one scheduler node from start to stop: its event loop and gRPC on the current runtime, and
-//! HTTP on another. The real process and the simulator each supply a disk, a clock and sockets.
+//! Runs one scheduler node from start to stop: its event loop on the current runtime, and its
+//! network on the given threads. The real process and the simulator each supply a disk, a clock,
+//! sockets and threads.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,9 +23,10 @@ use crate::host::status::NodeStatus;
 use crate::http::origin::AllowedHosts;
 use crate::ports::{Disk, HistorySink};
 use crate::service::Service;
+use crate::threads::{Spawners, batched};
 
 /// How long a stopping node waits for its last responses to be sent.
-pub(super) const FLUSH_DELAY: Duration = Duration::from_millis(100);
+const FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// Everything that a node needs in order to run.
 pub struct NodeParts<M, C, D, H> {
@@ -47,13 +48,14 @@ pub struct NodeParts<M, C, D, H> {
     pub grpc: Socket,
     pub http: Socket,
     pub names: AllowedHosts,
+    pub threads: Spawners,
 }
 
 /// Serves until `shutdown` becomes true, the node halts, or its disk fails.
 pub async fn run_node<M, C, D, H>(
     parts: NodeParts<M, C, D, H>,
     shutdown: watch::Receiver<bool>,
-) -> io::Result<StopReason>
+) -> StopReason
 where
     M: Machine<Input = Input, Effect = Effect>,
     C: Clock,
@@ -70,66 +72,33 @@ where
         let service = Service::new(handle.clone(), status.clone(), read.clone());
         Arc::new(service.with_streams(streams.clone()))
     };
-    let http = serve_http(parts.http, parts.names, service())?;
-    let server = tokio::spawn(port::serve(parts.grpc, service()));
+    let (threads, io) = (&parts.threads, parts.threads.first_io());
+    let router = crate::http::router(service(), parts.names);
+    let http = io.spawn_essential(serve_http(parts.http, router, threads.clone()));
+    let grpc = io.spawn_essential(port::serve(parts.grpc, service(), service(), threads.clone()));
     #[cfg(not(madsim))]
-    tokio::spawn(super::monitor::watch(handle.clone(), status.clone(), parts.history_unspecified));
-    let ended = event_loop::run(HostParts {
+    io.spawn(super::monitor::watch(handle.clone(), status.clone(), parts.history_unspecified));
+    let ended = batched(event_loop::run(HostParts {
         node: machine,
         clock,
         disk,
         durable,
         history,
-        peers: Peers::new(handle.clone(), status.clone()),
+        peers: Peers::new(handle.clone(), status.clone(), threads.peers.clone()),
         inbox,
         status: status.clone(),
         shutdown,
-    })
+    }))
     .await;
+    // Give the last responses time to be sent, but do not wait for open streams.
     tokio::time::sleep(FLUSH_DELAY).await;
-    server.abort();
-    drop(http);
-    Ok(ended)
+    grpc.abort();
+    http.abort();
+    ended
 }
 
-/// Serves HTTP on its own thread until the returned sender is dropped.
-#[cfg(not(madsim))]
-fn serve_http(
-    socket: Socket,
-    names: AllowedHosts,
-    service: Arc<Service>,
-) -> io::Result<watch::Sender<bool>> {
-    let (stop, stopping) = watch::channel(false);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name("http".to_owned()).spawn(move || {
-        runtime.block_on(until_stopped(socket, names, service, stopping));
-        runtime.shutdown_timeout(FLUSH_DELAY);
-    })?;
-    Ok(stop)
-}
-
-/// Serves HTTP in a task, because the simulator has one thread.
-#[cfg(madsim)]
-fn serve_http(
-    socket: Socket,
-    names: AllowedHosts,
-    service: Arc<Service>,
-) -> io::Result<watch::Sender<bool>> {
-    let (stop, stopping) = watch::channel(false);
-    tokio::spawn(until_stopped(socket, names, service, stopping));
-    Ok(stop)
-}
-
-async fn until_stopped(
-    socket: Socket,
-    names: AllowedHosts,
-    service: Arc<Service>,
-    stopping: watch::Receiver<bool>,
-) {
-    let served = listener::serve_http(socket, crate::http::router(service, names), stopping).await;
-    // Give the last responses time to be sent, but do not wait for open event streams.
-    tokio::time::sleep(FLUSH_DELAY).await;
-    if let Err(error) = served {
+async fn serve_http(socket: Socket, router: axum::Router, threads: Spawners) {
+    if let Err(error) = listener::serve_http(socket, router, &threads).await {
         tracing::error!(%error, "the HTTP server failed");
     }
 }

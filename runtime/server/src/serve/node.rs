@@ -1,5 +1,5 @@
 //! Starts a scheduler node: validates its options, opens its data directory, binds its ports, and
-//! runs it on its own thread.
+//! runs it on its own threads.
 
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::config::{HistoryChoice, ServeConfig};
 use super::error::{ServeError, opened};
 use super::join::{LostDirectory, StartRole};
-use super::lifecycle::{FLUSH_DELAY, NodeParts};
+use super::lifecycle::NodeParts;
 use super::manual_clock::{ClockControl, ManualClock, ManualClockNode};
 use super::{history, join, lifecycle, memory, replace, upgrade};
 use crate::edge::connections::ConnectionLimiter;
@@ -25,6 +25,7 @@ use crate::host::inbox::{Inbox, NodeHandle, inbox};
 use crate::http::origin::AllowedHosts;
 use crate::storage;
 use crate::storage::{OpenedLog, RaftLogOptions};
+use crate::threads::{NodeThreads, Spawners, ThreadLayout};
 
 /// A handle to a running node.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub struct RunningNode {
     /// The bound HTTP address.
     pub http: SocketAddr,
     stop: watch::Sender<bool>,
-    /// Closes when the node's thread ends.
+    /// Closes when the node's threads have ended.
     alive: watch::Receiver<()>,
     thread: JoinHandle<Result<(), ServeError>>,
 }
@@ -165,8 +166,9 @@ fn start_with(
         grpc: Socket { listener: grpc_socket, admin, limiter: limiter.clone() },
         http: Socket { listener: http_socket, admin: None, limiter },
         names,
+        layout: config.threads,
     };
-    let thread = std::thread::Builder::new().name(format!("node-{id}")).spawn(move || {
+    let thread = std::thread::Builder::new().name("core".to_owned()).spawn(move || {
         let _alive = alive;
         run_thread(parts, clock_control, stopping)
     })?;
@@ -183,7 +185,7 @@ impl RunningNode {
         let _sender_dropped = self.alive.changed().await;
     }
 
-    /// Blocks until the node's thread has ended. Fails if the node stopped by itself.
+    /// Blocks until the node's threads have ended. Fails if the node stopped by itself.
     pub fn join(self) -> Result<(), ServeError> {
         match self.thread.join() {
             Ok(result) => result,
@@ -203,7 +205,7 @@ fn open(
     opened(storage::open(&config.data, log, tell))
 }
 
-/// The values that move into a node's thread.
+/// The values that move into a node's core thread.
 struct ThreadParts {
     id: NodeId,
     data: std::path::PathBuf,
@@ -221,6 +223,7 @@ struct ThreadParts {
     grpc: Socket,
     http: Socket,
     names: AllowedHosts,
+    layout: ThreadLayout,
 }
 
 fn run_thread(
@@ -228,18 +231,17 @@ fn run_thread(
     clock_control: Option<ClockControl>,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), ServeError> {
-    let data = parts.data.clone();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (id, data) = (parts.id, parts.data.clone());
+    let threads = NodeThreads::start(parts.layout)?;
+    let spawners = threads.spawners();
     let ended = match clock_control {
-        None => runtime.block_on(drive(parts, |node| node, stopping)),
-        Some(clock_control) => runtime.block_on(drive(
-            parts,
-            |node| ManualClockNode::new(node, clock_control),
-            stopping,
-        )),
+        None => threads.run(drive(parts, spawners, |node| node, stopping)),
+        Some(clock_control) => {
+            let machine = |node| ManualClockNode::new(node, clock_control);
+            threads.run(drive(parts, spawners, machine, stopping))
+        }
     };
-    runtime.shutdown_timeout(FLUSH_DELAY);
-    match ended? {
+    match ended.ok_or(ServeError::Panicked(id))? {
         StopReason::ShutDown => Ok(()),
         StopReason::Halted(reason) => Err(ServeError::Halted(reason)),
         StopReason::DiskFailed => Err(ServeError::Disk { data }),
@@ -248,12 +250,13 @@ fn run_thread(
 
 async fn drive<M: Machine<Input = Input, Effect = Effect>>(
     parts: ThreadParts,
+    threads: Spawners,
     machine: impl FnOnce(Node) -> M,
     shutdown: watch::Receiver<bool>,
-) -> Result<StopReason, ServeError> {
+) -> StopReason {
     let node = node_config(&parts, parts.opened.incarnation);
     let ThreadParts { id, opened, handle, inbox, history, names, .. } = parts;
-    let ended = lifecycle::run_node(
+    lifecycle::run_node(
         NodeParts {
             id,
             machine: machine(Node::new(node, opened.recovered)),
@@ -268,10 +271,11 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
             grpc: parts.grpc,
             http: parts.http,
             names,
+            threads,
         },
         shutdown,
-    );
-    Ok(ended.await?)
+    )
+    .await
 }
 
 fn node_config(parts: &ThreadParts, incarnation: Incarnation) -> NodeConfig {

@@ -1,5 +1,6 @@
 //! Connections over TCP, with or without TLS, and over a node's admin socket.
 
+mod announcement;
 mod dial;
 mod frames;
 mod liveness;
@@ -14,9 +15,10 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Endpoint, Error};
 use tower::service_fn;
 
+pub use self::announcement::{ANNOUNCEMENT_BYTES_MAX, is_peer_announcement};
 pub use self::receipts::Receipts;
 use super::activity::Activity;
-use super::settings::{CLIENT_CONNECT_MAX, CONNECT_MAX, FRAME_BYTES};
+use super::settings::{CLIENT_CONNECT_MAX, CONNECT_MAX, FRAME_BYTES, Traffic};
 use crate::admin_socket;
 pub use crate::credentials::config::ClientConfig;
 use crate::credentials::config::RequestHeaders;
@@ -52,7 +54,12 @@ impl ClientConfig {
         &self,
         endpoint: Endpoint,
         activity: Activity,
+        traffic: Traffic,
     ) -> Result<Channel, Error> {
+        let endpoint = match traffic {
+            Traffic::Raft => announcement::announce_peer(endpoint),
+            Traffic::Other => endpoint,
+        };
         let tls = self.tls.clone();
         let connector = service_fn(move |uri| {
             let (stream, activity) =

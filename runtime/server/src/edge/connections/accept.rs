@@ -3,6 +3,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,10 +16,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
-use tonic::transport::server::Connected;
 
 use super::{Connection, ConnectionLimiter};
-use crate::edge::tls::ServerTls;
 
 /// The length of the HTTP/2 preface. hyper applies no timeout until it is complete.
 const PREFACE_BYTES: usize = 24;
@@ -40,9 +39,6 @@ pub struct LimitedStream {
 /// Waits until there is capacity, and accepts the next connection.
 pub async fn accept(listener: &TcpListener, limiter: &Arc<ConnectionLimiter>) -> LimitedStream {
     loop {
-        // P11.5: while handshakes are queued, new clients wait in the kernel's backlog. If they
-        // were accepted, each would get its reply after it had given up.
-        drop(ServerTls::handshake_permit().await);
         limiter.wait_for_capacity().await;
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -171,13 +167,20 @@ impl AcceptedStream {
             Self::Admin(_, guest) => guest,
         }
     }
-}
 
-impl Connected for AcceptedStream {
-    type ConnectInfo = Arc<Connection>;
+    /// Whether the client may send Raft messages: it presented a node certificate, or the cluster
+    /// has no authentication.
+    pub(crate) fn may_be_node(&self) -> bool {
+        matches!(self, Self::Plain(_)) || self.connection().is_node.load(Ordering::Relaxed)
+    }
 
-    fn connect_info(&self) -> Self::ConnectInfo {
-        self.connection().clone()
+    /// See [`LimitedStream::move_to_this_thread`]. A connection to the admin socket never moves.
+    pub(crate) fn move_to_this_thread(&mut self) -> bool {
+        match self {
+            Self::Plain(stream) => stream.move_to_this_thread(),
+            Self::Tls(stream) => stream.get_mut().0.move_to_this_thread(),
+            Self::Admin(..) => false,
+        }
     }
 }
 
@@ -242,6 +245,25 @@ impl AsyncWrite for AcceptedStream {
 }
 
 impl LimitedStream {
+    /// Makes the current thread poll the socket and the deadline. Otherwise the previous thread
+    /// would have to wake this one for every packet. If this fails, drop the connection.
+    pub(crate) fn move_to_this_thread(&mut self) -> bool {
+        let duplicate = self.stream.as_fd().try_clone_to_owned();
+        match duplicate.and_then(|socket| TcpStream::from_std(socket.into())) {
+            Ok(stream) => self.stream = stream,
+            Err(error) => {
+                if self.connection.limiter.may_log() {
+                    tracing::warn!(%error, "cannot move a connection to its thread; closing it");
+                }
+                return false;
+            }
+        }
+        if let Some((_, deadline)) = &mut self.preface {
+            *deadline = Box::pin(tokio::time::sleep_until(deadline.deadline()));
+        }
+        true
+    }
+
     fn restart_preface_deadline(&mut self) {
         self.preface = Some((0, Box::pin(tokio::time::sleep(HEADERS_TIMEOUT))));
     }

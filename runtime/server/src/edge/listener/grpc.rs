@@ -1,4 +1,4 @@
-//! The gRPC port on real sockets: the accept loop, health checks and reflection.
+//! The gRPC port on real sockets: its servers, health checks and reflection.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -9,17 +9,22 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse as _;
 use dtask_client::api::ApiError;
 use dtask_client::net::Receipts;
-use futures_util::{StreamExt as _, stream};
 use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic::{Request, Status};
 use tower::layer::util::{Identity, Stack};
 
+use super::distribute::distribute;
+use super::placement::{PEER_CONNECTIONS_MAX, PlacedStream};
 use super::{Socket, health};
 use crate::edge::authn::unauthenticated;
-use crate::edge::connections::{self, AdmissionLayer, AdmittedRequest};
+use crate::edge::connections::{self, AdmissionLayer, AdmittedRequest, LimitedStream};
 use crate::edge::context::RequestContext;
+use crate::threads::{Spawner, Spawners};
 
 type GrpcRouter = Router<Stack<AdmissionLayer, Identity>>;
 
@@ -43,10 +48,13 @@ pub(crate) fn grpc_router<F: Future<Output = String> + Send + 'static>(
     server.layer(AdmissionLayer).accept_http1(true).add_routes(routes)
 }
 
-/// Serves `router`, health checks and reflection on the port and on the admin socket.
+/// Serves `router`, health checks and reflection on the I/O threads, for the port and the admin
+/// socket. Connections that announce a peer get `peer_router` on the peers thread.
 pub(crate) async fn serve_grpc<F: Future<Output = bool>>(
     router: GrpcRouter,
+    peer_router: GrpcRouter,
     socket: Socket,
+    threads: &Spawners,
     is_ready: impl Fn() -> F,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let (reporter, health_service) = tonic_health::server::health_reporter();
@@ -60,29 +68,70 @@ pub(crate) async fn serve_grpc<F: Future<Output = bool>>(
     // Many clients, including grpcio, still use v1alpha.
     let (reflection, reflection_alpha) = (describe().build_v1()?, describe().build_v1alpha()?);
     let (listener, limiter) = (TcpListener::from_std(socket.listener)?, socket.limiter);
-    let accepted = stream::unfold((listener, limiter.clone()), |(listener, limiter)| async move {
-        Some((connections::accept(&listener, &limiter).await, (listener, limiter)))
-    });
-    // Handshakes run concurrently, so that a silent client delays no other.
-    let clients = accepted.map(connections::handshake).buffer_unordered(limiter.connections_max());
     let admin = socket.admin.map(UnixListener::from_std).transpose()?;
-    let admins = stream::unfold((admin, limiter.clone()), |(admin, limiter)| async move {
-        let stream = connections::accept_admin(admin.as_ref()?, &limiter).await;
-        Some((Some(stream), (admin, limiter)))
-    });
-    let incoming = stream::select(clients, admins)
-        .filter_map(std::future::ready)
-        .map(|stream| Ok::<_, Infallible>(Receipts::new(stream)));
-    let served = router
-        .add_service(health_service)
-        .add_service(reflection)
-        .add_service(reflection_alpha)
-        .serve_with_incoming(incoming);
+    let router =
+        router.add_service(health_service).add_service(reflection).add_service(reflection_alpha);
+    let peers = start_server(&threads.peers, peer_router, PlacedStream::moved_to_this_thread);
+    let peer_permits = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
+    let mut servers = Vec::new();
+    for thread in &threads.io {
+        servers.push((thread, start_server(thread, router.clone(), Some)));
+    }
+    let mut openers = Vec::new();
+    for (thread, own) in &servers {
+        let (own, peers, permits) = (own.clone(), peers.clone(), peer_permits.clone());
+        // Handshakes run concurrently, so that a silent client delays no other.
+        openers.push((*thread, move |stream| {
+            tokio::spawn(open(stream, own.clone(), peers.clone(), permits.clone()));
+        }));
+    }
+    let admins = async {
+        while let (Some(admin), Some((_, server))) = (&admin, servers.first()) {
+            let stream = connections::accept_admin(admin, &limiter).await;
+            let _stopping = server.send(PlacedStream::here(stream));
+        }
+        std::future::pending::<Infallible>().await
+    };
     tokio::select! {
-        served = served => Ok(served?),
+        never = distribute(listener, &limiter, openers) => match never {},
+        never = admins => match never {},
         () = limiter.run_evictions() => Ok(()),
         never = health::report_changes(&reporter, is_ready) => match never {},
     }
+}
+
+/// The connections for one thread's server. The connection limit bounds the queue.
+type ServerQueue = mpsc::UnboundedSender<PlacedStream>;
+
+/// Serves `router` on `thread`, which first passes each connection through `prepare`.
+fn start_server(
+    thread: &Spawner,
+    router: GrpcRouter,
+    prepare: fn(PlacedStream) -> Option<PlacedStream>,
+) -> ServerQueue {
+    let (queue, streams) = mpsc::unbounded_channel();
+    let incoming = UnboundedReceiverStream::new(streams)
+        .filter_map(prepare)
+        .map(|stream| Ok::<_, Infallible>(Receipts::new(stream)));
+    thread.spawn_essential(async move {
+        if let Err(error) = router.serve_with_incoming(incoming).await {
+            tracing::error!(error = ?error, "the gRPC server failed");
+        }
+    });
+    queue
+}
+
+/// Performs a connection's handshake, and passes it to this thread's server or to that for peers.
+async fn open(
+    stream: LimitedStream,
+    own: ServerQueue,
+    peers: ServerQueue,
+    permits: Arc<Semaphore>,
+) {
+    let Some(stream) = connections::handshake(stream).await else { return };
+    let Some(stream) = PlacedStream::place(stream, permits).await else { return };
+    let server = if stream.is_for_peers_thread() { peers } else { own };
+    let _stopping = server.send(stream);
 }
 
 /// The context that `request` was admitted with. Fails if it bypassed admission.

@@ -1,4 +1,4 @@
-//! The HTTP port on real sockets: the accept loop, admission of requests, and compression.
+//! The HTTP port on real sockets: its connections, admission of requests, and compression.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,19 @@ use dtask_core::limits::HEADERS_TIMEOUT;
 use dtask_proto::Rpc;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::sync::watch;
 use tower::ServiceExt as _;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate as _};
 
 use super::Socket;
+use super::distribute::distribute;
 use super::drain::DrainOnDrop;
 use crate::edge::authz::Permission;
 use crate::edge::connections::{
-    self, AdmittedRequest, Connection, RequestBody, RequestClass, ResponseBody,
+    self, AdmittedRequest, Connection, LimitedStream, RequestBody, RequestClass, ResponseBody,
 };
 use crate::edge::context::RequestContext;
+use crate::threads::Spawners;
 
 /// The interval between pings on an idle HTTP/2 connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -76,39 +77,35 @@ pub(crate) async fn admit_http(
     }
 }
 
-/// Accepts connections until `shutdown` becomes true. Requests in progress are not interrupted.
+/// Serves `router` on the I/O threads. Dropping the future closes the port, but does not interrupt
+/// requests in progress.
 pub(crate) async fn serve_http(
     socket: Socket,
     router: Router,
-    mut shutdown: watch::Receiver<bool>,
+    threads: &Spawners,
 ) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(socket.listener)?;
+    let serve = move |stream| drop(tokio::spawn(serve_connection(stream, router.clone())));
+    let threads = threads.io.iter().zip(std::iter::repeat(serve)).collect();
+    match distribute(listener, &socket.limiter, threads).await {}
+}
+
+async fn serve_connection(stream: LimitedStream, router: Router) {
+    let Some(stream) = connections::handshake(stream).await else { return };
+    let connection = stream.connection().clone();
+    let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
+        // A load balancer may keep its connection: HTTP/1 has one probe at a time.
+        let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
+        if !is_probe || request.version() >= hyper::Version::HTTP_2 {
+            connection.count_unauthenticated();
+        }
+        request.extensions_mut().insert(connection.clone());
+        router.clone().oneshot(request.map(|body| Body::new(DrainOnDrop::new(body))))
+    });
     let mut server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_TIMEOUT);
     server.http2().timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE);
-    loop {
-        let stream = tokio::select! {
-            biased;
-            _or_dropped = shutdown.wait_for(|stop| *stop) => return Ok(()),
-            stream = connections::accept(&listener, &socket.limiter) => stream,
-        };
-        let (router, server) = (router.clone(), server.clone());
-        tokio::spawn(async move {
-            let Some(stream) = connections::handshake(stream).await else { return };
-            let connection = stream.connection().clone();
-            let service =
-                hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
-                    // A load balancer may keep its connection: HTTP/1 has one probe at a time.
-                    let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
-                    if !is_probe || request.version() >= hyper::Version::HTTP_2 {
-                        connection.count_unauthenticated();
-                    }
-                    request.extensions_mut().insert(connection.clone());
-                    router.clone().oneshot(request.map(|body| Body::new(DrainOnDrop::new(body))))
-                });
-            if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
-                tracing::debug!(%error, "HTTP connection failed");
-            }
-        });
+    if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
+        tracing::debug!(%error, "HTTP connection failed");
     }
 }

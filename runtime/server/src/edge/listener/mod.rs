@@ -2,10 +2,12 @@
 //!
 //! Under madsim, `simulated.rs` replaces this module and provides the same items.
 
+mod distribute;
 mod drain;
 mod grpc;
 mod health;
 mod http;
+mod placement;
 
 use std::sync::Arc;
 

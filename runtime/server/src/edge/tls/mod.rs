@@ -14,11 +14,12 @@ use dtask_client::credentials::tls::NODE;
 use dtask_client::credentials::tls::{VERSIONS, provider};
 use dtask_client::credentials::trust::clock;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::{Acceptor, NoServerSessionStorage};
 use tokio_rustls::server::TlsStream;
+
+use super::gate::{Gate, Permit};
 
 /// The TLS configurations of a secured node: `internal` for DTask's own programs, which may present
 /// a node certificate, and `public` for browsers and other clients.
@@ -98,9 +99,10 @@ impl ServerTls {
 
     /// Waits for this thread's handshake permit. A thread computes one handshake at a time and runs
     /// its other tasks in between (P11.5). Do not wait for the network while holding the permit.
-    pub(crate) async fn handshake_permit() -> OwnedMutexGuard<()> {
-        thread_local!(static PERMIT: Arc<Mutex<()>> = Arc::default());
-        PERMIT.with(Arc::clone).lock_owned().await
+    pub(crate) async fn handshake_permit() -> Permit<()> {
+        // Clients have no principal before their handshake, so they all share one key.
+        thread_local!(static GATE: Gate<()> = Gate::new(1, usize::MAX));
+        GATE.with(Gate::clone).enter((), 1).await
     }
 
     /// Performs the TLS handshake. The flag is true if the client presented a node certificate.

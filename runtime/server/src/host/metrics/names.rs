@@ -45,6 +45,11 @@ impl Metrics {
             "Time from receiving a submit request until it is committed to the Raft log",
             &self.commit_seconds,
         );
+        time(
+            "raft_heartbeat_gap",
+            "Time between two consecutive heartbeats from this node to a connected follower",
+            &self.heartbeat_gap_seconds,
+        );
         time("log_fsync", "Time to write and fsync a Raft log record", &self.fsync_seconds);
         r.register(
             "leases_expired",

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// raft-rs's numbers of `MsgAppend` and `MsgHeartbeat`.
 const APPEND: u8 = 3;
-const HEARTBEAT: u8 = 8;
+pub(super) const HEARTBEAT: u8 = 8;
 
 /// The stream counts as busy for this long after bulk data has moved on it.
 const BUSY: Duration = Duration::from_secs(1);

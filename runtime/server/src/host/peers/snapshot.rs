@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtask_client::net::{Channel, ClientConfig};
+use dtask_client::net::{Activity, Channel, ClientConfig};
 use dtask_core::consensus::{Envelope, EnvelopeBody, SnapshotChunk};
 use dtask_core::id::NodeId;
 use dtask_core::limits;
@@ -44,7 +44,7 @@ pub(super) async fn transfer(
 ) -> Result<(), Status> {
     let mut channel = Err(Status::unavailable("the peer's address is unknown"));
     for address in addresses.list() {
-        channel = match client.connect(&address).await {
+        channel = match client.connect_peer(&address, Activity::default()).await {
             Ok(channel) => verify_peer(head.to, channel).await,
             Err(error) => Err(error),
         };

@@ -133,7 +133,7 @@ fn start_with(scribe: RecordingNode) -> RunningHost {
         disk: QuickDisk(Some(durable)),
         durable: durable_seen,
         history: NoHistory::new(node.clone()),
-        peers: Peers::new(node.clone(), Arc::new(NodeStatus::new(NodeId(1)))),
+        peers: Peers::new(node.clone(), Arc::new(NodeStatus::new(NodeId(1))), Default::default()),
         inbox,
         status: Arc::new(NodeStatus::new(NodeId(1))),
         shutdown,
@@ -162,9 +162,9 @@ async fn dropped_request_is_abandoned() {
     assert_eq!(fed[1], Input::Abandon { ticket });
 }
 
-/// Fills the inbox. This does not yield, so the host cannot drain it meanwhile.
+/// Fills the inbox that `Abandon` uses. This does not yield, so the host cannot drain it meanwhile.
 fn fill(node: &NodeHandle) {
-    let tell = || tokio::task::unconstrained(node.send(Input::PeerUnreachable { to: NodeId(9) }));
+    let tell = || tokio::task::unconstrained(node.send(Input::HistoryWanted { change: 9 }));
     while tell().now_or_never().is_some() {}
 }
 

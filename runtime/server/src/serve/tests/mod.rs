@@ -20,4 +20,5 @@ mod schedules;
 mod search;
 mod standards;
 mod streams;
+mod threads;
 mod workers;

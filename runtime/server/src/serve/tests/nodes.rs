@@ -78,6 +78,7 @@ impl TestCluster {
             own_certificate: None,
             insecure: false,
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
+            threads: crate::threads::ThreadLayout::new(2, std::num::NonZeroUsize::new(2)),
         });
         self.nodes[at] = Some(running.expect("the node starts"));
     }
