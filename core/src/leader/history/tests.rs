@@ -4,16 +4,19 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::effect::Effect;
-use crate::id::{Slot, Token};
+use crate::id::{NodeId, Slot, Token};
 use crate::leader::tests::{at, create, leading, one_attempt, profile, schedule_with};
-use crate::leader::{HistoryCursor, Leader};
+use crate::leader::{HistoryCursor, HistoryPacing, Leader};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::spec::{AttemptOutcome, RecurrenceRule};
+use crate::member::{FeatureLevels, LEVEL_2};
+use crate::spec::{AttemptOutcome, NotifyTargets, RecurrenceRule, SettingsUpdate};
 use crate::state::command::entry::{EntryBuilder, EntryRef};
 use crate::state::outbox::HistoryBatch;
 use crate::state::view::BackfillView;
-use crate::state::{Backfill, Changes, Close, Command, Create, Start, State};
+use crate::state::{
+    Backfill, Changes, Close, ClusterFault, Command, Create, FaultKind, RaiseLevel, Start, State,
+};
 use crate::time::{Now, Timestamp};
 
 const EPOCH: u64 = 5;
@@ -23,7 +26,7 @@ const fn cursor(epoch: u64, through: u64) -> HistoryCursor {
 }
 
 fn apply(state: &mut State, command: Command<'_>) {
-    let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
+    let mut entry = EntryBuilder::new(state.level(), Timestamp::from_seconds(1_000));
     entry.intern(&profile());
     entry.push(&command);
     let next = state.applied_index() + 1;
@@ -251,4 +254,44 @@ fn backfilled(leader: &mut Leader, state: &State) -> usize {
     let entry = EntryRef::parse(&data).expect("it was just written");
     let again = |command: &Command<'_>| matches!(command, Command::Fire(fire) if fire.is_backfill);
     entry.commands().filter(|command| command.as_ref().is_ok_and(again)).count()
+}
+
+/// The changes that a busy leader holds back, after the `faults` were reported as active or ended.
+fn changes_held_after(faults: &[(FaultKind, bool)]) -> u64 {
+    let mut state = one_attempt();
+    let (node, levels) = (NodeId(1), FeatureLevels::SUPPORTED);
+    apply(&mut state, Command::SetAddresses { node, grpc: "n:1", http: "", levels });
+    let raise = RaiseLevel { to: LEVEL_2, release: "9.9.9", members: [node].into() };
+    apply(&mut state, Command::RaiseLevel(raise));
+    let notify = Some(NotifyTargets { node: Some("secret:ops".into()), ..Default::default() });
+    apply(&mut state, Command::Settings(Box::new(SettingsUpdate { notify, ..Default::default() })));
+    for &(kind, active) in faults {
+        let fault = ClusterFault { kind, node: NodeId(0) };
+        apply(&mut state, Command::Fault { fault, active, text: "" });
+    }
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
+    let mut leader = leading(&state);
+    turn(&mut leader, at(1), &state);
+    for number in 0..HistoryPacing::DEFAULT.busy_changes {
+        apply(&mut state, Command::Create(create(&alloc::format!("t{number}"), None)));
+    }
+    turn(&mut leader, at(2), &state);
+    leader.history.on_ready(at(2).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
+    let later = Now { mono: at(2).mono + core::time::Duration::from_millis(500), ..at(2) };
+    let sent = [at(2), later].into_iter().find_map(|now| match turn(&mut leader, now, &state) {
+        HistoryEffect::Store(batch) => Some(batch.through),
+        HistoryEffect::Nothing | HistoryEffect::Open => None,
+    });
+    state.changes() - sent.expect("the older changes are due")
+}
+
+#[test]
+fn changes_are_not_delayed_while_a_history_fault_is_reported() {
+    let busy = HistoryPacing::DEFAULT.busy_changes;
+    assert_eq!(changes_held_after(&[(FaultKind::Clock, true)]), busy);
+    assert_eq!(changes_held_after(&[(FaultKind::History, true)]), 0);
+    assert_eq!(
+        changes_held_after(&[(FaultKind::History, true), (FaultKind::History, false)]),
+        busy
+    );
 }
