@@ -100,7 +100,10 @@ fn run_table<'a>(runs: impl IntoIterator<Item = &'a v1::Run>) -> String {
 fn labelled_run_table(runs: &[v1::Run]) -> String {
     let rows = runs.iter().map(|run| {
         let name = tables::own_name(&run.task_id, run.task_name());
-        with_labels(row(run), [name, run.r#type().to_owned(), run.queue().to_owned()])
+        with_labels(
+            row(run),
+            [name, crate::show::attempts::task_type(run.r#type()), run.queue().to_owned()],
+        )
     });
     table(with_labels(HEADER, ["NAME", "TYPE", "QUEUE"]), rows)
 }

@@ -15,7 +15,7 @@ pub(crate) fn executions(executions: &[v1::Execution]) -> String {
             execution.id.to_string(),
             execution.task_id.clone(),
             own_name(&execution.task_id, &execution.task_name),
-            execution.r#type.clone(),
+            task_type(&execution.r#type),
             execution.queue.clone(),
             format!("{}/{}", execution.run, execution.attempt),
             execution.worker_id.clone(),
@@ -45,6 +45,11 @@ pub(crate) fn executions(executions: &[v1::Execution]) -> String {
     )
 }
 
+/// The type of a run's or an attempt's task. History loses it when another task takes the same id.
+pub(crate) fn task_type(kind: &str) -> String {
+    if kind.is_empty() { "(unknown)" } else { kind }.to_owned()
+}
+
 /// The first few tasks, each as `ID` or `ID (NAME)`. An older node sends only the `ids`.
 pub(crate) fn tasks(ids: &[String], tasks: &[v1::AffectedTask]) -> String {
     let named = ids.iter().map(|id| {
@@ -62,4 +67,18 @@ pub(crate) fn first_few(items: &[String]) -> String {
     let more = (items.len() > LISTED_MAX).then_some("…");
     let listed = items.iter().take(LISTED_MAX).map(String::as_str).chain(more);
     listed.collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempt_whose_task_id_was_reused_shows_that_its_type_is_unknown() {
+        let shown = |kind: &str| {
+            executions(&[v1::Execution { r#type: kind.into(), ..v1::Execution::default() }])
+        };
+        assert!(shown("").contains("(unknown)"));
+        assert!(shown("mail").contains("mail") && !shown("mail").contains("(unknown)"));
+    }
 }
