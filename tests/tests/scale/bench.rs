@@ -70,6 +70,17 @@ fn postgres_stores_the_load_that_the_options_describe() -> Result<()> {
 }
 
 #[test]
+fn tasks_wait_for_their_common_due_time() -> Result<()> {
+    let options = "--local 1 --tasks 30 --batch 30 --clients 1 --history none --due-in";
+    let found = results(bench(options).arg("3s"))?;
+    ensure!(number(&found, "/completed_per_s")? <= 10.1, "{found}");
+    number(&found, "/start_ms/p99")?;
+    let early = run_refused(&mut bench("--local 1 --tasks 3000 --history none --due-in 1ms"))?;
+    ensure!(early.contains("pass a longer --due-in"), "{early}");
+    Ok(())
+}
+
+#[test]
 fn nodes_run_the_given_binary_and_need_no_history() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (script, calls) = (folder.path().join("dtask"), folder.path().join("calls"));
@@ -119,5 +130,21 @@ fn load_continues_when_the_only_given_node_dies_as_leader() -> Result<()> {
     ensure!(number(&found, "/leader_changes")? >= 1.0, "{found}");
     // No follower starts an election sooner than this after the last heartbeat.
     ensure!(number(&found, "/heartbeat_gap_ms")? >= 450.0, "{found}");
+    Ok(())
+}
+
+#[test]
+fn invalid_options_are_usage_errors() -> Result<()> {
+    for (options, expected) in [
+        ("--queues 0", "a whole number of at least 1"),
+        ("--rate 0", "a whole number of at least 1"),
+        ("--tasks 0", "a whole number of at least 1"),
+        ("--local 1 --failover", "at least 3 nodes"),
+        ("--local 1 --history bogus", "--history: invalid database URL"),
+    ] {
+        let output = bench(options).output()?;
+        let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(output.status.code() == Some(2) && said.contains(expected), "{options}: {said}");
+    }
     Ok(())
 }

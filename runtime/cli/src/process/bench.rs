@@ -9,7 +9,7 @@ use dtask_core::spec::text::parse_duration_ms;
 use dtask_server::bench::{self, BenchConfig, LocalConfig};
 
 use crate::failure::{Failure, code};
-use crate::show::out::Printer;
+use crate::show::out::{self, Printer};
 
 /// `dtask bench`
 #[derive(Args, Clone, Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct BenchArgs {
         long,
         value_name = "N",
         default_value_t = 100_000,
-        value_parser = clap::value_parser!(u64).range(1..),
+        value_parser = at_least_one,
         help_heading = "Load"
     )]
     tasks: u64,
@@ -52,7 +52,7 @@ pub(crate) struct BenchArgs {
     #[arg(
         long,
         value_name = "R",
-        value_parser = clap::value_parser!(u64).range(1..),
+        value_parser = at_least_one,
         help_heading = "Load"
     )]
     rate: Option<u64>,
@@ -73,7 +73,7 @@ pub(crate) struct BenchArgs {
         long,
         value_name = "N",
         default_value_t = 1,
-        value_parser = clap::value_parser!(u64).range(1..),
+        value_parser = at_least_one,
         help_heading = "Load"
     )]
     queues: u64,
@@ -151,6 +151,16 @@ pub(crate) struct BenchArgs {
     /// per task
     #[arg(long, conflicts_with = "failover", help_heading = "Load")]
     waiting: bool,
+    /// Make all tasks due at the same instant, this long after the load begins (at most 1m), and
+    /// measure their start from that instant
+    #[arg(
+        long,
+        value_name = "DURATION",
+        value_parser = at_most_a_minute,
+        conflicts_with = "waiting",
+        help_heading = "Load"
+    )]
+    due_in: Option<Duration>,
     /// Kill the leader at the end and measure how long no task starts (needs 3 or more nodes)
     #[arg(long, requires = "local", help_heading = "Local cluster")]
     failover: bool,
@@ -181,9 +191,10 @@ impl BenchArgs {
             random_ids: self.random_ids,
             queues: self.queues,
             waiting: self.waiting,
+            due_in: self.due_in,
             local: self.local.map(|nodes| self.local_config(nodes)).transpose()?,
         };
-        let figures = bench::run(config)
+        let figures = bench::run(config, out::note)
             .await
             .map_err(|error| Failure::new(code::REFUSED, format!("{error:#}")))?;
         out.show(&figures, ToString::to_string)
@@ -191,13 +202,14 @@ impl BenchArgs {
 
     fn local_config(&self, nodes: u32) -> Result<LocalConfig, Failure> {
         let millis = self.duration.as_ref().map(|text| parse_duration_ms("duration", text));
-        Ok(LocalConfig {
+        let from_file = self.history_file.as_deref().map(super::serve::read_url).transpose()?;
+        let history = from_file.or_else(|| self.history.clone());
+        // The nodes would refuse an invalid URL too, but not as a usage error of this command.
+        super::serve::history_option(None, history.as_deref())?;
+        let config = LocalConfig {
             nodes: nodes as usize,
             node_binary: self.node_binary.clone(),
-            history: match &self.history_file {
-                Some(path) => Some(super::serve::read_url(path)?),
-                None => self.history.clone(),
-            },
+            history,
             closed: self.closed,
             workers: self.workers as usize,
             slots: self.slots,
@@ -207,6 +219,18 @@ impl BenchArgs {
             unmatched_label_sets: self.unmatched_label_sets.unwrap_or(0),
             unserved_queues: self.unserved_queues.unwrap_or(0),
             failover: self.failover,
-        })
+        };
+        bench::check_options(&config).map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(config)
     }
+}
+
+fn at_least_one(text: &str) -> Result<u64, &'static str> {
+    text.parse().ok().filter(|number| *number > 0).ok_or("expected a whole number of at least 1")
+}
+
+/// A longer wait would look like a stalled cluster to the benchmark.
+fn at_most_a_minute(text: &str) -> Result<Duration, &'static str> {
+    let millis = parse_duration_ms("due-in", text).ok().filter(|millis| *millis <= 60_000);
+    millis.map(Duration::from_millis).ok_or("expected a duration of at most 1m, such as 10s")
 }

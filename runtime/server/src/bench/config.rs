@@ -27,6 +27,8 @@ pub struct BenchConfig {
     pub queues: u64,
     /// Makes tasks due in an hour, so that none runs and their memory use can be measured.
     pub waiting: bool,
+    /// Makes all tasks due at one instant, this long after the load begins.
+    pub due_in: Option<Duration>,
     /// Starts a temporary cluster and measures that.
     pub local: Option<LocalConfig>,
 }

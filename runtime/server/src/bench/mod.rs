@@ -45,16 +45,24 @@ pub const KIND: &str = "bench";
 /// How long the cluster may make no progress, beyond the duration of a task.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
+/// Checks the options of a local cluster that depend on each other.
+pub fn check_options(options: &LocalConfig) -> Result<()> {
+    options.check()
+}
+
+/// Runs a benchmark. `warn` shows a line to the user while it runs.
+///
 /// The future is boxed so that it is compiled with this crate's optimization level.
 pub fn run(
     config: BenchConfig,
+    warn: fn(&str),
 ) -> futures_util::future::LocalBoxFuture<'static, Result<BenchResults>> {
     Box::pin(async move {
         ensure!(config.clients > 0 && config.batch > 0, "--clients and --batch must be at least 1");
         match config.local.clone() {
-            Some(local) => measure_local(config, &local).await,
+            Some(local) => measure_local(config, &local, warn).await,
             None => {
-                let mut bench = Benchmark::connect(config).await?;
+                let mut bench = Benchmark::connect(config, warn).await?;
                 let (load, times) = bench.apply_load().await?;
                 bench.results(&load, times).await
             }
@@ -63,7 +71,11 @@ pub fn run(
 }
 
 /// Starts a cluster, prepares what waits beside the load, and measures the load and its cost.
-async fn measure_local(mut config: BenchConfig, options: &LocalConfig) -> Result<BenchResults> {
+async fn measure_local(
+    mut config: BenchConfig,
+    options: &LocalConfig,
+    warn: fn(&str),
+) -> Result<BenchResults> {
     options.check()?;
     let database = PostgresHistory::find(options.history.as_deref()).await?;
     let mut local = LocalCluster::start(options)?;
@@ -74,7 +86,7 @@ async fn measure_local(mut config: BenchConfig, options: &LocalConfig) -> Result
     }
     let mut bench = local
         .unless_a_process_exits(async {
-            let mut bench = Benchmark::connect(config).await?;
+            let mut bench = Benchmark::connect(config, warn).await?;
             bench.leader.wait_for_workers(|count| count >= options.workers).await?;
             Ok(bench)
         })
@@ -139,12 +151,12 @@ struct Benchmark {
 }
 
 impl Benchmark {
-    async fn connect(config: BenchConfig) -> Result<Self> {
+    async fn connect(config: BenchConfig, warn: fn(&str)) -> Result<Self> {
         let mut leader = LeaderConnection::new(&config.client, &config.servers)?;
         let has_history = leader.has_history().await?;
         let (address, _, view) = leader.confirm().await?;
         let monitor = LeaderMonitor::start(leader.disconnected(), address, view.term)?;
-        let submitter = Submitter::connect(&config, monitor.leader_address()).await?;
+        let submitter = Submitter::connect(&config, monitor.leader_address(), warn).await?;
         Ok(Self { config, leader, monitor, submitter, has_history })
     }
 

@@ -3,8 +3,8 @@
 //! `ClusterClient` is not used, because it stays with a follower that forwards its requests, which
 //! would change what is measured after an election.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use dtask_client::api::{ApiError, Reason};
@@ -19,6 +19,8 @@ use super::leader::{OUTAGE_MAX, RETRY_DELAY, connect, is_transient};
 
 /// The connections that all clients share. A single one would be limited by its HTTP/2 task.
 const CONNECTIONS: usize = 4;
+/// How long a request is resent before the user is told why. An election is usually over by then.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Submits tasks to the latest known leader. Clones share their connections.
 #[derive(Clone, Debug)]
@@ -27,6 +29,9 @@ pub(super) struct Submitter {
     leader: watch::Receiver<String>,
     /// Each connection with its address. It reconnects to that address by itself.
     connections: Arc<[Mutex<(String, Channel)>]>,
+    warn: fn(&str),
+    /// All clients wait for the same reason, so only the first one reports it.
+    warned: Arc<Once>,
 }
 
 /// Why a task or a whole request was not accepted.
@@ -45,6 +50,7 @@ impl Submitter {
     pub(super) async fn connect(
         config: &BenchConfig,
         leader: watch::Receiver<String>,
+        warn: fn(&str),
     ) -> Result<Self> {
         let address = leader.borrow().clone();
         let mut connections = Vec::new();
@@ -52,7 +58,13 @@ impl Submitter {
             connections
                 .push(Mutex::new((address.clone(), connect(&config.client, &address).await?)));
         }
-        Ok(Self { config: config.client.clone(), leader, connections: connections.into() })
+        Ok(Self {
+            config: config.client.clone(),
+            leader,
+            connections: connections.into(),
+            warn,
+            warned: Arc::new(Once::new()),
+        })
     }
 
     /// Submits the tasks `spec(0..count)` for the client with the number `client`. Returns the
@@ -63,7 +75,7 @@ impl Submitter {
         count: usize,
         spec: impl Fn(usize) -> TaskSpec,
     ) -> Result<Vec<usize>> {
-        let mut deadline = None;
+        let mut first_failure = None;
         let (mut pending, mut unknown, mut retry) = (Vec::from_iter(0..count), Vec::new(), false);
         loop {
             let tasks = pending.iter().map(|index| spec(*index)).collect();
@@ -86,8 +98,17 @@ impl Submitter {
             if pending.is_empty() {
                 return Ok(unknown);
             }
+            let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if waited >= SILENCE_MAX {
+                self.warned.call_once(|| {
+                    (self.warn)(&format!(
+                        "warning: the cluster is not accepting tasks; retrying for up to \
+                         {OUTAGE_MAX:?}: {cause}"
+                    ));
+                });
+            }
             ensure!(
-                Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + OUTAGE_MAX),
+                waited < OUTAGE_MAX,
                 "the cluster did not accept a submit request within {OUTAGE_MAX:?}: {cause}"
             );
             tokio::time::sleep(RETRY_DELAY).await;
