@@ -13,6 +13,7 @@ use crate::frame::LeaderFrame;
 use crate::grant::TokenGrants;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 use crate::log::Persist;
+use crate::spec::StrictDedup;
 use crate::state::AttemptSample;
 use crate::state::outbox::HistoryBatch;
 
@@ -105,6 +106,9 @@ pub enum LogEvent {
         term: u64,
         leader: Option<NodeId>,
     },
+    /// The setting `strict_dedup` has a new value. The host keeps a copy of the submits that it
+    /// covers, to check them in history (P8.2).
+    StrictDedup(StrictDedup),
     Formed {
         cluster: ClusterId,
     },

@@ -91,6 +91,9 @@ fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
         Ok(())
     };
     run("cluster settings --namespace-quota 1GB", false, "\"1GB\" is not a size")?;
+    run("cluster settings --namespace-quota default", false, "--reset namespace_quota")?;
+    run("cluster settings --strict-dedup Shop", false, "not a valid namespace")?;
+    run("cluster settings --strict-dedup b,a", true, "a,b")?;
     run("cluster settings --live-tasks-max 0", false, "range from 1 to 100000000")?;
     let quotas = "--namespace-quota 2GiB --namespace-quota my-shop=1MiB --namespace-quota a-b=1TiB";
     run(&format!("cluster settings --dedup-ids-max 7 {quotas}"), true, "1 TiB")?;
@@ -128,6 +131,7 @@ fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
     })?;
     ensure!(settings["namespace_quota"] == 2_u64 << 30, "{settings}");
     ensure!(settings["namespace_quotas"] == json!({"my-shop": 1 << 20}), "{settings}");
+    ensure!(settings["strict_dedup"] == json!(["a", "b"]), "{settings}");
     let view = cluster.http(1, "/v1/cluster")?;
     let limits = (&view["limits"]["live_tasks_max"], &view["limits"]["dedup_ids_max"]);
     ensure!(limits == (&json!(1), &json!(7)) && view["live_tasks"] == 2, "{view}");

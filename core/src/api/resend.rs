@@ -1,4 +1,4 @@
-//! Decides a resent submit from the history database after its id may have been evicted (P8.2).
+//! Decides a submit from the history database after its id may have been evicted (P8.2).
 
 use super::{Accepted, Rejection};
 use crate::limits;
@@ -25,7 +25,7 @@ pub struct StoredId {
 pub enum ResendVerdict {
     /// The submit's final result.
     Answer(Result<Accepted, Rejection>),
-    /// No task had the id within the window. Submit it again with [`NewTask::absent_as_of`].
+    /// The id is not reserved. Submit it again with [`NewTask::absent_as_of`].
     Absent,
     /// The database is behind, or is not the one that the log names. A later read may succeed.
     Unavailable,
@@ -33,8 +33,13 @@ pub enum ResendVerdict {
 
 impl StoredId {
     /// Decides a submit that was rejected with [`Rejection::Evicted`] at `position`, before the
-    /// database was read.
-    pub fn decide(&self, task: &NewTask, position: DedupPosition) -> ResendVerdict {
+    /// database was read. `is_resend` is false for an unmarked submit under `strict_dedup`.
+    pub fn decide(
+        &self,
+        task: &NewTask,
+        is_resend: bool,
+        position: DedupPosition,
+    ) -> ResendVerdict {
         if self.epoch != position.epoch || self.through < position.stored {
             return ResendVerdict::Unavailable;
         }
@@ -46,7 +51,9 @@ impl StoredId {
             return if is_loss_recent { forgotten } else { ResendVerdict::Absent };
         };
         let view = &row.view;
-        if view.status.is_terminal() && view.updated_at + limits::DEDUP_WINDOW <= position.at {
+        let has_expired =
+            view.status.is_terminal() && view.updated_at + limits::DEDUP_WINDOW <= position.at;
+        if has_expired || (row.deleted && !is_resend) {
             return ResendVerdict::Absent;
         }
         ResendVerdict::Answer(match (has_spec(view, task), row.deleted) {

@@ -64,6 +64,8 @@ pub struct ClusterView {
     pub live_tasks_max: u64,
     /// The capacity of the dedup table that is in effect.
     pub dedup_ids_max: u64,
+    /// An id or key was evicted whose window is still open, and `strict_dedup` does not cover it.
+    pub forgets_ids_early: bool,
     /// Namespaces that have used their memory quota and accept no new work, with that quota in bytes.
     pub full_namespaces: Vec<(Box<str>, u64)>,
     /// The number of attempts ever started: the newest fencing token, minus the jumps of restores.

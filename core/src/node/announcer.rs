@@ -1,5 +1,5 @@
 //! Publishes this node's addresses and the changes that its readers wait for to the leader, and its
-//! peers and access tokens to the host.
+//! peers, access tokens and the setting `strict_dedup` to the host.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,10 +7,11 @@ use core::time::Duration;
 
 use super::config::NodeConfig;
 use crate::consensus::{Consensus, Membership};
-use crate::effect::{Effect, PeerAddresses};
+use crate::effect::{Effect, LogEvent, PeerAddresses};
 use crate::id::NodeId;
 use crate::machine::Outbox;
 use crate::member::LEVEL_2;
+use crate::spec::StrictDedup;
 use crate::state::State;
 use crate::time::{Instant, Now};
 
@@ -25,6 +26,7 @@ pub(super) struct Announcer {
     announce_at: Instant,
     peers: PeerAddresses,
     grants_published: bool,
+    strict_dedup: StrictDedup,
     /// The newest change that a reader of history has asked for in this turn.
     wanted: Option<u64>,
 }
@@ -91,6 +93,15 @@ impl Announcer {
             out.push(Effect::SetTokenGrants(Box::new(grants.clone())));
         }
         self.grants_published = true;
+    }
+
+    /// Sends the setting `strict_dedup` to the host if it has changed.
+    pub(super) fn publish_strict_dedup(&mut self, state: &State, out: &mut Outbox<Effect>) {
+        let current = &state.quotas().strict_dedup;
+        if self.strict_dedup != *current {
+            self.strict_dedup = current.clone();
+            out.push(Effect::Note(LogEvent::StrictDedup(current.clone())));
+        }
     }
 
     /// Sends the host the addresses of all members and recently heard nodes if they have changed

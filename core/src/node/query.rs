@@ -233,6 +233,7 @@ impl Node {
             active_schedules: self.state.active_schedules(),
             live_tasks_max: self.state.quotas().live_tasks_max,
             dedup_ids_max: self.state.dedup_capacity(),
+            forgets_ids_early: self.state.forgets_ids_early(),
             full_namespaces: self.state.full_namespaces(),
             attempts_opened: self.state.attempts_opened(),
             attempts_running: self.state.attempts_running(),

@@ -45,6 +45,7 @@ impl Node {
         self.lag.observe_history(now.mono, &self.state, fails);
         self.lag.observe_log(now.mono, &self.state, self.is_leading());
         self.sampler.end_turn(out);
+        self.announcer.publish_strict_dedup(&self.state, out);
         if self.state.applied_index() > applied {
             out.push(Effect::Note(LogEvent::Applied { index: self.state.applied_index() }));
         }

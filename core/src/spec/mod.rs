@@ -21,6 +21,7 @@ pub mod schedule;
 pub mod secret;
 pub mod settings;
 pub mod steps;
+mod strict_dedup;
 mod tags;
 pub mod task;
 pub mod text;
@@ -39,6 +40,7 @@ pub use overlap::{Debounce, Overlap};
 pub use quotas::{Quotas, QuotasDraft, QuotasUpdate};
 pub use rate::Rate;
 pub use settings::{ClusterSettings, NotifyTargets, SettingsDraft, SettingsUpdate};
+pub use strict_dedup::StrictDedup;
 pub use task::{
     Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, RecurrenceRule, RetryPolicy,
     Schedule, TaskMetadata,

@@ -8,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
+use super::StrictDedup;
 use super::error::FieldError;
 use super::qualify::check_namespace;
 use crate::cursor::{Cursor, DecodeError, Put};
@@ -27,6 +28,8 @@ pub struct Quotas {
     pub namespace_quota: u64,
     /// The quotas in bytes of individual namespaces.
     pub namespace_quotas: BTreeMap<Box<str>, u64>,
+    /// The namespaces whose ids stay reserved for the whole window, even beyond `dedup_ids_max`.
+    pub strict_dedup: StrictDedup,
 }
 
 /// An update of [`Quotas`]. A field that is `None` keeps its value.
@@ -39,6 +42,7 @@ pub struct QuotasUpdate {
     pub clears_namespaces: bool,
     /// Sets the quota of each named namespace, or removes it if the value is `None`.
     pub namespaces: Vec<(Box<str>, Option<u64>)>,
+    pub strict_dedup: Option<StrictDedup>,
 }
 
 /// The values of an unvalidated [`QuotasUpdate`], as a client sent them.
@@ -48,6 +52,8 @@ pub struct QuotasDraft<'a> {
     pub dedup_ids_max: Option<u64>,
     pub namespace_quota: Option<u64>,
     pub namespace_quotas: Vec<(&'a str, u64)>,
+    /// An empty list keeps the current value.
+    pub strict_dedup: Vec<&'a str>,
 }
 
 impl Default for Quotas {
@@ -63,6 +69,7 @@ impl Quotas {
         dedup_ids_max: None,
         namespace_quota: limits::NAMESPACE_QUOTA,
         namespace_quotas: BTreeMap::new(),
+        strict_dedup: StrictDedup::NONE,
     };
 
     /// The quota of a namespace, in bytes.
@@ -87,6 +94,7 @@ impl Quotas {
             dedup_ids_max: update.dedup_ids_max.or(self.dedup_ids_max),
             namespace_quota: update.namespace_quota.unwrap_or(self.namespace_quota),
             namespace_quotas: own,
+            strict_dedup: update.strict_dedup.as_ref().unwrap_or(&self.strict_dedup).clone(),
         })
     }
 
@@ -95,6 +103,7 @@ impl Quotas {
         out.put_option(self.dedup_ids_max, Vec::put_u64);
         out.put_u64(self.namespace_quota);
         put_namespace_quotas(out, &self.namespace_quotas);
+        self.strict_dedup.put(out);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -103,6 +112,7 @@ impl Quotas {
             dedup_ids_max: from.option(read_dedup_ids_max)?,
             namespace_quota: read_quota(from)?,
             namespace_quotas: read_namespace_quotas(from)?,
+            strict_dedup: StrictDedup::read(from)?,
         })
     }
 }
@@ -138,9 +148,10 @@ fn read_up_to(from: &mut Cursor<'_>, max: u64) -> Result<u64, DecodeError> {
 }
 
 impl QuotasUpdate {
-    /// An upper bound on the encoded size of the list of namespaces.
+    /// An upper bound on the encoded size of the lists of namespaces.
     pub(super) fn bytes(&self) -> usize {
-        self.namespaces.iter().map(|(name, _)| name.len() + 2 * size_of::<u64>()).sum()
+        let quotas = self.namespaces.iter().map(|(name, _)| name.len() + 2 * size_of::<u64>());
+        quotas.chain(self.strict_dedup.as_ref().map(StrictDedup::bytes)).sum()
     }
 
     /// The update's parts of an audit entry. They are replicated state, so their wording is frozen.
@@ -151,6 +162,7 @@ impl QuotasUpdate {
             number("dedup_ids_max", self.dedup_ids_max),
             number("namespace_quota", self.namespace_quota),
             self.clears_namespaces.then(|| "namespace_quotas=none".into()),
+            self.strict_dedup.as_ref().map(StrictDedup::audit_part),
         ];
         let own = self.namespaces.iter().map(|(name, quota)| match quota {
             Some(bytes) => format!("namespace_quotas.{name}={bytes}"),
@@ -167,6 +179,7 @@ impl QuotasUpdate {
             "dedup_ids_max" => self.dedup_ids_max.replace(limits::DEDUP_IDS_MAX as u64).is_some(),
             "namespace_quota" => self.namespace_quota.replace(limits::NAMESPACE_QUOTA).is_some(),
             "namespace_quotas" => core::mem::replace(&mut self.clears_namespaces, true),
+            "strict_dedup" => self.strict_dedup.replace(StrictDedup::NONE).is_some(),
             _ => match name.strip_prefix("namespace_quotas.") {
                 Some(namespace) => self.add_namespace(namespace, None)?,
                 None => return Ok(None),
@@ -195,6 +208,7 @@ impl QuotasUpdate {
             out.put_text(name);
             out.put_option(*quota, Vec::put_u64);
         });
+        out.put_option(self.strict_dedup.as_ref(), |out, names| names.put(out));
     }
 
     pub(super) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -208,6 +222,7 @@ impl QuotasUpdate {
                 let name = name.ok_or(DecodeError::Range("a namespace"))?;
                 Ok((name.into(), from.option(read_quota)?))
             })?,
+            strict_dedup: from.option(StrictDedup::read)?,
         })
     }
 }
@@ -230,6 +245,9 @@ impl QuotasDraft<'_> {
             namespace_quota: self
                 .namespace_quota
                 .map(|it| quota("namespace_quota", it))
+                .transpose()?,
+            strict_dedup: (!self.strict_dedup.is_empty())
+                .then(|| StrictDedup::new(&self.strict_dedup))
                 .transpose()?,
             ..QuotasUpdate::default()
         };

@@ -266,7 +266,8 @@ fn reset(update: &mut SettingsUpdate, name: &str) -> Result<(), FieldError> {
         "retain" => update.retain_ms.replace(default.retain_ms).is_some(),
         _ => update.quotas.reset(name)?.ok_or_else(|| {
             let hint = "use notify, late_after, node_fault_after, ui_url, retain, live_tasks_max, \
-                        dedup_ids_max, namespace_quota, namespace_quotas or namespace_quotas.NAME";
+                        dedup_ids_max, strict_dedup, namespace_quota, namespace_quotas or \
+                        namespace_quotas.NAME";
             FieldError::invalid("reset", format!("unknown setting {:?}", excerpt(name)), hint)
         })?,
     };

@@ -38,6 +38,7 @@ pub(crate) fn note(
         | LogEvent::Formed { .. }
         | LogEvent::Applied { .. }
         | LogEvent::Attempts(_)
+        | LogEvent::StrictDedup(_)
         | LogEvent::RunFailed { .. } => return None,
     })
 }

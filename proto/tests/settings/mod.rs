@@ -17,6 +17,7 @@ fn settings_have_their_json() {
         dedup_ids_max: 1_000_000,
         namespace_quota: 512 << 20,
         namespace_quotas: [("shop".to_owned(), 2 << 30)].into(),
+        strict_dedup: vec!["shop".into()],
     };
     let update = UpdateSettingsRequest {
         notify: notify.into(),

@@ -184,6 +184,7 @@ impl CommittedLog {
         // Like a restarted node, the copy knows no recent failures.
         let mut ledger = self.ledger.clone();
         ledger.forget_results();
+        ledger.note_restore();
         Self {
             entry_hashes,
             digests,

@@ -260,6 +260,7 @@ impl Monitor {
             LogEvent::Formed { .. }
             | LogEvent::SnapshotTaken { .. }
             | LogEvent::Attempts(_)
+            | LogEvent::StrictDedup(_)
             | LogEvent::RunFailed { .. }
             | LogEvent::TransferringLeadership { .. }
             | LogEvent::Warning { .. } => {}

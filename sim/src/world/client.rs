@@ -149,8 +149,8 @@ impl World {
         if mended {
             task = self.specs(who).edit(task, 1);
         }
-        // If ids are evicted early, only a marked resend is safe.
-        let marked = marked || self.evicts_ids_early();
+        // If ids are evicted early, only a marked resend is safe, unless `strict_dedup` applies.
+        let marked = marked || (self.evicts_ids_early() && !self.chain.ledger().is_strict(id));
         let request =
             if marked { Request::Resubmit(vec![task]) } else { Request::Submit(vec![task]) };
         let call = ClientCall::new(who, Purpose::Load, request, 0, self.at);
@@ -207,7 +207,7 @@ impl World {
                 if unknown {
                     self.on_client_rejection(call, &Rejection::OutcomeUnknown);
                 } else if results.iter().any(|it| matches!(it, Err(Rejection::Evicted(_)))) {
-                    self.retry_later(call);
+                    self.retry_later(mark_as_resend(call));
                 } else if call.tries < 3 && results.contains(&Err(Rejection::UpstreamUnknown)) {
                     // The next try carries what history knows. It resends the batch's other tasks.
                     self.retry_later(mark_as_resend(call));

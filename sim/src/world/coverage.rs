@@ -17,8 +17,8 @@ use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Misfire, NewTask, NotifyEvent,
     NotifyTargets, OnFailure, Overlap, Profile, QuotasUpdate, Rate, Recurrence, RecurrenceRule,
-    RetryPolicy, Schedule, ScheduleDetails, SettingsUpdate, TaskMetadata, TraceContext,
-    UpstreamResult, WorkerRequirements,
+    RetryPolicy, Schedule, ScheduleDetails, SettingsUpdate, StrictDedup, TaskMetadata,
+    TraceContext, UpstreamResult, WorkerRequirements,
 };
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Command, LimitsPatch, MissedFires, Patch, RerunKind, RunInput};
@@ -160,8 +160,8 @@ cover! {
         } => [notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing, quotas],
     }
     QuotasUpdate {
-        QuotasUpdate { live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces }
-            => [live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces],
+        QuotasUpdate { live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces, strict_dedup }
+            => [live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces, strict_dedup],
     }
     NotifyTargets { NotifyTargets { tasks, node } => [tasks, node], }
 
@@ -258,6 +258,7 @@ macro_rules! cover_leaves {
 
 cover_leaves! {
     bool, u8, u16, u32, u64, i32, Timestamp, Token, Serial, RunNumber, NodeId, Incarnation, TraceContext,
+    StrictDedup,
     Box<str>, std::sync::Arc<str> => |value| *value != Self::default();
     TaskStatus, NodeInfo, RunInput => |_| true;
 }

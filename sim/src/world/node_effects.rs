@@ -129,6 +129,7 @@ impl World {
                 }
                 return;
             }
+            LogEvent::StrictDedup(_) => ("checks unmarked submits", 0),
             LogEvent::Warning { .. } => ("warns", 0),
         };
         self.note(who as u32 + 1, kind, [number, 0, 0]);

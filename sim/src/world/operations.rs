@@ -271,9 +271,18 @@ impl World {
     }
 
     /// Sends a known id again. If ids are evicted early, only a marked resend is safe, and only
-    /// while no unmarked one is in flight (P8.2).
+    /// while no unmarked one is in flight. Under `strict_dedup`, every submit is safe (P8.2).
     fn resend(&mut self, who: usize, task: NewTask) -> Option<Request> {
+        if self.chain.ledger().is_strict(&task.id) {
+            return Some(Request::Submit(vec![task]));
+        }
         if self.evicts_ids_early() {
+            // Half of the seeds with a small table turn the setting on.
+            let wants_strict = self.config.ended_ids_max % 2 == 1;
+            let is_strict = self.chain.ledger().is_strict("team/");
+            if wants_strict && !is_strict && self.clients[who].rng.chance(1, 2) {
+                return Some(super::settings::enable_strict_dedup());
+            }
             return (!self.calls.has_submit_of(&task.id)).then(|| Request::Resubmit(vec![task]));
         }
         let marked = self.clients[who].rng.chance(1, 2);

@@ -1,5 +1,4 @@
-//! Models how the API layer checks resent submits in history when their ids may have been evicted
-//! (P8.2).
+//! Models how the API layer checks submits in history when their ids may have been evicted (P8.2).
 
 use dtask_core::api::{Accepted, Rejection, Request, ResendVerdict, StoredId};
 use dtask_core::id::Ticket;
@@ -39,7 +38,10 @@ impl World {
         results: &mut [Result<Accepted, Rejection>],
     ) -> Result<bool, Violation> {
         let Some(call) = self.calls.get_mut(ticket) else { return Ok(false) };
-        let Request::Resubmit(tasks) = &call.request else { return Ok(false) };
+        let (Request::Submit(tasks) | Request::Resubmit(tasks)) = &call.request else {
+            return Ok(false);
+        };
+        let is_resend = matches!(call.request, Request::Resubmit(_));
         let (mut tasks, mut has_absent) = (tasks.clone(), false);
         let ledger = self.chain.ledger();
         for (task, result) in tasks.iter_mut().zip(results) {
@@ -47,13 +49,16 @@ impl World {
             ledger.s9_evicted_namespace_exceeded_its_part(&task.id)?;
             let is_up = self.history.down_until <= self.at;
             let Some(stored) = self.history.stored_id(&task.id).filter(|_| is_up) else { continue };
-            match stored.decide(task, position) {
+            match stored.decide(task, is_resend, position) {
                 ResendVerdict::Answer(answer) => {
                     if let Some(row) = &stored.row {
                         ledger.s9_answer_from_history_is_true(task, row.view.serial, &answer)?;
                     }
                     if answer.is_ok() {
-                        self.probes.hit(Probe::ResendFoundInHistory);
+                        self.probes.hit(match is_resend {
+                            true => Probe::ResendFoundInHistory,
+                            false => Probe::UnmarkedRepeatFoundInHistory,
+                        });
                     }
                     *result = answer;
                 }
@@ -70,7 +75,10 @@ impl World {
         self.probes.hit(Probe::ResendAbsentFromHistory);
         let time = if self.rng.history.chance(1, 6) { SLOW_READ_MICROS } else { READ_MICROS };
         let at = self.at + 1 + around(&mut self.rng.history, time);
-        let request = Box::new(Request::Resubmit(tasks));
+        // This model repeats the whole batch, so tasks outside `strict_dedup` need the mark.
+        let is_marked = is_resend || !tasks.iter().all(|task| ledger.is_strict(&task.id));
+        let request =
+            Box::new(if is_marked { Request::Resubmit(tasks) } else { Request::Submit(tasks) });
         self.agenda.push(at, SimEvent::Request(node, ticket, request, call.via.is_some()));
         Ok(true)
     }

@@ -3,7 +3,7 @@
 use dtask_core::api::{Mutation, Request};
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{NotifyEvent, NotifyTargets, QuotasUpdate, SettingsUpdate};
+use dtask_core::spec::{NotifyEvent, NotifyTargets, QuotasUpdate, SettingsUpdate, StrictDedup};
 use dtask_core::{limits, namespace};
 
 use super::config::{Config, log_uniform};
@@ -51,7 +51,15 @@ pub(super) fn draw_quotas(rng: &mut Rng, config: &Config) -> Request {
         namespace_quota: rng.chance(1, 3).then(|| quota(rng)),
         clears_namespaces: rng.chance(1, 4),
         namespaces,
+        strict_dedup: None,
     })
+}
+
+/// The request that turns on `strict_dedup` for a namespace that every seed uses. It stays on, so
+/// that clients can rely on it for the requests that they have in flight.
+pub(super) fn enable_strict_dedup() -> Request {
+    let strict_dedup = StrictDedup::new(&["team"]).ok();
+    change_quotas(QuotasUpdate { strict_dedup, ..QuotasUpdate::default() })
 }
 
 /// The request that resets every limit that refuses new work.

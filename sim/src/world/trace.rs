@@ -202,6 +202,7 @@ probes! {
     WatchdogFired = "watchdog killed a frozen worker's handlers",
     ForgottenRefused = "resend of an evicted id refused",
     ResendFoundInHistory = "resend of an evicted id answered from history",
+    UnmarkedRepeatFoundInHistory = "unmarked repeat answered from history",
     ResendAbsentFromHistory = "resend repeated because history lacks its id",
     Orphaned = "handlers outlived their worker",
     HeirHeard = "watchdog reported a dead worker",

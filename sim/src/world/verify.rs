@@ -33,7 +33,7 @@ impl World {
             Input::Request { ticket, request, by } => self.chain.intents.on_request(
                 *ticket,
                 request,
-                by.as_deref(),
+                by.actor.as_deref(),
                 state.level(),
                 state.applied_index(),
             ),
@@ -372,6 +372,7 @@ impl World {
     fn s9_only_resend_is_forgotten(&self, call: &ClientCall) -> Verdict {
         let marked = match &call.request {
             Request::Resubmit(_) => true,
+            Request::Submit(tasks) => tasks.iter().any(|it| self.chain.ledger().is_strict(&it.id)),
             Request::Mutate(
                 Mutation::Trigger { request, retry, .. }
                 | Mutation::Cancel { request, retry, .. }

@@ -44,9 +44,7 @@ impl State {
             IdLookup::Deleted { slot } => (true, slot),
         };
         // Upholds S9: the original submit may have run and then been evicted from the dedup table.
-        if create.is_resend {
-            self.check_resend(create, was_deleted)?;
-        }
+        self.check_for_evicted_original(create, was_deleted)?;
         self.check_live_task_limit()?;
         self.check_record_limit()?;
         self.check_quota(profile)?;

@@ -1,15 +1,39 @@
 //! Evicts entries from the dedup table, and decides what the absence of an id then proves (P8.2).
 
-use crate::limits;
 use crate::member::LEVEL_2;
+use crate::seeded_bugs::Bug;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::{Create, Refusal, State};
 use crate::time::Timestamp;
+use crate::{limits, namespace};
 
 impl State {
-    /// The partition for a new entry of this task id or request id.
+    /// The partition for a new entry of this task id, or of this idempotency key of a submit.
     pub(super) fn partition_of(&self, id: &str) -> PartitionId {
-        if self.meta.level >= LEVEL_2 { PartitionId::of(id) } else { PartitionId::SHARED }
+        self.unless_shared(PartitionId::of_tasks, id)
+    }
+
+    /// The partition for a new entry of this idempotency key of a cancel, rerun or backfill.
+    pub(super) fn partition_of_operation(&self, key: &str) -> PartitionId {
+        self.unless_shared(PartitionId::of_operations, key)
+    }
+
+    fn unless_shared(&self, partition: fn(&str) -> PartitionId, id: &str) -> PartitionId {
+        if self.meta.level >= LEVEL_2 { partition(namespace::of(id)) } else { PartitionId::SHARED }
+    }
+
+    /// Whether an id or key has been evicted whose window is still open, so that an unmarked repeat
+    /// would run again. Task ids that `strict_dedup` covers do not count.
+    pub fn forgets_ids_early(&self) -> bool {
+        let strict = &self.quotas().strict_dedup;
+        let is_checked = |partition: PartitionId| {
+            let mut named = strict.names().map(PartitionId::of_tasks);
+            !partition.has_operations() && (strict.covers_all() || named.any(|it| it == partition))
+        };
+        let mut marks = self.ids.table().marks();
+        marks.any(|(partition, mark)| {
+            self.is_in_window(mark.early_through) && !is_checked(partition)
+        })
     }
 
     /// Evicts a limited number of dedup entries that exceed the table's size or window.
@@ -55,25 +79,28 @@ impl State {
         self.ids.set_mark(partition, mark);
     }
 
-    /// The evictions that can have affected this task id or request id.
+    /// The evictions that can have affected this task id.
     pub(super) fn evictions_for(&self, id: &str) -> EvictionMark {
         self.ids.table().evictions(self.partition_of(id))
     }
 
-    /// Whether this id may have been evicted while it is still within its window.
-    pub(super) fn may_be_forgotten(&self, id: &str) -> bool {
+    /// Whether an entry of this partition may have been evicted although its window is still open.
+    pub(super) fn may_be_forgotten(&self, partition: PartitionId) -> bool {
         self.is_in_window(self.meta.evicted_through)
-            || self.is_in_window(self.evictions_for(id).early_through)
+            || self.is_in_window(self.ids.table().evictions(partition).early_through)
     }
 
-    /// Refuses a resend whose original may have been accepted and then evicted. `was_deleted` says
-    /// that a deleted task with another spec had the id.
-    pub(super) fn check_resend(
+    /// Refuses a marked resend, or any submit under `strict_dedup`, whose original may have been
+    /// accepted and then evicted. `was_deleted` says that the id's latest task was deleted.
+    pub(super) fn check_for_evicted_original(
         &self,
         create: &Create<'_>,
         was_deleted: bool,
     ) -> Result<(), Refusal> {
-        if !self.may_be_forgotten(create.id) {
+        // An unmarked submit may take a deleted task's id, whatever had the id before.
+        let is_checked =
+            create.is_resend || (!was_deleted && self.quotas().strict_dedup.covers(create.id));
+        if !is_checked || !self.may_be_forgotten(self.partition_of(create.id)) {
             return Ok(());
         }
         // History lacks what a restore has lost, and it keeps only the latest task of each id.
@@ -83,7 +110,8 @@ impl State {
         // Upholds S9: since history was read, another resend may have created the task, and it may
         // have finished and been evicted too.
         let below = self.evictions_for(create.id).below;
-        if create.absent_as_of.is_some_and(|as_of| below <= as_of) {
+        let is_absent = create.absent_as_of.is_some_and(|as_of| below <= as_of);
+        if is_absent || Bug::EvictedResendRunsAgain.is_on() {
             return Ok(());
         }
         Err(Refusal::Evicted)

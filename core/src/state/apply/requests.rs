@@ -8,7 +8,7 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
-use crate::state::rows::dedup::DedupEntry;
+use crate::state::rows::dedup::{DedupEntry, PartitionId};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, RequestId, State};
 
@@ -23,7 +23,7 @@ impl State {
         }
         let Some(known) = self.ids.finished(self.request_hash(request)) else {
             // Upholds S9: the original request may have been applied and then evicted.
-            let lost = is_resend && self.may_be_forgotten(request);
+            let lost = is_resend && self.may_be_forgotten(self.partition_of_operation(request));
             return lost.then_some(Err(Refusal::Forgotten));
         };
         let same = known.spec == content;
@@ -48,16 +48,22 @@ impl State {
     /// Records a request id. The tasks created for it are deduplicated by their own ids, so a claim
     /// whose tasks were lost is harmless: the resent request creates them.
     pub(super) fn claim(&mut self, request: &str, content: u64) -> Result<Applied, Refusal> {
-        let key = Some(RequestId { request, content, is_resend: false });
-        if let Some(answer) = self.repeated_request(key) {
+        let key = RequestId { request, content, is_resend: false };
+        if let Some(answer) = self.repeated_request(Some(key)) {
             return answer;
         }
-        self.remember_request(key);
+        self.remember_in(self.partition_of(request), key);
         Ok(Applied::Done)
     }
 
+    /// Records the request id of a cancel, rerun or backfill.
     pub(super) fn remember_request(&mut self, key: Option<RequestId<'_>>) {
-        let Some(key) = key else { return };
+        if let Some(key) = key {
+            self.remember_in(self.partition_of_operation(key.request), key);
+        }
+    }
+
+    fn remember_in(&mut self, partition: PartitionId, key: RequestId<'_>) {
         let at = self.meta.at;
         let entry = DedupEntry {
             id: self.request_hash(key.request),
@@ -67,7 +73,7 @@ impl State {
             finished_at: at,
             status: TaskStatus::Running,
             deleted: false,
-            partition: self.partition_of(key.request),
+            partition,
         };
         let number = self.ids.push(entry);
         let row = self.digest.dedup_entry(number, &entry);

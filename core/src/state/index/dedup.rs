@@ -1,4 +1,5 @@
-//! The dedup table (P8.2): one FIFO queue, or *partition*, for each namespace, under one capacity.
+//! The dedup table (P8.2): FIFO queues, or *partitions*, under one capacity. Each namespace has one
+//! for task ids and one for the idempotency keys of operations on tasks.
 //!
 //! Entries are numbered across all partitions. They are stored in small pages, so that an entry has
 //! a fixed 31-bit *place* for the id index to point to.

@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cursor::{Cursor, DecodeError, Put};
+use crate::limits;
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
-use crate::{limits, namespace};
 
 /// Identifies a FIFO queue of the dedup table. It is a hash of the namespace, which limits the
-/// number of queues. Two namespaces share one with a probability of 1 in 65,535.
+/// number of queues. Two namespaces share one with a probability of 1 in 32,767.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartitionId(pub(crate) u16);
 
@@ -19,9 +19,22 @@ impl PartitionId {
     /// Holds the entries that were added at level 1, whatever their namespace.
     pub(crate) const SHARED: Self = Self(0);
 
-    /// The partition of a task id or request id from level 2 on.
-    pub(crate) fn of(id: &str) -> Self {
-        Self(1 + (xxh3_64(namespace::of(id).as_bytes()) % u64::from(u16::MAX)) as u16)
+    /// The bit that marks a partition of operation keys.
+    const OPERATIONS: u16 = 1 << 15;
+
+    /// The partition for a namespace's task ids and the idempotency keys of its submits.
+    pub(crate) fn of_tasks(namespace: &str) -> Self {
+        Self(1 + (xxh3_64(namespace.as_bytes()) % u64::from(Self::OPERATIONS - 1)) as u16)
+    }
+
+    /// The partition for the idempotency keys of a namespace's cancels, triggers, retries and
+    /// backfills. History does not store them, so a flood of tasks must not evict them.
+    pub(crate) fn of_operations(namespace: &str) -> Self {
+        Self(Self::of_tasks(namespace).0 | Self::OPERATIONS)
+    }
+
+    pub(crate) const fn has_operations(self) -> bool {
+        self.0 & Self::OPERATIONS != 0
     }
 }
 

@@ -98,7 +98,8 @@ fn schedule_still_fires_after_its_quota_is_lowered_far_below_its_use() {
     let target = created(rig.run_with(&of("shop/default"), &[schedule])[0]);
     while rig.state.usage_of(target.slot.0).bytes <= 2 * limits::NAMESPACE_QUOTA {
         let name = format!("shop/{}", rig.index);
-        created(rig.run_unchecked(&of(&name), Command::Create(create(&name))));
+        let new_type = Profile { kind: format!("t{}", rig.index).into(), ..of("shop/q") };
+        created(rig.run_unchecked(&new_type, Command::Create(create(&name))));
     }
     set(&mut rig, own("shop", MIB));
     set(&mut rig, own("bank", MIB));

@@ -1,5 +1,6 @@
 //! Tests of resent submits after early evictions, and of the dedup table's partitions (P8.2).
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -9,10 +10,10 @@ use super::levels::{announce, raise};
 use super::{KEY, StateFixture, create, created, profile};
 use crate::api::{Rejection, ResendVerdict, StoredId};
 use crate::member::FeatureLevels;
-use crate::spec::{NewTask, Schedule};
+use crate::spec::{NewTask, QuotasDraft, Schedule, SettingsDraft};
 use crate::state::outbox::TaskRow;
 use crate::state::snapshot::SnapshotLoader;
-use crate::state::{Applied, ArchivedTaskRef, Command, Create, Refusal, State};
+use crate::state::{Applied, ArchivedTaskRef, Command, Create, Refusal, RequestId, State};
 
 const EVICTED: Applied = Applied::Refused(Refusal::Evicted);
 const FORGOTTEN: Applied = Applied::Refused(Refusal::Forgotten);
@@ -163,29 +164,112 @@ fn history_row_decides_a_resend_unless_it_may_be_outdated() {
         StoredId { epoch: now.epoch, through: now.stored, lost_through: 0, row: Some(row.clone()) };
     let refused = |why| ResendVerdict::Answer(Err(why));
 
-    let ResendVerdict::Answer(Ok(accepted)) = stored.decide(&task, now) else { panic!("a repeat") };
+    let ResendVerdict::Answer(Ok(accepted)) = stored.decide(&task, true, now) else {
+        panic!("a repeat")
+    };
     assert_eq!((accepted.new, accepted.serial), (false, row.view.serial));
-    assert_eq!(stored.decide(&task, later), ResendVerdict::Absent, "the id is free again");
+    assert_eq!(stored.decide(&task, true, later), ResendVerdict::Absent, "the id is free again");
 
     let other = NewTask { priority: 6, ..task.clone() };
-    assert_eq!(stored.decide(&other, now), refused(Rejection::IdConflict { id: "a".into() }));
+    assert_eq!(stored.decide(&other, true, now), refused(Rejection::IdConflict { id: "a".into() }));
     let mut edited = row.clone();
     edited.view.revision = 2;
     let edited = StoredId { row: Some(edited), ..stored };
-    assert_eq!(edited.decide(&other, now), refused(Rejection::Forgotten));
+    assert_eq!(edited.decide(&other, true, now), refused(Rejection::Forgotten));
     let deleted = StoredId { row: Some(TaskRow { deleted: true, ..row }), ..stored };
-    assert_eq!(deleted.decide(&task, now), refused(Rejection::Deleted { id: "a".into() }));
-    assert_eq!(deleted.decide(&other, now), refused(Rejection::Forgotten));
+    assert_eq!(deleted.decide(&task, true, now), refused(Rejection::Deleted { id: "a".into() }));
+    assert_eq!(deleted.decide(&other, true, now), refused(Rejection::Forgotten));
+
+    for unmarked in [&task, &other] {
+        assert_eq!(deleted.decide(unmarked, false, now), ResendVerdict::Absent, "the id is free");
+    }
 
     let absent = StoredId { row: None, ..stored };
-    assert_eq!(absent.decide(&task, now), ResendVerdict::Absent);
+    assert_eq!(absent.decide(&task, true, now), ResendVerdict::Absent);
     for id in [&stored, &absent] {
         let in_gap = StoredId { lost_through: now.stored, ..id.clone() };
-        assert_eq!(in_gap.decide(&task, now), refused(Rejection::Forgotten));
-        assert_eq!(in_gap.decide(&task, later), ResendVerdict::Absent, "the gap is too old");
+        assert_eq!(in_gap.decide(&task, true, now), refused(Rejection::Forgotten));
+        assert_eq!(in_gap.decide(&task, true, later), ResendVerdict::Absent, "the gap is too old");
         let behind = StoredId { through: now.stored - 1, ..id.clone() };
-        assert_eq!(behind.decide(&task, now), ResendVerdict::Unavailable);
+        assert_eq!(behind.decide(&task, true, now), ResendVerdict::Unavailable);
         let replaced = StoredId { epoch: now.epoch + 1, ..id.clone() };
-        assert_eq!(replaced.decide(&task, now), ResendVerdict::Unavailable);
+        assert_eq!(replaced.decide(&task, true, now), ResendVerdict::Unavailable);
     }
+}
+
+fn set_strict(rig: &mut StateFixture, names: &[&str]) {
+    let quotas = QuotasDraft { strict_dedup: names.into(), ..QuotasDraft::default() };
+    let reset = Vec::from_iter(names.is_empty().then(|| "strict_dedup".into()));
+    let update = SettingsDraft { quotas, reset: &reset, ..SettingsDraft::default() }.check();
+    assert_eq!(rig.one(Command::Settings(Box::new(update.expect("valid")))), Applied::Done);
+}
+
+fn unmarked(rig: &mut StateFixture, id: &str, absent_as_of: Option<u64>) -> Applied {
+    rig.one(Command::Create(Create { absent_as_of, ..create(id) }))
+}
+
+#[test]
+fn strict_dedup_checks_unmarked_submits_only_in_its_namespaces() {
+    let mut rig = raised(at_level_1(0));
+    set_strict(&mut rig, &["shop", "quiet"]);
+    for id in ["shop/a", "shop2/a", "plain"] {
+        finish(&mut rig, id);
+    }
+    rig.restart();
+    assert_eq!(unmarked(&mut rig, "shop/a", None), EVICTED);
+    created(unmarked(&mut rig, "shop2/a", None));
+    created(unmarked(&mut rig, "quiet/new", None));
+    let as_of = Some(rig.state.dedup_position().as_of);
+    let target = created(unmarked(&mut rig, "shop/new", as_of));
+    rig.one(Command::Delete { target, cancel: true });
+    created(unmarked(&mut rig, "shop/new", None));
+
+    set_strict(&mut rig, &["*"]);
+    assert_eq!(unmarked(&mut rig, "plain", None), EVICTED);
+    set_strict(&mut rig, &[]);
+    created(unmarked(&mut rig, "shop/a", None));
+}
+
+#[test]
+fn early_evictions_are_reported_until_they_expire_or_are_checked() {
+    let mut rig = raised(at_level_1(1));
+    finish(&mut rig, "shop/a");
+    assert!(!rig.state.forgets_ids_early());
+    finish(&mut rig, "shop/b");
+    for (strict, forgets) in [("shop", false), ("*", false), ("bank", true)] {
+        set_strict(&mut rig, &[strict]);
+        assert_eq!(rig.state.forgets_ids_early(), forgets, "{strict}");
+    }
+    rig.advance(3_600);
+    assert!(!rig.state.forgets_ids_early());
+}
+
+#[test]
+fn operation_keys_are_evicted_only_by_other_operation_keys() {
+    let mut rig = raised(at_level_1(6));
+    set_strict(&mut rig, &["*"]);
+    let cancel = |rig: &mut StateFixture, request: &str, is_resend| {
+        let id = format!("{request}-{is_resend}");
+        let target = created(unmarked(rig, &id, Some(u64::MAX)));
+        let key = Some(RequestId { request, content: 1, is_resend });
+        rig.one(Command::Cancel { target, key })
+    };
+    assert_eq!(cancel(&mut rig, "shop/arrived", false), Applied::Done);
+    for number in 0..20 {
+        let id = format!("shop/{number}");
+        rig.one(Command::Claim { request: &id, content: 1 });
+        created(unmarked(&mut rig, &id, Some(u64::MAX)));
+        archive(&mut rig, &id);
+    }
+    rig.restart();
+    assert_eq!(resend(&mut rig, "shop/0", None), EVICTED);
+    assert_eq!(cancel(&mut rig, "shop/arrived", true), REPEATED);
+    assert_eq!(cancel(&mut rig, "shop/lost", true), Applied::Done);
+    assert!(!rig.state.forgets_ids_early());
+
+    for number in 0..6 {
+        cancel(&mut rig, &format!("shop/key{number}"), false);
+    }
+    assert_eq!(cancel(&mut rig, "shop/also-lost", true), FORGOTTEN);
+    assert!(rig.state.forgets_ids_early());
 }

@@ -49,6 +49,10 @@ pub(crate) struct SettingsArgs {
     /// current number takes effect after 1h
     #[arg(long, value_name = "N")]
     dedup_ids_max: Option<u64>,
+    /// In these namespaces (comma-separated, or '*' for every id), check submits in the history
+    /// database if their ids may have been forgotten early. Replaces the previous list
+    #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+    strict_dedup: Vec<String>,
     /// Memory quota of a namespace, such as shop=4GiB, or shop=default to remove it (repeatable).
     /// Without a name, sets the quota of all other namespaces (initially 512MiB)
     #[arg(long, value_name = "[NAME=]SIZE")]
@@ -93,10 +97,18 @@ impl SettingsArgs {
             reset: self.reset.iter().map(|name| setting_name(name)).collect(),
             live_tasks_max: self.live_tasks_max,
             dedup_ids_max: self.dedup_ids_max,
+            strict_dedup: self.strict_dedup.clone(),
             ..v1::UpdateSettingsRequest::default()
         };
         for text in &self.namespace_quota {
             let is_repeated = match text.split_once('=') {
+                None if text == "default" => {
+                    return Err(Failure::usage("--namespace-quota: `default` needs a namespace")
+                        .hint(
+                            "use --reset namespace_quota for the quota of all other namespaces, or \
+                             --namespace-quota NAME=default for one namespace",
+                        ));
+                }
                 None => request.namespace_quota.replace(size(text)?).is_some(),
                 Some((name, "default")) => {
                     request.reset.push(format!("namespace_quotas.{name}"));
@@ -153,6 +165,11 @@ fn table(settings: &v1::Settings) -> String {
         rows.push(("notify".to_owned(), "none".to_owned()));
     }
     let ui_url = if settings.ui_url.is_empty() { "none" } else { &settings.ui_url };
+    let strict = if settings.strict_dedup.is_empty() {
+        "none".to_owned()
+    } else {
+        settings.strict_dedup.join(",")
+    };
     let others = [
         ("late_after", duration(settings.late_after)),
         ("node_fault_after", duration(settings.node_fault_after)),
@@ -161,6 +178,7 @@ fn table(settings: &v1::Settings) -> String {
         ("notifications_suppressed", settings.notifications_suppressed.to_string()),
         ("live_tasks_max", settings.live_tasks_max.to_string()),
         ("dedup_ids_max", settings.dedup_ids_max.to_string()),
+        ("strict_dedup", strict),
         ("namespace_quota", format_size(settings.namespace_quota)),
     ];
     rows.extend(others.map(|(name, value)| (name.to_owned(), value)));

@@ -26,8 +26,9 @@ pub(crate) const SCHEDULE: &str = "Schedule";
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TaskOptions {
     /// Task id (default: a new UUID). Submitting the same task again with the same id does not
-    /// create a duplicate until 1 hour after it finishes, or less above the cluster's
-    /// --dedup-ids-max. With about the same --in, the task keeps its first due time
+    /// create a duplicate until 1 hour after it finishes. A cluster that finishes more tasks per
+    /// hour than its --dedup-ids-max forgets ids sooner, unless --strict-dedup covers them (see
+    /// `dtask cluster settings`). With about the same --in, the task keeps its first due time
     #[arg(long)]
     pub id: Option<String>,
     #[command(flatten)]

@@ -66,7 +66,8 @@ impl ApiError {
         let detail = "this id may have been evicted early from the deduplication window, so the \
                       task may already have run; it was not submitted again. Check whether it \
                       ran before you use a new id. The cluster setting dedup_ids_max limits how \
-                      many ids are remembered";
+                      many ids are remembered, and strict_dedup extends this check to submits that \
+                      are not resends";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
     }
 

@@ -3,6 +3,7 @@
 use axum::body::Body;
 use dtask_client::api::json;
 use dtask_proto::v1;
+use serde_json::Value;
 
 use super::input;
 use super::response::{HttpResult, json_response};
@@ -13,10 +14,27 @@ pub(super) async fn read(api: Api) -> HttpResult {
     json_response(&api, &api.settings().await?)
 }
 
-/// A field that is `null` returns to its default.
+/// A setting or a namespace's quota that is `null` returns to its default.
 pub(super) async fn update(api: Api, body: Body) -> HttpResult {
     let body = input::text(body, SMALL).await?;
-    let (mut request, nulls): (v1::UpdateSettingsRequest, _) = json::read_with_nulls(&body)?;
-    request.reset.extend(nulls);
+    let (rest, resets) = split_resets(&body).unzip();
+    let (mut request, nulls): (v1::UpdateSettingsRequest, _) =
+        json::read_with_nulls(rest.as_ref().map_or(&body, |rest| rest.as_bytes()))?;
+    request.reset.extend(nulls.into_iter().chain(resets.unwrap_or_default()));
     json_response(&api, &api.update_settings(request).await?)
+}
+
+/// Finds the resets that the message cannot express: null entries of `namespace_quotas`, and an empty
+/// `strict_dedup`. Returns the body without those entries and the names for `reset`, if there are any.
+fn split_resets(body: &[u8]) -> Option<(String, Vec<String>)> {
+    let mut body: Value = serde_json::from_slice(body).ok()?;
+    let is_emptied = body["strict_dedup"].as_array().is_some_and(Vec::is_empty);
+    let mut reset = Vec::from_iter(is_emptied.then(|| "strict_dedup".to_owned()));
+    if let Some(quotas) = body.get_mut("namespace_quotas").and_then(Value::as_object_mut) {
+        quotas.retain(|name, quota| {
+            reset.extend(quota.is_null().then(|| format!("namespace_quotas.{name}")));
+            !quota.is_null()
+        });
+    }
+    (!reset.is_empty()).then(|| (body.to_string(), reset))
 }

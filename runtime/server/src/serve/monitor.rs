@@ -23,6 +23,7 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
         let history = lost_history(&cluster).filter(|_| history_unsaid);
         let others =
             lagging_members(&cluster, &mut commits).into_iter().chain(reached_limits(&cluster));
+        let others = others.chain(forgotten_ids(&cluster));
         let memory = memory::shortage().map(|it| it.to_string());
         for trouble in certificates.chain(history).chain(others).chain(memory) {
             status.troubles().report(&trouble);
@@ -64,6 +65,19 @@ fn reached_limits(cluster: &ClusterView) -> impl Iterator<Item = String> {
         )
     });
     tasks.into_iter().chain(namespaces).filter(move |_| leads)
+}
+
+/// Warns that the dedup table overflows, because a repeated id then runs again without an error.
+fn forgotten_ids(cluster: &ClusterView) -> Option<String> {
+    (cluster.forgets_ids_early && cluster.leader == Some(cluster.node)).then(|| {
+        format!(
+            "ids or idempotency keys are being forgotten before their 1-hour window ends, so a \
+             repeated request can run twice; the cluster remembers {} of them. Raise that with \
+             `dtask cluster settings --dedup-ids-max N`, or have task ids checked in the history \
+             database with `dtask cluster settings --strict-dedup NAMESPACE` ('*' for all)",
+            cluster.dedup_ids_max
+        )
+    })
 }
 
 /// Warns of members that respond to the leader but do not catch up, and so could not replace a

@@ -113,6 +113,8 @@ struct RacingHistory {
     end: Option<TaskStatus>,
     /// It reports a history gap after the task's row.
     gap: bool,
+    /// The leader holds back this many recent changes, and they never arrive.
+    held: u64,
 }
 
 const OURS: ClusterId = ClusterId(9);
@@ -132,7 +134,7 @@ impl RacingHistory {
 
 impl HistoryRead for RacingHistory {
     fn covers(&self, _: u64, _: Duration) -> BoxFuture<'_, bool> {
-        Box::pin(async { true })
+        Box::pin(async { self.held == 0 })
     }
 
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
@@ -239,6 +241,7 @@ fn cluster_view() -> ClusterView {
         live_tasks: 0,
         live_tasks_max: 1,
         dedup_ids_max: 1,
+        forgets_ids_early: false,
         active_schedules: 0,
         attempts_opened: 0,
         attempts_running: 0,
@@ -249,7 +252,7 @@ fn cluster_view() -> ClusterView {
 }
 
 /// A fake node that has no tasks in memory, and remembers the `deleted` ids.
-async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
+async fn empty_node(mut inbox: Inbox, deleted: &[&str], history_lag: u64) {
     while let Some(arrival) = inbox.arrivals.recv().await {
         let HostMessage::Request { request, reply_to: ReplySender::Once(answer), .. } = arrival
         else {
@@ -257,7 +260,9 @@ async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
         };
         let reply = match request {
             Request::Barrier => Reply::Applied { index: 9, changes: 9 },
-            Request::Cluster => Reply::Cluster(Box::new(cluster_view())),
+            Request::Cluster => {
+                Reply::Cluster(Box::new(ClusterView { history_lag, ..cluster_view() }))
+            }
             Request::Tasks { .. } => {
                 let deleted = deleted.iter().map(|id| Box::from(*id)).collect();
                 Reply::Tasks { tasks: Vec::new(), deleted, next: None }
@@ -275,7 +280,7 @@ fn api(history: RacingHistory) -> Api {
 
 fn api_with_deleted(history: RacingHistory, deleted: &'static [&'static str]) -> Api {
     let (node, inbox) = inbox();
-    tokio::spawn(empty_node(inbox, deleted));
+    tokio::spawn(empty_node(inbox, deleted, history.held));
     let status = Arc::new(NodeStatus::new(NodeId(1)));
     Arc::new(Service::new(node, status, Some(Arc::new(history)))).anonymous()
 }
@@ -312,6 +317,17 @@ async fn list_is_partial_if_the_database_fails_midway() {
     let page =
         api(history).tasks(v1::ListTasksRequest::default()).await.expect("live tasks are listed");
     assert_eq!((page.tasks, page.partial), (vec![], true));
+}
+
+/// The backlog's age is only a lower bound, so a young backlog does not prove that a list is current.
+#[tokio::test]
+async fn stale_list_is_partial_if_held_changes_do_not_arrive() {
+    let busy = dtask_core::leader::HistoryPacing::DEFAULT.busy_changes;
+    for (held, partial) in [(0, false), (busy - 1, false), (busy, true)] {
+        let request = v1::ListTasksRequest { stale: true, ..Default::default() };
+        let page = api(RacingHistory { held, ..RacingHistory::default() }).tasks(request).await;
+        assert_eq!(page.expect("a page").partial, partial, "{held} changes are held");
+    }
 }
 
 #[tokio::test]

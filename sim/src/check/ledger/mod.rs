@@ -72,7 +72,9 @@ pub struct Ledger {
     ids_kept: u64,
     /// The part of `ids_kept` from level 1, where all namespaces share one partition.
     ids_kept_at_level_1: u64,
-    ids_kept_by_namespace: BTreeMap<Box<str>, u64>,
+    /// The log continues from a backup, so any id may have been lost.
+    is_restored: bool,
+    ids_kept_by_partition: BTreeMap<(Box<str>, resends::IdKind), u64>,
     /// The capacity of the deduplication table.
     ids_max: u64,
     newest_token: Token,

@@ -4,6 +4,7 @@ use dtask_core::limits;
 use dtask_core::state::{Applied, Refusal, RerunKind};
 use dtask_core::time::Timestamp;
 
+use super::resends::IdKind;
 use super::{Ledger, LedgerEvent};
 use crate::check::{Violation, hold};
 
@@ -52,6 +53,10 @@ impl Ledger {
                 );
                 return Ok(LedgerEvent::RequestReused);
             }
+            Applied::Refused(Refusal::Forgotten) if !self.is_restored => {
+                self.s9_evicted_partition_exceeded_its_part(request, IdKind::Operation)?;
+                return Ok(LedgerEvent::Nothing);
+            }
             Applied::Refused(_) => return Ok(LedgerEvent::Nothing),
             Applied::Created { .. }
             | Applied::Opened { .. }
@@ -62,8 +67,9 @@ impl Ledger {
         }
         let new = known.as_ref().is_none_or(|(_, then)| at.since(*then) >= limits::DEDUP_WINDOW);
         hold!("S9", new, "request {request} is carried out for {content:?}, it was {known:?}");
+        let is_submit = matches!(content, RequestContent::Tasks(_));
         self.requests.insert(request.into(), (content, at));
-        self.count_kept_id(request);
+        self.count_kept_id(request, if is_submit { IdKind::Task } else { IdKind::Operation });
         Ok(LedgerEvent::Nothing)
     }
 

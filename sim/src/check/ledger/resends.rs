@@ -10,23 +10,41 @@ use super::Ledger;
 use super::ids::hash_spec;
 use crate::check::{Verdict, Violation, hold};
 
+/// Each namespace has one partition of the deduplication table for each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum IdKind {
+    /// A task id, or the request id of a submit.
+    Task,
+    /// The request id of a cancel, rerun or backfill.
+    Operation,
+}
+
 impl Ledger {
     /// Counts a task id or request id that will enter the deduplication table.
-    pub(super) fn count_kept_id(&mut self, id: &str) {
+    pub(super) fn count_kept_id(&mut self, id: &str, kind: IdKind) {
         self.ids_kept += 1;
         self.ids_kept_at_level_1 += u64::from(self.level < LEVEL_2);
-        *self.ids_kept_by_namespace.entry(namespace::of(id).into()).or_default() += 1;
+        *self.ids_kept_by_partition.entry((namespace::of(id).into(), kind)).or_default() += 1;
+    }
+
+    pub const fn note_restore(&mut self) {
+        self.is_restored = true;
     }
 
     pub(super) fn count_kept_task(&mut self, serial: u64) {
         let id = self.records[&serial].id.clone();
-        self.count_kept_id(&id);
+        self.count_kept_id(&id, IdKind::Task);
     }
 
     /// S9: only a namespace that has exceeded an equal part of the table loses ids early.
     pub fn s9_evicted_namespace_exceeded_its_part(&self, id: &str) -> Verdict {
-        let kept = &self.ids_kept_by_namespace;
-        let own = kept.get(namespace::of(id)).copied().unwrap_or(0);
+        self.s9_evicted_partition_exceeded_its_part(id, IdKind::Task)
+    }
+
+    /// S9: likewise for each kind of id, so that task ids never evict a few operation keys.
+    pub(super) fn s9_evicted_partition_exceeded_its_part(&self, id: &str, kind: IdKind) -> Verdict {
+        let kept = &self.ids_kept_by_partition;
+        let own = kept.get(&(namespace::of(id).into(), kind)).copied().unwrap_or(0);
         let shared_overflowed = self.ids_kept_at_level_1 > 0 && self.ids_kept > self.ids_max;
         hold!(
             "S9",

@@ -182,7 +182,7 @@ impl Ledger {
         };
         record.deleted = true;
         let id = record.id.clone();
-        self.count_kept_id(&id);
+        self.count_kept_id(&id, super::resends::IdKind::Task);
         let running = self.stop(serial, StopReason::Cancelled) == Some(true);
         hold!("S13", cancel || !running, "{id} is deleted while it runs");
         Ok(LedgerEvent::Deleted { serial })

@@ -135,3 +135,67 @@ async fn resend_is_retryable_while_history_is_unreadable_and_refused_after_a_gap
     assert_eq!(resend(&cluster, 0, &lost).await.status, 201);
     cluster.stop_all().await;
 }
+
+async fn set(cluster: &TestCluster, settings: &Value) -> Value {
+    let reply = call(cluster, 0, "PATCH /v1/cluster/settings", "", &settings.to_string()).await;
+    assert_eq!(reply.status, 200, "{}", reply.text);
+    reply.body
+}
+
+#[tokio::test]
+async fn strict_dedup_answers_unmarked_repeats_from_history() {
+    let (cluster, first) = overflowed(1).await;
+    let submit = async |tasks| {
+        let request = v1::SubmitTasksRequest { tasks, ..Default::default() };
+        outcomes(cluster.tasks(0).await.submit_tasks(request).await.expect("results").into_inner())
+    };
+    let warning = async || {
+        let troubles = cluster.view(0).await.troubles;
+        troubles.into_iter().find(|it| it.contains("forgotten before their 1-hour window"))
+    };
+    let warning = cluster.until("the overflow is reported", warning).await;
+    assert!(warning.contains("--dedup-ids-max") && warning.contains("--strict-dedup"), "{warning}");
+    assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/done-9", "", "").await.status, 200);
+    let worker = cluster.worker();
+    all_stored(&cluster).await;
+    run(&cluster, ["last-3", "last-4"].map(|id| task(id, "noop"))).await;
+    drop(worker);
+
+    set(&cluster, &json!({"strict_dedup": ["other"]})).await;
+    assert_eq!(submit(vec![done(0)]).await, ["new"], "the setting does not cover this id");
+
+    set(&cluster, &json!({"strict_dedup": ["*"]})).await;
+    let changed = v1::TaskSpec { payload: "[2]".into(), ..done(2) };
+    let seen = submit(vec![done(1), task("fresh", "nobody"), changed, done(9)]).await;
+    assert_eq!(seen, [&*first[1].created_at.to_string(), "new", "ID_CONFLICT", "new"]);
+
+    cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1)");
+    let unknown = || vec![task("unknown", "nobody")];
+    assert_eq!(submit(unknown()).await, ["OUTCOME_UNKNOWN"]);
+    set(&cluster, &json!({"strict_dedup": []})).await;
+    assert_eq!(submit(unknown()).await, ["new"]);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn resent_trigger_runs_once_although_task_ids_overflow() {
+    let (cluster, _) = overflowed(1).await;
+    let headers = "Idempotency-Key: once\r\nIdempotency-Retry: true\r\n";
+    for _ in 0..2 {
+        let reply = call(&cluster, 0, "POST /v1/tasks/done-1/trigger", headers, "").await;
+        assert_eq!(reply.body["runs_count"], 2, "{}", reply.text);
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn null_resets_a_limit_or_the_quota_of_one_namespace() {
+    let (cluster, _) = overflowed(1).await;
+    let quotas = json!({"shop": 1 << 20, "bank": 1 << 20});
+    set(&cluster, &json!({"live_tasks_max": 5, "namespace_quotas": quotas})).await;
+    let nulls = json!({"live_tasks_max": null, "namespace_quotas": {"shop": null}});
+    let settings = set(&cluster, &nulls).await;
+    assert_eq!(settings["live_tasks_max"], 10_000_000);
+    assert_eq!(settings["namespace_quotas"], json!({"bank": 1 << 20}));
+    cluster.stop_all().await;
+}

@@ -38,6 +38,7 @@ impl Api {
                 dedup_ids_max: request.dedup_ids_max,
                 namespace_quota: request.namespace_quota,
                 namespace_quotas: own_quotas.map(|(name, bytes)| (&**name, *bytes)).collect(),
+                strict_dedup: request.strict_dedup.iter().map(String::as_str).collect(),
             },
             reset: &request.reset,
         };
@@ -78,5 +79,6 @@ fn view(row: &SettingsRow) -> v1::Settings {
         dedup_ids_max: values.quotas.dedup_ids_max.unwrap_or(limits::DEDUP_IDS_MAX as u64),
         namespace_quota: values.quotas.namespace_quota,
         namespace_quotas: own_quotas.map(|(name, bytes)| (name.to_string(), *bytes)).collect(),
+        strict_dedup: values.quotas.strict_dedup.names().map(String::from).collect(),
     }
 }

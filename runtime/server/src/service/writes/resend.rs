@@ -1,5 +1,5 @@
-//! Checks resent submits in the history database when their ids may have been evicted from the
-//! dedup table (P8.2).
+//! Checks submits in the history database when their ids may have been evicted from the dedup table
+//! (P8.2). This applies to marked resends, and to every submit that `strict_dedup` covers.
 
 use dtask_client::api::ApiError;
 use dtask_core::api::{Accepted, Rejection, ResendVerdict};
@@ -15,13 +15,20 @@ use crate::service::{Api, NotServed};
 const READS_MAX: usize = 4;
 
 impl Api {
-    /// Proposes resent tasks. Those that the node cannot decide are answered from history, or
-    /// proposed again if history has no such task. No result is [`Rejection::Evicted`].
-    pub(super) async fn propose_resent(
+    /// Whether the node may need history to decide one of these tasks. A submit that races with a
+    /// change of `strict_dedup` can get [`Rejection::Evicted`] instead, which is retryable.
+    pub(super) fn may_need_history(&self, tasks: &[NewTask], is_resend: bool) -> bool {
+        is_resend || self.status.is_strict_for(tasks.iter().map(|task| &*task.id))
+    }
+
+    /// Proposes tasks. Those that the node cannot decide are answered from history, or proposed
+    /// again if history has no such task. No result is [`Rejection::Evicted`].
+    pub(super) async fn propose_with_history(
         &self,
         mut tasks: Vec<NewTask>,
+        is_resend: bool,
     ) -> Result<Vec<Result<Accepted, Rejection>>, NotServed> {
-        let mut results = self.propose(tasks.clone(), true, None).await?;
+        let mut results = self.propose(tasks.clone(), is_resend, None).await?;
         let mut reads = 0;
         loop {
             let evicted = evicted(&results);
@@ -33,7 +40,8 @@ impl Api {
                 return Err(try_later());
             }
             reads += 1;
-            let verdicts = self.decide_resent(&tasks, &evicted).await.ok_or_else(try_later)?;
+            let verdicts = self.decide_evicted(&tasks, is_resend, &evicted).await;
+            let verdicts = verdicts.ok_or_else(try_later)?;
             let mut absent = Vec::new();
             for ((index, position), verdict) in evicted.into_iter().zip(verdicts) {
                 match verdict {
@@ -46,7 +54,7 @@ impl Api {
                 }
             }
             let again = absent.iter().map(|index| tasks[*index].clone()).collect();
-            let outcomes = match self.propose(again, true, None).await {
+            let outcomes = match self.propose(again, is_resend, None).await {
                 Ok(outcomes) => outcomes,
                 Err(no) if absent.len() == results.len() => return Err(no),
                 // Other tasks of the batch may have been created.
@@ -59,9 +67,10 @@ impl Api {
     }
 
     /// One verdict for each evicted task, or `None` if the database cannot be read.
-    async fn decide_resent(
+    async fn decide_evicted(
         &self,
         tasks: &[NewTask],
+        is_resend: bool,
         evicted: &[(usize, DedupPosition)],
     ) -> Option<Vec<ResendVerdict>> {
         let Some(history) = self.verified_history().await.ok()? else {
@@ -74,7 +83,11 @@ impl Api {
         let stored = history.stored_ids(ids.collect()).await;
         let stored = stored.map_err(|away| self.history_failed(&away)).ok()?;
         let pairs = evicted.iter().zip(stored);
-        Some(pairs.map(|(&(index, position), id)| id.decide(&tasks[index], position)).collect())
+        Some(
+            pairs
+                .map(|(&(index, position), id)| id.decide(&tasks[index], is_resend, position))
+                .collect(),
+        )
     }
 }
 

@@ -34,6 +34,7 @@ pub(super) fn updated(mut quotas: Quotas, update: QuotasUpdate) -> Quotas {
     quotas.live_tasks_max = update.live_tasks_max.unwrap_or(quotas.live_tasks_max);
     quotas.dedup_ids_max = update.dedup_ids_max.or(quotas.dedup_ids_max);
     quotas.namespace_quota = update.namespace_quota.unwrap_or(quotas.namespace_quota);
+    quotas.strict_dedup = update.strict_dedup.unwrap_or(quotas.strict_dedup);
     quotas.namespace_quotas.retain(|_, _| !update.clears_namespaces);
     for (name, quota) in update.namespaces {
         quotas.namespace_quotas.remove(&name);
@@ -49,6 +50,12 @@ impl Ledger {
         quotas.live_tasks_max != limits::LIVE_TASKS_MAX
             || quotas.namespace_quota != limits::NAMESPACE_QUOTA
             || !quotas.namespace_quotas.is_empty()
+    }
+
+    /// Whether the setting `strict_dedup` covers this task id.
+    pub fn is_strict(&self, id: &str) -> bool {
+        let mut names = self.defaults.settings.quotas.strict_dedup.names();
+        names.any(|name| name == "*" || name == namespace(id))
     }
 
     /// The quota of the namespace that contains `queue`.
@@ -108,7 +115,12 @@ impl Ledger {
         let profiles = self.unfinished().map(|(_, run)| &run.profile);
         let own: Vec<_> = profiles.filter(|it| namespace(&it.queue) == name).collect();
         let classes = BTreeSet::from_iter(own.iter().map(|it| (&it.queue, &it.kind)));
-        own.len() as u64 * limits::RECORD_COST + classes.len() as u64 * limits::CLASS_COST >= quota
+        // From level 2 on, only the first queue of a type is sure to cost the full charge.
+        let kinds = BTreeSet::from_iter(own.iter().map(|it| &it.kind)).len() as u64;
+        let further =
+            if self.level < dtask_core::member::LEVEL_2 { limits::CLASS_COST } else { 4 << 10 };
+        let class_bytes = kinds * limits::CLASS_COST + (classes.len() as u64 - kinds) * further;
+        own.len() as u64 * limits::RECORD_COST + class_bytes >= quota
     }
 
     /// Checks an entry's decisions, before the ledger learns what the entry did on its own.
