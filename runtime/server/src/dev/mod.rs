@@ -1,6 +1,6 @@
 //! `dtask dev`: scheduler nodes, workers and a history database in one local process.
 //!
-//! The nodes are the same as those of `dtask serve`. Each has its own thread, directory and ports,
+//! The nodes are the same as those of `dtask serve`. Each has its own threads, directory and ports,
 //! and they communicate over loopback gRPC.
 
 mod clock;

@@ -13,6 +13,8 @@ use crate::threads::Spawner;
 
 /// The accepted connections that can wait for one thread. A thread with a full queue is skipped.
 const QUEUED_MAX: usize = 32;
+/// The same with TLS, where each waits for the handshakes of all before it (P11.5).
+const QUEUED_TLS_MAX: usize = 2;
 
 /// Runs until it is dropped. Each thread comes with a function, which is called on that thread with
 /// each of its connections and must not block.
@@ -21,9 +23,10 @@ pub(super) async fn distribute<F: Fn(LimitedStream) + Send + 'static>(
     limiter: &Arc<ConnectionLimiter>,
     threads: Vec<(&Spawner, F)>,
 ) -> Infallible {
+    let is_secured = limiter.authenticator().tls().is_some();
     let mut queues = Vec::new();
     for (thread, serve) in threads {
-        let (queue, waiting) = mpsc::channel(QUEUED_MAX);
+        let (queue, waiting) = mpsc::channel(if is_secured { QUEUED_TLS_MAX } else { QUEUED_MAX });
         thread.spawn_essential(receive(waiting, serve));
         queues.push(queue);
     }
