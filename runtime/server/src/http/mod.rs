@@ -1,7 +1,7 @@
 //! The HTTP/JSON API (docs/reference/http-api.md) and the web UI. Handlers convert JSON to the
 //! protobuf messages and call the same operations as gRPC.
 //!
-//! HTTP runs on the I/O threads, so that a long list or a slow client never delays a Raft heartbeat.
+//! HTTP runs on the I/O threads, so a long list or a slow client never delays a Raft heartbeat.
 
 mod bundle;
 mod cluster;
