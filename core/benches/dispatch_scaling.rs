@@ -190,7 +190,7 @@ impl Cluster {
     }
 
     fn request(&mut self, request: Request) {
-        self.step(Input::Request { ticket: Ticket(1), request, by: None });
+        self.step(Input::Request { ticket: Ticket(1), request, by: Default::default() });
         self.settle();
     }
 

@@ -19,6 +19,7 @@ pub mod consensus;
 pub mod cursor;
 #[cfg(feature = "node")]
 pub mod effect;
+pub mod fair_queue;
 pub mod frame;
 pub mod grant;
 pub mod id;

@@ -92,7 +92,7 @@ impl SingleNode {
     /// Sends a request, and returns the reply and the bytes allocated to produce it.
     fn ask(&mut self, request: Request) -> (Reply, usize) {
         let before = ALLOCATED.get();
-        let ask = Input::Request { ticket: Ticket(1), request, by: None };
+        let ask = Input::Request { ticket: Ticket(1), request, by: Default::default() };
         self.driver.feed(self.now, ask);
         self.settle();
         (self.replies.pop().expect("it is answered"), ALLOCATED.get() - before)

@@ -215,7 +215,7 @@ impl Workload {
             9..16 => Request::Submit((0..=self.rng.below(batch)).map(|_| self.task()).collect()),
             _ => return self.report(worker),
         };
-        self.step(Input::Request { ticket: Ticket(self.serial), request, by: None });
+        self.step(Input::Request { ticket: Ticket(self.serial), request, by: Default::default() });
     }
 }
 

@@ -18,7 +18,7 @@ pub use failures::{FailingType, RecentFailures};
 pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
 pub use rejection::Rejection;
 pub use reply::{Accepted, Joined, ProgressView, Reply};
-pub use request::{MembershipRequest, Request, TaskFilter};
+pub use request::{MembershipRequest, Request, Requester, TaskFilter};
 pub use resend::{ResendVerdict, StoredId};
 pub use status::{ClusterView, NodeView, WorkerView};
 pub use trouble::{AffectedTask, Trouble, TroubleKind};

@@ -103,6 +103,26 @@ pub enum Mutation {
 }
 
 impl Mutation {
+    /// P8.4: whether the leader admits the mutation under any load, ahead of queued work. These are
+    /// the mutations with which an operator ends an overload.
+    pub const fn is_reserved(&self) -> bool {
+        match self {
+            Self::Cancel { .. }
+            | Self::Pause { .. }
+            | Self::SetQueuePause { .. }
+            | Self::SkipAhead
+            | Self::SetQueueLimits { .. }
+            | Self::UpdateSettings(_)
+            | Self::SetTokenGrant { .. } => true,
+            Self::Trigger { .. }
+            | Self::Delete { .. }
+            | Self::Claim { .. }
+            | Self::Backfill { .. }
+            | Self::Update { .. }
+            | Self::Resume { .. } => false,
+        }
+    }
+
     /// Whether the mutation is new work, which is refused under backpressure.
     ///
     /// A claim counts: if its submit were then refused, a repeat would look like a resend.

@@ -1,16 +1,32 @@
 //! The requests that clients send to a node.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Mutation;
 use crate::id::{Incarnation, NodeId, RunNumber, Token};
 use crate::member::NodeInfo;
-use crate::namespace;
 use crate::spec::NewTask;
 use crate::state::DuePosition;
 use crate::state::view::{TaskStatus, TaskSummary};
 use crate::time::Timestamp;
+use crate::{fair_queue, grant, namespace};
+
+/// The sender of a request. The default is an unauthenticated client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Requester {
+    /// The identity that the Raft log records, if the cluster requires authentication (P12.4).
+    pub actor: Option<Arc<grant::Principal>>,
+    /// The party whose fair share the request uses (P8.4).
+    pub principal: fair_queue::Principal,
+}
+
+impl Default for Requester {
+    fn default() -> Self {
+        Self { actor: None, principal: fair_queue::Principal::Connection(0) }
+    }
+}
 
 /// A client's request to a node.
 ///

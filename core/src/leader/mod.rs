@@ -96,11 +96,11 @@ impl Leader {
     pub fn new(config: LeaderConfig, term: u64, now: Now) -> Self {
         Self {
             workers: Workers::new(config.heartbeat, config.delivery_bytes_max, now.mono),
+            admission: Admission::new(config.inflight_bytes_max),
             config,
             term,
             awake: false,
             clock: EntryClock::new(now.wall, now),
-            admission: Admission::default(),
             firing: ScheduleEvaluator::default(),
             dispatcher: Dispatcher::default(),
             drafts: Drafts::new(LEVEL_1),

@@ -17,11 +17,13 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// The entries of one term that are queued for Raft or in flight, with running totals over them.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
-    /// Entries that Raft has not accepted yet, oldest first.
-    queued: VecDeque<EntryDraft>,
+    /// Entries that Raft has not accepted yet, oldest first, each with its cost.
+    queued: VecDeque<(EntryDraft, u64)>,
     /// Entries that are proposed but not applied, in log order.
     in_flight: VecDeque<InFlight>,
     bytes: usize,
+    /// The cost of the clients' work in them.
+    cost: u64,
     /// How many of their commands are [planning commands](Origin::is_planning).
     planning: u32,
     /// How many of their commands are [unreserved](Origin::is_unreserved).
@@ -38,33 +40,46 @@ pub(super) struct InFlight {
     pub(super) at: Timestamp,
     pub(super) origins: Vec<Origin>,
     bytes: usize,
+    cost: u64,
 }
 
 impl Pipeline {
-    pub(super) fn enqueue(&mut self, drafts: Vec<EntryDraft>) {
+    /// Queues the entries of a plan. The clients' commands in them share its `cost` equally.
+    pub(super) fn enqueue(&mut self, drafts: Vec<EntryDraft>, cost: u64) {
+        let clients = |draft: &EntryDraft| {
+            let is_client =
+                |it: &&Origin| matches!(it, Origin::Submit { .. }) || it.ticket().is_some();
+            draft.origins.iter().filter(is_client).count() as u64
+        };
+        let commands = drafts.iter().map(clients).sum::<u64>().max(1);
         for draft in drafts {
+            let cost = (cost * clients(&draft)).div_ceil(commands);
+            self.cost += cost;
             self.bytes += draft.data.len();
             for origin in &draft.origins {
                 self.planning += u32::from(origin.is_planning());
                 self.unreserved += u32::from(origin.is_unreserved());
             }
-            self.queued.push_back(draft);
+            self.queued.push_back((draft, cost));
         }
     }
 
     pub(super) fn next_proposal(&self) -> Option<Bytes> {
-        self.queued.front().map(|draft| draft.data.clone())
+        self.queued.front().map(|(draft, _)| draft.data.clone())
     }
 
     pub(super) fn on_proposed(&mut self, term: u64, index: u64) {
-        let Some(EntryDraft { data, origins, at }) = self.queued.pop_front() else { return };
-        self.in_flight.push_back(InFlight { term, index, at, origins, bytes: data.len() });
+        let Some((EntryDraft { data, origins, at }, cost)) = self.queued.pop_front() else {
+            return;
+        };
+        self.in_flight.push_back(InFlight { term, index, at, origins, bytes: data.len(), cost });
     }
 
     /// Removes the oldest entry in flight if the log is applied up to its index.
     pub(super) fn pop_applied(&mut self, applied: u64) -> Option<InFlight> {
         let entry = self.in_flight.pop_front_if(|entry| entry.index <= applied)?;
         self.bytes -= entry.bytes;
+        self.cost -= entry.cost;
         for origin in &entry.origins {
             self.planning -= u32::from(origin.is_planning());
             self.unreserved -= u32::from(origin.is_unreserved());
@@ -75,12 +90,16 @@ impl Pipeline {
     /// The origins of all commands, each with whether it was proposed. Proposed ones come first.
     pub(super) fn into_origins(self) -> impl Iterator<Item = (Origin, bool)> {
         let proposed = self.in_flight.into_iter().flat_map(|entry| entry.origins);
-        let queued = self.queued.into_iter().flat_map(|draft| draft.origins);
+        let queued = self.queued.into_iter().flat_map(|(draft, _)| draft.origins);
         proposed.map(|origin| (origin, true)).chain(queued.map(|origin| (origin, false)))
     }
 
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) const fn cost(&self) -> u64 {
+        self.cost
     }
 
     pub(super) fn has_queued(&self) -> bool {

@@ -8,8 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::origin::Origin;
-use super::requests::admission::PendingMutation;
-use super::requests::deferred::PendingTask;
+use super::requests::admission::{PendingMutation, PendingTask};
 use super::requests::{intake, replies};
 use super::{Leader, firing};
 use crate::effect::{Effect, LogEvent};
@@ -58,6 +57,7 @@ impl Leader {
         // Updates are proposed with a planning entry and wait with it. Each must see the other
         // applied, and a stream of updates would otherwise block planning.
         let may_edit = !self.pipeline.has_planning();
+        let cost = self.admission.select(self.pipeline.cost());
         self.dispatcher.begin_plan(now.mono, at, state, self.workers.sessions_mut());
         self.plan_planning_entry(now, at, state, out);
         self.plan_mutations((at, may_edit), state, unknown, out);
@@ -66,7 +66,11 @@ impl Leader {
         self.history.plan(at, state, &self.config, &mut self.drafts, out);
         self.faults.plan(at, &mut self.drafts);
         self.wake_due(at, state);
-        self.pipeline.enqueue(self.drafts.finish());
+        // L21: the selected work may have needed no command, and only an apply resumes the backlog.
+        if self.admission.has_backlog() && !self.pipeline.has_in_flight() {
+            self.drafts.ensure_entry(at);
+        }
+        self.pipeline.enqueue(self.drafts.finish(), cost);
         if self.pipeline.has_queued() {
             self.clock.take(now);
         }

@@ -1,12 +1,10 @@
 //! The inputs of a scheduler node.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 
-use crate::api::Request;
+use crate::api::{Request, Requester};
 use crate::consensus::Envelope;
 use crate::frame::WorkerFrame;
-use crate::grant::Principal;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 
 /// An event that the host feeds to a node. It is plain data, so a run can be replayed (P1.1).
@@ -41,8 +39,7 @@ pub enum Input {
     Request {
         ticket: Ticket,
         request: Request,
-        /// The sender, if the cluster requires authentication (P12.4).
-        by: Option<Arc<Principal>>,
+        by: Requester,
     },
     /// The client no longer wants a reply, for example because its wait timed out.
     Abandon {

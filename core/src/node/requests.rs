@@ -1,24 +1,27 @@
 //! Routes a request: answers it locally, queues it for a ReadIndex round, or passes it to the leader.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 
 use super::Node;
 use super::reads::PendingRead;
-use crate::api::{MembershipRequest, Rejection, Reply, Request};
+use crate::api::{MembershipRequest, Rejection, Reply, Request, Requester};
 use crate::effect::Effect;
-use crate::grant::Principal;
 use crate::id::Ticket;
 use crate::leader::requests::admission::PendingMutation;
 use crate::machine::Outbox;
 use crate::time::Now;
 
 impl Node {
+    /// Whether this node leads, and holds requests back until one of its entries is applied (L21).
+    pub fn waits_for_budget(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.waits_for_budget())
+    }
+
     pub(super) fn on_request(
         &mut self,
         now: Now,
         ticket: Ticket,
-        (request, by): (Request, Option<Arc<Principal>>),
+        (request, by): (Request, Requester),
         out: &mut Outbox<Effect>,
     ) {
         if self.has_diverged() && request != Request::Cluster {
@@ -60,7 +63,7 @@ impl Node {
         &mut self,
         now: Now,
         ticket: Ticket,
-        (request, by): (Request, Option<Arc<Principal>>),
+        (request, by): (Request, Requester),
         out: &mut Outbox<Effect>,
     ) {
         if self.leader.is_none() {
@@ -102,14 +105,15 @@ impl Node {
 
         match request {
             Request::Submit(tasks) => {
-                leader.submit(ticket, (tasks, false), by.as_ref(), &self.state, out);
+                leader.submit(ticket, (tasks, false), by, &self.state, out);
             }
             Request::Resubmit(tasks) => {
-                leader.submit(ticket, (tasks, true), by.as_ref(), &self.state, out);
+                leader.submit(ticket, (tasks, true), by, &self.state, out);
             }
             Request::Mutate(mutation) => {
-                leader.mutate(
-                    PendingMutation { ticket, mutation, confirmed: false, by },
+                leader.mutate_for(
+                    Some(&by.principal),
+                    PendingMutation { ticket, mutation, confirmed: false, by: by.actor },
                     &self.state,
                     out,
                 );

@@ -223,7 +223,7 @@ impl TranscriptHost {
     pub(crate) fn ask(&mut self, to: NodeId, request: Request) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.deliver(to, Input::Request { ticket, request, by: None });
+        self.deliver(to, Input::Request { ticket, request, by: Default::default() });
         ticket
     }
 

@@ -238,7 +238,7 @@ impl FuzzCluster {
         let ticket = Ticket(self.next);
         self.pending.insert(ticket, id.clone());
         let request = Request::Submit(vec![task(&id)]);
-        self.turn(node_index, vec![Input::Request { ticket, request, by: None }]);
+        self.turn(node_index, vec![Input::Request { ticket, request, by: Default::default() }]);
     }
 
     fn crash(&mut self, node_index: usize, power: bool) {
@@ -287,7 +287,7 @@ impl FuzzCluster {
             let ticket = Ticket(1_000_000 + round);
             self.pending.insert(ticket, fresh.clone());
             let request = Request::Submit(vec![task(&fresh)]);
-            self.turn(leader, vec![Input::Request { ticket, request, by: None }]);
+            self.turn(leader, vec![Input::Request { ticket, request, by: Default::default() }]);
         }
         panic!("L1: forty seconds after healing no task is taken");
     }

@@ -105,7 +105,11 @@ impl PeerHarness {
             }
             4 => {
                 let request = Request::Barrier;
-                self.turn(vec![Input::Request { ticket: Ticket(1), request, by: None }]);
+                self.turn(vec![Input::Request {
+                    ticket: Ticket(1),
+                    request,
+                    by: Default::default(),
+                }]);
             }
             5 => {
                 let power = bool::arbitrary(u)?;

@@ -62,7 +62,7 @@ fn run_round(host: &mut FuzzHost, time: &mut u64, round: u64) {
     let payload = vec![b'p'; 200].into();
     let draft = TaskDraft { id: &id, kind: "noop", payload, ..TaskDraft::default() };
     let request = Request::Submit(vec![draft.check().expect("a valid task")]);
-    let ask = Input::Request { ticket: Ticket(round), request, by: None };
+    let ask = Input::Request { ticket: Ticket(round), request, by: Default::default() };
     host.turn(now, [Input::Wake, ask]);
     for _ in 0..2 {
         let inputs = host.sync();

@@ -159,7 +159,7 @@ impl SessionHarness {
                     }
                     _ => Request::Workers,
                 };
-                self.turn(vec![Input::Request { ticket, request, by: None }]);
+                self.turn(vec![Input::Request { ticket, request, by: Default::default() }]);
             }
             7 => {
                 let (epoch, through) = (u.int_in_range(0..=2)?, u.int_in_range(0..=40)?);
@@ -218,7 +218,7 @@ impl SessionHarness {
         };
         let request = Request::Submit(vec![draft.check().expect("a valid task")]);
         let ticket = self.ticket();
-        self.turn(vec![Input::Request { ticket, request, by: None }]);
+        self.turn(vec![Input::Request { ticket, request, by: Default::default() }]);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::fair_queue;
 use dtask_core::grant::Principal;
 use dtask_core::id::Ticket;
 use dtask_core::node::Input;
@@ -160,7 +161,15 @@ impl World {
             self.settled.caller_waits(ticket, id, self.chain.ledger());
         }
         self.response_times.on_request(self.at, node, ticket, &request);
-        let by = self.calls.open.get(&ticket).and_then(|call| call.by.clone());
+        let actor = self.calls.open.get(&ticket).and_then(|call| call.by.clone());
+        // Clients without an access token share 3 connections.
+        let principal = match &actor {
+            Some(actor) if actor.hash.is_some() => {
+                fair_queue::Principal::Token((*actor.name).into())
+            }
+            _ => fair_queue::Principal::Connection(ticket.0 % 3),
+        };
+        let by = dtask_core::api::Requester { actor, principal };
         self.node_feed(node, Input::Request { ticket, request: *request, by });
     }
 

@@ -6,6 +6,7 @@
 //! iteration (`turn`) and performs the effects in order. The checkers see every output.
 
 mod access;
+mod admission;
 mod backup;
 pub mod bit_rot;
 pub mod bounds;

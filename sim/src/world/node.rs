@@ -328,6 +328,10 @@ impl World {
             self.violate(violation);
             return;
         }
+        if let Err(violation) = self.l21_budget_limits_without_stalling(who) {
+            self.violate(violation);
+            return;
+        }
         let told = effects.iter().filter(|effect| matches!(effect, Effect::SetTokenGrants(_)));
         self.nodes[who].token_updates = told.count() as u32;
         for effect in effects {

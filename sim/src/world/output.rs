@@ -195,7 +195,7 @@ impl World {
         output.stream = Some(ReaderStream { ticket, node, to_node, to_reader, broken: false });
         let (id, offset) = (output.task.clone(), output.offset);
         let request = Request::Follow { id, token: Some(token), offset, attached: true };
-        let ask = Input::Request { ticket, request, by: None };
+        let ask = Input::Request { ticket, request, by: Default::default() };
         self.agenda.push(to_node, SimEvent::StreamInput(node, Box::new(ask)));
     }
 

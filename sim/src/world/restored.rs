@@ -201,7 +201,8 @@ impl RestoredCluster {
             _ => {}
         }
         let ticket = self.next_ticket();
-        self.feed(Input::Request { ticket, request, by: call.by.clone() });
+        let by = dtask_core::api::Requester { actor: call.by.clone(), ..Default::default() };
+        self.feed(Input::Request { ticket, request, by });
     }
 
     /// Pauses the cluster, lets history catch up and runs the final checks.
@@ -293,7 +294,7 @@ impl RestoredCluster {
             self.next_ticket(),
             Request::Mutate(Mutation::SetQueuePause { queue: "".into(), pause }),
         );
-        self.feed(Input::Request { ticket, request, by: None });
+        self.feed(Input::Request { ticket, request, by: Default::default() });
     }
 
     const fn next_ticket(&mut self) -> Ticket {
@@ -310,7 +311,7 @@ impl RestoredCluster {
             let (level, index) = (chain.state().level(), chain.len());
             match &input {
                 Input::Request { ticket, request, by } => {
-                    chain.intents.on_request(*ticket, request, by.as_deref(), level, index);
+                    chain.intents.on_request(*ticket, request, by.actor.as_deref(), level, index);
                 }
                 Input::Worker { frame, .. } => chain.worker_messages.on_frame(frame, level),
                 _ => {}

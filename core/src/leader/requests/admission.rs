@@ -1,20 +1,22 @@
-//! Admission control. Queues submits and mutations until the next plan, refuses new work under
+//! Admission control. Queues submits and mutations until a plan takes them, refuses new work under
 //! overload (P8.4), and collects the results of a submit's tasks into one reply.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::vec::{self, Vec};
 
-use bytes::Bytes;
-
-use super::deferred::{DeferredTasks, PendingTask};
-use crate::api::{Accepted, Mutation, Rejection, Reply};
+use super::backlog::{Backlog, Budget, Usage};
+use super::cost::{command_cost, mutation_size, task_cost, task_size};
+use crate::api::{Accepted, Mutation, Rejection, Reply, Requester};
 use crate::grant::Principal;
 use crate::id::Ticket;
-use crate::limits;
-use crate::spec::upstream::archived_upstreams_bytes;
-use crate::spec::{NewTask, Profile, Recurrence, Schedule, schedule, steps};
+use crate::spec::NewTask;
+use crate::{fair_queue, limits};
 
+/// One principal may queue this many times the bytes that remain free, so that a flood leaves 1/8
+/// of the quota to the other principals.
+const QUEUED_PER_FREE_BYTE: usize = 7;
 /// When a refused client should retry. One commit takes less, and draining the quota takes several.
 const FULL_RETRY_MS: u64 = 100;
 
@@ -29,19 +31,45 @@ pub struct PendingMutation {
     pub by: Option<Arc<Principal>>,
 }
 
+/// One task of a submit that is being planned.
+#[derive(Debug)]
+pub struct PendingTask {
+    /// The number of the submit in `Admission`.
+    pub submit: u64,
+    pub position: u32,
+    pub task: NewTask,
+    /// The submit is a resend (P8.2).
+    pub retry: bool,
+    pub by: Option<Arc<Principal>>,
+}
+
+/// The next `tasks` tasks of a submit.
+#[derive(Debug)]
+struct Slice {
+    submit: u64,
+    tasks: u32,
+}
+
+#[derive(Debug)]
+enum Work {
+    Slice(Slice),
+    Mutation(Box<PendingMutation>),
+}
+
 /// The submits and mutations that are accepted but not planned, and the unanswered submits.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Admission {
     submits: BTreeMap<u64, PendingSubmit>,
     next_submit: u64,
-    tasks: VecDeque<PendingTask>,
-    deferred: DeferredTasks,
-    /// The [`effort`] of the tasks planned since the budget was last reset.
-    task_effort: u32,
+    backlog: Backlog<Work>,
+    /// The slices and mutations that the next plan takes.
+    slices: VecDeque<Slice>,
+    mutations: Vec<PendingMutation>,
+    /// The cron expressions of stored schedules that mutations have evaluated since the last reset.
+    /// They are not part of a mutation's cost, because they depend on the state when it is planned.
     mutation_effort: u32,
     /// The size of all queued tasks and mutations.
     bytes: usize,
-    mutations: Vec<PendingMutation>,
 }
 
 /// The bytes that are drafted or proposed but not applied, and their limit (P8.4).
@@ -54,98 +82,154 @@ pub struct InflightQuota {
 #[derive(Debug)]
 struct PendingSubmit {
     ticket: Ticket,
+    /// The tasks that are not planned yet.
+    tasks: vec::IntoIter<NewTask>,
+    retry: bool,
+    by: Option<Arc<Principal>>,
     results: Vec<Option<Result<Accepted, Rejection>>>,
     left: usize,
-    /// At least one task was planned, so the outcome is unknown if leadership ends.
-    proposed: bool,
+}
+
+impl PendingSubmit {
+    fn planned(&self) -> usize {
+        self.results.len() - self.tasks.len()
+    }
 }
 
 impl Admission {
+    pub fn new(inflight_bytes_max: usize) -> Self {
+        Self {
+            submits: BTreeMap::new(),
+            next_submit: 0,
+            backlog: Backlog::new(Budget::new(inflight_bytes_max)),
+            slices: VecDeque::new(),
+            mutations: Vec::new(),
+            mutation_effort: 0,
+            bytes: 0,
+        }
+    }
+
     /// Queues a submit, or a resend if `retry` is set. Returns the reply if it is already known.
     pub fn submit(
         &mut self,
         ticket: Ticket,
         (tasks, retry): (Vec<NewTask>, bool),
-        by: Option<&Arc<Principal>>,
+        Requester { actor: by, principal }: Requester,
         quota: InflightQuota,
     ) -> Option<Reply> {
         if tasks.is_empty() {
             return Some(Reply::Submitted(Vec::new()));
         }
         let bytes: usize = tasks.iter().map(task_size).sum();
-        if let Some(full) = self.refuse(bytes, quota) {
+        if let Some(full) = self.refuse(bytes, Some(&principal), quota) {
             return Some(Reply::Rejected(full));
         }
         self.bytes += bytes;
         let submit = self.next_submit;
         self.next_submit += 1;
-        let left = tasks.len();
-        let results = (0..left).map(|_| None).collect();
-        self.submits.insert(submit, PendingSubmit { ticket, results, left, proposed: false });
-        let staged = (0..).zip(tasks).map(|(position, task)| PendingTask {
-            submit,
-            position,
-            task,
-            retry,
-            by: by.cloned(),
+        let (quantum, mut rest) = (self.backlog.budget().quantum, tasks.iter());
+        let slices = core::iter::from_fn(|| {
+            let (mut usage, mut slice) = (Usage::default(), Slice { submit, tasks: 0 });
+            while usage.cost < quantum
+                && let Some(task) = rest.next()
+            {
+                usage.cost += task_cost(task, by.as_deref());
+                usage.bytes += task_size(task);
+                slice.tasks += 1;
+            }
+            (slice.tasks > 0).then_some((usage, Work::Slice(slice)))
         });
-        self.tasks.extend(staged);
+        self.backlog.push(&principal, false, slices);
+        let left = tasks.len();
+        let (results, tasks) = ((0..left).map(|_| None).collect(), tasks.into_iter());
+        self.submits.insert(submit, PendingSubmit { ticket, tasks, retry, by, results, left });
         None
     }
 
-    /// Queues a mutation. Returns the reply if it is refused.
-    pub fn mutate(&mut self, pending: PendingMutation, quota: InflightQuota) -> Option<Reply> {
-        let bytes = mutation_size(&pending);
-        match pending.mutation {
-            // P8.4: these are admitted under any load.
-            Mutation::Cancel { .. }
-            | Mutation::Pause { .. }
-            | Mutation::SetQueuePause { .. }
-            | Mutation::SkipAhead
-            | Mutation::SetQueueLimits { .. }
-            | Mutation::UpdateSettings(_)
-            | Mutation::SetTokenGrant { .. } => {}
-            Mutation::Trigger { .. }
-            | Mutation::Delete { .. }
-            | Mutation::Claim { .. }
-            | Mutation::Backfill { .. }
-            | Mutation::Update { .. }
-            | Mutation::Resume { .. } => {
-                if let Some(full) = self.refuse(bytes, quota) {
-                    return Some(Reply::Rejected(full));
-                }
-            }
+    /// Queues a mutation behind the earlier work of `principal`, or for the next plan if there is
+    /// no principal. Returns the reply if it is refused.
+    pub fn mutate(
+        &mut self,
+        pending: PendingMutation,
+        principal: Option<&fair_queue::Principal>,
+        quota: InflightQuota,
+    ) -> Option<Reply> {
+        let (bytes, is_reserved) =
+            (mutation_size(&pending.mutation), pending.mutation.is_reserved());
+        if !is_reserved && let Some(full) = self.refuse(bytes, principal, quota) {
+            return Some(Reply::Rejected(full));
         }
         self.bytes += bytes;
-        self.mutations.push(pending);
+        match principal.filter(|_| !is_reserved) {
+            Some(principal) => {
+                let usage = Usage { cost: command_cost(bytes), bytes };
+                // A claim precedes a submit of any size.
+                let is_claim = matches!(pending.mutation, Mutation::Claim { .. });
+                self.backlog.push(
+                    principal,
+                    is_claim,
+                    [(usage, Work::Mutation(Box::new(pending)))],
+                );
+            }
+            None => self.mutations.push(pending),
+        }
         None
+    }
+
+    /// Selects the work of a plan from the backlog, and returns its cost. `in_flight` is the cost
+    /// that is proposed but not applied.
+    pub fn select(&mut self, in_flight: u64) -> u64 {
+        while let Some(work) = self.backlog.pop(in_flight) {
+            match work {
+                Work::Slice(slice) => self.slices.push_back(slice),
+                Work::Mutation(pending) => self.mutations.push(*pending),
+            }
+        }
+        self.backlog.end_plan(in_flight)
+    }
+
+    /// Whether any work waits for the budget.
+    pub const fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
     }
 
     /// P8.4: new work may use 75% of the quota. The rest is for reports, stops, leases, fire times
     /// and history. A larger request is admitted only when nothing else is pending.
-    fn refuse(&self, bytes: usize, quota: InflightQuota) -> Option<Rejection> {
+    fn refuse(
+        &self,
+        bytes: usize,
+        principal: Option<&fair_queue::Principal>,
+        quota: InflightQuota,
+    ) -> Option<Rejection> {
         let taken = quota.used + self.bytes;
         let max = quota.max / 4 * 3;
-        if taken == 0 || taken + bytes <= max {
-            return None;
-        }
-        let what = alloc::format!(
-            "the cluster is overloaded: {} KiB of changes are waiting to be committed, and new \
-             work is accepted only below {} KiB; try again later",
-            taken >> 10,
-            max >> 10
-        );
+        let own = principal.map_or(0, |principal| self.backlog.bytes_of(principal));
+        let what = match max.checked_sub(taken + bytes) {
+            _ if taken == 0 => return None,
+            Some(free) if own / QUEUED_PER_FREE_BYTE <= free => return None,
+            Some(_) => alloc::format!(
+                "the cluster is overloaded: {} KiB of this client's changes are waiting to be \
+                 committed, and the remaining capacity is kept for other clients; try again later",
+                own >> 10
+            ),
+            None => alloc::format!(
+                "the cluster is overloaded: {} KiB of changes are waiting to be committed, and new \
+                 work is accepted only below {} KiB; try again later",
+                taken >> 10,
+                max >> 10
+            ),
+        };
         Some(Rejection::Full { what: what.into(), retry_after_ms: FULL_RETRY_MS })
     }
 
     pub fn take_mutations(&mut self) -> Vec<PendingMutation> {
-        let bytes: usize = self.mutations.iter().map(mutation_size).sum();
+        let bytes: usize = self.mutations.iter().map(|it| mutation_size(&it.mutation)).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
         core::mem::take(&mut self.mutations)
     }
 
     pub fn requeue(&mut self, pending: PendingMutation) {
-        self.bytes += mutation_size(&pending);
+        self.bytes += mutation_size(&pending.mutation);
         self.mutations.push(pending);
     }
 
@@ -156,37 +240,30 @@ impl Admission {
         has
     }
 
-    /// Whether anything is queued that might take a slot immediately.
+    /// Whether the current plan has selected anything that might take a slot immediately.
     pub fn wants_slots(&self) -> bool {
-        !self.tasks.is_empty() || !self.deferred.is_empty() || !self.mutations.is_empty()
+        !self.slices.is_empty() || !self.mutations.is_empty()
     }
 
-    /// Removes the next task to plan. Once the effort budget is used up, costly tasks and the rest
-    /// of their submits are deferred until an entry is applied, and cheap tasks overtake them.
+    /// Removes the next of the selected tasks.
     pub fn pop(&mut self) -> Option<PendingTask> {
-        let staged = if self.task_effort < limits::EXPRESSIONS_PER_TURN_MAX {
-            self.deferred.pop().or_else(|| self.tasks.pop_front())?
-        } else {
-            while let Some(next) = self
-                .tasks
-                .pop_front_if(|next| effort(next) > 0 || self.deferred.has_submit_of(next))
-            {
-                self.deferred.push(next);
-            }
-            self.tasks.pop_front()?
-        };
-        self.task_effort += effort(&staged);
-        self.bytes = self.bytes.saturating_sub(task_size(&staged.task));
-        if let Some(call) = self.submits.get_mut(&staged.submit) {
-            call.proposed = true;
+        let slice = self.slices.front_mut()?;
+        let submit = slice.submit;
+        slice.tasks -= 1;
+        if slice.tasks == 0 {
+            self.slices.pop_front();
         }
-        Some(staged)
+        let call = self.submits.get_mut(&submit)?;
+        let position = call.planned() as u32;
+        let task = call.tasks.next()?;
+        self.bytes = self.bytes.saturating_sub(task_size(&task));
+        Some(PendingTask { submit, position, task, retry: call.retry, by: call.by.clone() })
     }
 
-    /// Resets the effort budgets when an entry is applied or none is in flight. With a budget per
+    /// Resets the effort budget when an entry is applied or none is in flight. With a budget per
     /// turn, many quick turns would produce entries that every node then applies at once.
     pub const fn reset_budget(&mut self) {
-        (self.task_effort, self.mutation_effort) = (0, 0);
+        self.mutation_effort = 0;
     }
 
     /// Records the result of one task of a submit. Returns the reply once all results are in.
@@ -212,74 +289,20 @@ impl Admission {
     /// planned has an unknown outcome, and everything else gets `not_done` (P3.6).
     pub fn reject_all(self, not_done: &Rejection) -> Vec<(Ticket, Rejection)> {
         let calls = self.submits.into_values().map(|call| {
-            let why = if call.proposed { Rejection::OutcomeUnknown } else { not_done.clone() };
+            let why = if call.planned() > 0 { Rejection::OutcomeUnknown } else { not_done.clone() };
             (call.ticket, why)
         });
-        let changes = self.mutations.into_iter().map(|pending| (pending.ticket, not_done.clone()));
+        let waiting = self.backlog.into_items().filter_map(|work| match work {
+            Work::Mutation(pending) => Some(*pending),
+            Work::Slice(_) => None,
+        });
+        let changes = self
+            .mutations
+            .into_iter()
+            .chain(waiting)
+            .map(|pending| (pending.ticket, not_done.clone()));
         calls.chain(changes).collect()
     }
-}
-
-/// The CPU cost of a task besides its size, in units of one cron expression.
-fn effort(PendingTask { task, by, .. }: &PendingTask) -> u32 {
-    recurrence_of(task).map_or(0, schedule::cost) + authorization_cost(by.as_deref(), &task.profile)
-}
-
-/// The cost for each node to authorize an access token's command about `task` (P12.4). A node may
-/// have to read the task's own step table, and that of each upstream task.
-pub fn authorization_cost(by: Option<&Principal>, task: &Profile) -> u32 {
-    if by.is_none_or(|by| by.hash.is_none()) {
-        return 0;
-    }
-    task.conditions().after.len() as u32
-        + if *task.kind == *steps::KIND { OWN_TABLE_COST } else { 0 }
-}
-
-/// A task's own step table is read in full. Of an upstream table, only queues and types are read.
-const OWN_TABLE_COST: u32 = 4;
-
-pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {
-    match &task.schedule {
-        Schedule::Recurring(recurrence) => Some(recurrence),
-        Schedule::Now | Schedule::At(_) => None,
-    }
-}
-
-fn task_size(task: &NewTask) -> usize {
-    const OVERHEAD: usize = 256;
-    OVERHEAD
-        + task.id.len()
-        + task.name.len()
-        + task.payload.len()
-        + task.trace.as_stored().len()
-        + archived_upstreams_bytes(&task.archived_upstreams)
-}
-
-fn mutation_size(pending: &PendingMutation) -> usize {
-    const OVERHEAD: usize = 64;
-    let archived = pending.mutation.archived().map_or(0, |archived| archived.view.payload.len());
-    let content = match &pending.mutation {
-        Mutation::Update { task, .. } => task_size(task),
-        Mutation::Pause { note, .. } | Mutation::SetQueuePause { pause: Some(note), .. } => {
-            note.len()
-        }
-        Mutation::Trigger { payload, upstreams, stored_run, .. } => {
-            archived_upstreams_bytes(upstreams)
-                + payload.as_ref().map_or(0, Bytes::len)
-                + stored_run.as_ref().map_or(0, |run| run.bytes())
-        }
-        Mutation::UpdateSettings(update) => update.bytes(),
-        Mutation::SetQueuePause { pause: None, .. }
-        | Mutation::SkipAhead
-        | Mutation::SetQueueLimits { .. }
-        | Mutation::SetTokenGrant { .. }
-        | Mutation::Cancel { .. }
-        | Mutation::Claim { .. }
-        | Mutation::Backfill { .. }
-        | Mutation::Resume { .. }
-        | Mutation::Delete { .. } => 0,
-    };
-    OVERHEAD + pending.mutation.subject().len() + archived + content
 }
 
 #[cfg(test)]
@@ -310,12 +333,12 @@ mod tests {
 
     #[test]
     fn a_quarter_of_capacity_is_closed_to_new_work() {
-        let mut admission = Admission::default();
+        let mut admission = Admission::new(4_000);
         let delete = ask(Mutation::Delete { id: "some-task".into(), cancel: true, past: None });
-        assert_eq!(admission.mutate(trigger(), share(2_900)), None);
+        assert_eq!(admission.mutate(trigger(), None, share(2_900)), None);
         for change in [trigger(), delete] {
             let Some(Reply::Rejected(Rejection::Full { retry_after_ms, .. })) =
-                admission.mutate(change, share(2_900))
+                admission.mutate(change, None, share(2_900))
             else {
                 panic!("73 staged bytes and 73 more exceed three quarters");
             };
@@ -325,28 +348,28 @@ mod tests {
 
     #[test]
     fn cancel_is_admitted_under_any_load() {
-        let mut admission = Admission::default();
+        let mut admission = Admission::new(4_000);
         let cancel = Mutation::Cancel { id: "a".into(), run: None, request: None, retry: false };
         for _ in 0..100 {
-            assert_eq!(admission.mutate(ask(cancel.clone()), share(9_999)), None);
+            assert_eq!(admission.mutate(ask(cancel.clone()), None, share(9_999)), None);
         }
         assert_eq!(admission.take_mutations().len(), 100);
     }
 
     #[test]
     fn planned_mutations_free_their_quota() {
-        let mut admission = Admission::default();
+        let mut admission = Admission::new(4_000);
         for _ in 0..1_000 {
-            assert_eq!(admission.mutate(trigger(), share(0)), None);
+            assert_eq!(admission.mutate(trigger(), None, share(0)), None);
             assert_eq!(admission.take_mutations().len(), 1);
         }
     }
 
     #[test]
     fn oversized_request_is_admitted_only_when_idle() {
-        let mut admission = Admission::default();
+        let mut admission = Admission::new(4_000);
         let tiny = |used| InflightQuota { used, max: 8 };
-        assert!(admission.mutate(trigger(), tiny(1)).is_some());
-        assert_eq!(admission.mutate(trigger(), tiny(0)), None);
+        assert!(admission.mutate(trigger(), None, tiny(1)).is_some());
+        assert_eq!(admission.mutate(trigger(), None, tiny(0)), None);
     }
 }

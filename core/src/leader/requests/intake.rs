@@ -1,12 +1,11 @@
 //! The leader's entry points for submits and mutations, and the wait reasons that only it knows.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 
 use super::admission::{InflightQuota, PendingMutation};
-use crate::api::{Rejection, Reply};
+use crate::api::{Rejection, Reply, Requester};
 use crate::effect::Effect;
-use crate::grant::Principal;
+use crate::fair_queue::Principal;
 use crate::id::{RecordRef, Serial, Ticket};
 use crate::leader::{Leader, firing};
 use crate::machine::Outbox;
@@ -24,7 +23,7 @@ impl Leader {
         &mut self,
         ticket: Ticket,
         (tasks, retry): (alloc::vec::Vec<NewTask>, bool),
-        by: Option<&Arc<Principal>>,
+        by: Requester,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
@@ -37,9 +36,20 @@ impl Leader {
         }
     }
 
-    /// Admits a mutation, or replies with a rejection. A cancel is never refused for load, because
-    /// it frees more than it uses (P8.4).
+    /// Admits a mutation for the next plan, because it has already waited in the backlog.
     pub fn mutate(&mut self, pending: PendingMutation, state: &State, out: &mut Outbox<Effect>) {
+        self.mutate_for(None, pending, state, out);
+    }
+
+    /// Admits a mutation, or replies with a rejection. A cancel is never refused or queued for
+    /// load, because it frees more than it uses (P8.4).
+    pub fn mutate_for(
+        &mut self,
+        principal: Option<&Principal>,
+        pending: PendingMutation,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
         let ticket = pending.ticket;
         if pending.mutation.adds_work()
             && let Some(full) = self.history_backpressure(state)
@@ -47,9 +57,14 @@ impl Leader {
             out.push(Effect::reject(ticket, full));
             return;
         }
-        if let Some(reply) = self.admission.mutate(pending, self.inflight_quota()) {
+        if let Some(reply) = self.admission.mutate(pending, principal, self.inflight_quota()) {
             out.push(Effect::Reply { ticket, reply });
         }
+    }
+
+    /// Whether requests wait for the budget although Raft has accepted every planned entry.
+    pub fn waits_for_budget(&self) -> bool {
+        self.awake && self.admission.has_backlog() && !self.pipeline.has_queued()
     }
 
     const fn inflight_quota(&self) -> InflightQuota {

@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::admission::{PendingMutation, authorization_cost, recurrence_of};
+use super::admission::PendingMutation;
+use super::cost::{authorization_cost, recurrence_of};
 use super::replies::require_level;
 use super::retry::{inputs_to_keep, original};
 use crate::api::{ArchivedTask, Mutation, Rejection, Reply};

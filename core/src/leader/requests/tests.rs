@@ -57,7 +57,13 @@ impl MutationFixture {
     }
 
     fn submit(&mut self, task: NewTask) {
-        self.leader.submit(Ticket(1), ([task].into(), false), None, &self.state, &mut self.out);
+        self.leader.submit(
+            Ticket(1),
+            ([task].into(), false),
+            Default::default(),
+            &self.state,
+            &mut self.out,
+        );
     }
 
     fn mutate(&mut self, mutation: Mutation) {

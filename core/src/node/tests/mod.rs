@@ -1,5 +1,6 @@
 //! Tests of a single node, whose peers and host are played by the test.
 
+mod fairness;
 mod samples;
 mod snapshots;
 mod turn;
@@ -82,7 +83,7 @@ impl TestNode {
     }
 
     fn send_request(&mut self, ticket: u64, request: Request) -> Vec<Effect> {
-        self.step(Input::Request { ticket: Ticket(ticket), request, by: None })
+        self.step(Input::Request { ticket: Ticket(ticket), request, by: Default::default() })
     }
 
     fn submit(&mut self, ticket: u64, id: &str) {
@@ -121,7 +122,7 @@ impl TestNode {
 fn diverged_node_serves_only_its_cluster_view() {
     let mut follower = TestNode::new();
     follower.node.diverge(7, &mut Outbox::new());
-    let ask = |request| Input::Request { ticket: Ticket(1), request, by: None };
+    let ask = |request| Input::Request { ticket: Ticket(1), request, by: Default::default() };
     let stale = follower.step(ask(Request::Queues { stale: true }));
     let refused = Reply::Rejected(Rejection::NoLeader);
     assert_eq!(stale, [Effect::Reply { ticket: Ticket(1), reply: refused }]);
@@ -136,7 +137,7 @@ fn diverged_node_serves_only_its_cluster_view() {
 fn read_without_a_leader_times_out() {
     let mut follower = TestNode::new();
     let request = Request::Queues { stale: false };
-    follower.step(Input::Request { ticket: Ticket(1), request, by: None });
+    follower.step(Input::Request { ticket: Ticket(1), request, by: Default::default() });
     let refused = Effect::Reply { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
     follower.now.mono = follower.now.mono + Duration::from_millis(2_900);
     assert!(!follower.step(Input::Flush).contains(&refused));
@@ -160,7 +161,8 @@ fn new_leader_refuses_writes_until_grants_are_current() {
     let mut follower = TestNode::new();
     follower.node.become_leader(follower.now, 2);
     let claim = Request::Mutate(Mutation::Claim { request: "r".into(), content: 1 });
-    let ask = || Input::Request { ticket: Ticket(1), request: claim.clone(), by: None };
+    let ask =
+        || Input::Request { ticket: Ticket(1), request: claim.clone(), by: Default::default() };
     assert_eq!(follower.step(ask()), [], "it waits until the leader wakes");
     let created_at = Timestamp::default();
     let (kinds, queues) = (Vec::new(), Vec::new());

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{TestNode, task};
-use crate::api::{Mutation, Rejection, Reply, Request};
+use crate::api::{Mutation, Rejection, Reply, Request, Requester};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
 use crate::grant::Principal;
@@ -60,7 +60,7 @@ fn step_down_distinguishes_proposed_from_queued_requests() {
 fn cron_heavy_mutations_are_spread_over_turns() {
     let mut sole = TestNode::leading(|_| ());
     let request = Request::Submit(alloc::vec![task("night", Some("0 0 * * *"))]);
-    sole.step(Input::Request { ticket: Ticket(0), request, by: None });
+    sole.step(Input::Request { ticket: Ticket(0), request, by: Default::default() });
     sole.turns(3);
     for ticket in (1..=80).map(Ticket) {
         let (from, to) = (Timestamp::default(), Timestamp::MAX);
@@ -68,7 +68,7 @@ fn cron_heavy_mutations_are_spread_over_turns() {
         let id = "night".into();
         let request =
             Request::Mutate(Mutation::Backfill { id, range, request: None, retry: false });
-        sole.step(Input::Request { ticket, request, by: None });
+        sole.step(Input::Request { ticket, request, by: Default::default() });
     }
     let turns =
         [(); 3].map(|()| sole.turns(1)).map(|turn| (answers(&turn).len(), writes(&turn).len()));
@@ -83,14 +83,25 @@ fn batch_of_schedules_does_not_delay_a_plain_task() {
         sole.step(Input::Request {
             ticket: Ticket(ticket),
             request: Request::Submit(tasks),
-            by: None,
+            by: Requester {
+                actor: None,
+                principal: crate::fair_queue::Principal::Connection(ticket),
+            },
         });
     }
-    let live = [(); 7].map(|()| {
+    let live = [(); 4].map(|()| {
         sole.turns(1);
         sole.node.state().live_tasks()
     });
-    assert_eq!(live, [0, 65, 129, 193, 257, 301, 301]);
+    assert_eq!(live, [0, 5, 9, 13]);
+    let serial = sole.node.state().find("plain").expect("it is live").serial;
+    assert!(serial < sole.node.state().find("2").expect("it is live").serial);
+    for _ in 0..40 {
+        let before = sole.node.state().live_tasks();
+        sole.turns(1);
+        assert!(sole.node.state().live_tasks() - before <= 64, "128 expressions per commit");
+    }
+    assert_eq!(sole.node.state().live_tasks(), 301);
     let serial = |id: &str| sole.node.state().find(id).map(|task| task.serial);
     assert!((0..300).map(|n| serial(&alloc::format!("{n}"))).is_sorted());
 }
@@ -102,7 +113,8 @@ fn costly_authorization_is_limited_per_entry_not_per_turn() {
     let mut follower = task("follower", None);
     let after = (0..64).map(|n| alloc::format!("{n}").into()).collect();
     follower.profile.conditions = Some(Conditions { after, ..Conditions::default() }.into());
-    let by = Some(Principal { name: "ci".into(), hash: Some([1; 32]) }.into());
+    let actor = Some(Principal { name: "ci".into(), hash: Some([1; 32]) }.into());
+    let by = Requester { actor, ..Requester::default() };
     let request = Request::Submit(alloc::vec![follower; 6]);
     sole.step(Input::Request { ticket: Ticket(1), request, by });
     let hasty: Vec<_> = (0..10).flat_map(|_| sole.step(Input::Flush)).collect();

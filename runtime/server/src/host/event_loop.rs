@@ -1,8 +1,8 @@
 //! The event loop of a node. Each iteration (a turn) feeds the queued inputs to the state machine,
 //! flushes it and performs its effects. It makes no decisions about tasks.
 //!
-//! The loop shares a `current_thread` runtime with the network. All inputs that arrive during one
-//! turn are fed in the next, so they share one log entry, one append per follower and one fsync.
+//! The inputs that arrive during one turn are fed in the next, up to a budget for each inbox, so
+//! they share one log entry, one append per follower and one fsync.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use dtask_core::frame::LeaderFrame;
 use dtask_core::id::{SessionId, Ticket};
 use dtask_core::machine::{Driver, Machine};
 use dtask_core::node::Input;
+use dtask_core::time::Now;
 use tokio::sync::watch;
 
 use super::backup;
@@ -24,9 +25,6 @@ use super::session::FrameSender;
 use super::status::NodeStatus;
 use crate::ports::{Disk, HistorySink};
 
-/// The most messages in one turn. With the limits on an entry, this keeps a turn to a few
-/// milliseconds (P1.3).
-const TURN_ARRIVALS_MAX: usize = 2_000;
 /// How long a stopping leader waits for its leadership transfer.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping node without peers keeps replying to requests that it has proposed.
@@ -139,10 +137,13 @@ where
             match self.wait(stopping).await {
                 Wakeup::Stop => stopping = Some(self.begin_shutdown()),
                 Wakeup::DiskGone => return StopReason::DiskFailed,
-                Wakeup::Arrived(arrival) => self.feed(arrival),
+                Wakeup::Arrived(arrival) => {
+                    Self::feed(&mut self.driver, &mut self.effects, self.clock.now(), arrival)
+                }
                 Wakeup::Durable | Wakeup::Time => {}
             }
-            // Yield once, so that all readable connections add their requests to this turn's entry.
+            // Yield once, so that this thread's other tasks run. They wake the I/O threads and may
+            // carry Raft streams.
             tokio::task::yield_now().await;
             self.turn();
         }
@@ -187,12 +188,8 @@ where
             self.effects.synced(n);
             self.driver.feed(now, Input::Persisted { n });
         }
-        for _ in 0..TURN_ARRIVALS_MAX {
-            match self.inbox.arrivals.try_recv() {
-                Ok(arrival) => self.feed(arrival),
-                Err(_) => break,
-            }
-        }
+        let Self { inbox, driver, clock, effects, .. } = self;
+        inbox.arrivals.take_turn(|arrival| Self::feed(driver, effects, clock.now(), arrival));
         for ticket in std::mem::take(&mut self.effects.cut_off) {
             self.driver.feed(now, Input::Abandon { ticket });
         }
@@ -210,29 +207,33 @@ where
         }
     }
 
-    fn feed(&mut self, arrival: HostMessage) {
-        let now = self.clock.now();
+    fn feed(
+        driver: &mut Driver<M>,
+        effects: &mut EffectRunner<D, H>,
+        now: Now,
+        arrival: HostMessage,
+    ) {
         match arrival {
             HostMessage::Input(input) => {
                 match &input {
                     Input::Abandon { ticket } => {
-                        self.effects.waiters.remove(ticket);
+                        effects.waiters.remove(ticket);
                     }
                     Input::WorkerDisconnected { session } => {
-                        self.effects.sessions.remove(session);
+                        effects.sessions.remove(session);
                     }
                     _ => {}
                 }
-                self.driver.feed(now, input);
+                driver.feed(now, input);
             }
             // The client disconnected while its request was queued.
             HostMessage::Request { reply_to, .. } if reply_to.is_closed() => {}
-            HostMessage::Request { ticket, request, principal, reply_to } => {
-                self.effects.waiters.insert(ticket, reply_to);
-                self.driver.feed(now, Input::Request { ticket, request, by: principal });
+            HostMessage::Request { ticket, request, by, reply_to } => {
+                effects.waiters.insert(ticket, reply_to);
+                driver.feed(now, Input::Request { ticket, request, by });
             }
             HostMessage::SessionOpened { session, frames } => {
-                self.effects.sessions.insert(session, frames);
+                effects.sessions.insert(session, frames);
             }
         }
     }

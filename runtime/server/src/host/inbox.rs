@@ -1,24 +1,29 @@
-//! The bounded queue that feeds a node's event loop, and the channels that carry replies back.
+//! The bounded inboxes that feed a node's event loop, and the channels that carry replies back.
 //!
 //! API services, peer streams, worker sessions and the disk and history threads each hold a
-//! [`NodeHandle`]. Only the event loop holds the [`Inbox`]. A sender waits while the queue is full.
+//! [`NodeHandle`]. Only the event loop holds the [`Inbox`]. A sender waits while its inbox is full.
 //! Each sender is the task of one connection, so the wait applies backpressure to that connection.
+
+mod arrivals;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Reply, Request};
+use dtask_core::api::{Reply, Request, Requester};
+use dtask_core::fair_queue;
 use dtask_core::grant::Principal;
 use dtask_core::id::{SessionId, Ticket};
 use dtask_core::node::Input;
 use tokio::sync::{mpsc, oneshot};
 
+pub use arrivals::Arrivals;
+use arrivals::Senders;
+
 use super::session::{FrameReceiver, FrameSender, frame_channel};
 use crate::edge::quota::{ConnectionQuota, MemoryCharge};
+use crate::threads::batched;
 
-/// The capacity of the queue, which is a few milliseconds of work for the node.
-pub const INBOX_MAX: usize = 8_192;
 /// Chunks of live output that can wait for one reader. A slower reader is disconnected, and resumes
 /// at its offset (P7.9).
 pub const OUTPUT_CHUNKS_MAX: usize = 256;
@@ -32,12 +37,14 @@ pub enum HostMessage {
     Request {
         ticket: Ticket,
         request: Request,
-        /// The authenticated sender. `None` for the node's own requests or without authentication.
-        principal: Option<Arc<Principal>>,
+        by: Requester,
         reply_to: ReplySender,
     },
     /// A worker has connected. Its frames follow as inputs.
-    SessionOpened { session: SessionId, frames: FrameSender },
+    SessionOpened {
+        session: SessionId,
+        frames: FrameSender,
+    },
 }
 
 #[derive(Debug)]
@@ -85,10 +92,10 @@ impl From<NodeStopped> for ApiError {
     }
 }
 
-/// The receiving end of the queue, which the event loop owns.
+/// The receiving end of the inboxes, which the event loop owns.
 #[derive(Debug)]
 pub struct Inbox {
-    pub arrivals: mpsc::Receiver<HostMessage>,
+    pub arrivals: Arrivals,
     shared: Arc<InboxState>,
 }
 
@@ -101,11 +108,13 @@ impl Inbox {
     }
 }
 
-/// The sending end of the queue. It is cheap to clone.
+/// The sending end of the inboxes. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
-    arrivals: mpsc::Sender<HostMessage>,
+    arrivals: Arc<Senders>,
     shared: Arc<InboxState>,
+    /// The party that requests are charged to.
+    principal: fair_queue::Principal,
 }
 
 #[derive(Debug, Default)]
@@ -119,13 +128,19 @@ struct InboxState {
 }
 
 pub fn inbox() -> (NodeHandle, Inbox) {
-    let (sender, receiver) = mpsc::channel(INBOX_MAX);
-    let shared = Arc::<InboxState>::default();
-    let handle = NodeHandle { arrivals: sender, shared: shared.clone() };
-    (handle, Inbox { arrivals: receiver, shared })
+    let (senders, arrivals) = arrivals::channels();
+    let (shared, principal) = (Arc::<InboxState>::default(), fair_queue::Principal::Reserved);
+    let handle = NodeHandle { arrivals: Arc::new(senders), shared: shared.clone(), principal };
+    (handle, Inbox { arrivals, shared })
 }
 
 impl NodeHandle {
+    /// A handle whose requests use the fair share of `principal` instead of the node's own.
+    #[must_use]
+    pub fn charged_to(&self, principal: fair_queue::Principal) -> Self {
+        Self { arrivals: self.arrivals.clone(), shared: self.shared.clone(), principal }
+    }
+
     /// Sends the node's own request and waits for the reply. Dropping the future cancels it.
     pub async fn request(&self, request: Request) -> Result<Reply, NodeStopped> {
         self.request_as(None, request).await
@@ -140,21 +155,23 @@ impl NodeHandle {
         self.request_and_then(by, request, || {}).await
     }
 
-    /// Like [`Self::request_as`], and calls `queued` once no later request can overtake this one.
+    /// Like [`Self::request_as`], and calls `queued` once no later submit of the same principal
+    /// can overtake this one.
     pub async fn request_and_then(
         &self,
-        principal: Option<Arc<Principal>>,
+        actor: Option<Arc<Principal>>,
         request: Request,
         queued: impl FnOnce(),
     ) -> Result<Reply, NodeStopped> {
         let ticket = self.next_ticket();
         let (sender, receiver) = oneshot::channel();
         let reply_to = ReplySender::Once(sender);
-        let ask = HostMessage::Request { ticket, request, principal, reply_to };
-        self.arrivals.send(ask).await.map_err(|_| NodeStopped)?;
+        let by = Requester { actor, principal: self.principal.clone() };
+        let ask = HostMessage::Request { ticket, request, by, reply_to };
+        self.arrivals.send(ask).await?;
         queued();
         let mut guard = CancelGuard { handle: self, ticket, answered: false };
-        let reply = receiver.await;
+        let reply = batched(receiver).await;
         guard.answered = true;
         reply.map_err(|_| NodeStopped)
     }
@@ -170,19 +187,21 @@ impl NodeHandle {
         let ahead = if request == Request::Backup { BACKUP_CHUNKS_MAX } else { OUTPUT_CHUNKS_MAX };
         let (sender, receiver) = mpsc::channel(ahead);
         let reply_to = ReplySender::Stream(StreamSender { pieces: sender, quota });
-        let ask = HostMessage::Request { ticket, request, principal: None, reply_to };
-        self.arrivals.send(ask).await.map_err(|_| NodeStopped)?;
+        let by = Requester { actor: None, principal: self.principal.clone() };
+        let ask = HostMessage::Request { ticket, request, by, reply_to };
+        self.arrivals.send(ask).await?;
         Ok(ReplyStream { handle: self.clone(), ticket, receiver, first: None })
     }
 
     pub async fn send(&self, input: Input) -> Result<(), NodeStopped> {
-        self.arrivals.send(HostMessage::Input(input)).await.map_err(|_| NodeStopped)
+        self.arrivals.send(HostMessage::Input(input)).await
     }
 
     /// Sends an input from a thread outside the async runtime.
     #[cfg(not(madsim))]
     pub fn send_blocking(&self, input: Input) -> Result<(), NodeStopped> {
-        self.arrivals.blocking_send(HostMessage::Input(input)).map_err(|_| NodeStopped)
+        let message = HostMessage::Input(input);
+        self.arrivals.of(&message).blocking_send(message).map_err(|_| NodeStopped)
     }
 
     /// Registers a worker's connection. Returns its id and the receiver of the node's frames.
@@ -193,7 +212,7 @@ impl NodeHandle {
         let (frames, receiver) = frame_channel(quota);
         let session = SessionId(self.shared.session.fetch_add(1, Ordering::Relaxed) + 1);
         let opened = HostMessage::SessionOpened { session, frames };
-        self.arrivals.send(opened).await.map_err(|_| NodeStopped)?;
+        self.arrivals.send(opened).await?;
         Ok((session, receiver))
     }
 
@@ -217,7 +236,7 @@ impl ReplyStream {
     pub async fn next(&mut self) -> Option<Reply> {
         match self.first.take() {
             Some(first) => Some(first),
-            None => self.receiver.recv().await.map(|(piece, _)| piece),
+            None => batched(self.receiver.recv()).await.map(|(piece, _)| piece),
         }
     }
 
@@ -258,7 +277,8 @@ impl Drop for CancelGuard<'_> {
 /// Cancels a request whose reply channel has closed. A destructor cannot wait for capacity, so if
 /// the queue is full this sets a flag for the event loop instead.
 fn cancel(handle: &NodeHandle, ticket: Ticket) {
-    if handle.arrivals.try_send(HostMessage::Input(Input::Abandon { ticket })).is_err() {
+    let message = HostMessage::Input(Input::Abandon { ticket });
+    if handle.arrivals.of(&message).try_send(message).is_err() {
         handle.shared.missed_cancel.store(true, Ordering::Release);
     }
 }
