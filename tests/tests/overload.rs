@@ -162,6 +162,39 @@ fn request_bodies_share_a_memory_limit() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn announced_bodies_fill_the_limit_but_not_the_reserve_for_light_clients() -> Result<()> {
+    let cluster = start("-n")?;
+    let send = |length: usize, body: &str| -> Result<TcpStream> {
+        let mut stream = TcpStream::connect(("127.0.0.1", cluster.http_port(1)))?;
+        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+        let request = format!(
+            "POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+             Content-Length: {length}\r\n\r\n{body}"
+        );
+        stream.write_all(request.as_bytes())?;
+        Ok(stream)
+    };
+    let length = dtask_core::limits::REQUESTS_BYTES_MAX / 4;
+    let flood: Vec<_> = (0..5).map(|_| send(length, "{")).collect::<Result<_>>()?;
+    // One of the five is refused although only 5 bytes have arrived. The others fill the limit.
+    let mut status = [0; 12];
+    cluster.until("one is refused", Duration::from_secs(30), |_| {
+        for stream in &flood {
+            stream.set_nonblocking(true)?;
+            if stream.peek(&mut status).is_ok_and(|count| count == status.len()) {
+                return Ok(Some(()));
+            }
+        }
+        Ok(None)
+    })?;
+    ensure!(&status == b"HTTP/1.1 429", "{}", String::from_utf8_lossy(&status));
+    let task = r#"{"type":"light"}"#;
+    send(task.len(), task)?.read_exact(&mut status)?;
+    ensure!(&status == b"HTTP/1.1 201", "{}", String::from_utf8_lossy(&status));
+    check_serving(&cluster)
+}
+
 /// Schedules and invalid tasks are validated one batch at a time. A client that never reads must
 /// not hold that permit.
 #[tokio::test(flavor = "multi_thread")]

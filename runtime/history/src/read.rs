@@ -11,7 +11,6 @@ use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
-use tokio::sync::Semaphore;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the history database: {0}")]
@@ -251,12 +250,15 @@ pub struct HistoryTask {
     pub execution: Option<AttemptRow>,
 }
 
+/// Waits for the turn of one query, and returns a guard to hold while the query runs.
+pub type QueryGate = Arc<dyn Fn() -> BoxFuture<'static, Box<dyn Send>> + Send + Sync>;
+
 /// Reads the history database, on any node. Both the API's runtime and the event loop's runtime
 /// call it, so it works on its own threads.
 pub trait HistoryRead: Send + Sync + 'static {
-    /// A reader of the same database that holds one of an access token's permits during each
-    /// query. `None` if this reader has no connections to ration.
-    fn with_quota(&self, _permits: &Arc<Semaphore>) -> Option<Arc<dyn HistoryRead>> {
+    /// A reader of the same database whose queries each pass `gate` first. `None` if this reader has
+    /// no connections to ration.
+    fn with_gate(&self, _gate: QueryGate) -> Option<Arc<dyn HistoryRead>> {
         None
     }
     /// Waits until the cursor covers change `number`. Returns false after `within` (P8.7).

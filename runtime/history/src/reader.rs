@@ -13,7 +13,7 @@ use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::rows::Columns;
 use super::spans::FilterStrategy;
@@ -22,7 +22,7 @@ use super::stats::MINUTES;
 use super::{claim, losses, overviews, queries, rows, stored_ids};
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
-    HistoryUnavailable, QueryFuture, RejectedQuery, RejectedRow, ResentId, RunQuery,
+    HistoryUnavailable, QueryFuture, QueryGate, RejectedQuery, RejectedRow, ResentId, RunQuery,
     SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 
@@ -31,10 +31,6 @@ const COVERS_POLL: Duration = Duration::from_millis(10);
 /// database that is behind.
 const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 
-/// How long a query waits for its access token's quota. While the database is unavailable, each
-/// query holds it for seconds.
-const QUOTA_WAIT_MAX: Duration = Duration::from_secs(3);
-
 pub(super) type RowSet = Vec<Box<dyn Columns + Send>>;
 pub(super) type QueryResult = sqlx::Result<RowSet>;
 pub(super) type QueryResults = sqlx::Result<Vec<RowSet>>;
@@ -42,6 +38,9 @@ pub(super) type QueryResults = sqlx::Result<Vec<RowSet>>;
 /// The database-specific part of a [`HistoryReader`].
 pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
     const FILTER_STRATEGY: FilterStrategy;
+    /// How long a query waits at its gate. While the database is unavailable, each query ahead of it
+    /// can take seconds.
+    const GATE_WAIT_MAX: Duration = Duration::from_secs(3);
 
     fn query(&self, statement: Sql) -> impl Future<Output = QueryResult> + Send;
 
@@ -63,15 +62,22 @@ pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
 }
 
 /// Runs and decodes the API's queries on one history database.
-#[derive(Debug)]
 pub struct HistoryReader<S> {
     source: S,
     shared: Arc<ReaderShared>,
-    /// The access token's quota, which limits this reader's concurrent queries.
-    quota: Option<Arc<Semaphore>>,
+    gate: Option<QueryGate>,
 }
 
-/// The part of a reader that its copies for access tokens share.
+impl<S: fmt::Debug> fmt::Debug for HistoryReader<S> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("HistoryReader")
+            .field("source", &self.source)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The part of a reader that its gated copies share.
 #[derive(Debug)]
 struct ReaderShared {
     /// Owns the timers and connections, whichever runtime calls the reader. It is shut down in the
@@ -97,7 +103,7 @@ impl<S: ReadBackend> HistoryReader<S> {
         };
         let (has_rejected, has_minutes) = Default::default();
         let shared = Arc::new(ReaderShared { runtime: Some(runtime), has_rejected, has_minutes });
-        Ok(Self { source, shared, quota: None })
+        Ok(Self { source, shared, gate: None })
     }
 
     fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
@@ -114,10 +120,10 @@ impl<S: ReadBackend> HistoryReader<S> {
         on_result: Box<dyn FnOnce(QueryResults) + Send>,
     ) {
         let source = self.source.clone();
-        let quota = self.quota.clone();
+        let gate = self.gate.clone();
         self.on_own_threads(Box::pin(async move {
-            let turn = OptionFuture::from(quota.as_deref().map(Semaphore::acquire));
-            match tokio::time::timeout(QUOTA_WAIT_MAX, turn).await {
+            let turn = OptionFuture::from(gate.map(|enter| enter()));
+            match tokio::time::timeout(S::GATE_WAIT_MAX, turn).await {
                 Ok(_turn) if is_wanted.strong_count() > 0 => {
                     on_result(source.query_each(queries).await)
                 }
@@ -202,9 +208,9 @@ impl Drop for ReaderShared {
 }
 
 impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
-    fn with_quota(&self, quota: &Arc<Semaphore>) -> Option<Arc<dyn HistoryRead>> {
+    fn with_gate(&self, gate: QueryGate) -> Option<Arc<dyn HistoryRead>> {
         let (source, shared) = (self.source.clone(), self.shared.clone());
-        Some(Arc::new(Self { source, shared, quota: Some(quota.clone()) }))
+        Some(Arc::new(Self { source, shared, gate: Some(gate) }))
     }
 
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool> {

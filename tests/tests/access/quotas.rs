@@ -73,7 +73,7 @@ fn client_that_never_reads(secured: &SecuredCluster, bearer: &str) -> Result<()>
 fn team_that_fills_its_namespace(secured: &SecuredCluster, bearer: &str) -> Result<()> {
     let file = secured.cluster.folder().join("many.json");
     let tasks: Vec<_> =
-        (0..5_400).map(|n| json!({"type": "t", "queue": format!("q{n}")})).collect();
+        (0..5_400).map(|n| json!({"type": format!("t{n}"), "queue": "q"})).collect();
     std::fs::write(&file, json!({ "tasks": tasks }).to_string())?;
     let (_, text) =
         secured.http(2, &[bearer], &format!("POST /v1/tasks/batch @{}", file.display()))?;

@@ -86,6 +86,7 @@ impl SqliteBackend {
 }
 
 impl ReadBackend for SqliteBackend {
+    const GATE_WAIT_MAX: Duration = ACQUIRE_TIMEOUT;
     const FILTER_STRATEGY: FilterStrategy = FilterStrategy::Spans;
 
     async fn query(&self, query: Sql) -> QueryResult {

@@ -3,15 +3,20 @@
 
 use std::sync::{Arc, LazyLock};
 
+use dtask_core::fair_queue;
 use dtask_core::grant::{Principal, Role, TokenGrant};
+use hyper::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
+use super::account::Account;
 use super::quota::ConnectionQuota;
 
 /// The gRPC metadata key that marks a request as forwarded by another node.
 pub const FORWARDED: &str = "dtask-forwarded";
 /// The gRPC metadata key under which a forwarding node names the original caller.
 pub(super) const CALLER_HEADER: &str = "dtask-caller";
+/// The gRPC metadata key under which a forwarding node numbers the original caller's connection.
+const CONNECTION_HEADER: &str = "dtask-connection";
 /// Stands for the cluster key in [`CALLER_HEADER`] and in logs.
 const KEY: &str = "key";
 
@@ -30,7 +35,11 @@ pub struct RequestContext {
     /// Another node forwarded the request, so it must not be forwarded again (P3.6). Any gRPC
     /// client can set this, and it grants nothing.
     pub(crate) forwarded: bool,
-    /// The quota that the request's memory is charged to. `None` if the caller has none.
+    /// The party whose share of the node's time the request uses.
+    pub(super) principal: fair_queue::Principal,
+    /// The account in which the request reserves bytes. `None` if it is not limited.
+    pub(crate) account: Option<Arc<Account>>,
+    /// The connection's part of that account. `None` unless the caller is a non-admin token.
     pub(crate) quota: Option<Arc<ConnectionQuota>>,
 }
 
@@ -61,7 +70,8 @@ pub(super) enum Credential {
 
 impl RequestContext {
     pub(crate) const fn new(caller: Caller) -> Self {
-        Self { caller, namespace: None, forwarded: false, quota: None }
+        let principal = fair_queue::Principal::Connection(0);
+        Self { caller, namespace: None, forwarded: false, principal, account: None, quota: None }
     }
 
     /// The context of a request whose credentials are not checked. On a secured cluster it can read
@@ -70,8 +80,13 @@ impl RequestContext {
         Self::new(Caller::Anonymous)
     }
 
+    /// The party whose share of the node's time the request uses.
+    pub(crate) fn principal(&self) -> fair_queue::Principal {
+        self.principal.clone()
+    }
+
     /// The caller as the Raft log records it.
-    pub(crate) fn principal(&self) -> Option<Arc<Principal>> {
+    pub(crate) fn actor(&self) -> Option<Arc<Principal>> {
         match &self.caller {
             Caller::Anonymous => None,
             Caller::ClusterKey => Some(KEY_PRINCIPAL.clone()),
@@ -93,10 +108,31 @@ impl RequestContext {
         if let Some(value) = self.caller.header_value().and_then(|value| value.parse().ok()) {
             metadata.insert(CALLER_HEADER, value);
         }
+        if let fair_queue::Principal::Connection(number) = self.principal {
+            metadata.insert(CONNECTION_HEADER, (number >> u32::BITS).into());
+        }
     }
 }
 
 impl Caller {
+    /// The caller's principal on the connection with this number: its access token's namespace,
+    /// else its access token, else the connection. The namespace header is ignored, because a
+    /// client could name another's.
+    ///
+    /// A forwarding node divides its connection among the connections of its own clients. Any
+    /// client can do the same, but it only ever names parts of its own connection.
+    pub(super) fn principal(&self, connection: u64, headers: &HeaderMap) -> fair_queue::Principal {
+        let Self::Token(holder) = self else {
+            let part = headers.get(CONNECTION_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
+            let part: u32 = part.unwrap_or(0);
+            return fair_queue::Principal::Connection(connection << u32::BITS | u64::from(part));
+        };
+        match holder.grant.namespace().filter(|name| !name.is_empty()) {
+            Some(name) => fair_queue::Principal::Namespace(name.into()),
+            None => fair_queue::Principal::Token(Arc::from(&*holder.principal.name)),
+        }
+    }
+
     /// The name under which the caller appears in logs.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
@@ -130,9 +166,46 @@ impl Credential {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
+
+    /// The principal that the leader derives for a request that a follower forwards on the leader's
+    /// connection 9, and that arrived on the follower's connection `number`.
+    fn forwarded(number: u64) -> fair_queue::Principal {
+        let principal = Caller::ClusterKey.principal(number, &HeaderMap::new());
+        let mut metadata = MetadataMap::new();
+        RequestContext { principal, ..RequestContext::new(Caller::ClusterKey) }
+            .mark_forwarded(&mut metadata);
+        Caller::ClusterKey.principal(9, &metadata.into_headers())
+    }
+
+    #[test]
+    fn forwarded_connections_stay_apart_and_cannot_name_another_connection() {
+        assert_eq!(forwarded(3), forwarded(3));
+        assert_ne!(forwarded(3), forwarded(4));
+        let victim = Caller::Anonymous.principal(3, &HeaderMap::new());
+        for claim in ["3", "0", "12884901888", "-1", ""] {
+            let claim = (CONNECTION_HEADER.parse().expect("valid"), claim.parse().expect("valid"));
+            assert_ne!(Caller::Anonymous.principal(1, &HeaderMap::from_iter([claim])), victim);
+        }
+    }
+
+    #[test]
+    fn token_is_charged_to_the_namespace_of_its_grant_or_else_to_itself() {
+        let principal = |queue: &str, namespaced| {
+            let (hash, kinds, created_at, expires_at) = Default::default();
+            let (role, queues) = (Role::Submit, vec![queue.into()]);
+            let grant =
+                TokenGrant { hash, role, kinds, queues, namespaced, created_at, expires_at };
+            let principal = Arc::new(Principal { name: "ci".into(), hash: Some(hash) });
+            let header = dtask_client::credentials::config::NAMESPACE.parse().expect("valid");
+            let headers = HeaderMap::from_iter([(header, "bank".parse().expect("valid"))]);
+            Caller::Token(Arc::new(TokenIdentity { principal, grant })).principal(1, &headers)
+        };
+        assert_eq!(principal("shop/*", true), fair_queue::Principal::Namespace("shop".into()));
+        assert_eq!(principal("mail", false), fair_queue::Principal::Token("ci".into()));
+    }
 
     #[test]
     fn caller_header_round_trips() {

@@ -1,19 +1,22 @@
 //! Everything that happens to a request before an API operation runs (P11, P12).
 //!
 //! `listener` accepts connections, `tls` encrypts them, and `connections` limits them. `authn`
-//! identifies the caller and `authz` decides what it may do; the result is a `context`. `quota` and
-//! `pacing` keep one caller from exhausting the node's memory or starving its event loop.
+//! identifies the caller and `authz` decides what it may do; the result is a `context`. `account`
+//! and `quota` limit the memory that one caller can use, and `gate` and `turns` divide time.
 
 #![cfg_attr(madsim, allow(dead_code, reason = "simulated nodes are unauthenticated"))]
 
+pub(crate) mod account;
 pub mod authn;
 pub(crate) mod authz;
 #[cfg(not(madsim))]
 pub mod connections;
 pub mod context;
+pub(crate) mod gate;
 #[cfg_attr(madsim, path = "simulated.rs")]
 pub mod listener;
-pub(crate) mod pacing;
+pub(crate) mod overloaded;
 pub mod quota;
 #[cfg_attr(madsim, path = "tls/simulated.rs")]
 pub mod tls;
+pub(crate) mod turns;

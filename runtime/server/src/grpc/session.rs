@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dtask_core::frame::{AttemptReport, Hello, LeaderFrame, WorkerFrame};
+use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
 use dtask_core::grant::TokenGrant;
 use dtask_core::id::SessionId;
 use dtask_core::namespace;
@@ -22,18 +22,13 @@ use tonic::{Request, Response, Status, Streaming};
 use super::api;
 use crate::edge::context::RequestContext;
 use crate::edge::listener;
-use crate::edge::quota::MemoryCharge;
+use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
 use crate::host::inbox::NodeHandle;
 use crate::host::session::FrameReceiver;
 use crate::service::Service;
 
 /// How long a new session may take to send its `Hello`.
 const HELLO_MAX: Duration = Duration::from_secs(10);
-
-/// A frame takes one of its token's pacing permits for every this many items. Up to `ITEMS_FREE`
-/// items take none.
-const ITEMS_PER_PERMIT: usize = 512;
-const ITEMS_FREE: usize = 16;
 
 #[derive(Clone)]
 pub struct WorkerGrpc(pub Arc<Service>);
@@ -119,9 +114,11 @@ async fn receive(
                 "worker authenticated"
             );
         }
-        if let (Some(quota), items @ 1..) = (&context.quota, frame_cost(&frame)) {
-            let _read = MemoryCharge::new(Some(quota), items * size_of::<AttemptReport>());
-            quota.token.pace(items.div_ceil(ITEMS_PER_PERMIT)).await;
+        if context.quota.is_some()
+            && matches!(frame, WorkerFrame::Hello(_) | WorkerFrame::Heartbeat { .. })
+        {
+            // These frames are small, but make the leader examine queues or leases.
+            take_turn(Party::Workers(context.principal()), SMALL_BYTES).await;
         }
         if node.send(Input::Worker { session, frame }).await.is_err() {
             return;
@@ -129,21 +126,6 @@ async fn receive(
     }
     // The host then drops the session's sender, which ends the response stream.
     let _stopping = node.send(Input::WorkerDisconnected { session }).await;
-}
-
-/// The cost of processing a frame, in items. It is 0 for the small frames of a busy worker.
-fn frame_cost(frame: &WorkerFrame) -> usize {
-    let many = |items: usize| if items > ITEMS_FREE { items } else { 0 };
-    match frame {
-        // These make the leader scan ready queues or leases.
-        WorkerFrame::Hello(Hello { tokens, .. }) | WorkerFrame::Heartbeat { tokens, .. } => {
-            1 + tokens.len() / 8
-        }
-        WorkerFrame::Reports(reports) => many(reports.len()),
-        WorkerFrame::Progress(attempts) => many(attempts.len()),
-        WorkerFrame::Started(attempts) => many(attempts.len() / 8),
-        WorkerFrame::Output { .. } | WorkerFrame::Save { .. } | WorkerFrame::Draining => 0,
-    }
 }
 
 /// The `Hello` must come first, once, and without a session id. Every later frame must name its

@@ -2,30 +2,34 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use dtask_client::api::ApiError;
 use dtask_client::net::WINDOW_BYTES;
 use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_server::TaskService;
+use futures_util::stream::FuturesOrdered;
 use futures_util::{Stream, StreamExt, stream};
 use prost::Message as _;
-use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{GrpcResult, api, unary};
 use crate::edge::listener;
 use crate::edge::quota::MemoryCharge;
-use crate::service::{BatchOrder, Service, batch_bytes, quota_exhausted};
+use crate::service::{BatchOrder, Service, batch_bytes};
 
 /// The batches of one `SubmitStream` in flight: enough to keep the log busy while responses travel,
 /// and too few for one client to fill the inbox.
 const STREAM_BATCHES_MAX: usize = 32;
 
-/// The total size of one `SubmitStream`'s batches in flight. With the next message, they take half
-/// of the node's limit for requests, so one client gets backpressure before any other is refused.
-const STREAM_BYTES_MAX: usize = limits::REQUESTS_BYTES_MAX / 2 - limits::MESSAGE_BYTES_MAX;
+/// The decoded size of its batches in flight above which a `SubmitStream` stops reading.
+const STREAM_BYTES_MAX: usize = limits::MESSAGE_BYTES_MAX;
+
+/// The eighths of its quota above which a token opens no `SubmitStream`. The streams that it has
+/// need the rest for their batches.
+const NEW_STREAM_EIGHTHS: usize = 4;
 
 #[derive(Clone)]
 pub struct TaskGrpc(pub Arc<Service>);
@@ -71,54 +75,54 @@ impl TaskService for TaskGrpc {
         request: Request<Streaming<v1::SubmitTasksRequest>>,
     ) -> GrpcResult<Self::SubmitStreamStream> {
         let api = api(&self.0, &request)?;
-        let quota = api.context().quota.clone();
-        let release = listener::request_releaser(&request);
-        // An admitted stream needs part of the quota for its batches.
-        if quota.as_ref().is_some_and(|tab| tab.token.is_half_spent()) {
-            return Err(quota_exhausted().into_status());
+        let (account, quota) = (api.context().account.clone(), api.context().quota.clone());
+        if let Some(quota) = &quota {
+            quota.account.check_held(NEW_STREAM_EIGHTHS).map_err(ApiError::from)?;
         }
-        let budget = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
-        let batches = request.into_inner().then(move |batch| {
-            let (budget, quota) = (budget.clone(), quota.clone());
-            async move {
-                let batch = batch?;
-                // Decoded, small tasks take many times their encoded size.
-                let read = batch_bytes(&batch);
-                let _while_it_waits = MemoryCharge::new(quota.as_ref(), read);
-                let bytes = batch.encoded_len().max(read).min(STREAM_BYTES_MAX);
-                let permit = budget.acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
-                let permit = permit.await.map_err(|_| ApiError::stopping().into_status())?;
-                Ok::<_, Status>((batch, permit))
-            }
-        });
         // Under backpressure, the client's data fills the HTTP/2 window.
-        let window = MemoryCharge::new(api.context().quota.as_ref(), WINDOW_BYTES as usize);
-        let mut order = BatchOrder::default();
-        let responses = batches.map(move |batch| {
+        let window = MemoryCharge::new(quota.as_ref(), WINDOW_BYTES as usize);
+        let (release, mut order) = (listener::request_releaser(&request), BatchOrder::default());
+        let mut submit = move |batch: Result<v1::SubmitTasksRequest, Status>| {
             let _as_long_as_the_stream = &window;
             let (api, release, turn) = (api.clone(), release.clone(), order.next_turn());
             // Spawned, because the stream is not polled while its client does not read, and a
-            // stalled batch that holds the pacer would block every other client's.
-            let mut batch = BatchTask(tokio::spawn(async move {
-                let (batch, _place) = batch?;
+            // stalled batch that holds a gate's permit would block every other client's.
+            BatchTask(tokio::spawn(async move {
+                let batch = batch?;
                 let bytes = MESSAGE_PREFIX_BYTES + batch.encoded_len();
                 let answer = api.submit_in_order(batch, turn).await;
                 release(bytes);
                 let answer = api.localize(answer.map_err(ApiError::into_status)?);
                 let held = answer.results.len() * size_of::<v1::SubmitResult>();
-                let charge = api
-                    .context()
-                    .quota
-                    .as_ref()
-                    .map(|tab| MemoryCharge::new(Some(tab), held + answer.encoded_len()));
+                let quota = api.context().quota.as_ref();
+                let charge = quota.map(|_| MemoryCharge::new(quota, held + answer.encoded_len()));
                 Ok((answer, charge))
-            }));
-            async move { batch.join().await }
-        });
-        let responses = responses.buffered(STREAM_BATCHES_MAX).map(|answer| {
-            answer
-                .unwrap_or_else(|_| Err(ApiError::stopping().into_status()))
-                .map(|(answer, _)| answer)
+            }))
+        };
+        let mut batches = request.into_inner().fuse();
+        let (mut in_flight, mut in_flight_bytes) = (FuturesOrdered::new(), 0);
+        let responses = stream::poll_fn(move |context| {
+            // A stream that stops reading has a batch in flight, whose response wakes it.
+            while in_flight.is_empty()
+                || (in_flight.len() < STREAM_BATCHES_MAX
+                    && in_flight_bytes < STREAM_BYTES_MAX
+                    && account.as_ref().is_none_or(|account| account.has_room_for_message()))
+            {
+                let Poll::Ready(Some(batch)) = batches.poll_next_unpin(context) else { break };
+                let bytes = batch.as_ref().map_or(0, batch_bytes);
+                let mut task = submit(batch);
+                in_flight_bytes += bytes;
+                in_flight.push_back(async move { (bytes, task.join().await) });
+            }
+            if in_flight.is_empty() && !batches.is_done() {
+                return Poll::Pending;
+            }
+            in_flight.poll_next_unpin(context).map(|next| {
+                let (bytes, answer) = next?;
+                in_flight_bytes -= bytes;
+                let answer = answer.unwrap_or_else(|_| Err(ApiError::stopping().into_status()));
+                Some(answer.map(|(answer, _charge)| answer))
+            })
         });
         Ok(Response::new(Box::pin(responses)))
     }

@@ -1,6 +1,7 @@
 //! Verifies that the history database belongs to this cluster and is up to date before it is read,
 //! so that another cluster's rows are never returned (P9.2).
 
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -72,10 +73,17 @@ impl Api {
         }
     }
 
-    /// The history reader, limited by the caller's quota. It does not verify the database.
+    /// The history reader, which queues as the caller's principal. It does not verify the database.
     pub(super) fn history_reader(&self) -> Option<&dyn HistoryRead> {
         let history = self.history.as_deref()?;
-        let limit = || history.with_quota(&self.context.quota.as_ref()?.token.history);
+        let limit = || {
+            let gate = self.context.account.as_ref()?.node.history.clone();
+            let principal = self.context.principal();
+            history.with_gate(Arc::new(move || {
+                let (gate, principal) = (gate.clone(), principal.clone());
+                Box::pin(async move { Box::new(gate.enter(principal, 1).await) as Box<dyn Send> })
+            }))
+        };
         Some(self.limited_history.get_or_init(limit).as_deref().unwrap_or(history))
     }
 

@@ -31,9 +31,10 @@ use tonic::{Response, Status};
 use forward::{ForwardKind, LeaderPool, TaskClient, task_client};
 
 use crate::convert::rejected;
+use crate::edge::account::Account;
 use crate::edge::context::RequestContext;
-use crate::edge::pacing::Pacer;
-use crate::edge::quota::TokenQuota;
+use crate::edge::gate::Gate;
+use crate::edge::turns::{self, Party, TURN_BYTES};
 use crate::host::inbox::{NodeHandle, NodeStopped};
 use crate::host::memory;
 use crate::host::status::NodeStatus;
@@ -44,10 +45,12 @@ pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
 pub use writes::bulk::REQUEST_ID_OF_BULK_MAX;
 pub(crate) use writes::order::BatchOrder;
-pub(crate) use writes::submit::{batch_bytes, quota_exhausted};
+pub(crate) use writes::submit::batch_bytes;
 
-/// The state that API requests to one node share. Connections to the leader belong to the tokio
-/// runtime that opened them, so each runtime has its own `Service`.
+/// Concurrent requests that scan all schedules. Each holds many parsed cron expressions of 4 KiB.
+const SCANS_MAX: u64 = 2;
+
+/// The state that the API requests to one port of a node share, on all I/O threads.
 pub struct Service {
     node: NodeHandle,
     status: Arc<NodeStatus>,
@@ -56,7 +59,8 @@ pub struct Service {
     counts: overview::counts::CountsCache,
     successes: overview::gauges::SuccessCache,
     leaders: LeaderPool,
-    pacer: Pacer,
+    /// Requests that scan all schedules.
+    scans: Gate,
     event_readers: Arc<Semaphore>,
 }
 
@@ -65,8 +69,10 @@ pub struct Service {
 #[derive(Clone)]
 pub struct Api {
     service: Arc<Service>,
+    /// Shadows the handle of the service, so that every request is charged to the caller.
+    node: NodeHandle,
     context: RequestContext,
-    /// The history reader that is limited by the caller's quota, created on first use.
+    /// The history reader that queues as the caller's principal, created on first use.
     limited_history: OnceLock<Option<Arc<dyn HistoryRead>>>,
 }
 
@@ -116,7 +122,7 @@ impl Service {
         let event_readers = Arc::new(Semaphore::new(reads::events::READERS_MAX));
         let (history_identity, counts) =
             (history_check::HistoryIdentity::default(), overview::counts::CountsCache::default());
-        let (successes, pacer) = (overview::gauges::SuccessCache::default(), Pacer::default());
+        let successes = overview::gauges::SuccessCache::default();
         Self {
             node,
             status,
@@ -125,7 +131,7 @@ impl Service {
             counts,
             successes,
             leaders,
-            pacer,
+            scans: Gate::new(SCANS_MAX, 1),
             event_readers,
         }
     }
@@ -146,7 +152,8 @@ impl Service {
     }
 
     pub fn api(self: &Arc<Self>, context: RequestContext) -> Api {
-        Api { service: self.clone(), context, limited_history: OnceLock::new() }
+        let node = self.node.charged_to(context.principal());
+        Api { service: self.clone(), node, context, limited_history: OnceLock::new() }
     }
 
     /// The API for readiness checks and other public requests, which have no caller.
@@ -164,6 +171,12 @@ impl Api {
     /// the node may have applied the revocation together with the data.
     pub(crate) fn recheck_token(&self) -> Result<(), ApiError> {
         self.status.authenticator().recheck(&self.context.caller)
+    }
+
+    /// Waits for the caller's turn at expensive work. Parsing a cron expression or a workflow, or
+    /// suggesting a time zone, can take milliseconds, and a batch can have 10,000 of them.
+    async fn take_turn(&self) {
+        turns::take_turn(Party::Clients(self.context.principal()), TURN_BYTES).await;
     }
 
     /// Wraps a message for forwarding to the leader on the caller's behalf.
@@ -205,7 +218,7 @@ impl Api {
 
     /// The caller as the Raft log records it. Fails for an anonymous write on a secured cluster.
     fn checked_principal(&self, request: &Request) -> Result<Option<Arc<Principal>>, ApiError> {
-        let by = self.context.principal();
+        let by = self.context.actor();
         if by.is_none() && request.is_write() && self.status.authenticator().tls().is_some() {
             return Err(ApiError::internal(
                 "internal error: a write request on a secured cluster has no authenticated \
@@ -219,11 +232,11 @@ impl Api {
     /// the event loop build a reply of 1 MB.
     async fn ask_with_permit(
         &self,
-        quota: &TokenQuota,
+        account: &Account,
         by: Option<Arc<Principal>>,
         request: Request,
     ) -> Result<Reply, NodeStopped> {
-        let turn = quota.request_permit().await;
+        let turn = account.replies.acquire().await;
         if !matches!(request, Request::Wait { .. }) {
             return self.node.request_as(by, request).await;
         }
@@ -265,7 +278,7 @@ impl Api {
         let is_light =
             matches!(request, Request::Mutate(Mutation::Claim { .. }) | Request::Cluster);
         let reply = match self.context.quota.as_ref().filter(|_| !is_light) {
-            Some(quota) => Box::pin(self.ask_with_permit(&quota.token, by, request)).await,
+            Some(quota) => Box::pin(self.ask_with_permit(&quota.account, by, request)).await,
             None => self.node.request_as(by, request).await,
         };
         if reads {

@@ -21,6 +21,11 @@ pub(super) struct MessageLengths {
 }
 
 impl PrefixParser {
+    /// The bytes that the current message has announced and that have not arrived yet.
+    pub(super) const fn remaining(&self) -> usize {
+        self.remaining
+    }
+
     pub(super) fn read(&mut self, mut bytes: &[u8]) -> MessageLengths {
         let mut lengths = MessageLengths::default();
         loop {

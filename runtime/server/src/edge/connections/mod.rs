@@ -1,4 +1,4 @@
-//! Limits a node's connections and request memory, so that clients cannot take the resources that
+//! Limits a node's connections, so that clients cannot take the resources that
 //! its Raft log, peers and workers need.
 //!
 //! A node stops if it cannot open its next log file, so [`FILES_RESERVED`] file descriptors are
@@ -6,7 +6,7 @@
 //! A half-sent request counts as idle; peers and workers always have an open stream and never do.
 //! Clients may keep two thirds of the connections active, and then get [`Overloaded`].
 //!
-//! Each access token also has a quota, so it cannot lock out the administrator who revokes it.
+//! The limiter also opens each caller's byte account, and closes connections that overdraw it.
 
 mod accept;
 mod messages;
@@ -18,24 +18,23 @@ mod unauthenticated;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use dtask_client::api::{ApiError, Reason};
+use dtask_client::api::ApiError;
 use dtask_core::grant::Role;
-use dtask_core::limits::{
-    CONNECTIONS_MAX, FILES_RESERVED, REQUESTS_BYTES_MAX, TOKEN_HELD_BYTES_MAX,
-};
+use dtask_core::limits::{CONNECTIONS_MAX, FILES_RESERVED};
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
-use tonic::Code;
 
+use crate::edge::account::{Account, NodeBudget};
 use crate::edge::authn::Authenticator;
 use crate::edge::authz::Permission;
 use crate::edge::context::{Caller, FORWARDED, RequestContext};
-use crate::edge::quota::{ConnectionQuota, TokenQuota};
+use crate::edge::quota::ConnectionQuota;
 
-pub use accept::{accept, accept_admin, handshake};
+pub use crate::edge::overloaded::Overloaded;
+pub use accept::{AcceptedStream, LimitedStream, accept, accept_admin, handshake};
 pub use request::{AdmissionLayer, AdmittedRequest, RequestBody, RequestClass, ResponseBody};
 
 /// The fewest connections with which a node can serve its peers, a worker and a client.
@@ -43,9 +42,6 @@ const CONNECTIONS_MIN: usize = 32;
 
 /// Connections that non-admin tokens can never keep active.
 const CONNECTIONS_RESERVED: usize = 4;
-/// Request bytes that administrators may use above the node's limit.
-const BYTES_RESERVED: usize = 1 << 20;
-const TOKEN_REQUEST_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
 
 /// How long responses get to be sent before a revoked token's connection is closed.
 const CLOSE_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
@@ -65,11 +61,8 @@ pub struct ConnectionLimiter {
     freed: Notify,
     /// Connections with an active client request.
     active_clients: AtomicUsize,
-    /// Bytes of requests that are being received or processed.
-    bytes: AtomicUsize,
-    quotas: quotas::ByToken<TokenQuota>,
-    /// Notified when a token exceeds its memory quota.
-    quota_exceeded: Arc<Notify>,
+    budget: Arc<NodeBudget>,
+    accounts: quotas::ByToken<Account>,
     /// Connections with any active request.
     active: AtomicUsize,
     /// The next second, counted from `started`, in which a refusal may be logged.
@@ -87,6 +80,7 @@ struct ConnectionTable {
 /// The limiter's record of one connection.
 #[derive(Debug)]
 pub struct Connection {
+    id: u64,
     limiter: Arc<ConnectionLimiter>,
     /// Active requests: all of them, and those of clients.
     active: AtomicUsize,
@@ -101,21 +95,8 @@ pub struct Connection {
     /// The access tokens that have been used on this connection.
     callers: Mutex<Vec<Caller>>,
     quotas: quotas::ByToken<ConnectionQuota>,
-}
-
-/// The limit that made the node refuse a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overloaded {
-    /// This many connections have active requests.
-    Connections(usize),
-    /// The node's limit on request bytes.
-    Bytes,
-    /// The token's limit on request bytes.
-    Share,
-    /// The token has nearly used up its memory quota.
-    Held,
-    /// The token has this many log and event streams.
-    Streams(usize),
+    /// The account of callers without a quota, opened on first use.
+    account: OnceLock<Arc<Account>>,
 }
 
 /// The connection limit for each of `nodes` nodes in a process that may open `files` files. `None`
@@ -142,9 +123,8 @@ impl ConnectionLimiter {
             unauthenticated: Mutex::default(),
             freed: Notify::new(),
             active_clients: AtomicUsize::new(0),
-            bytes: AtomicUsize::new(0),
-            quotas: Mutex::default(),
-            quota_exceeded: Arc::default(),
+            budget: NodeBudget::new(),
+            accounts: Mutex::default(),
             active: AtomicUsize::new(0),
             next_log_second: AtomicU64::new(0),
             proxy_permits: Arc::new(Semaphore::new(connections_max * 2 / 3)),
@@ -159,7 +139,7 @@ impl ConnectionLimiter {
     pub(crate) async fn run_evictions(&self) {
         let shed = async {
             loop {
-                self.quota_exceeded.notified().await;
+                self.budget.exceeded.notified().await;
                 self.shed();
                 // `shed` scans all connections, so it is rate-limited.
                 tokio::time::sleep(SHED_INTERVAL).await;
@@ -179,7 +159,7 @@ impl ConnectionLimiter {
                     connection.evict();
                 }
             }
-            self.drop_unused_quotas();
+            self.close_unused_accounts();
             let _or_some_expire = tokio::time::timeout(EXPIRY_INTERVAL, changes.changed()).await;
         }
     }
@@ -189,7 +169,11 @@ impl ConnectionLimiter {
     }
 
     fn register(self: &Arc<Self>) -> (u64, Arc<Connection>) {
+        let mut registry = self.registry();
+        registry.last_id += 1;
+        let id = registry.last_id;
         let connection = Arc::new(Connection {
+            id,
             limiter: self.clone(),
             active: AtomicUsize::new(0),
             active_clients: AtomicUsize::new(0),
@@ -199,10 +183,8 @@ impl ConnectionLimiter {
             is_node: AtomicBool::new(false),
             callers: Mutex::default(),
             quotas: Mutex::default(),
+            account: OnceLock::new(),
         });
-        let mut registry = self.registry();
-        registry.last_id += 1;
-        let id = registry.last_id;
         registry.connections.insert(id, connection.clone());
         (id, connection)
     }
@@ -256,36 +238,12 @@ impl ConnectionLimiter {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) const fn connections_max(&self) -> usize {
-        self.connections_max
-    }
-
     fn clients_max(&self) -> usize {
         self.connections_max * 2 / 3
     }
 
     fn now(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// Counts `bytes` of a request against the node's and the token's limits.
-    fn charge(&self, bytes: usize, context: &RequestContext) -> Result<(), Overloaded> {
-        let add = |to: &AtomicUsize| to.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let (all, share) =
-            (add(&self.bytes), context.quota.as_ref().map(|quota| add(&quota.token.request_bytes)));
-        let most = REQUESTS_BYTES_MAX + if context.caller.is_admin() { BYTES_RESERVED } else { 0 };
-        if all <= most && share <= Some(TOKEN_REQUEST_BYTES_MAX) {
-            return Ok(());
-        }
-        self.release(bytes, context);
-        Err(if all <= most { Overloaded::Share } else { Overloaded::Bytes })
-    }
-
-    fn release(&self, bytes: usize, context: &RequestContext) {
-        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if let Some(quota) = &context.quota {
-            quota.token.request_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        }
     }
 
     /// Allows one log line per second, so that refused requests cannot fill the disk.
@@ -361,7 +319,8 @@ impl Connection {
                 tracing::warn!(%method, path, why = fault.0.detail, "request denied");
             }
         })?;
-        context.quota = self.quota(&context.caller);
+        context.principal = context.caller.principal(self.id, headers);
+        self.attach_account(&mut context);
         let caller = &context.caller;
         let is_privileged = matches!(permission, Permission::Unscoped(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| is_privileged && !forwarded) {
@@ -379,35 +338,5 @@ impl Connection {
     fn evict(&self) {
         self.evicted.store(true, Ordering::Release);
         self.waker.wake();
-    }
-}
-
-impl From<Overloaded> for ApiError {
-    fn from(crowded: Overloaded) -> Self {
-        let detail = match crowded {
-            Overloaded::Connections(count) => format!(
-                "this node has reached its limit of {count} client connections with requests in \
-                 progress; retry later, or use another node"
-            ),
-            Overloaded::Share => format!(
-                "this access token has reached its quota of {} MiB for requests in progress; retry \
-                 later",
-                TOKEN_REQUEST_BYTES_MAX >> 20
-            ),
-            Overloaded::Held => format!(
-                "requests in progress and unread responses use nearly all of this access token's \
-                 {} MiB memory quota; retry later, or give each client its own token",
-                TOKEN_HELD_BYTES_MAX >> 20
-            ),
-            Overloaded::Streams(count) => format!(
-                "this access token has reached its quota of {count} log and event streams on this \
-                 node; use another node, or give each client its own token"
-            ),
-            Overloaded::Bytes => format!(
-                "this node has reached its limit of {} MiB for requests in progress; retry later",
-                REQUESTS_BYTES_MAX >> 20
-            ),
-        };
-        Self::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
     }
 }

@@ -1,5 +1,5 @@
-//! Creates and enforces the quota of each access token. Admin tokens have none, so that they can
-//! always revoke another token.
+//! Opens each caller's account, and enforces the quotas of access tokens. Admin tokens have none, so
+//! that they can always revoke another token.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -9,8 +9,9 @@ use dtask_core::grant::Role;
 use dtask_core::limits::{TOKEN_HELD_BYTES_MAX, TOKEN_STREAMS_MAX, WORKERS_HELD_BYTES_MAX};
 
 use super::{Connection, ConnectionLimiter};
-use crate::edge::context::Caller;
-use crate::edge::quota::{ConnectionQuota, TokenQuota};
+use crate::edge::account::Owner;
+use crate::edge::context::{Caller, RequestContext};
+use crate::edge::quota::ConnectionQuota;
 
 pub(super) type ByToken<T> = Mutex<BTreeMap<Box<str>, Arc<T>>>;
 
@@ -19,25 +20,38 @@ pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Connection {
+    /// Gives an authenticated request its account, and its quota if it has one.
+    pub(super) fn attach_account(&self, context: &mut RequestContext) {
+        context.quota = self.quota(&context.caller);
+        // All callers of one cluster that have no quota are anonymous, or all are administrators.
+        let owner = if context.caller.is_admin() { Owner::Admin } else { Owner::Anonymous };
+        let account = match &context.quota {
+            Some(quota) => &quota.account,
+            None => self.account.get_or_init(|| self.limiter.budget.open(owner)),
+        };
+        context.account = Some(account.clone());
+    }
+
     /// The caller's quota on this connection, created on first use. `None` if it has no quota.
     pub(super) fn quota(&self, caller: &Caller) -> Option<Arc<ConnectionQuota>> {
         let Caller::Token(holder) = caller else { return None };
         if caller.is_admin() {
             return None;
         }
-        let (name, limiter, mut tabs) = (&holder.principal.name, &self.limiter, lock(&self.quotas));
-        if let Some(tab) = tabs.get(name) {
-            return Some(tab.clone());
+        let (name, limiter, mut quotas) =
+            (&holder.principal.name, &self.limiter, lock(&self.quotas));
+        if let Some(quota) = quotas.get(name) {
+            return Some(quota.clone());
         }
         let is_worker = holder.grant.role == Role::Worker;
         let held_max = if is_worker { WORKERS_HELD_BYTES_MAX } else { TOKEN_HELD_BYTES_MAX };
         let new =
-            || TokenQuota::new(held_max, limiter.streams_max(), limiter.quota_exceeded.clone());
-        let tab = ConnectionQuota::new(
-            lock(&limiter.quotas).entry(name.clone()).or_insert_with(new).clone(),
+            || limiter.budget.open(Owner::Token { held_max, streams_max: limiter.streams_max() });
+        let quota = ConnectionQuota::new(
+            lock(&limiter.accounts).entry(name.clone()).or_insert_with(new).clone(),
         );
-        tabs.insert(name.clone(), tab.clone());
-        Some(tab)
+        quotas.insert(name.clone(), quota.clone());
+        Some(quota)
     }
 }
 
@@ -47,16 +61,16 @@ impl ConnectionLimiter {
         TOKEN_STREAMS_MAX.min(self.clients_max() / 2)
     }
 
-    pub(super) fn drop_unused_quotas(&self) {
-        lock(&self.quotas).retain(|_, quota| Arc::strong_count(quota) > 1);
+    pub(super) fn close_unused_accounts(&self) {
+        lock(&self.accounts).retain(|_, account| Arc::strong_count(account) > 1);
     }
 
     /// Evicts the largest connections of each token that exceeds its quota, until the rest fit.
     pub(super) fn shed(&self) {
-        let mut over = lock(&self.quotas).clone();
-        over.retain(|_, quota| quota.excess() > 0);
-        for (token, quota) in over {
-            let mut excess = quota.excess();
+        let mut over = lock(&self.accounts).clone();
+        over.retain(|_, account| account.excess() > 0);
+        for (token, account) in over {
+            let mut excess = account.excess();
             let held = |connection: &Arc<Connection>| {
                 Some((lock(&connection.quotas).get(&token)?.held(), connection.clone()))
             };

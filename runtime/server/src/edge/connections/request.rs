@@ -1,12 +1,12 @@
 //! Tracks one request from admission until its response is sent, and charges its memory to the
-//! node's limits and the token's quota.
+//! caller's account.
 //!
 //! A request becomes *active* once its body is complete or its response has begun. Until then, its
 //! connection counts as idle and can be evicted.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
 
@@ -28,17 +28,17 @@ use tower::{Layer, Service};
 use super::messages::PrefixParser;
 use super::quotas::lock;
 use super::{Connection, Overloaded};
+use crate::edge::account::Reservation;
 use crate::edge::authz::{self, Permission};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::{ConnectionQuota, MemoryCharge};
+use crate::edge::turns::{Party, take_turn};
 
 /// The fixed memory cost of a request: its task, stream and headers.
 const REQUEST_BYTES: usize = 8 << 10;
 
-/// A token's gRPC message up to this size is decoded at once. A larger one needs one pacing permit
-/// for every `PERMIT_BYTES`.
-const UNPACED_BYTES_MAX: usize = 1 << 10;
-const PERMIT_BYTES: usize = 4 << 10;
+/// A message up to this size is decoded at once. A larger one waits for its turn.
+const UNPACED_BYTES_MAX: usize = 4 << 10;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -86,8 +86,8 @@ pub struct AdmittedRequest {
     held: Mutex<MemoryCharge>,
     _stream_permit: Option<OwnedSemaphorePermit>,
     active: AtomicBool,
-    /// The request bytes that count against the node's limit.
-    bytes: AtomicUsize,
+    /// `None` for an internal request.
+    reservation: Option<Reservation>,
     refused: OnceLock<Overloaded>,
 }
 
@@ -98,14 +98,12 @@ impl AdmittedRequest {
         kind: RequestClass,
         context: RequestContext,
     ) -> Result<Arc<Self>, Overloaded> {
-        if kind != RequestClass::Internal
-            && context.quota.as_ref().is_some_and(|quota| quota.token.is_nearly_spent())
-        {
-            return Err(Overloaded::Held);
+        if let Some(quota) = context.quota.as_ref().filter(|_| kind != RequestClass::Internal) {
+            quota.check_room()?;
         }
         let streams = context.quota.as_ref().filter(|_| kind == RequestClass::Stream);
         let permit =
-            streams.map(|quota| quota.token.streams.clone().try_acquire_owned()).transpose();
+            streams.map(|quota| quota.account.streams.clone().try_acquire_owned()).transpose();
         let permit = permit.map_err(|_| Overloaded::Streams(connection.limiter.streams_max()))?;
         Ok(Self::with(connection, kind, context, permit))
     }
@@ -120,11 +118,12 @@ impl AdmittedRequest {
         let is_own = kind == RequestClass::Stream || !connection.is_node.load(Ordering::Relaxed);
         if !is_own {
             // Memory held here counts against the quota, but never closes the shared connection.
-            context.quota = context.quota.map(|quota| ConnectionQuota::new(quota.token.clone()));
+            context.quota = context.quota.map(|quota| ConnectionQuota::new(quota.account.clone()));
         }
         let quota = context.quota.clone().filter(|_| is_own);
         let held = Mutex::new(MemoryCharge::new(quota.as_ref(), REQUEST_BYTES));
-        let (active, bytes, refused) = Default::default();
+        let account = context.account.clone().filter(|_| kind != RequestClass::Internal);
+        let (active, refused) = Default::default();
         Arc::new(Self {
             connection,
             context,
@@ -133,7 +132,7 @@ impl AdmittedRequest {
             held,
             _stream_permit,
             active,
-            bytes,
+            reservation: account.map(Reservation::new),
             refused,
         })
     }
@@ -164,9 +163,9 @@ impl AdmittedRequest {
 
     /// Releases the bytes of a stream's messages that have been processed.
     pub(crate) fn release(&self, bytes: usize) {
-        let take = |held: usize| Some(held.saturating_sub(bytes));
-        let held = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        self.connection.limiter.release(held.unwrap_or_default().min(bytes), &self.context);
+        if let Some(reservation) = &self.reservation {
+            reservation.shrink(bytes);
+        }
     }
 
     /// Checks and charges the announced length of the next gRPC message.
@@ -190,22 +189,26 @@ impl AdmittedRequest {
         };
         // Thousands of messages can be announced before the limiter closes any connection.
         let mut held = lock(&self.held);
-        if bytes > REQUEST_BYTES.max(held.bytes()) && quota.token.excess() > 0 {
+        if bytes > REQUEST_BYTES.max(held.bytes()) && quota.account.excess() > 0 {
             return Err(overloaded_status(self.refuse(Overloaded::Held)));
         }
         held.raise_to(REQUEST_BYTES + bytes);
         Ok(())
     }
 
-    fn charge(&self, bytes: usize) -> Result<(), Overloaded> {
-        if self.is_client() {
-            self.connection
-                .limiter
-                .charge(bytes, &self.context)
-                .map_err(|crowded| self.refuse(crowded))?;
-            self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        }
-        Ok(())
+    fn reserve(&self, bytes: usize) -> Result<(), Status> {
+        let Some(reservation) = &self.reservation else { return Ok(()) };
+        reservation.grow(bytes).map_err(|limit| overloaded_status(self.refuse(limit)))
+    }
+
+    /// Starts to wait for a turn to decode `bytes`, if they need one. Peers never wait.
+    fn decoding_turn(&self, bytes: usize) -> Option<JoinHandle<()>> {
+        let is_paced = self.is_client() || self.context.quota.is_some();
+        (is_paced && bytes > UNPACED_BYTES_MAX).then(|| {
+            let party = if self.is_client() { Party::Clients } else { Party::Workers };
+            // In its own task, because a stream that is not polled must not keep a permit.
+            tokio::spawn(take_turn(party(self.context.principal()), bytes as u64))
+        })
     }
 
     fn refuse(&self, crowded: Overloaded) -> Overloaded {
@@ -224,14 +227,13 @@ impl AdmittedRequest {
 
 impl Drop for AdmittedRequest {
     fn drop(&mut self) {
-        self.connection.limiter.release(*self.bytes.get_mut(), &self.context);
         if *self.active.get_mut() {
             self.connection.deactivate(self.is_client());
         }
     }
 }
 
-/// A request body that is charged, paced and timed out as it arrives.
+/// A request body that is reserved before it arrives, and is paced and timed out.
 pub struct RequestBody<B> {
     body: B,
     call: Arc<AdmittedRequest>,
@@ -239,14 +241,33 @@ pub struct RequestBody<B> {
     deadline: Option<Pin<Box<Sleep>>>,
     /// `None` unless the request is gRPC.
     messages: Option<PrefixParser>,
-    /// The last frame of a large message, held until it gets its pacing permits. Decoding 500 kB
-    /// can take 100 ms.
-    paced: Option<(Frame<Bytes>, JoinHandle<()>)>,
+    /// Bytes that are reserved and have not arrived yet.
+    announced: usize,
+    /// The bytes of an HTTP body so far. They are decoded when the body ends.
+    undecoded: usize,
+    /// The last frame of a large message, or the end of a large HTTP body, held until it is its turn
+    /// to be decoded. Decoding 500 kB can take 100 ms.
+    paced: Option<(Option<Frame<Bytes>>, JoinHandle<()>)>,
 }
 
-impl<B> RequestBody<B> {
+impl<B: Body> RequestBody<B> {
     pub const fn new(body: B, call: Arc<AdmittedRequest>) -> Self {
-        Self { body, call, deadline: None, messages: None, paced: None }
+        Self { body, call, deadline: None, messages: None, announced: 0, undecoded: 0, paced: None }
+    }
+
+    /// Reserves the bytes that have just `arrived`, and the rest of their message if its length is
+    /// known. A message that has begun is then never refused in favor of a later one.
+    fn reserve(&mut self, arrived: usize) -> Result<(), Status> {
+        let rest = match &self.messages {
+            Some(messages) => messages.remaining(),
+            None => usize::try_from(self.body.size_hint().lower()).unwrap_or(usize::MAX),
+        };
+        // A message that is too large gets a permanent error from its decoder instead.
+        let rest = if rest > MESSAGE_BYTES_MAX { 0 } else { rest };
+        let needed = (arrived + rest).saturating_sub(self.announced);
+        self.call.reserve(needed)?;
+        self.announced = self.announced + needed - arrived;
+        Ok(())
     }
 }
 
@@ -265,7 +286,7 @@ where
         let this = self.get_mut();
         if let Some((_, turn)) = &mut this.paced {
             let _or_the_node_stops = ready!(Pin::new(turn).poll(context));
-            return Poll::Ready(this.paced.take().map(|(frame, _)| Ok(frame)));
+            return Poll::Ready(this.paced.take().and_then(|(frame, _)| frame).map(Ok));
         }
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
             // A request that is already active is a stream, which may be idle.
@@ -277,27 +298,25 @@ where
             ready!(patience.as_mut().poll(context));
             return Poll::Ready(Some(Err(Box::new(io::Error::from(ErrorKind::TimedOut)))));
         };
-        let Some(frame) = frame.transpose().map_err(Into::<Error>::into)? else {
-            this.call.activate().map_err(overloaded_status)?;
-            return Poll::Ready(None);
+        let frame = frame.transpose().map_err(Into::<Error>::into)?;
+        let data = frame.as_ref().and_then(Frame::data_ref).map_or(&[][..], |data| data);
+        let complete = if let Some(messages) = &mut this.messages {
+            let lengths = messages.read(data);
+            this.call.expect_message(lengths.longest)?;
+            lengths.completed
+        } else {
+            this.undecoded += data.len();
+            if frame.is_none() { std::mem::take(&mut this.undecoded) } else { 0 }
         };
-        let data = frame.data_ref().map_or(&[][..], |data| data);
-        this.call.charge(data.len()).map_err(overloaded_status)?;
-        let lengths =
-            this.messages.as_mut().map(|messages| messages.read(data)).unwrap_or_default();
-        this.call.expect_message(lengths.longest)?;
-        if this.body.is_end_stream() {
+        this.reserve(data.len())?;
+        if frame.is_none() || this.body.is_end_stream() {
             this.call.activate().map_err(overloaded_status)?;
         }
-        if let Some(quota) =
-            this.call.context.quota.as_ref().filter(|_| lengths.completed > UNPACED_BYTES_MAX)
-        {
-            // In its own task, because a stream that is not polled must not keep the permits.
-            let (share, turns) = (quota.token.clone(), lengths.completed.div_ceil(PERMIT_BYTES));
-            this.paced = Some((frame, tokio::spawn(async move { share.pace(turns).await })));
-            return Pin::new(this).poll_frame(context);
-        }
-        Poll::Ready(Some(Ok(frame)))
+        let Some(turn) = this.call.decoding_turn(complete) else {
+            return Poll::Ready(frame.map(Ok));
+        };
+        this.paced = Some((frame, turn));
+        Pin::new(this).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,8 +1,10 @@
 //! Tests of the connection limiter without sockets.
 
 use dtask_core::grant::TokenGrant;
+use dtask_core::limits::TOKEN_HELD_BYTES_MAX;
 
 use super::*;
+use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::quota::MemoryCharge;
 
 fn holder(name: &str, role: Role) -> Caller {
@@ -22,7 +24,9 @@ fn holder(name: &str, role: Role) -> Caller {
 }
 
 fn context(connection: &Connection, caller: &Caller) -> RequestContext {
-    RequestContext { quota: connection.quota(caller), ..RequestContext::new(caller.clone()) }
+    let mut context = RequestContext::new(caller.clone());
+    connection.attach_account(&mut context);
+    context
 }
 
 #[test]
@@ -69,7 +73,12 @@ fn one_token_cannot_starve_others_or_an_administrator() {
     let limiter = ConnectionLimiter::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Worker));
     let admin = holder("ops", Role::Admin);
-    let weigh = |bytes, caller| limiter.charge(bytes, &context(&limiter.register().1, caller));
+    let mut reservations = Vec::new();
+    let mut weigh = |bytes, caller| {
+        let account = context(&limiter.register().1, caller).account.expect("it was attached");
+        let reservation = Reservation::new(account);
+        reservation.grow(bytes).map(|()| reservations.push(reservation))
+    };
     assert_eq!(weigh(TOKEN_REQUEST_BYTES_MAX, &thief), Ok(()));
     assert_eq!(weigh(1, &thief), Err(Overloaded::Share));
     assert_eq!(weigh(TOKEN_REQUEST_BYTES_MAX, &other), Ok(()));

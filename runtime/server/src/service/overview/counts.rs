@@ -73,7 +73,7 @@ impl Api {
         if let Some(response) = kept(&self.counts) {
             return Ok(response);
         }
-        let _permit = self.pacer.scan_permit().await;
+        let _permit = self.scans.enter(self.context.principal(), 1).await;
         let mut counts = FireCounter::new(stretches);
         let mut ahead = UpcomingTasks { api: self, stale: request.stale, cursor: None, fetched: 0 };
         loop {
@@ -259,7 +259,7 @@ mod tests {
         }
     }
 
-    /// gRPC runs on the node's thread, where a 1 s stall would cost a leader its term.
+    /// A 1 s stall of an I/O thread would delay all of its connections.
     #[test]
     fn expanding_one_schedule_yields_regularly() {
         let stretches = Intervals { from: 0, step: 60_000_000, len: 60 };

@@ -26,7 +26,6 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::convert::spec::{dst_policies, invalid_fields};
-use crate::edge::pacing::Pacer;
 use crate::service::page::PagePosition;
 use crate::service::{Api, page, unexpected_reply};
 
@@ -54,13 +53,13 @@ impl Api {
         };
         let from = from.map(Timestamp::from_micros).max(after.map(|(at, _)| at));
         let to = to.map(Timestamp::from_micros);
-        let _permit = self.pacer.scan_permit().await;
+        let _permit = self.scans.enter(self.context.principal(), 1).await;
         let mut queue = FireQueue { from, ..FireQueue::default() };
         let mut ahead = UpcomingTasks { api: self, stale: request.stale, cursor: None, fetched: 0 };
         let mut more = request.task_id.is_empty();
         if !more {
             let named = self.live_tasks(&request.task_id, request.stale).await?;
-            queue.add_all(named, &self.pacer).await;
+            queue.add_all(named, self).await;
         }
         let mut response = v1::ListFiresResponse::default();
         let mut last = None;
@@ -74,11 +73,11 @@ impl Api {
                 }
                 let (tasks, capped) = ahead.fetch(limit).await?;
                 response.partial |= capped;
-                queue.add_all(tasks, &self.pacer).await;
+                queue.add_all(tasks, self).await;
                 more = ahead.cursor.is_some_and(|(at, _)| to.is_none_or(|to| at < to));
             }
             if let Some((_, (_, FireSource::Calendar(..)))) = queue.tasks.first_key_value() {
-                self.pacer.wait().await;
+                self.take_turn().await;
             }
             let Some((time, fire)) = queue.next() else { break };
             if to.is_some_and(|to| time.0 >= to) {
@@ -121,7 +120,7 @@ impl Api {
         &self,
         request: &v1::ExplainCronRequest,
     ) -> Result<v1::ExplainCronResponse, ApiError> {
-        self.pacer.wait().await;
+        self.take_turn().await;
         let count = request.count.unwrap_or(COUNT_DEFAULT);
         if count > COUNT_MAX {
             let detail = format!("too many fire times ({count})");
@@ -259,14 +258,14 @@ impl FireQueue {
         first.is_none_or(|first| place.is_none_or(|place| first > place))
     }
 
-    async fn add_all(&mut self, tasks: Vec<TaskView>, pacer: &Pacer) {
+    async fn add_all(&mut self, tasks: Vec<TaskView>, api: &Api) {
         for task in tasks {
             if task
                 .recurrence
                 .as_ref()
                 .is_some_and(|it| matches!(it.rule, RecurrenceRule::Cron { .. }))
             {
-                pacer.wait().await;
+                api.take_turn().await;
             }
             self.add(task);
         }

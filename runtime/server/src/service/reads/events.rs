@@ -41,7 +41,7 @@ impl Api {
             .context
             .quota
             .as_ref()
-            .map(|quota| quota.token.events.clone().try_acquire_owned())
+            .map(|quota| quota.account.events.clone().try_acquire_owned())
             .transpose();
         let (Ok(permit), Ok(own)) = (self.event_readers.clone().try_acquire_owned(), own) else {
             let detail = format!(

@@ -11,6 +11,7 @@ use dtask_proto::v1;
 
 use crate::convert::rejected;
 use crate::convert::views;
+use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
 use crate::service::forward::{ForwardKind, TaskClient};
 use crate::service::{Api, NotServed, unexpected_reply};
 
@@ -32,9 +33,9 @@ impl Api {
         let id: Box<str> = request.id.as_str().into();
         let wait_request = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
         let waited = tokio::time::timeout(timeout, self.ask(wait_request)).await;
-        if let Some(quota) = &self.context.quota {
+        if self.context.quota.is_some() {
             // Thousands of waits can end at once, each with a response of 1 MB.
-            quota.token.pace(1).await;
+            take_turn(Party::Clients(self.context.principal()), SMALL_BYTES).await;
         }
         match waited {
             Ok(Ok(Reply::Task(view))) => {

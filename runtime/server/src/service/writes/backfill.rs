@@ -14,11 +14,10 @@ use dtask_proto::v1;
 use super::single::checked_request_id;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::edge::pacing::Pacer;
 use crate::service::forward::TaskClient;
 use crate::service::{Api, NotServed};
 
-/// Fire times that are computed between two yields, because this may run on the node's thread.
+/// Fire times that are computed between two yields, because other connections share the thread.
 const YIELD_EVERY: u32 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +58,7 @@ impl Api {
         self.check_task_scope(&asked.id).await?;
         let dry_run = mutation(Some(BackfillRange { dry_run: true, ..range }));
         let mut task = self.mutate_live_view(&asked.id, dry_run).await?;
-        let mut counted = count_fires(&task, &self.pacer).await;
+        let mut counted = count_fires(&task, || self.take_turn()).await;
         if let Some(FireCount { count, last }) = counted
             && count > limits::BACKFILL_FIRES_MAX
         {
@@ -68,7 +67,7 @@ impl Api {
         if !asked.dry_run {
             task = self.mutate_live_view(&asked.id, mutation(Some(range))).await?;
             // Count again, because another fire time may have passed meanwhile.
-            counted = count_fires(&task, &self.pacer).await;
+            counted = count_fires(&task, || self.take_turn()).await;
         }
         let mut task = views::task(task);
         if let (Some(backfill), Some(FireCount { count, last })) = (&mut task.backfill, counted) {
@@ -117,9 +116,9 @@ fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<BackfillRange>, ApiEr
 }
 
 /// Counts the remaining fire times of a task's backfill, up to one more than the limit.
-async fn count_fires(task: &TaskView, pacer: &Pacer) -> Option<FireCount> {
+async fn count_fires<F: Future>(task: &TaskView, take_turn: impl Fn() -> F) -> Option<FireCount> {
     let (backfill, recurrence) = (task.backfill?, task.recurrence.as_ref()?);
-    pacer.wait().await;
+    take_turn().await;
     let clockwork = ParsedRule::new(&recurrence.rule).ok()?;
     let clock = FireTimes::new(&clockwork, &recurrence.details);
     let mut fires = FireCount { count: 1, last: backfill.next };
@@ -129,7 +128,7 @@ async fn count_fires(task: &TaskView, pacer: &Pacer) -> Option<FireCount> {
     {
         fires = FireCount { count: fires.count + 1, last: next };
         if fires.count.is_multiple_of(YIELD_EVERY) || !recurrence.details.except.is_empty() {
-            pacer.wait().await;
+            take_turn().await;
         }
     }
     Some(fires)
@@ -189,13 +188,12 @@ mod tests {
                 (most * 60, most, (most - 1) * 60),
                 (i64::from(u32::MAX), most + 1, most * 60),
             ] {
-                let counted =
-                    count_fires(&backfilled(rule.clone(), 0, end), &Pacer::default()).await;
+                let counted = count_fires(&backfilled(rule.clone(), 0, end), || async {}).await;
                 let counted = counted.map(|it| (i64::from(it.count), it.last));
                 assert_eq!(counted, Some((count, Timestamp::from_seconds(last))), "{rule:?}");
             }
         }
-        assert_eq!(count_fires(&task(TaskStatus::Waiting), &Pacer::default()).await, None);
+        assert_eq!(count_fires(&task(TaskStatus::Waiting), || async {}).await, None);
     }
 
     #[test]

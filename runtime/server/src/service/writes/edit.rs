@@ -38,7 +38,7 @@ impl Api {
         let id = request.task.as_ref().map_or("", |task| &*task.id);
         for _ in 0..EDITS_MAX {
             let current = views::task(self.read_task(id, false).await?);
-            self.pacer.wait().await;
+            self.take_turn().await;
             let is = current.revision;
             let task = new_task(merge_update(current.clone(), request)?, String::new)?;
             // A request that is resent after a lost response finds its change applied, even if the

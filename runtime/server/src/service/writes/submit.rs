@@ -11,8 +11,8 @@ use tonic::Code;
 
 use super::order::BatchTurn;
 use crate::convert::{spec, views};
+use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::context::RequestContext;
-use crate::edge::pacing::is_expensive;
 use crate::edge::quota::MemoryCharge;
 use crate::service::forward::ForwardKind;
 use crate::service::idempotency::{ID_MAX, IdempotencyKey, REQUEST_ID_OF_BATCH_MAX};
@@ -27,6 +27,10 @@ const BRIEF_BYTES_MAX: usize = 300;
 fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
     v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() }
 }
+
+/// The reservation for a task or step that waits for validation. A message with the most parts takes
+/// nearly all that a token can reserve, so a node holds at most two such messages.
+const PART_BYTES: usize = TOKEN_REQUEST_BYTES_MAX / dtask_proto::PARTS_MAX * 9 / 10;
 
 impl Api {
     pub async fn submit_task(
@@ -57,9 +61,10 @@ impl Api {
         let retry = request.retry;
         let (task, id) = {
             let mut draft = request.task.unwrap_or_default();
-            let places = self.pacer.reserve(std::slice::from_ref(&draft));
-            if let Some(_places) = places.map_err(|error| self.count_refusal(error))? {
-                Box::pin(self.pacer.wait()).await;
+            if is_expensive(&draft) {
+                let reserved = reserve_parts(&self.context, std::slice::from_ref(&draft));
+                let _reserved = reserved.map_err(|error| self.count_refusal(error))?;
+                Box::pin(self.take_turn()).await;
             }
             spec::take_task(&mut draft).map_err(|error| self.count_refusal(error))?
         };
@@ -174,7 +179,8 @@ impl Api {
         &self,
         mut drafts: Vec<v1::TaskSpec>,
     ) -> Result<(Vec<NewTask>, Vec<Result<String, ApiError>>), ApiError> {
-        let _places = self.pacer.reserve(&drafts).map_err(|error| self.count_refusal(error))?;
+        let _reserved =
+            reserve_parts(&self.context, &drafts).map_err(|error| self.count_refusal(error))?;
         let mut tasks = Vec::with_capacity(drafts.len());
         let mut results = Vec::with_capacity(drafts.len());
         let mut bytes = 0;
@@ -191,7 +197,7 @@ impl Api {
                 continue;
             }
             if is_expensive(draft) {
-                self.pacer.wait().await;
+                self.take_turn().await;
             }
             match spec::take_task(draft) {
                 Ok((task, id)) => {
@@ -211,7 +217,7 @@ impl Api {
                         error.0.errors.shrink_to_fit();
                     }
                     results.push(Err(self.count_refusal(error)));
-                    self.pacer.wait().await;
+                    self.take_turn().await;
                 }
             }
         }
@@ -276,7 +282,7 @@ impl Api {
         }
     }
 
-    /// Proposes tasks, and checks resent ones in history if necessary. They may have to be proposed
+    /// Proposes tasks, and checks their ids in history if necessary. They may have to be proposed
     /// again, so they keep their turn.
     async fn propose_checked(
         &self,
@@ -284,8 +290,8 @@ impl Api {
         retry: bool,
         turn: Option<&mut BatchTurn>,
     ) -> Result<Vec<Result<Accepted, Rejection>>, NotServed> {
-        match retry {
-            true => Box::pin(self.propose_resent(tasks)).await,
+        match self.may_need_history(&tasks, retry) {
+            true => Box::pin(self.propose_with_history(tasks, retry)).await,
             false => self.propose(tasks, false, turn).await,
         }
     }
@@ -350,22 +356,35 @@ fn charge_batch(
     context: &RequestContext,
     request: &v1::SubmitTasksRequest,
 ) -> Result<MemoryCharge, ApiError> {
-    match &context.quota {
-        Some(quota) if quota.token.is_nearly_spent() => Err(quota_exhausted()),
-        Some(quota) => Ok(MemoryCharge::new(Some(quota), batch_bytes(request))),
-        None => Ok(MemoryCharge::default()),
-    }
+    let Some(quota) = &context.quota else { return Ok(MemoryCharge::default()) };
+    quota.check_room()?;
+    Ok(MemoryCharge::new(Some(quota), batch_bytes(request)))
+}
+
+/// Whether a task has a cron expression, time zone or steps, which are expensive to validate.
+fn is_expensive(task: &v1::TaskSpec) -> bool {
+    !task.cron_expr.is_empty() || !task.timezone.is_empty() || !task.steps.is_empty()
+}
+
+/// Tasks and steps that wait for validation take far more memory than their encoded size, so this
+/// raises their request's reservation to [`PART_BYTES`] for each.
+fn reserve_parts(
+    context: &RequestContext,
+    tasks: &[v1::TaskSpec],
+) -> Result<Option<Reservation>, ApiError> {
+    let Some(account) = context.account.as_ref().filter(|_| tasks.iter().any(is_expensive)) else {
+        return Ok(None);
+    };
+    let parts: usize = tasks.iter().map(|task| 1 + task.steps.len()).sum();
+    let encoded: usize = tasks.iter().map(prost::Message::encoded_len).sum();
+    let reservation = Reservation::new(account.clone());
+    reservation.grow((parts.min(dtask_proto::PARTS_MAX) * PART_BYTES).saturating_sub(encoded))?;
+    Ok(Some(reservation))
 }
 
 /// The memory of a decoded batch. A task or step of 2 encoded bytes takes 1 kB.
 pub(crate) fn batch_bytes(batch: &v1::SubmitTasksRequest) -> usize {
     batch.tasks.iter().map(|task| size_of_val(task) + size_of_val(&*task.steps)).sum()
-}
-
-pub(crate) fn quota_exhausted() -> ApiError {
-    let detail =
-        "this access token has reached its quota for batches and streams in progress; retry later";
-    ApiError::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
 }
 
 fn accepted_one(accepted: v1::SubmitTaskResponse) -> v1::SubmitResult {
