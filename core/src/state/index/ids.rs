@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use super::dedup::{DedupTable, PAGE};
-use super::table::HashIndex;
+use super::table::{HashIndex, HashIndexBuilder};
 use crate::limits;
 use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 
@@ -31,6 +31,32 @@ pub(crate) struct IdIndex {
     released: usize,
     /// Pending index updates as (hash, slot, place). Empty between commands.
     pending: Vec<(u64, u32, u32)>,
+}
+
+/// The index entries of a snapshot that is being loaded. No id is found until [`IdLoader::finish`].
+#[derive(Debug, Default)]
+pub(crate) struct IdLoader {
+    index: HashIndexBuilder,
+    live: usize,
+}
+
+impl IdLoader {
+    pub(crate) fn add_task(&mut self, hash: u64, slot: u32) {
+        self.index.push(hash, slot);
+        self.live += 1;
+    }
+
+    /// Appends a dedup entry to `ids`, under a number that is above the others of its partition.
+    pub(crate) fn add_finished(&mut self, ids: &mut IdIndex, number: u64, ended: DedupEntry) {
+        let place = ids.finished.push(number, ended);
+        self.index.push(ended.id, place | DEDUP_BIT);
+    }
+
+    /// Builds the index of `ids`, which must have received no entry in any other way.
+    pub(crate) fn finish(self, ids: &mut IdIndex) {
+        debug_assert_eq!(ids.index.len(), 0, "an id was indexed while a snapshot was loaded");
+        (ids.index, ids.live) = (self.index.build(), self.live);
+    }
 }
 
 impl IdIndex {
@@ -97,14 +123,9 @@ impl IdIndex {
     /// Appends a dedup entry for an id that has no task in memory, and returns its number.
     pub(crate) fn push(&mut self, ended: DedupEntry) -> u64 {
         let number = self.finished.next_number();
-        self.push_numbered(number, ended);
-        number
-    }
-
-    /// Appends a dedup entry under a number that is above the others of its partition.
-    pub(crate) fn push_numbered(&mut self, number: u64, ended: DedupEntry) {
         let place = self.finished.push(number, ended);
         self.index.insert(ended.id, place | DEDUP_BIT);
+        number
     }
 
     pub(crate) const fn dedup_len(&self) -> usize {

@@ -74,6 +74,30 @@ impl HashIndex {
     }
 }
 
+/// Collects the entries of a [`HashIndex`] by shard, so that each shard is allocated once and filled
+/// while it is in the CPU cache. Inserting them one by one would miss the cache for each entry.
+#[derive(Debug)]
+pub(crate) struct HashIndexBuilder {
+    /// The half hash and the number of each entry.
+    shards: Box<[Vec<(u32, u32)>]>,
+}
+
+impl Default for HashIndexBuilder {
+    fn default() -> Self {
+        Self { shards: (0..SHARDS).map(|_| Vec::new()).collect() }
+    }
+}
+
+impl HashIndexBuilder {
+    pub(crate) fn push(&mut self, hash: u64, number: u32) {
+        self.shards[shard(hash)].push((hash as u32, number));
+    }
+
+    pub(crate) fn build(self) -> HashIndex {
+        HashIndex { shards: self.shards.into_iter().map(|it| Shard::of(&it)).collect() }
+    }
+}
+
 /// Uses hash bits that entries do not store, so all 32 stored bits distinguish a shard's entries.
 const fn shard(hash: u64) -> usize {
     (hash >> 40) as usize % SHARDS
@@ -97,7 +121,24 @@ struct CacheLine {
     overflowed: u32,
 }
 
+/// A shard grows by 50%, so that it is never much larger than its contents.
+const fn grown(lines: usize) -> usize {
+    lines + lines / 2 + 1
+}
+
 impl Shard {
+    /// A shard with these entries, and of the size that inserting them would give it. An exact fit
+    /// would make all shards grow at once, on the first inserts after a restart.
+    fn of(entries: &[(u32, u32)]) -> Self {
+        let mut lines = 0;
+        while LINE_MEAN_MAX * lines < entries.len() {
+            lines = grown(lines);
+        }
+        let mut shard = Self { lines: alloc::vec![CacheLine::default(); lines], len: 0 };
+        entries.iter().for_each(|&(half, number)| shard.put(half, number));
+        shard
+    }
+
     /// The line where a search for this half hash starts, for any number of lines.
     const fn home(&self, half: u32) -> usize {
         ((half as u64 * self.lines.len() as u64) >> 32) as usize
@@ -164,9 +205,8 @@ impl Shard {
         true
     }
 
-    /// Grows by 50%, so that a shard is never much larger than its contents.
     fn grow(&mut self) {
-        let lines = self.lines.len() + self.lines.len() / 2 + 1;
+        let lines = grown(self.lines.len());
         let before = core::mem::replace(&mut self.lines, alloc::vec![CacheLine::default(); lines]);
         self.len = 0;
         for line in before {
@@ -234,6 +274,27 @@ mod tests {
                     prop_assert_eq!(stored, model.contains(&(hash, number)));
                 }
             }
+        }
+    }
+
+    #[test]
+    fn built_index_has_the_entries_and_the_size_of_an_inserted_one() {
+        // The entries share a few shards, so that these have the size that a million tasks give.
+        let hash = |number: u32| id_hash(IndexKey::default(), &number.to_le_bytes()) >> 22;
+        let lines =
+            |index: &HashIndex| Vec::from_iter(index.shards.iter().map(|it| it.lines.len()));
+        for count in [0, 1, 20, 21, 4_000, 5_000, 6_000] {
+            let (mut builder, mut inserted) = (HashIndexBuilder::default(), HashIndex::default());
+            for number in 0..count {
+                builder.push(hash(number), number);
+                inserted.insert(hash(number), number);
+            }
+            let mut built = builder.build();
+            assert_eq!(lines(&built), lines(&inserted));
+            let bytes = lines(&built).iter().sum::<usize>() * size_of::<CacheLine>();
+            assert!(count < 1_000 || bytes <= 20 * count as usize, "{bytes} bytes for {count}");
+            assert!((0..count).all(|number| built.remove(hash(number), number)));
+            assert_eq!(built.len(), 0);
         }
     }
 

@@ -191,3 +191,11 @@ fn before(slab: &Slab, a: TimerEntry, b: TimerEntry) -> bool {
     let serial = |slot| slab.get(slot).map(|record| record.serial);
     serial(a.slot) < serial(b.slot)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn timer_takes_16_bytes_of_memory() {
+        assert_eq!(size_of::<super::TimerEntry>(), 16);
+    }
+}

@@ -1,7 +1,8 @@
 //! Builds a new state from a snapshot stream that arrives in pieces of any size (P10.2).
 //!
 //! Arbitrary bytes give an error, never a panic. Derived structures are built as rows arrive, or at
-//! the end if they need sorting. The state is used only if it matches the stream's digest.
+//! the end if they need sorting or are faster to build in bulk. The state is used only if it matches
+//! the stream's digest.
 
 use alloc::vec::Vec;
 
@@ -11,7 +12,7 @@ use crate::id::{IndexKey, InstanceId};
 use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
 use crate::state::State;
-use crate::state::index::ids::IdIndex;
+use crate::state::index::ids::{IdIndex, IdLoader};
 use crate::state::index::table::id_hash;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
 use crate::state::rows::audit_log::{put_audit_entry, read_audit_entry};
@@ -39,16 +40,19 @@ const ITEM_BYTES_MAX: usize = limits::PAYLOAD_BYTES_MAX
     + (64 << 10);
 /// The longest outbox that a header may declare, which limits what a malformed one can allocate.
 const OUTSTANDING_MAX: u64 = 1 << 28;
+const NO_HEADER: SnapshotError = SnapshotError::Inconsistent("the header is missing");
 
 /// Decodes a snapshot stream into a [`State`].
 #[derive(Debug, Default)]
 pub struct SnapshotLoader {
     levels: FeatureLevels,
+    /// The start of an item that continues in the next piece.
     pending: Vec<u8>,
     state: Option<State>,
     digest: u128,
     /// The state's number for each profile of the stream. Each holds a reference until the end.
     profiles: Vec<u32>,
+    ids: IdLoader,
     ready: Vec<(u64, u32)>,
     runs: Vec<u32>,
     behind: Vec<u32>,
@@ -70,20 +74,22 @@ impl SnapshotLoader {
 
     /// Decodes the next piece of the stream, which may be split at any byte. Fails if the stream is
     /// malformed or inconsistent, and the loader cannot be used afterwards.
-    pub fn push(&mut self, piece: &[u8]) -> Result<(), SnapshotError> {
-        self.pending.extend_from_slice(piece);
-        let pending = core::mem::take(&mut self.pending);
-        let mut from = 0;
-        while let Some(&[kind, a, b, c, d]) = pending[from..].first_chunk::<ITEM_HEAD>() {
-            let len = u32::from_le_bytes([a, b, c, d]) as usize;
-            if len > ITEM_BYTES_MAX {
-                return Err(DecodeError::Range("an item's length").into());
+    pub fn push(&mut self, mut piece: &[u8]) -> Result<(), SnapshotError> {
+        while !self.pending.is_empty() && !piece.is_empty() {
+            let missing = item_size(&self.pending)? - self.pending.len();
+            let (more, rest) = piece.split_at(missing.min(piece.len()));
+            self.pending.extend_from_slice(more);
+            piece = rest;
+            if item_size(&self.pending)? == self.pending.len() {
+                let item = core::mem::take(&mut self.pending);
+                self.item(item[0], &item[ITEM_HEAD..])?;
             }
-            let Some(bytes) = pending.get(from + ITEM_HEAD..from + ITEM_HEAD + len) else { break };
-            self.item(kind, bytes)?;
-            from += ITEM_HEAD + len;
         }
-        self.pending.extend_from_slice(&pending[from..]);
+        while let Some((item, rest)) = piece.split_at_checked(item_size(piece)?) {
+            self.item(item[0], &item[ITEM_HEAD..])?;
+            piece = rest;
+        }
+        self.pending.extend_from_slice(piece);
         Ok(())
     }
 
@@ -93,6 +99,7 @@ impl SnapshotLoader {
             Some(state) if self.is_complete && self.pending.is_empty() => state,
             Some(_) | None => return Err(SnapshotError::Incomplete),
         };
+        self.ids.finish(&mut state.ids);
         for number in core::mem::take(&mut self.profiles) {
             state.release_profile(number);
         }
@@ -170,7 +177,10 @@ impl SnapshotLoader {
                 let number = load_audit_entry(self.state()?, &mut from)?;
                 self.change(number, ChangeRef::Audit)?;
             }
-            kind::DEDUP => load_dedup_entry(self.state()?, &mut from)?,
+            kind::DEDUP => {
+                let state = self.state.as_mut().ok_or(NO_HEADER)?;
+                load_dedup_entry(state, &mut self.ids, &mut from)?;
+            }
             kind::EVICTIONS => load_eviction_mark(self.state()?, &mut from)?,
             kind::END => {
                 self.state()?;
@@ -182,7 +192,7 @@ impl SnapshotLoader {
     }
 
     fn state(&mut self) -> Result<&mut State, SnapshotError> {
-        self.state.as_mut().ok_or(SnapshotError::Inconsistent("the header is missing"))
+        self.state.as_mut().ok_or(NO_HEADER)
     }
 
     fn header(&mut self, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
@@ -253,7 +263,7 @@ impl SnapshotLoader {
         let is_run = record.has(flag::RUN);
         let nameless = record.has(flag::ID_RELEASED);
         record.body = PackedBody::read(body, is_run)?;
-        let state = self.state()?;
+        let state = self.state.as_mut().ok_or(NO_HEADER)?;
         for kept in extras.iter_mut().flat_map(|extras| &mut extras.retained) {
             kept.payload = from.bytes()?.into();
             if kept.hash != state.digest.content(&kept.payload) {
@@ -293,7 +303,7 @@ impl SnapshotLoader {
         if nameless {
             state.ids.add_released();
         } else if !is_run {
-            state.ids.insert_task(hash, slot);
+            self.ids.add_task(hash, slot);
         }
         state.index_debounce_candidate(slot);
         add_record_rows(state, slot);
@@ -311,6 +321,13 @@ impl SnapshotLoader {
         }
         Ok(())
     }
+}
+
+/// The size of the item that `bytes` begin with, or of its head while that is incomplete.
+fn item_size(bytes: &[u8]) -> Result<usize, DecodeError> {
+    let Some(&[_, a, b, c, d]) = bytes.first_chunk::<ITEM_HEAD>() else { return Ok(ITEM_HEAD) };
+    let len = u32::from_le_bytes([a, b, c, d]) as usize;
+    (len <= ITEM_BYTES_MAX).then(|| ITEM_HEAD + len).ok_or(DecodeError::Range("an item's length"))
 }
 
 fn add_record_rows(state: &mut State, slot: u32) {
@@ -435,7 +452,11 @@ fn load_audit_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, Sna
     Ok(number)
 }
 
-fn load_dedup_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+fn load_dedup_entry(
+    state: &mut State,
+    ids: &mut IdLoader,
+    from: &mut Cursor<'_>,
+) -> Result<(), SnapshotError> {
     let (number, ended) = codec::read_dedup_entry(from)?;
     let table = state.ids.table();
     let is_next = if state.meta.level < member::LEVEL_2 {
@@ -450,7 +471,7 @@ fn load_dedup_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<(), Snap
     }
     let row = state.digest.dedup_entry(number, &ended);
     state.digest.add(row);
-    state.ids.push_numbered(number, ended);
+    ids.add_finished(&mut state.ids, number, ended);
     Ok(())
 }
 
