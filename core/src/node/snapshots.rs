@@ -20,8 +20,14 @@ use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::snapshot::{SnapshotError, SnapshotLoader};
 
-/// The most bytes that one step encodes: about 1,000 records, or 1 ms.
-const STEP_BYTES: usize = 128 << 10;
+/// The bytes that one step encodes on a quiet node: about 600 small tasks, in less than 1 ms.
+const STEP_BYTES_MIN: usize = 128 << 10;
+/// The most bytes that one step encodes while it keeps up with the log: about 3 ms.
+const STEP_BYTES_MAX: usize = 1 << 20;
+/// The size of a snapshot relative to the log that follows it (P10.3). The next snapshot is due at
+/// this ratio, and is encoded this many times as fast as the log grows. With fixed steps, the log of
+/// a busy node would outgrow the snapshot, stay in memory and be replayed by a restart.
+const SNAPSHOT_TO_LOG: usize = 4;
 /// New work is refused while more bytes of before-images than this wait to be encoded (P10.1).
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// New work is refused if the log exceeds this size during a snapshot transfer. Compacting the log
@@ -76,6 +82,8 @@ impl WriteWindow {
 struct OwnSnapshot {
     meta: SnapshotMeta,
     bytes: u64,
+    /// The bytes by which encoding is behind the pace that [`SNAPSHOT_TO_LOG`] sets.
+    behind: usize,
     unsent: Bytes,
     encoded: bool,
     /// All bytes were sent to the disk, and the host is syncing and renaming the file.
@@ -141,13 +149,20 @@ impl Snapshots {
 
     pub(super) fn applied(&mut self, entry: &LogEntry) {
         self.applied = (entry.index, entry.term);
+        if let Some(own) = &mut self.own {
+            own.behind = own.behind.saturating_add(SNAPSHOT_TO_LOG * entry.data.len());
+        }
     }
 }
 
-pub(super) fn decode(levels: FeatureLevels, index: u64, pieces: &[Bytes]) -> Result<State, String> {
+pub(super) fn decode(
+    levels: FeatureLevels,
+    index: u64,
+    pieces: impl IntoIterator<Item = impl AsRef<[u8]>>,
+) -> Result<State, String> {
     let mut loader = SnapshotLoader::with_levels(levels);
     for piece in pieces {
-        loader.push(piece).map_err(|error| unreadable(&error))?;
+        loader.push(piece.as_ref()).map_err(|error| unreadable(&error))?;
     }
     finish(loader, index).map_err(|error| unreadable(&error))
 }
@@ -210,8 +225,9 @@ impl Node {
         let Some(own) = own else { return };
         let index = own.meta.index;
         if own.unsent.is_empty() {
-            match self.state.step_snapshot(STEP_BYTES) {
+            match self.state.step_snapshot(own.behind.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)) {
                 Ok(step) => {
+                    own.behind = own.behind.saturating_sub(step.data.len());
                     own.bytes += step.data.len() as u64;
                     (own.unsent, own.encoded) = (step.data, step.done);
                 }
@@ -236,7 +252,8 @@ impl Node {
 
     fn begin_snapshot(&mut self) {
         let snapshots = &mut self.snapshots;
-        let long = self.consensus.log_bytes() > snapshots.log_bytes_min.max(snapshots.size / 4);
+        let log_bytes_max = snapshots.log_bytes_min.max(snapshots.size / SNAPSHOT_TO_LOG as u64);
+        let long = self.consensus.log_bytes() > log_bytes_max;
         // P13.5: a node that has joined is not a member in any earlier snapshot.
         let needed =
             long || self.consensus.needs_new_snapshot() || !snapshots.backup_requests.is_empty();
@@ -248,7 +265,7 @@ impl Node {
         let members = self.consensus.members().clone();
         let meta = SnapshotMeta { index, term, members };
         let (unsent, encoded, finishing) = (Bytes::new(), false, false);
-        snapshots.own = Some(OwnSnapshot { meta, bytes: 0, unsent, encoded, finishing });
+        snapshots.own = Some(OwnSnapshot { meta, bytes: 0, behind: 0, unsent, encoded, finishing });
     }
 
     /// Handles a snapshot file that is now durable, either this node's own or a received one.

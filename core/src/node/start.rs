@@ -32,11 +32,12 @@ impl Node {
         consensus_config.uncommitted_bytes_max = config.inflight_bytes_max;
         consensus_config.addresses.clone_from(&config.peers);
         let consensus = Consensus::new(consensus_config, &recovered);
-        let (state, lifecycle) = match initial_state(&config, &recovered) {
+        let snapshots = Snapshots::new(&config, &recovered);
+        let boot_count = recovered.boot_count;
+        let (state, lifecycle) = match initial_state(&config, recovered) {
             Ok(state) => (state, Lifecycle::Running),
             Err(reason) => (State::new(IndexKey::default()), Lifecycle::Failed(reason)),
         };
-        let snapshots = Snapshots::new(&config, &recovered);
         let digest_every = config.digest_every.max(1);
         let role = RoleState { role: crate::consensus::RaftRole::Follower, term: 0, leader: None };
         Self {
@@ -51,10 +52,7 @@ impl Node {
             sampler: super::samples::Sampler::default(),
             snapshots,
             lag: super::Lag::default(),
-            fitness: Fitness::new(
-                PeerVitals::new(recovered.boot_count),
-                DigestChecker::new(digest_every),
-            ),
+            fitness: Fitness::new(PeerVitals::new(boot_count), DigestChecker::new(digest_every)),
             announcer: Announcer::default(),
             membership_requests: super::MembershipRequests::default(),
             lifecycle,
@@ -65,9 +63,10 @@ impl Node {
     }
 }
 
-fn initial_state(config: &NodeConfig, recovered: &Recovered) -> Result<State, String> {
+fn initial_state(config: &NodeConfig, recovered: Recovered) -> Result<State, String> {
     if let Some(meta) = &recovered.meta {
-        return super::snapshots::decode(config.levels, meta.index, &recovered.snapshot);
+        // Each piece is freed once it is decoded, so that the state reuses the file's memory.
+        return super::snapshots::decode(config.levels, meta.index, recovered.snapshot);
     }
     let voters = recovered.formed.as_ref().map(|(_, voters)| &**voters);
     let state = new_state(config, voters.unwrap_or_default());

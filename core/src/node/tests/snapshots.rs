@@ -4,13 +4,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{TERM, TestNode, VOTERS, config};
+use super::{TERM, TestNode, VOTERS, config, task};
 use crate::api::Request;
 use crate::consensus::{EnvelopeBody, SnapshotChunk};
 use crate::effect::{Effect, LogEvent};
 use crate::id::Ticket;
 use crate::node::snapshots::decode;
 use crate::node::{Input, start};
+use crate::spec::NewTask;
 use crate::state::Changes;
 
 /// The state after `index` empty entries, in 2 chunks.
@@ -92,10 +93,53 @@ fn snapshot_waits_for_the_disk_and_is_point_in_time() {
         effects.extend(sole.turns(1));
     }
     assert!(effects.contains(&Effect::SnapshotFinish { index }));
-    let copy =
-        decode(config().levels, index, &written(&effects)).expect("the snapshot is complete");
+    let copy = decode(config().levels, index, written(&effects)).expect("the snapshot is complete");
     assert_eq!(copy.digest(), digest);
     assert!(copy.find("meanwhile").is_none() && sole.node.state().find("meanwhile").is_some());
+}
+
+/// Submits `kib` KiB of payloads in one request.
+fn submit_payloads(sole: &mut TestNode, round: u64, kib: usize) {
+    let tasks = (0..kib / 8).map(|number| NewTask {
+        payload: alloc::vec![b'x'; 8 << 10].into(),
+        ..task(&alloc::format!("t{round}-{number}"), None)
+    });
+    sole.send_request(round, Request::Submit(tasks.collect()));
+}
+
+#[test]
+fn snapshot_is_encoded_four_times_as_fast_as_the_log_grows() {
+    const STATE_KIB: usize = 8 << 10;
+    const TURN_KIB: usize = 160;
+    let mut sole = TestNode::leading(|_| ());
+    for round in 0..8 {
+        submit_payloads(&mut sole, round, STATE_KIB / 8);
+        sole.turns(20);
+    }
+    let index = sole.node.state().applied_index();
+    sole.send_request(8, Request::Backup);
+    let (mut effects, mut log_kib) = (sole.turns(2), 0);
+    while !effects.contains(&Effect::SnapshotFinish { index }) {
+        submit_payloads(&mut sole, 9 + log_kib as u64, TURN_KIB);
+        effects.extend(sole.turns(1));
+        log_kib += TURN_KIB;
+        assert!(log_kib <= STATE_KIB / 4 + 3 * TURN_KIB, "the log has grown by {log_kib} KiB");
+    }
+    assert!(written(&effects).concat().len() >= STATE_KIB << 10);
+}
+
+#[test]
+fn burst_of_entries_is_caught_up_in_steps_of_limited_size() {
+    let mut sole = TestNode::leading(|_| ());
+    for round in 0..6 {
+        submit_payloads(&mut sole, round, 1 << 10);
+        sole.turns(20);
+    }
+    sole.send_request(6, Request::Backup);
+    let step_kib = |effects: Vec<Effect>| written(&effects).iter().map(|it| it.len() >> 10).max();
+    assert!(matches!(step_kib(sole.turns(3)), Some(128..=140)), "a quiet node takes small steps");
+    submit_payloads(&mut sole, 7, 2 << 10);
+    assert!(matches!(step_kib(sole.turns(8)), Some(512..=1_036)));
 }
 
 #[test]
