@@ -52,7 +52,7 @@ impl State {
 
     /// The namespaces that are too full to accept a task of a new type, with their quotas.
     pub fn full_namespaces(&self) -> Vec<(Box<str>, u64)> {
-        let full = self.classes.usage.all().filter_map(|(name, used)| {
+        let full = self.classes.usage.all(self.meta.level).filter_map(|(name, used)| {
             let quota = self.quotas().quota_of(name);
             // Such a task also costs a match class, so it is refused before others are.
             let margin = (2 * limits::CLASS_COST).min(quota / 8);
@@ -63,13 +63,17 @@ impl State {
 
     /// Whether any namespace uses at least half of its quota.
     pub fn has_half_full_namespace(&self) -> bool {
-        self.classes.usage.all().any(|(name, used)| used.bytes >= self.quotas().quota_of(name) / 2)
+        self.classes
+            .usage
+            .all(self.meta.level)
+            .any(|(name, used)| used.bytes >= self.quotas().quota_of(name) / 2)
     }
 
     /// Whether the namespace of a profile has reached its quota, and so accepts no new work.
     pub(super) fn is_at_quota(&self, profile: u32) -> bool {
         self.charged_queue(profile).is_some_and(|queue| {
-            self.classes.usage.of(queue).bytes >= self.quotas().quota_of(namespace::of(queue))
+            self.classes.usage.of(queue, self.meta.level).bytes
+                >= self.quotas().quota_of(namespace::of(queue))
         })
     }
 
@@ -78,7 +82,8 @@ impl State {
     pub(super) fn is_at_hard_quota(&self, slot: u32) -> bool {
         let queue = self.slab.get(slot).and_then(|record| self.charged_queue(record.profile));
         queue.is_some_and(|queue| {
-            self.classes.usage.of(queue).bytes >= 2 * self.allowance_of(namespace::of(queue))
+            self.classes.usage.of(queue, self.meta.level).bytes
+                >= 2 * self.allowance_of(namespace::of(queue))
         })
     }
 
@@ -100,7 +105,8 @@ impl State {
         }
         let is_over =
             |name, used: Cost| used.bytes > new.quota_of(name).max(limits::NAMESPACE_QUOTA);
-        let over = self.classes.usage.all().filter(|(name, used)| is_over(name, *used));
+        let over =
+            self.classes.usage.all(self.meta.level).filter(|(name, used)| is_over(name, *used));
         // Each of these uses more than the initial quota, so no node has the memory for more.
         let over = over.take(limits::NAMESPACE_QUOTAS_MAX);
         former.namespace_quotas =
@@ -123,7 +129,7 @@ impl State {
 
     pub(super) fn usage_of(&self, slot: u32) -> Cost {
         let queue = self.slab.get(slot).and_then(|record| self.charged_queue(record.profile));
-        queue.map(|queue| self.classes.usage.of(queue)).unwrap_or_default()
+        queue.map(|queue| self.classes.usage.of(queue, self.meta.level)).unwrap_or_default()
     }
 
     /// The queue of a profile, if a quota applies to it. The queue determines the namespace, because
@@ -265,8 +271,10 @@ impl State {
             usage.add(queue, cost);
             if profiles.insert(profile) {
                 usage.add(queue, Cost::of_profile(interned.bytes.len()));
-                if classes.insert(interned.class) {
-                    usage.add(queue, Cost::CLASS);
+                if classes.insert(interned.class)
+                    && let Some(class) = self.classes.get(interned.class)
+                {
+                    usage.add_class(queue, &class.kind, &class.needs);
                 }
             }
         }

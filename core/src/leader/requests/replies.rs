@@ -184,8 +184,8 @@ fn namespace_full(id: &str, state: &State) -> Rejection {
     };
     let what = format!(
         "the namespace has used its memory quota {quota} (each task counts as its payload plus {} \
-         bytes, and each combination of queue, type and labels as {} KiB); wait for tasks to \
-         finish, cancel some, or raise the quota with `dtask cluster settings`",
+         bytes, and each combination of queue, type and labels as up to {} KiB); wait for tasks \
+         to finish, cancel some, or raise the quota with `dtask cluster settings`",
         limits::RECORD_COST,
         limits::CLASS_COST >> 10
     );

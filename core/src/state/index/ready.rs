@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use super::keys::{KeyId, KeyIndex};
 use super::queues::{ClassId, QueueId, QueueIndex, QueueState};
 use super::slab::Slab;
-use super::usage::{Cost, NamespaceUsage};
+use super::usage::NamespaceUsage;
 use crate::change_list::ChangeList;
 use crate::id::RecordRef;
 use crate::spec::WorkerRequirements;
@@ -75,7 +75,7 @@ impl Classes {
             (self.classes.len() - 1) as u32
         });
         let class = ClassId(number);
-        self.usage.add(queue, Cost::CLASS);
+        self.usage.add_class(queue, kind, needs);
         let queue = self.queues.add_class(queue, &sort, class);
         let (kind, needs) = sort;
         self.generation += 1;
@@ -95,7 +95,7 @@ impl Classes {
         }
         if let Some(removed) = self.classes[class.0 as usize].take() {
             let queue = self.queues.get(removed.queue).map_or("", |queue| &queue.name);
-            self.usage.subtract(queue, Cost::CLASS);
+            self.usage.remove_class(queue, &removed.kind, &removed.needs);
             self.queues.remove_class(removed.queue, &(removed.kind, removed.needs));
             self.free.push(class.0);
         }

@@ -3,10 +3,14 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::levels::{announce, raise};
 use super::{StateFixture, create, created, edit, profile, recurring, trigger};
 use crate::id::RecordRef;
 use crate::limits;
-use crate::spec::{DstFold, DstGap, Overlap, Profile, RecurrenceRule};
+use crate::member::FeatureLevels;
+use crate::spec::{
+    Conditions, DstFold, DstGap, Overlap, Profile, RecurrenceRule, WorkerRequirements,
+};
 use crate::state::{Applied, Command, Create, Fire, Refusal, Start};
 
 const FULL: Applied = Applied::Refused(Refusal::NamespaceFull);
@@ -42,6 +46,41 @@ fn full_namespace_refuses_new_tasks_and_others_are_unaffected() {
     rig.run(&[0, 1].map(|task| Command::Cancel { target: tasks[task], key: None }));
     rig.store_all();
     created(submit(&mut rig, "shop/more"));
+}
+
+#[test]
+fn further_queue_of_a_type_costs_4_kib_from_level_2() {
+    let mut rig = StateFixture::new();
+    let submit = |rig: &mut StateFixture, profile: Profile| {
+        let id = format!("shop/{}", rig.index);
+        created(rig.run_with(&profile, &[Command::Create(create(&id))])[0])
+    };
+    let first = submit(&mut rig, of("shop/a"));
+    let kept = submit(&mut rig, of("shop/b"));
+    // Each task and its profile add more than 1 KiB and less than 1.5 KiB.
+    let class_kib = |rig: &StateFixture, tasks: u64| {
+        (rig.state.usage_of(kept.slot.0).bytes - tasks * (1 << 10)) >> 12 << 2
+    };
+    assert_eq!(class_kib(&rig, 2), 200);
+    rig.one(announce(1, FeatureLevels::SUPPORTED));
+    assert_eq!(rig.one(raise(&[1])), Applied::Done);
+    assert_eq!(class_kib(&rig, 2), 104);
+
+    submit(&mut rig, Profile { kind: "other".into(), ..of("shop/b") });
+    assert_eq!(class_kib(&rig, 3), 204);
+    for queue in ["shop/a", "shop/b"] {
+        let needs = WorkerRequirements { require: ["gpu=1".into()].into(), ..Default::default() };
+        let conditions = Some(Conditions { needs, ..Conditions::default() }.into());
+        submit(&mut rig, Profile { conditions, ..of(queue) });
+    }
+    assert_eq!(class_kib(&rig, 5), 404);
+    rig.restart();
+    assert_eq!(class_kib(&rig, 5), 404);
+
+    // The remaining queue of the type now bears the full charge.
+    rig.one(Command::Cancel { target: first, key: None });
+    rig.store_all();
+    assert_eq!(class_kib(&rig, 4), 400);
 }
 
 #[test]
