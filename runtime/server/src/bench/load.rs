@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use dtask_client::net::Channel;
 use dtask_core::limits;
 use dtask_proto::v1::ListExecutionsRequest;
@@ -16,7 +16,7 @@ use super::BenchConfig;
 use super::leader::LeaderConnection;
 use super::percentiles::Percentiles;
 use super::submit::Submitter;
-use super::workload::Workload;
+use super::workload::{Workload, micros};
 
 /// Tasks whose start latency is looked up afterwards.
 const SAMPLES: u64 = 500;
@@ -29,7 +29,7 @@ pub(super) struct Load {
     pub(super) unknown: u64,
     /// The microseconds from each request to its response.
     pub(super) submit_us: Histogram<u64>,
-    /// The ids and submit times of the sampled tasks.
+    /// The ids of the sampled tasks, and when they were submitted or, with `due_in`, were due.
     samples: Vec<(String, SystemTime)>,
 }
 
@@ -39,6 +39,8 @@ struct Generator {
     workload: Workload,
     submitter: Submitter,
     begin: Instant,
+    /// The instant at which all tasks are due.
+    due: Option<SystemTime>,
     /// The number of the next task to submit.
     next: AtomicU64,
     /// The number of the first task that may be sampled.
@@ -52,11 +54,13 @@ pub(super) async fn submit(
 ) -> Result<Load> {
     // Without a history database, only the latest finished tasks can be looked up.
     let readable = if has_history { config.tasks } else { limits::FINISHED_KEPT / 2 };
+    let due = config.due_in.map(|wait| SystemTime::now() + wait);
     let generator = Arc::new(Generator {
         config: config.clone(),
-        workload: Workload::new(config)?,
+        workload: Workload::new(config, due)?,
         submitter: submitter.clone(),
         begin: Instant::now(),
+        due,
         next: AtomicU64::new(0),
         sample_from: config.tasks.saturating_sub(readable),
     });
@@ -70,6 +74,12 @@ pub(super) async fn submit(
         load.submit_us.add(&results.submit_us)?;
         load.samples.extend(results.samples);
     }
+    ensure!(
+        due.is_none_or(|due| SystemTime::now() < due),
+        "submitting took {:.1?}, so some tasks were due before all were accepted; pass a longer \
+         --due-in",
+        generator.begin.elapsed()
+    );
     Ok(load)
 }
 
@@ -82,7 +92,9 @@ impl Load {
 impl Generator {
     async fn run_client(self: Arc<Self>, client: usize) -> Result<Load> {
         let BenchConfig { tasks, batch, rate, .. } = self.config;
-        let sample_every = ((tasks - self.sample_from) / SAMPLES).max(1);
+        // Multiples of 2 or 5 would favor the first task of batches of 10, 100 or 1,000.
+        let odd = ((tasks - self.sample_from) / SAMPLES) | 1;
+        let sample_every = if odd.is_multiple_of(5) { odd + 2 } else { odd };
         let mut load = Load::new()?;
         loop {
             let first = self.next.fetch_add(batch as u64, Ordering::Relaxed);
@@ -102,13 +114,15 @@ impl Generator {
             load.accepted += count - unknown.len() as u64;
             load.unknown += unknown.len() as u64;
             let sampled = first.max(self.sample_from).next_multiple_of(sample_every) - first;
-            let sample = ids.get(sampled as usize).filter(|_| unknown.is_empty());
-            load.samples.extend(sample.map(|id| (id.to_string(), called)));
+            if unknown.is_empty() {
+                let sampled = ids.iter().skip(sampled as usize).step_by(sample_every as usize);
+                load.samples.extend(sampled.map(|id| (id.to_string(), self.due.unwrap_or(called))));
+            }
         }
     }
 }
 
-/// The time from submit to handler start of the sampled tasks, read from their executions.
+/// The time until the handlers of the sampled tasks started, read from their executions.
 pub(super) async fn start_latency(
     leader: &mut LeaderConnection,
     load: &Load,
@@ -129,9 +143,8 @@ pub(super) async fn start_latency(
             listed => listed.with_context(|| format!("cannot read task {id}"))?.executions,
         };
         let started = executions.first().and_then(|execution| execution.started_at);
-        let submitted = at.duration_since(SystemTime::UNIX_EPOCH)?.as_micros() as i64;
         if let Some(started) = started {
-            histogram.saturating_record(u64::try_from(started - submitted).unwrap_or(0));
+            histogram.saturating_record(u64::try_from(started - micros(*at)?).unwrap_or(0));
         }
     }
     Ok((!histogram.is_empty()).then(|| Percentiles::of(&histogram)))

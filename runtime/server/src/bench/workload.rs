@@ -34,10 +34,12 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn new(config: &BenchConfig) -> Result<Self> {
+    /// `due` is the instant at which all tasks are due, if they run during the benchmark.
+    pub(super) fn new(config: &BenchConfig, due: Option<SystemTime>) -> Result<Self> {
+        let in_an_hour = || SystemTime::now() + Duration::from_secs(3_600);
         Ok(Self {
             payload: Bytes::from(vec![b'x'; config.payload_bytes]),
-            at: config.waiting.then(in_an_hour).transpose()?,
+            at: config.waiting.then(in_an_hour).or(due).map(micros).transpose()?,
             random_ids: config.random_ids,
             queues: config.queues.max(1),
             label_sets: config.local.as_ref().map_or(0, |local| local.label_sets),
@@ -67,9 +69,9 @@ impl Workload {
     }
 }
 
-fn in_an_hour() -> Result<i64> {
-    let due = SystemTime::now() + Duration::from_secs(3_600);
-    Ok(i64::try_from(due.duration_since(SystemTime::UNIX_EPOCH)?.as_micros())?)
+/// Microseconds since 1970.
+pub(super) fn micros(time: SystemTime) -> Result<i64> {
+    Ok(i64::try_from(time.duration_since(SystemTime::UNIX_EPOCH)?.as_micros())?)
 }
 
 /// Each digit of `set` in base [`LABELS_PER_GROUP`] selects the label of one group.
