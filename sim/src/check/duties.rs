@@ -49,7 +49,7 @@ enum Duty {
     Evict { stored: u64 },
     BeginSteps { serial: u64 },
     Dispatch { serial: u64, worker: InstanceId, newest: Token },
-    ReportNode { node: NodeId, is_down: bool },
+    ReportNode { node: NodeId, is_down: bool, delay: Duration },
 }
 
 /// One turn of a leader.
@@ -168,7 +168,9 @@ impl Duties {
             let node = NodeId(place as u64 + 1);
             let reported = ledger.is_reported(ClusterFault { kind: FaultKind::Unreachable, node });
             let is_down = is_down(place).filter(|is_down| reported == Some(!is_down));
-            duties.extend(is_down.map(|is_down| Duty::ReportNode { node, is_down }));
+            // A shorter delay can make an old fault due at once, and the leader needs time to react.
+            let delay = ledger.node_fault_after();
+            duties.extend(is_down.map(|is_down| Duty::ReportNode { node, is_down, delay }));
         }
         if turn.chain.level().may_rise(&members) {
             duties.push(Duty::RaiseLevel(turn.chain.level().now() + 1));
@@ -180,7 +182,7 @@ impl Duties {
             let is_blocked = turn.chain.len() == index;
             let limit = if is_blocked { OVERDUE_BLOCKED_MAX } else { OVERDUE_MAX };
             let limit = match duty {
-                Duty::ReportNode { .. } => limit + DETECT_FAULT + ledger.node_fault_after(),
+                Duty::ReportNode { delay, .. } => limit + DETECT_FAULT + delay,
                 Duty::Evict { .. } => limit + DETECT_FAULT,
                 _ => limit,
             };
