@@ -133,8 +133,9 @@ impl RacingHistory {
 }
 
 impl HistoryRead for RacingHistory {
-    fn covers(&self, _: u64, _: Duration) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.held == 0 })
+    fn covers(&self, change: u64, _: Duration) -> BoxFuture<'_, bool> {
+        let stored = cluster_view().changes.saturating_sub(self.held);
+        Box::pin(async move { self.held == 0 || change <= stored })
     }
 
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
