@@ -44,9 +44,9 @@ const CORE: Layers = Layers {
         ("state", &["cursor", "frame", "spec"]),
         ("wire", &["consensus", "frame", "spec", "state"]),
         ("api", &["consensus", "spec", "state"]),
-        ("effect", &["api", "consensus", "frame", "log", "state"]),
+        ("effect", &["api", "consensus", "frame", "log", "spec", "state"]),
         ("leader", &["api", "cursor", "effect", "frame", "spec", "state", "tail"]),
-        ("node", &["api", "consensus", "effect", "frame", "leader", "log", "state"]),
+        ("node", &["api", "consensus", "effect", "frame", "leader", "log", "spec", "state"]),
     ],
 };
 
