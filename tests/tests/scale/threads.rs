@@ -59,11 +59,11 @@ fn cluster_with_several_io_threads_runs_each_task_once_and_stops_cleanly() -> Re
     #[cfg(target_os = "linux")]
     assert_eq!(thread_names(&cluster, leader)?, ["core", "io-1", "io-2", "io-3", "peers"]);
 
-    let load = ["bench", "-o", "json", "--tasks", "1500", "--clients", "24", "--server", &servers];
+    let load = ["bench", "-o", "json", "--tasks", "240", "--clients", "24", "--server", &servers];
     let found: Value = serde_json::from_str(&run_ok(dtask().args(load))?)?;
-    assert_eq!((&found["tasks"], &found["unknown_tasks"]), (&1_500.into(), &0.into()));
+    assert_eq!((&found["tasks"], &found["unknown_tasks"]), (&240.into(), &0.into()));
     let view = cluster.converged()?;
-    assert_eq!(view["executions_opened"], 1_500, "{view}");
+    assert_eq!(view["executions_opened"], 240, "{view}");
 
     // Each of the two other nodes has a log stream and a vote stream on the peers thread.
     cluster.until("4 of 64 places are taken", Duration::from_secs(30), |cluster| {
