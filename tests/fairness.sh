@@ -32,7 +32,9 @@ for name in flood other; do
 done
 
 measure() {
-  "$dtask" bench --access other-submit -o json --tasks "$singles" --rate 200 >"singles-$1"
+  # With --waiting, the run does not spend the flood's time on reading its tasks back.
+  "$dtask" bench --access other-submit -o json --tasks "$singles" --rate 200 --waiting \
+    >"singles-$1"
   "$dtask" bench --access other-submit -o json --tasks "$tasks" --batch 100 >"batches-$1"
 }
 measure alone
