@@ -23,6 +23,9 @@ pub struct BenchResults {
     pub batch: usize,
     /// The number of concurrent requests.
     pub clients: usize,
+    /// The tasks were left waiting, so none was completed.
+    #[serde(skip)]
+    waiting: bool,
     pub submitted_per_s: f64,
     /// Tasks per second whose completion was committed.
     pub completed_per_s: f64,
@@ -94,6 +97,7 @@ impl BenchResults {
             unknown_tasks: load.unknown,
             batch: config.batch,
             clients: config.clients,
+            waiting: config.waiting,
             submitted_per_s: rate(times.submitted),
             completed_per_s: rate(times.completed),
             stored_per_s: times.stored.map(rate),
@@ -190,7 +194,7 @@ impl fmt::Display for BenchResults {
             self.tasks, self.batch, self.clients
         )?;
         writeln!(f, "submitted  {:>9.0} /s", self.submitted_per_s)?;
-        if self.memory_bytes_per_task.is_empty() {
+        if !self.waiting {
             writeln!(f, "completed  {:>9.0} /s", self.completed_per_s)?;
         }
         if let Some(stored) = self.stored_per_s {
