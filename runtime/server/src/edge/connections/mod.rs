@@ -9,6 +9,7 @@
 //! The limiter also opens each caller's byte account, and closes connections that overdraw it.
 
 mod accept;
+mod layer;
 mod messages;
 mod quotas;
 mod request;
@@ -35,7 +36,8 @@ use crate::edge::quota::ConnectionQuota;
 
 pub use crate::edge::overloaded::Overloaded;
 pub use accept::{AcceptedStream, LimitedStream, accept, accept_admin, handshake};
-pub use request::{AdmissionLayer, AdmittedRequest, RequestBody, RequestClass, ResponseBody};
+pub use layer::AdmissionLayer;
+pub use request::{AdmittedRequest, RequestBody, RequestClass, ResponseBody};
 
 /// The fewest connections with which a node can serve its peers, a worker and a client.
 const CONNECTIONS_MIN: usize = 32;

@@ -12,24 +12,18 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use dtask_client::api::ApiError;
-use dtask_core::grant::Role;
 use dtask_core::limits::{BODY_TIMEOUT, MESSAGE_BYTES_MAX, PLAIN_REQUEST_BYTES_MAX};
 use dtask_proto::Rpc;
-use futures_util::future::BoxFuture;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::{CONTENT_TYPE, COOKIE};
-use hyper::{Request, Response, Uri, Version};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 use tonic::Status;
-use tower::{Layer, Service};
 
 use super::messages::PrefixParser;
 use super::quotas::lock;
 use super::{Connection, Overloaded};
 use crate::edge::account::Reservation;
-use crate::edge::authz::{self, Permission};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::{ConnectionQuota, MemoryCharge};
 use crate::edge::turns::{Party, take_turn};
@@ -108,7 +102,7 @@ impl AdmittedRequest {
         Ok(Self::with(connection, kind, context, permit))
     }
 
-    fn with(
+    pub(super) fn with(
         connection: Arc<Connection>,
         kind: RequestClass,
         mut context: RequestContext,
@@ -255,6 +249,11 @@ impl<B: Body> RequestBody<B> {
         Self { body, call, deadline: None, messages: None, announced: 0, undecoded: 0, paced: None }
     }
 
+    /// A body that consists of gRPC messages.
+    pub(super) fn grpc(body: B, call: Arc<AdmittedRequest>) -> Self {
+        Self { messages: Some(PrefixParser::default()), ..Self::new(body, call) }
+    }
+
     /// Reserves the bytes that have just `arrived`, and the rest of their message if its length is
     /// known. A message that has begun is then never refused in favor of a later one.
     fn reserve(&mut self, arrived: usize) -> Result<(), Status> {
@@ -329,7 +328,7 @@ where
 }
 
 /// tonic passes a `Status` in a body error on to the client unchanged.
-fn overloaded_status(crowded: Overloaded) -> Status {
+pub(super) fn overloaded_status(crowded: Overloaded) -> Status {
     ApiError::from(crowded).into_status()
 }
 
@@ -387,92 +386,5 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// Authenticates gRPC requests and applies the limits. This layer must wrap every service.
-#[derive(Clone, Copy, Debug)]
-pub struct AdmissionLayer;
-
-#[derive(Clone, Debug)]
-pub struct Admission<S>(S);
-
-impl<S> Layer<S> for AdmissionLayer {
-    type Service = Admission<S>;
-
-    fn layer(&self, services: S) -> Admission<S> {
-        Admission(services)
-    }
-}
-
-impl<S, A> Service<Request<tonic::body::Body>> for Admission<S>
-where
-    S: Service<Request<tonic::body::Body>, Response = Response<A>> + 'static,
-    S::Future: Send + 'static,
-    A: Body<Data = Bytes> + Default + Unpin + 'static,
-{
-    type Response = Response<ResponseBody<A>>;
-    type Error = S::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<tonic::body::Body>) -> Self::Future {
-        let connection = request.extensions().get::<Arc<Connection>>();
-        let connection = connection
-            .expect("every accepted stream provides its connection as connect info")
-            .clone();
-        if request.version() < Version::HTTP_2 {
-            // A page of another site can send HTTP/1 requests, so they all go to the fallback
-            // route.
-            *request.uri_mut() = Uri::from_static("/");
-            request.headers_mut().remove(CONTENT_TYPE);
-        }
-        // Upholds P11.8: over TLS, browsers use HTTP/2 and send the web UI's cookie to every port
-        // of the host, even on behalf of a page from a neighbouring host.
-        request.headers_mut().remove(COOKIE);
-        let rpc = Rpc::at(request.uri().path());
-        let kind = rpc.map_or(RequestClass::Small, RequestClass::from);
-        // HTTP/1 needs no credentials, because the fallback route only names the HTTP port.
-        let permission = rpc.map_or(Permission::Role(Role::Read), authz::required_permission);
-        let admitted = if request.version() < Version::HTTP_2 {
-            Ok(RequestContext::anonymous())
-        } else {
-            connection.admit(permission, &request)
-        };
-        let call = admitted.and_then(|context| {
-            let call = AdmittedRequest::new(connection.clone(), kind, context)?;
-            if kind == RequestClass::Internal {
-                call.activate()?;
-            }
-            Ok(call)
-        });
-        let call = match call {
-            Ok(call) => call,
-            Err(error) => {
-                connection.count_unauthenticated();
-                let call =
-                    AdmittedRequest::with(connection, kind, RequestContext::anonymous(), None);
-                return Box::pin(async move {
-                    let response = error.into_status().into_http();
-                    Ok(response.map(|body| ResponseBody::new(body, call, 0)))
-                });
-            }
-        };
-        request.extensions_mut().insert(call.clone());
-        let messages = Some(PrefixParser::default());
-        let received = |body| RequestBody { messages, ..RequestBody::new(body, call.clone()) };
-        let request = request.map(received).map(tonic::body::Body::new);
-        let response = self.0.call(request);
-        Box::pin(async move {
-            let response = response.await?;
-            let response = match call.refused().or_else(|| call.activate().err()) {
-                Some(crowded) => overloaded_status(crowded).into_http(),
-                None => response,
-            };
-            Ok(response.map(|body| ResponseBody::new(body, call, 0)))
-        })
     }
 }
