@@ -93,6 +93,8 @@ fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
     run("cluster settings --namespace-quota 1GB", false, "\"1GB\" is not a size")?;
     run("cluster settings --namespace-quota default", false, "--reset namespace_quota")?;
     run("cluster settings --strict-dedup Shop", false, "not a valid namespace")?;
+    run("cluster settings --strict-dedup a,default", false, "ids without a namespace")?;
+    run("cluster settings --strict-dedup none", false, "--reset strict_dedup")?;
     run("cluster settings --strict-dedup b,a", true, "a,b")?;
     run("cluster settings --live-tasks-max 0", false, "range from 1 to 100000000")?;
     let quotas = "--namespace-quota 2GiB --namespace-quota my-shop=1MiB --namespace-quota a-b=1TiB";

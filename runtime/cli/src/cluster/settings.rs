@@ -87,6 +87,14 @@ impl SettingsArgs {
             return Err(Failure::usage("--notify: `none` applies only to tasks")
                 .hint("remove the default notifications with --reset notify"));
         }
+        // Either word would be stored as the name of a namespace, and so would cover nothing.
+        let is_keyword = |name: &&String| matches!(name.as_str(), "none" | "default");
+        if let Some(name) = self.strict_dedup.iter().find(is_keyword) {
+            return Err(Failure::usage(format!("--strict-dedup: `{name}` is ambiguous")).hint(
+                "use '*' to include ids without a namespace, or --reset strict_dedup to turn the \
+                 check off",
+            ));
+        }
         let mut request = v1::UpdateSettingsRequest {
             notify: notify(&self.notify, ALL_EVENTS)?,
             late_after: duration_ms("late_after", self.late_after.as_ref())?,
