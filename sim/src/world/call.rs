@@ -189,7 +189,12 @@ impl World {
             if to < self.nodes.len() && self.net.is_reachable(self.at, node, to) {
                 call.via =
                     Some(ProcessRef { who: node, incarnation: self.nodes[node].incarnation });
-                let request = Box::new(call.request.clone());
+                // Before a history read, other tasks of the batch may have been created. The API
+                // layer then reports an unknown outcome, which leads to a marked resend.
+                let request = Box::new(match call.request.clone() {
+                    Request::Submit(tasks) if call.history_reads > 0 => Request::Resubmit(tasks),
+                    request => request,
+                });
                 self.probes.hit(Probe::Forwarded);
                 let at = self.at + self.net.delay();
                 self.agenda.push(at, SimEvent::Request(to, ticket, request, true));
