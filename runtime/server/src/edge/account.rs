@@ -98,7 +98,7 @@ impl NodeBudget {
 
 impl Account {
     /// Whether a message of any size would fit in a token's limit. A stream with batches in flight
-    /// stops reading otherwise, whoever owns it, so that it is slowed down instead of refused.
+    /// stops reading otherwise, for every caller, so that it is slowed down instead of refused.
     pub(crate) fn has_room_for_message(&self) -> bool {
         self.reserved.load(Relaxed) + MESSAGE_BYTES_MAX <= TOKEN_REQUEST_BYTES_MAX
     }
