@@ -89,9 +89,10 @@ impl Node {
         {
             return out.push(Effect::reject(ticket, full));
         }
-        // P12.1: a new leader may not have applied the latest token revocations yet.
+        // P12.1: a new leader may not have applied the latest token revocations yet. Nor has it
+        // counted each worker's attempts (S43).
         let not_awake = self.leader.as_ref().is_some_and(|leader| !leader.is_awake());
-        if not_awake && !self.state.grants().is_empty() {
+        if not_awake && (matches!(request, Request::Workers) || !self.state.grants().is_empty()) {
             return out.push(Effect::reject(ticket, Rejection::NoLeader));
         }
         let request = match request {

@@ -60,10 +60,8 @@ impl World {
         let (host, ledger) = (&self.nodes[who], self.chain.ledger());
         if let Reply::Workers(views) = reply {
             // The reply shows the state when the request arrived, and the node may have applied
-            // more since. A new leader counts attempts only once its first entry is applied.
-            let whole = host.leads_since.is_some()
-                && host.applied == self.chain.len()
-                && host.applied_at < self.at;
+            // more since.
+            let whole = host.applied == self.chain.len() && host.applied_at < self.at;
             let log = whole.then_some(ledger);
             return host.offers.s43_worker_listing_matches(views, log);
         }
