@@ -6,7 +6,7 @@
 #[cfg(feature = "seeded-bugs")]
 use core::sync::atomic::{AtomicU8, Ordering};
 
-/// A deliberate bug. Each variant guards one faulty branch in this crate.
+/// A deliberate bug. Each variant guards one faulty branch in this crate or in `dtask-explain`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     BackfillCountsAsOverlap,
@@ -22,6 +22,7 @@ pub enum Bug {
     FireAllRunsOnlyLatest,
     FloodDelaysFires,
     FollowerRepliesBeforeFsync,
+    ForecastIgnoresTimeout,
     FullKeyBlocksOldestRun,
     FullKeyNotReported,
     GapSkipsTaskRewrite,
@@ -35,6 +36,7 @@ pub enum Bug {
     RateLimitDrifts,
     RecoveryDropsLogTail,
     RenewedLeaseEndsEarly,
+    ReplayAppliesUncommitted,
     ReportAckedBeforeCommit,
     RequestIdForgotten,
     ResendCreatesSecondTask,
@@ -51,7 +53,9 @@ pub enum Bug {
     SupersededClusterRuns,
     TimeoutLeaksSlot,
     VoteNotPersisted,
+    WaitRowSurvivesElection,
     WantedHistoryHeldBack,
+    WhyUsesRuleAfterEdit,
     WrongClockStampsEntries,
 }
 

@@ -20,7 +20,8 @@ fn sources(path: &Path) -> String {
 
 #[test]
 fn every_bug_has_exactly_one_switch_in_core() {
-    let core = sources(&Path::new(WORKSPACE).join("core/src"));
+    let core = ["core/src", "core/explain/src"].map(|it| sources(&Path::new(WORKSPACE).join(it)));
+    let core = core.concat();
     for bug in ALL {
         assert_eq!(core.matches(&format!("Bug::{bug:?}.is_on()")).count(), 1, "{bug:?}");
     }

@@ -72,4 +72,9 @@ catalog! {
     RestoreReusesTokens: "A restored cluster reuses fencing tokens.",
     RestoreRerunsFinishedTask: "A restored cluster keeps a task that history shows as finished.",
     SupersededClusterRuns: "A cluster keeps running after a restore claims its database.",
+    // Replay, why and forecast
+    ReplayAppliesUncommitted: "A replay applies entries that were never committed.",
+    WaitRowSurvivesElection: "A line's recorded reason is still used after an election.",
+    WhyUsesRuleAfterEdit: "A past time is judged by the schedule's rule after a later edit.",
+    ForecastIgnoresTimeout: "A forecast lets an attempt run past its timeout.",
 }

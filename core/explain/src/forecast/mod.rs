@@ -1,0 +1,1 @@
+//! Runs the leader and the state machine in virtual time.

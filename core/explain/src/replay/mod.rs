@@ -1,0 +1,1 @@
+//! Applies the committed entries of a recorded log again.

@@ -1,0 +1,1 @@
+//! Explains a run from its history rows.
