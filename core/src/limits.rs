@@ -86,6 +86,8 @@ pub const OUTBOX_BYTES_MAX: u64 = 1 << 30;
 pub const OUTBOX_BYTES_MIN: u64 = 16 << 20;
 /// Finished tasks and runs that `--history none` keeps in memory (P9.5).
 pub const FINISHED_KEPT: u64 = 10_000;
+/// Wait entries about lines that a leader writes per second (P9.7). Each is a row in history.
+pub const WAIT_ENTRIES_PER_SECOND_MAX: usize = 100;
 /// Commands in a log entry. With the byte limit, it keeps an event-loop iteration to 1–2 ms (P1.3).
 pub const ENTRY_COMMANDS_MAX: usize = 1_000;
 /// Bytes in a log entry. A larger command gets an entry of its own (P1.3).

@@ -227,6 +227,7 @@ fn command_size(command: &Command<'_>) -> usize {
         Command::SkipAhead => NUMBERS,
         Command::Settings(update) => NUMBERS + update.bytes(),
         Command::Fault { text, .. } => NUMBERS + text.len(),
+        Command::Observe(entry) => NUMBERS + entry.bytes(),
         Command::SetQueuePause { queue, pause } => {
             NUMBERS + queue.len() + pause.map_or(0, str::len)
         }

@@ -25,6 +25,8 @@ mod roster;
 mod settle;
 #[cfg(test)]
 pub(crate) mod tests;
+mod virtual_time;
+mod waits;
 pub mod workers;
 
 use core::time::Duration;
@@ -41,6 +43,7 @@ use history::HistorySync;
 use pipeline::Pipeline;
 use requests::admission::Admission;
 use roster::Roster;
+use waits::WaitObserver;
 use workers::Workers;
 
 use crate::api::Rejection;
@@ -86,6 +89,7 @@ pub struct Leader {
     drafts: Drafts,
     pipeline: Pipeline,
     failures: FailureLog,
+    waits: WaitObserver,
     pub(crate) workers: Workers,
     pub(crate) history: HistorySync,
     pub(crate) roster: Roster,
@@ -106,6 +110,7 @@ impl Leader {
             drafts: Drafts::new(LEVEL_1),
             pipeline: Pipeline::default(),
             failures: FailureLog::default(),
+            waits: WaitObserver::default(),
             history: HistorySync::default(),
             roster: Roster::default(),
             faults: FaultMonitor::default(),

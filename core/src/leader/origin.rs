@@ -63,6 +63,8 @@ pub enum Origin {
     },
     /// The start or end of a node or database fault.
     Fault,
+    /// A wait entry (P9.7).
+    Observation,
     Report {
         session: SessionId,
         token: Token,
@@ -122,6 +124,7 @@ impl Origin {
             | Self::TokenGrant { .. }
             | Self::Settings { .. }
             | Self::Fault
+            | Self::Observation
             | Self::Report { .. }
             | Self::Register { .. }
             | Self::Retire { .. }
@@ -148,6 +151,7 @@ impl Origin {
             | Self::TokenGrant { .. }
             | Self::Settings { .. }
             | Self::Fault
+            | Self::Observation
             | Self::Report { .. }
             | Self::LeaseExpired { .. }
             | Self::TimeOut
@@ -178,6 +182,7 @@ impl Origin {
             | Self::TokenGrant { .. }
             | Self::Settings { .. }
             | Self::Fault
+            | Self::Observation
             | Self::Report { .. }
             | Self::Open { .. }
             | Self::LeaseExpired { .. }
@@ -219,6 +224,7 @@ impl Origin {
             | Self::HistoryStored
             | Self::HistoryDropped
             | Self::Fault
+            | Self::Observation
             | Self::Addresses
             | Self::RaiseLevel
             | Self::Principal => None,

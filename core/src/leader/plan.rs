@@ -97,6 +97,7 @@ impl Leader {
         self.workers.plan_due(now.mono, at, state, &mut self.drafts, out);
         self.dispatcher.plan(now.mono, at, state, &mut self.workers, &mut self.drafts);
         self.plan_fires(at, state, out);
+        self.plan_waits(now, at, state);
         self.plan_backfills(at, state);
         for moved in self.firing.verify(state, at) {
             let origin = Origin::Fire { open: None, unreserved: false };

@@ -175,6 +175,7 @@ impl Leader {
             | Origin::Save
             | Origin::HistoryDropped
             | Origin::Fault
+            | Origin::Observation
             | Origin::Addresses
             | Origin::Principal => {}
         }
@@ -271,6 +272,7 @@ impl Leader {
             | Origin::HistoryStored
             | Origin::HistoryDropped
             | Origin::Fault
+            | Origin::Observation
             | Origin::Addresses
             | Origin::Principal => {}
         }

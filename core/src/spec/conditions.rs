@@ -132,6 +132,24 @@ impl WorkerRequirements {
     pub const fn slots(&self) -> u32 {
         self.extra_slots.saturating_add(1)
     }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_list(&self.require, |out, label| out.put_text(label));
+        out.put_list(&self.prefer, |out, label| out.put_text(label));
+        out.put_u32(self.extra_slots);
+        out.put_flag(self.broadcast);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let label = |from: &mut Cursor<'_>| from.text().map(Box::from);
+        Ok(Self {
+            // A broadcast step has one more label, which selects its worker.
+            require: from.list(limits::TASK_LABELS_MAX + 1, label)?,
+            prefer: from.list(limits::TASK_LABELS_MAX, label)?,
+            extra_slots: from.u32()?,
+            broadcast: from.flag()?,
+        })
+    }
 }
 
 impl Conditions {
@@ -172,10 +190,7 @@ impl Conditions {
             out.put_option(span, Vec::put_u64);
         }
         out.put_flag(self.at_most_once);
-        out.put_list(&self.needs.require, |out, label| out.put_text(label));
-        out.put_list(&self.needs.prefer, |out, label| out.put_text(label));
-        out.put_u32(self.needs.extra_slots);
-        out.put_flag(self.needs.broadcast);
+        self.needs.put(out);
         out.put_list(&self.after, |out, id| out.put_text(id));
         out.put_u8(self.on_failure as u8);
         out.put_list(&self.notify, |out, (event, url)| {
@@ -195,13 +210,7 @@ impl Conditions {
             late_after_ms: from.option(Cursor::u64)?,
             retain_ms: from.option(Cursor::u64)?,
             at_most_once: from.flag()?,
-            needs: WorkerRequirements {
-                // A broadcast step has one more label, which selects its worker.
-                require: from.list(limits::TASK_LABELS_MAX + 1, text)?,
-                prefer: from.list(limits::TASK_LABELS_MAX, text)?,
-                extra_slots: from.u32()?,
-                broadcast: from.flag()?,
-            },
+            needs: WorkerRequirements::read(from)?,
             after: from.list(limits::UPSTREAMS_MAX, text)?,
             on_failure: from.one_of("a rule for failures", &OnFailure::ALL)?,
             notify: from.list(NotifyEvent::ALL.len(), |from| {

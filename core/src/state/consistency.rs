@@ -11,7 +11,6 @@ use crate::state::digest::{Digest, record_hash, seed};
 use crate::state::index::queues::QueueId;
 use crate::state::index::table::id_hash;
 use crate::state::outbox::BacklogSize;
-use crate::state::rows::audit_log::put_audit_entry;
 use crate::state::rows::codec;
 use crate::state::rows::grants::put_named_grant;
 use crate::state::rows::limits::put_limits;
@@ -307,10 +306,10 @@ impl State {
             let unstored = attempt.result.is_none() || attempt.change > self.stored() || last;
             demand!(unstored, "attempt {found}: closed and stored, but in memory");
         }
-        for (number, act) in &self.audit_log {
+        for (number, entry) in &self.journal {
             let unstored = (self.stored() + 1..=self.changes()).contains(number);
-            demand!(unstored, "audit entry {number}: stored, but in memory");
-            pinned.add_attempt(act.bytes());
+            demand!(unstored, "journal entry {number}: stored, but in memory");
+            pinned.add_attempt(entry.bytes());
         }
         demand!(bytes == self.held_bytes, "{} bytes are held, not {bytes}", self.held_bytes);
         demand!(
@@ -369,8 +368,8 @@ impl State {
             let row = digest.row(kind::SETTINGS, |out| settings.put(out));
             digest.add(row);
         }
-        for (&number, act) in &self.audit_log {
-            let row = digest.row(kind::AUDIT, |out| put_audit_entry(out, number, act));
+        for (&number, entry) in &self.journal {
+            let row = digest.journal_entry(number, entry);
             digest.add(row);
         }
         for (slot, course) in self.run_conditions.all() {

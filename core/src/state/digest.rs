@@ -19,6 +19,7 @@ use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
 use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 use crate::state::rows::extras::{AllExtras, TaskExtras};
+use crate::state::rows::journal::JournalEntry;
 use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::rows::schedules::{RunSeries, Schedules};
@@ -76,6 +77,10 @@ impl Digest {
 
     pub(crate) fn attempt(&mut self, token: u64, attempt: &Attempt) -> u128 {
         self.row(kind::ATTEMPT, |out| codec::put_attempt(out, token, attempt))
+    }
+
+    pub(crate) fn journal_entry(&mut self, number: u64, entry: &JournalEntry) -> u128 {
+        self.row(entry.kind(), |out| entry.put(out, number))
     }
 
     pub(crate) fn dedup_entry(&mut self, number: u64, ended: &DedupEntry) -> u128 {
@@ -246,6 +251,14 @@ impl State {
             let run = record.reference(slot);
             self.edit_conditions(slot, |courses| courses.remove(run));
         }
+    }
+
+    /// Adds an entry to the journal, the digest and the size of the history backlog.
+    pub(crate) fn insert_journal_entry(&mut self, number: u64, entry: JournalEntry) {
+        let row = self.digest.journal_entry(number, &entry);
+        self.digest.add(row);
+        self.backlog.add_attempt(entry.bytes());
+        self.journal.insert(number, entry);
     }
 
     pub(crate) fn set_resumed(&mut self, queue: &str, at: Option<Timestamp>) {

@@ -26,6 +26,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use self::rows::journal::JournalEntry;
 use crate::grant::TokenGrants;
 use crate::id::{IndexKey, NodeId};
 use crate::member::{FeatureLevels, NodeInfo};
@@ -52,10 +53,11 @@ pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::RestoreError;
-pub use rows::audit_log::{AuditAction, AuditEntry};
+pub use rows::audit_log::{AuditAction, AuditEntry, NO_ACTOR, ScheduleFields};
 pub use rows::dedup::{DedupPosition, FinishedTask};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
+pub use rows::waits::{LineReason, SlotHolder, WaitEntry, WaitEvent, line_name};
 
 /// The replicated state of a cluster, with its derived indexes.
 #[derive(Debug)]
@@ -85,8 +87,8 @@ pub struct State {
     grants: TokenGrants,
     /// The cluster's settings; `None` until they are first changed.
     settings: Option<Box<SettingsRow>>,
-    /// Audit entries by change number, until history has stored them.
-    audit_log: BTreeMap<u64, rows::audit_log::AuditEntry>,
+    /// Audit and wait entries by change number, until history has stored them.
+    journal: BTreeMap<u64, JournalEntry>,
     attempts: rows::attempts::Attempts,
     instances: rows::instances::Instances,
     /// The addresses and feature levels that each node announced.
@@ -130,7 +132,7 @@ impl State {
             pauses: BTreeMap::new(),
             grants: TokenGrants::new(),
             settings: None,
-            audit_log: BTreeMap::new(),
+            journal: BTreeMap::new(),
             attempts: rows::attempts::Attempts::default(),
             instances: rows::instances::Instances::default(),
             members: BTreeMap::new(),
@@ -169,7 +171,10 @@ impl State {
 
     /// The audit entries after this change number that history has not stored yet.
     pub fn audit_entries_after(&self, number: u64) -> impl Iterator<Item = (u64, &AuditEntry)> {
-        self.audit_log.range(number + 1..).map(|(number, act)| (*number, act))
+        self.journal.range(number + 1..).filter_map(|(number, entry)| match entry {
+            JournalEntry::Audit(entry) => Some((*number, entry)),
+            JournalEntry::Wait(_) => None,
+        })
     }
 
     /// Frees up to `pages` pages of 256 records, and returns whether more remain. This lets a node

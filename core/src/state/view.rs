@@ -230,6 +230,27 @@ pub enum WaitCode {
 }
 
 impl WaitCode {
+    /// The name in the API and the CLI.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::NotDue => "not_due",
+            Self::Backoff => "backoff",
+            Self::NoWorkerForType => "no_worker_for_type",
+            Self::NoWorkerForLabels => "no_worker_for_labels",
+            Self::Dependency => "dependency",
+            Self::NoFreeSlot => "no_free_slot",
+            Self::PreviousRun => "previous_run",
+            Self::PausedTask => "paused_task",
+            Self::PausedQueue => "paused_queue",
+            Self::PausedCluster => "paused_cluster",
+            Self::QueueLimit => "queue_limit",
+            Self::RateLimit => "rate_limit",
+            Self::KeyLimit => "key_limit",
+            Self::NoLeader => "no_leader",
+            Self::UnknownCalendar => "unknown_calendar",
+        }
+    }
+
     /// Whether the wait results from a setting or a pause, so that more workers would not end it.
     pub const fn is_intentional(self) -> bool {
         match self {
@@ -303,6 +324,9 @@ pub struct AttemptView {
     pub error: Box<str>,
     pub exit_code: Option<i32>,
     pub scheduled_for: Timestamp,
+    /// When the run last entered its ready queue, or `opened_at` if it started without queuing.
+    /// `None` if the attempt started within a second of the run's due time, and at level 1.
+    pub ready_at: Option<Timestamp>,
     /// When the attempt started, in replicated time.
     pub opened_at: Timestamp,
     /// When the handler started, by the worker's clock.

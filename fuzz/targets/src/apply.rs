@@ -4,10 +4,10 @@
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::id::IndexKey;
-use dtask_core::member::FeatureLevels;
-use dtask_core::state::command::entry::{EntryHeader, EntryRef};
-use dtask_core::state::{Changes, Command, State};
+use dtask_core::id::{IndexKey, NodeId};
+use dtask_core::member::{FeatureLevels, LEVEL_2};
+use dtask_core::state::command::entry::{EntryBuilder, EntryHeader, EntryRef};
+use dtask_core::state::{Changes, Command, RaiseLevel, State};
 
 use crate::entries::EntryGenerator;
 use crate::snapshot::load;
@@ -15,15 +15,18 @@ use crate::snapshot::load;
 /// The most entries that one input produces.
 const ENTRIES_MAX: usize = 40;
 
-/// Runs the input twice: with plain tasks, and with tasks that have conditions and steps.
+/// Runs the input with plain tasks, with tasks that have conditions and steps, and at level 2.
 pub(crate) fn run(data: &[u8]) {
-    run_with(data, EntryGenerator::new(true));
-    run_with(data, EntryGenerator::new(false));
+    run_with(data, ApplyHarness::new(EntryGenerator::new(true)));
+    run_with(data, ApplyHarness::new(EntryGenerator::new(false)));
+    run_with(
+        data,
+        ApplyHarness::new(EntryGenerator::new(data.len().is_multiple_of(2))).at_level_2(),
+    );
 }
 
-fn run_with(data: &[u8], planner: EntryGenerator) {
+fn run_with(data: &[u8], mut harness: ApplyHarness) {
     let mut u = Unstructured::new(data);
-    let mut harness = ApplyHarness::new(planner);
     for _ in 0..ENTRIES_MAX {
         if u.is_empty() || harness.step(&mut u).is_err() {
             break;
@@ -52,6 +55,22 @@ impl ApplyHarness {
             snapshot: None,
             index: 0,
         }
+    }
+
+    fn at_level_2(mut self) -> Self {
+        let (node, levels) = (NodeId(1), FeatureLevels::SUPPORTED);
+        let raise = RaiseLevel { to: LEVEL_2, release: "", members: vec![node] };
+        for command in [
+            Command::SetAddresses { node, grpc: "a", http: "a", levels },
+            Command::RaiseLevel(raise),
+        ] {
+            let mut entry = EntryBuilder::new(self.state.level(), self.state.at());
+            entry.push(&command);
+            self.index += 1;
+            self.apply(entry.finish());
+        }
+        assert_eq!(self.state.level(), LEVEL_2);
+        self
     }
 
     fn step(&mut self, u: &mut Unstructured<'_>) -> Result<()> {

@@ -11,8 +11,8 @@ use dtask_core::spec::{
     RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 use dtask_core::state::{
-    Close, Command, Create, Fire, LimitsPatch, Open, Patch, RequestId, Rerun, RerunKind,
-    ResumePoint, SkippedFires, Start, State, Update,
+    Close, Command, Create, Fire, LimitsPatch, LineReason, Open, Patch, RequestId, Rerun,
+    RerunKind, ResumePoint, SkippedFires, SlotHolder, Start, State, Update, WaitEntry, WaitEvent,
 };
 use dtask_core::time::Timestamp;
 
@@ -104,6 +104,7 @@ pub(crate) fn command<'a>(
             let grant = if u.ratio(2, 3)? { Some(Box::new(grant)) } else { None };
             Command::SetGrant { name: word(u)?, grant }
         }
+        _ if state.level() > LEVEL_1 => Command::Observe(Box::new(wait_entry(u)?)),
         _ => Command::SetAddresses {
             node: NodeId(u.int_in_range(0..=3)?),
             grpc: word(u)?,
@@ -111,6 +112,25 @@ pub(crate) fn command<'a>(
             levels: FeatureLevels { min: LEVEL_1, max: LEVEL_1 + u32::from(u8::arbitrary(u)? & 1) },
         },
     })
+}
+
+fn wait_entry(u: &mut Unstructured<'_>) -> Result<WaitEntry> {
+    let event = if u.ratio(1, 4)? {
+        WaitEvent::Leader {
+            node: NodeId(u.arbitrary()?),
+            overdue_since: if bool::arbitrary(u)? { Some(time(u)?) } else { None },
+            last_active_at: time(u)?,
+            is_stall: u.arbitrary()?,
+        }
+    } else {
+        let holder = SlotHolder { task: word(u)?.into(), slots: u.arbitrary()? };
+        let reason = LineReason {
+            holders: vec![holder; u.int_in_range(0..=LineReason::HOLDERS_MAX + 1)?],
+            ..LineReason::new(*u.choose(&LineReason::CODES)?)
+        };
+        WaitEvent::Line { line: word(u)?.into(), reason: u.ratio(3, 4)?.then_some(reason) }
+    };
+    Ok(WaitEntry { at: time(u)?, event })
 }
 
 fn stored(u: &mut Unstructured<'_>, state: &State) -> Result<Command<'static>> {

@@ -88,6 +88,15 @@ pub fn s18_history_is_exact(chain: &CommittedLog, history: &HistoryDb) -> Verdic
             "change {number} is {act:?}; history says {row:?}"
         );
     }
+    let waits = BTreeMap::from_iter(history.waits());
+    for (number, entry) in ledger.wait_entries() {
+        let row = waits.get(&number);
+        hold!(
+            "S81",
+            row == Some(&entry) || row.is_none() && excuses.audit_entry(number),
+            "change {number} is {entry:?}; history says {row:?}"
+        );
+    }
     let rows = history.attempts().map(|row| (row.view.token, row.view.outcome));
     s18_each_attempt_is_one_row(ledger, rows, |token| excuses.attempt(token))?;
     s18_rows_are_current(ledger, history, &excuses)?;

@@ -432,6 +432,7 @@ fn intents_of_command<'a>(
         | Command::HistoryDropped { .. }
         | Command::SetAddresses { .. }
         | Command::Fault { .. }
+        | Command::Observe(_)
         | Command::OnBehalfOf(_)
         | Command::RaiseLevel(_)
         | Command::Begin { .. }

@@ -238,7 +238,7 @@ cover! {
         Command::RegisterInstance { .. }, Command::RetireInstance { .. },
         Command::HistoryStored { .. }, Command::HistoryDropped { .. }, Command::SetAddresses { .. },
         Command::SetGrant { .. }, Command::Settings(_), Command::Fault { .. }, Command::OnBehalfOf(_),
-        Command::RaiseLevel(_), Command::Begin { .. }, Command::Save { .. },
+        Command::RaiseLevel(_), Command::Begin { .. }, Command::Save { .. }, Command::Observe(_),
     } - {
         Command::Reschedule(_) => "a reschedule, which needs nodes with different time zone tables",
     }

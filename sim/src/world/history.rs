@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::state::AuditEntry;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
+use dtask_core::state::{AuditEntry, WaitEntry};
 
 use crate::check::gaps::RolledBack;
 
@@ -39,6 +39,7 @@ struct Tables {
     attempts: BTreeMap<Token, AttemptRow>,
     gaps: BTreeMap<u64, HistoryGap>,
     audit: BTreeMap<u64, AuditEntry>,
+    waits: BTreeMap<u64, WaitEntry>,
 }
 
 /// The history database, with its latest backup.
@@ -89,7 +90,20 @@ impl HistoryDb {
         for row in &batch.audit_entries {
             tables.audit.entry(row.number).or_insert_with(|| row.entry.clone());
         }
+        for row in &batch.waits {
+            tables.waits.entry(row.number).or_insert_with(|| row.entry.clone());
+        }
         Ok(cursor)
+    }
+
+    /// All audit entries, ordered by change number.
+    pub fn audit_entries(&self) -> impl Iterator<Item = (u64, &AuditEntry)> {
+        self.now.audit.iter().map(|(number, entry)| (*number, entry))
+    }
+
+    /// All wait entries, ordered by change number.
+    pub fn waits(&self) -> impl Iterator<Item = (u64, &WaitEntry)> {
+        self.now.waits.iter().map(|(number, entry)| (*number, entry))
     }
 
     /// The audit entry with this change number.

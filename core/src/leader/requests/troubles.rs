@@ -169,7 +169,7 @@ impl Leader {
     }
 
     /// Why no worker has started a ready run with this queue, type and requirements.
-    pub(super) fn wait_reason(
+    pub(in crate::leader) fn wait_reason(
         &self,
         queue: &str,
         kind: &str,

@@ -208,6 +208,11 @@ impl Sessions {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
 
+    /// The number of open sessions.
+    pub(in crate::leader) fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
     /// Iterates over the sessions and charges each one to this turn's scan budget.
     pub fn scan(&self) -> impl Iterator<Item = &WorkerSession> {
         self.sessions.values().inspect(|_| self.scanned.update(|count| count + 1))

@@ -103,7 +103,7 @@ impl State {
             && self.instances.accepts(instance)
             && self.class_capacity(class, self.meta.at) > 0
         {
-            return Some(self.start_attempt(slot, instance, changes));
+            return Some(self.start_attempt(slot, Some(self.meta.at), instance, changes));
         }
         let sequence = self.meta.next_sequence;
         self.meta.next_sequence += 1;

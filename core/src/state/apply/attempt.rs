@@ -51,9 +51,7 @@ impl State {
         if !self.instances.accepts(open.instance) {
             return Err(Refusal::UnknownInstance);
         }
-        self.touch_run(slot);
-        self.unlink(slot);
-        let token = self.start_attempt(slot, open.instance, changes);
+        let token = self.start_queued(slot, open.instance, changes);
         Ok(Applied::Opened { token, target: open.target })
     }
 

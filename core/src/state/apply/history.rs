@@ -1,10 +1,8 @@
-//! Frees finished records, attempts and audit entries once history has stored them (P9.1).
+//! Frees finished records, attempts and journal entries once history has stored them (P9.1).
 
 use crate::limits;
 use crate::state::outbox::ChangeRef;
-use crate::state::rows::audit_log::put_audit_entry;
 use crate::state::rows::meta::DroppedRows;
-use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
@@ -70,19 +68,11 @@ impl State {
             match change {
                 ChangeRef::Record { slot, serial } => self.free_if_stored(slot, serial, number),
                 ChangeRef::Attempt { token } => self.attempt_stored(token, number),
-                ChangeRef::Audit => self.audit_entry_stored(number),
+                ChangeRef::Journal => self.journal_entry_stored(number),
                 ChangeRef::Superseded => {}
             }
         }
         self.ids.flush();
-    }
-
-    fn audit_entry_stored(&mut self, number: u64) {
-        self.keep_audit_image(number);
-        let Some(act) = self.audit_log.remove(&number) else { return };
-        let row = self.digest.row(kind::AUDIT, |out| put_audit_entry(out, number, &act));
-        self.digest.subtract(row);
-        self.backlog.remove_attempt(act.bytes());
     }
 
     fn attempt_stored(&mut self, token: u64, number: u64) {

@@ -16,6 +16,9 @@ use crate::state::rows::record::{NONE, Phase, flag};
 use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
+/// An attempt that starts at least this late records when its run was queued (P9.7).
+const LATE_MICROS: i64 = 1_000_000;
+
 impl State {
     /// Touches a run and its parent task, whose history row shows its latest run.
     pub(super) fn touch_run(&mut self, slot: u32) {
@@ -60,11 +63,26 @@ impl State {
         }
     }
 
-    /// Starts the next attempt of a touched, unlinked run. Upholds S11: fencing tokens are issued
-    /// here, from a counter that only increases (P7.1).
+    /// Takes a run out of its ready queue and starts its next attempt.
+    pub(super) fn start_queued(
+        &mut self,
+        slot: u32,
+        instance: InstanceId,
+        changes: &mut Changes,
+    ) -> Token {
+        // A queued run last changed when it entered its queue.
+        let ready_at = self.slab.get(slot).map(|run| run.updated_at);
+        self.touch_run(slot);
+        self.unlink(slot);
+        self.start_attempt(slot, ready_at, instance, changes)
+    }
+
+    /// Starts the next attempt of a touched, unlinked run that has been ready since `ready_at`.
+    /// Upholds S11: fencing tokens are issued here, from a counter that only increases (P7.1).
     pub(super) fn start_attempt(
         &mut self,
         slot: u32,
+        mut ready_at: Option<Timestamp>,
         instance: InstanceId,
         changes: &mut Changes,
     ) -> Token {
@@ -88,12 +106,16 @@ impl State {
             number = record.attempts;
             previous = core::mem::replace(&mut record.last_token, token);
             record.phase = Phase::Running;
+            let late = self.meta.at.plus_micros(-LATE_MICROS);
+            let is_late = |ready_at: &Timestamp| record.scheduled_for.min(*ready_at) <= late;
+            ready_at = ready_at.filter(|at| self.meta.level >= LEVEL_2 && is_late(at));
         }
         let attempt = Attempt {
             slot,
             serial: target.serial.0,
             number,
             instance,
+            ready_at: ready_at.unwrap_or_default(),
             opened_at: self.meta.at,
             stop: None,
             change,

@@ -12,6 +12,7 @@ mod dedup;
 mod edit;
 mod flow_control;
 mod history;
+mod journal;
 mod legacy;
 mod lifecycle;
 mod outcome;
@@ -30,7 +31,7 @@ pub use reconcile::{HistoryPosition, ReconcileReport, Reconciler, UncommittedTai
 
 use alloc::vec::Vec;
 
-use super::{Command, State};
+use super::{Command, NO_ACTOR, State};
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::state::command::entry::EntryRef;
@@ -86,6 +87,9 @@ impl State {
                     (Ok(Command::OnBehalfOf(by)), _) => {
                         caller = by;
                         Applied::Done
+                    }
+                    (Ok(command), None) if self.is_audited_without_caller(&command) => {
+                        self.apply_audited(NO_ACTOR, &command, &mut table, newest, changes)
                     }
                     (Ok(command), None) => {
                         self.apply_command(&command, &mut table, newest, changes)
@@ -157,6 +161,7 @@ impl State {
             Command::Fault { fault, active, text } => {
                 self.set_fault(*fault, *active, text, changes)
             }
+            Command::Observe(entry) => Ok(self.observe(entry)),
             Command::Begin { target, workers } => self.begin_workflow(*target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),
             Command::OnBehalfOf(_) => Ok(Applied::Done),

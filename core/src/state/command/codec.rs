@@ -143,6 +143,10 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_flag(*active);
             out.put_text(text);
         }
+        Command::Observe(entry) => {
+            out.put_u8(command::OBSERVE);
+            entry.put(out);
+        }
         Command::Begin { target, workers } => {
             out.put_u8(command::BEGIN);
             put_record(out, *target);

@@ -15,6 +15,7 @@ use crate::state::rows::codec::{read_backfill, read_lease, read_run, read_status
 use crate::state::rows::grants::read_grant;
 use crate::state::rows::settings::ClusterFault;
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
+use crate::state::rows::waits::WaitEntry;
 use crate::state::{
     ArchivedTaskRef, Backfill, Close, Command, Create, Fire, Open, OriginalRun, PrincipalRef,
     RaiseLevel, RequestId, Rerun, RerunKind, ResumePoint, SkippedFires, Start, Update,
@@ -92,6 +93,7 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             active: from.flag()?,
             text: from.text()?,
         },
+        command::OBSERVE => Command::Observe(Box::new(WaitEntry::read(&mut from)?)),
         command::RESCHEDULE => Command::Reschedule(super::Reschedule {
             target: read_record(&mut from)?,
             revision: from.u32()?,

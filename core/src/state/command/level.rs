@@ -22,6 +22,7 @@ impl Command<'_> {
                 | Self::Create(Create { absent_as_of: Some(_), .. })
                 | Self::Settings(_)
                 | Self::Fault { .. }
+                | Self::Observe(_)
                 | Self::Trigger { rerun: Rerun { original: Some(_), .. }, .. }
                 | Self::Rerun { rerun: Rerun { original: Some(_), .. }, .. }
         );

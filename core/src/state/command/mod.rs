@@ -22,6 +22,7 @@ use crate::member::FeatureLevels;
 use crate::spec::ArchivedUpstreams;
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
 use crate::state::rows::settings::ClusterFault;
+use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{BackfillView, RunView, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
@@ -165,6 +166,8 @@ pub enum Command<'a> {
         active: bool,
         text: &'a str,
     },
+    /// Records in history why a line waits, or that a leader has begun planning (P9.7). Level 2.
+    Observe(Box<WaitEntry>),
     /// Sets the principal for the entry's following commands. `None`, the default, is the leader.
     OnBehalfOf(Option<PrincipalRef<'a>>),
     /// Raises the feature level (P15.3). It is refused unless it is the first command of its entry.

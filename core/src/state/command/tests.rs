@@ -24,6 +24,7 @@ use crate::state::{
     PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind, ResumePoint, SkippedFires, Start,
     Update,
 };
+use crate::state::{WaitEntry, WaitEvent};
 use crate::time::Timestamp;
 
 /// Random owned values from which a command borrows its fields.
@@ -240,6 +241,12 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
         18 if m.small[0] % 8 == 1 => {
             let (from, to) = (skipped.due, later.unwrap_or_default());
             Command::Reschedule(super::Reschedule { target, revision: m.small[0], from, to })
+        }
+        18 if m.small[0] % 8 == 2 => {
+            let (node, last_active_at) = (NodeId(m.numbers[0]), time);
+            let event =
+                WaitEvent::Leader { node, overdue_since: later, last_active_at, is_stall: m.flag };
+            Command::Observe(Box::new(WaitEntry { at: time, event }))
         }
         18 => Command::SetQueuePause { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },
         19 => {

@@ -114,6 +114,10 @@ impl Classes {
         self.nonempty.iter().copied()
     }
 
+    pub(crate) fn nonempty_from(&self, first: ClassId) -> impl Iterator<Item = ClassId> {
+        self.nonempty.range(first..).copied()
+    }
+
     /// Appends a run to its list. Its phase must be `Ready`, with the sequence set.
     pub(crate) fn push(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
         let Some(record) = slab.get(slot) else { return };

@@ -1,11 +1,11 @@
 //! Measures the memory that is held only until history stores it (P9.5): finished records, closed
-//! attempts, audit entries and the outbox itself. All nodes compute the same values.
+//! attempts, journal entries and the outbox itself. All nodes compute the same values.
 
 use crate::state::State;
 
 /// The overhead of a finished record beyond its body: its row, id entry and part of a page.
 const RECORD_BYTES: u64 = 192;
-/// The overhead of a closed attempt or an audit entry beyond its text.
+/// The overhead of a closed attempt or a journal entry beyond its text.
 const ATTEMPT_BYTES: u64 = 192;
 const REFERENCE_BYTES: u64 = 24;
 
@@ -14,7 +14,7 @@ const REFERENCE_BYTES: u64 = 24;
 pub(crate) struct BacklogSize {
     /// The number of finished tasks and runs.
     pub(crate) records: u64,
-    /// The size of those records, the closed attempts and the audit entries.
+    /// The size of those records, the closed attempts and the journal entries.
     pub(crate) bytes: u64,
 }
 
@@ -30,7 +30,7 @@ impl BacklogSize {
         self.bytes -= RECORD_BYTES + bytes;
     }
 
-    /// Counts a closed attempt or an audit entry whose text has this size.
+    /// Counts a closed attempt or a journal entry whose text has this size.
     pub(crate) const fn add_attempt(&mut self, bytes: u64) {
         self.bytes += ATTEMPT_BYTES + bytes;
     }

@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow};
+use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
 use crate::id::{ClusterId, RecordRef, RunNumber, Token};
 use crate::limits;
 use crate::state::State;
+use crate::state::rows::journal::JournalEntry;
 use crate::state::rows::record::{Record, flag};
 use crate::state::view::{AttemptView, TaskView};
 
@@ -37,6 +38,7 @@ impl State {
             runs: Vec::new(),
             attempts: Vec::new(),
             audit_entries: Vec::new(),
+            waits: Vec::new(),
         };
         // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
         // growing these vectors would take half of this function's time.
@@ -78,6 +80,7 @@ impl State {
             runs,
             attempts,
             audit_entries,
+            waits: Vec::new(),
         };
         for number in first + 1..=through {
             match self.outbox.get(number) {
@@ -90,7 +93,7 @@ impl State {
                         self.add_record_row(number, slot, serial, &mut batch);
                     }
                 }
-                Some(ChangeRef::Audit | ChangeRef::Superseded) | None => {}
+                Some(ChangeRef::Journal | ChangeRef::Superseded) | None => {}
             }
         }
         batch
@@ -141,6 +144,7 @@ impl State {
             runs: Vec::new(),
             attempts: Vec::new(),
             audit_entries: Vec::new(),
+            waits: Vec::new(),
         };
         (batch, next)
     }
@@ -181,11 +185,15 @@ impl State {
                 self.add_record_row(number, slot, serial, batch)
             }
             Some(ChangeRef::Attempt { token }) => self.add_attempt_row(number, token, batch),
-            Some(ChangeRef::Audit) => {
-                let entry = self.audit_log.get(&number)?.clone();
-                let size = entry.bytes() as usize;
-                batch.audit_entries.push(AuditRow { number, entry });
-                Some(size)
+            Some(ChangeRef::Journal) => {
+                let entry = self.journal.get(&number)?;
+                match entry.clone() {
+                    JournalEntry::Audit(entry) => {
+                        batch.audit_entries.push(AuditRow { number, entry })
+                    }
+                    JournalEntry::Wait(entry) => batch.waits.push(WaitRow { number, entry }),
+                }
+                Some(entry.bytes() as usize)
             }
             Some(ChangeRef::Superseded) | None => Some(0),
         }
@@ -241,6 +249,7 @@ impl State {
             error: Box::default(),
             exit_code: ending.exit_code,
             scheduled_for: record.scheduled_for,
+            ready_at: attempt.ready_at(),
             opened_at: attempt.opened_at,
             started_at: ending.started_at,
             finished_at: ending.finished_at,

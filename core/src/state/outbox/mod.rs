@@ -9,7 +9,7 @@ mod batch;
 mod rows;
 
 pub(super) use backlog::BacklogSize;
-pub use rows::{AttemptRow, AuditRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
+pub use rows::{AttemptRow, AuditRow, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
 
 use crate::state::index::fifo::Fifo;
 
@@ -23,7 +23,8 @@ pub(super) enum ChangeRef {
     Attempt {
         token: u64,
     },
-    Audit,
+    /// An audit or wait entry.
+    Journal,
     /// The row has changed again or left memory.
     Superseded,
 }

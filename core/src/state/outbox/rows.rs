@@ -8,6 +8,7 @@ use crate::id::{ClusterId, RunNumber};
 use crate::state::OwnPayload;
 use crate::state::rows::audit_log::AuditEntry;
 use crate::state::rows::meta::DroppedRows;
+use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{AttemptView, RunCause, RunView, TaskView};
 
 /// Rows to be stored in one transaction that also moves the cursor from `after` to `through`.
@@ -31,6 +32,8 @@ pub struct HistoryBatch {
     pub attempts: Vec<AttemptRow>,
     /// Inserted unless they already exist.
     pub audit_entries: Vec<AuditRow>,
+    /// Inserted unless they already exist.
+    pub waits: Vec<WaitRow>,
 }
 
 impl HistoryBatch {
@@ -85,6 +88,13 @@ pub struct RunRow {
 pub struct AuditRow {
     pub number: u64,
     pub entry: AuditEntry,
+}
+
+/// A row of `dtask_waits`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitRow {
+    pub number: u64,
+    pub entry: WaitEntry,
 }
 
 /// A row of `execution_logs`.

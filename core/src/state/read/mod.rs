@@ -11,3 +11,4 @@ mod steps;
 pub(super) mod tasks;
 pub(super) mod troubles;
 pub(super) mod upcoming;
+mod waiting;

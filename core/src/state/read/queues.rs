@@ -13,6 +13,7 @@ use crate::state::index::queues::{ClassId, QueueGate, QueueId, QueueState};
 use crate::state::index::ready::ReadyClass;
 use crate::state::rows::limits::UNLIMITED;
 use crate::state::rows::record::flag;
+use crate::state::rows::waits::LineReason;
 use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
 use crate::stored_text;
 use crate::time::Timestamp;
@@ -272,40 +273,51 @@ impl State {
 
     /// Why a queued run cannot start on any worker. A run that has started before stays in its
     /// original queue, even if its task was moved.
-    fn explain_queued(&self, run: u32, since: Timestamp) -> Option<WaitView> {
+    pub(super) fn explain_queued(&self, run: u32, since: Timestamp) -> Option<WaitView> {
         let entry = self.profiles.get(self.slab.get(run)?.profile)?;
         let key = entry.key.filter(|_| !Bug::FullKeyNotReported.is_on());
         let full = || self.is_key_full(key).then(|| self.wait_for_key(run, since)).flatten();
         self.explain_queue(&entry.profile.queue, since).or_else(full)
     }
 
-    /// The wait reason of a run that has been ready since `since`, if its queue can start nothing.
-    fn explain_queue(&self, queue: &str, since: Timestamp) -> Option<WaitView> {
-        match (self.pause_of(""), self.pause_of(queue)) {
-            (Some(pause), _) => Some(paused(WaitCode::PausedCluster, "the cluster", pause)),
-            (None, Some(pause)) => {
-                Some(paused(WaitCode::PausedQueue, &format!("queue {queue}"), pause))
-            }
-            (None, None) => self.explain_limit(queue, since),
+    /// The pause or limit that keeps a queue from starting `runs` runs at `at`, if there is one.
+    pub(crate) fn restriction(
+        &self,
+        queue: &str,
+        runs: usize,
+        at: Timestamp,
+    ) -> Option<LineReason> {
+        let capacity = self.capacity_at(queue, at);
+        if capacity as usize >= runs {
+            return None;
         }
+        let QueueGate { paused, limits } = self.gate_of(queue);
+        Some(if self.pause_of("").is_some() {
+            LineReason::new(WaitCode::PausedCluster)
+        } else if paused {
+            LineReason::new(WaitCode::PausedQueue)
+        } else if limits.starts_at(at) == capacity {
+            LineReason { rate: limits.rate, ..LineReason::new(WaitCode::RateLimit) }
+        } else {
+            let (used, limit) = (self.open_in(queue), limits.concurrency?);
+            LineReason { used, limit, ..LineReason::new(WaitCode::QueueLimit) }
+        })
     }
 
-    fn explain_limit(&self, queue: &str, since: Timestamp) -> Option<WaitView> {
-        let limits = self.limits.get(queue).filter(|_| self.capacity_of(queue) == 0)?;
-        let (code, message, until) = match (limits.concurrency, limits.rate) {
-            (_, Some(rate)) if limits.starts_at(self.meta.at) == 0 => {
-                let next = limits.next_start;
-                let message = format!(
-                    "queue {queue} is at its rate limit of {rate}; the next run can start at \
-                     {next}"
-                );
-                (WaitCode::RateLimit, message, Some(next))
-            }
-            (Some(max), _) => {
-                let message = format!("queue {queue} is at its concurrency limit of {max}");
-                (WaitCode::QueueLimit, message, None)
-            }
-            (None, _) => return None,
+    /// The wait reason of a run that has been ready since `since`, if its queue can start nothing.
+    fn explain_queue(&self, queue: &str, since: Timestamp) -> Option<WaitView> {
+        let LineReason { code, limit, rate, .. } = self.restriction(queue, 1, self.meta.at)?;
+        if let Some(pause) = self.pause_of("") {
+            return Some(paused(code, "the cluster", pause));
+        } else if let Some(pause) = self.pause_of(queue) {
+            return Some(paused(code, &format!("queue {queue}"), pause));
+        }
+        let until = rate.map(|_| self.gate_of(queue).limits.next_start);
+        let message = match rate.zip(until) {
+            Some((rate, next)) => format!(
+                "queue {queue} is at its rate limit of {rate}; the next run can start at {next}"
+            ),
+            None => format!("queue {queue} is at its concurrency limit of {limit}"),
         };
         Some(WaitView { code, message, since, until, position: None })
     }

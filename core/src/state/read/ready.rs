@@ -86,6 +86,16 @@ impl State {
         self.classes.nonempty()
     }
 
+    /// The classes with ready runs whose id is `first` or higher, in order of id.
+    pub(crate) fn ready_class_ids_from(&self, first: ClassId) -> impl Iterator<Item = ClassId> {
+        self.classes.nonempty_from(first)
+    }
+
+    /// The number of ready runs in a class.
+    pub(crate) fn ready_count(&self, class: ClassId) -> usize {
+        self.classes.get(class).map_or(0, |entry| entry.len)
+    }
+
     /// The class's queue, unless a pause or limit allows no start at `at`.
     pub fn startable(&self, class: ClassId, at: Timestamp) -> Option<ReadyQueue> {
         let (queue, capacity) = (self.queue_of_class(class)?, self.class_capacity(class, at));

@@ -122,7 +122,7 @@ impl State {
         status
     }
 
-    fn task_pause(&self, slot: u32) -> Option<&PauseView> {
+    pub(super) fn task_pause(&self, slot: u32) -> Option<&PauseView> {
         self.extras.get(&slot)?.paused.as_ref()
     }
 
@@ -180,7 +180,12 @@ impl State {
     }
 
     /// The wait reason of a run, as far as the state knows it.
-    fn wait_of(&self, slot: u32, record: &Record, pause: Option<&PauseView>) -> Option<WaitView> {
+    pub(super) fn wait_of(
+        &self,
+        slot: u32,
+        record: &Record,
+        pause: Option<&PauseView>,
+    ) -> Option<WaitView> {
         match record.phase {
             Phase::Waiting { until, backoff: false, .. } => Some(not_due(record.updated_at, until)),
             Phase::Waiting { until, backoff: true, .. } => Some(WaitView {
@@ -412,6 +417,7 @@ impl State {
             error: ending.map_or("", |ending| ending.error()).into(),
             exit_code: ending.and_then(|ending| ending.exit_code),
             scheduled_for: record.scheduled_for,
+            ready_at: attempt.ready_at(),
             opened_at: attempt.opened_at,
             started_at: ending.and_then(|ending| ending.started_at),
             finished_at: ending.and_then(|ending| ending.finished_at),

@@ -22,6 +22,8 @@ pub(crate) struct Attempt {
     /// The attempt's number within its run, from 1.
     pub(crate) number: u16,
     pub(crate) instance: InstanceId,
+    /// The value of [`Self::ready_at`], or 0 for `None`, which keeps the row small.
+    pub(crate) ready_at: Timestamp,
     /// When the attempt started, in replicated time.
     pub(crate) opened_at: Timestamp,
     /// Set once a stop request is committed (P7.6).
@@ -34,6 +36,13 @@ pub(crate) struct Attempt {
     pub(crate) result: Option<Box<AttemptEnd>>,
 }
 
+impl Attempt {
+    /// When the run entered its ready queue, if the attempt started late. Level 2.
+    pub(crate) fn ready_at(&self) -> Option<Timestamp> {
+        Some(self.ready_at).filter(|at| *at != Timestamp::default())
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AttemptEnd {
     pub(crate) outcome: AttemptOutcome,
@@ -42,7 +51,7 @@ pub(crate) struct AttemptEnd {
     pub(crate) exit_code: Option<i32>,
     /// Error, output and tail in one allocation, in this order.
     texts: Box<[u8]>,
-    error_len: u32,
+    error_len: u16,
     output_len: u32,
 }
 
@@ -64,7 +73,7 @@ impl AttemptEnd {
             finished_at: times.1,
             exit_code,
             texts: packed.into_boxed_slice(),
-            error_len: error.len() as u32,
+            error_len: error.len() as u16,
             output_len: output.len() as u32,
         }
     }

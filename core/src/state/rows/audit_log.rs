@@ -4,27 +4,47 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
+use crate::spec::codec::{put_recurrence, read_recurrence};
+use crate::spec::{Recurrence, WorkerRequirements};
 use crate::time::Timestamp;
 
-/// The record of one change that a client made.
+/// The actor of a command without a caller, and of an automatic pause. Level 2.
+pub const NO_ACTOR: &str = "-";
+/// The memory of a [`ScheduleFields`] beyond its encoding.
+const FIELDS_BYTES: usize = 256;
+
+/// The record of one change that a client made, or of an automatic pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditEntry {
     /// When the command was applied.
     pub at: Timestamp,
-    /// The name of the client's access token, or empty if it used the cluster key.
+    /// The name of the client's access token, empty if it used the cluster key, or [`NO_ACTOR`].
     pub by: Box<str>,
     pub action: AuditAction,
     /// The affected task, queue or access token.
     pub target: Box<str>,
     /// Readable details, such as a pause's note or a run number.
     pub detail: Box<str>,
+    /// The schedule that an update changed or a delete removed. Level 2.
+    pub before: Option<Box<ScheduleFields>>,
+    /// The same schedule after an update.
+    pub after: Option<Box<ScheduleFields>>,
 }
 
-impl AuditEntry {
-    /// The size of the entry's text.
-    pub(crate) fn bytes(&self) -> u64 {
-        (self.by.len() + self.target.len() + self.detail.len()) as u64
-    }
+/// The fields of a schedule that decide when and where it runs. They exclude the payload, tags and
+/// notification URLs, which can hold secrets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScheduleFields {
+    /// The serial of the task.
+    pub incarnation: u64,
+    pub revision: u32,
+    pub kind: Box<str>,
+    pub queue: Box<str>,
+    /// The concurrency key, or empty.
+    pub key: Box<str>,
+    pub priority: u8,
+    pub needs: WorkerRequirements,
+    pub recurrence: Recurrence,
 }
 
 /// The action of an audit entry. The discriminants are stored, so add new ones only at the end.
@@ -78,24 +98,69 @@ impl AuditAction {
     }
 }
 
-pub(crate) fn put_audit_entry(out: &mut Vec<u8>, number: u64, entry: &AuditEntry) {
-    out.put_u64(number);
-    out.put_time(entry.at);
-    out.put_text(&entry.by);
-    out.put_u8(entry.action as u8);
-    out.put_text(&entry.target);
-    out.put_text(&entry.detail);
+impl AuditEntry {
+    /// An entry without the fields of a schedule.
+    pub fn new(at: Timestamp, by: &str, action: AuditAction, target: &str, detail: &str) -> Self {
+        let (by, target, detail) = (by.into(), target.into(), detail.into());
+        Self { at, by, action, target, detail, before: None, after: None }
+    }
+
+    /// The size of the entry's text and schedules.
+    pub(crate) fn bytes(&self) -> usize {
+        let schedules = self.before.iter().chain(&self.after).map(|fields| {
+            let mut encoded = Vec::new();
+            fields.put(&mut encoded);
+            FIELDS_BYTES + encoded.len()
+        });
+        self.by.len() + self.target.len() + self.detail.len() + schedules.sum::<usize>()
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_time(self.at);
+        out.put_text(&self.by);
+        out.put_u8(self.action as u8);
+        out.put_text(&self.target);
+        out.put_text(&self.detail);
+        for fields in self.before.iter().chain(&self.after) {
+            fields.put(out);
+        }
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (at, by, tag) = (from.time()?, from.text()?, from.u8()?);
+        let action = AuditAction::ALL
+            .into_iter()
+            .find_map(|(_, action)| (action as u8 == tag).then_some(action));
+        let action = action.ok_or(DecodeError::Tag("an act", tag))?;
+        let entry = Self::new(at, by, action, from.text()?, from.text()?);
+        let before = from.trailing(ScheduleFields::read)?.map(Box::new);
+        let after = from.trailing(ScheduleFields::read)?.map(Box::new);
+        Ok(Self { before, after, ..entry })
+    }
 }
 
-pub(crate) fn read_audit_entry(from: &mut Cursor<'_>) -> Result<(u64, AuditEntry), DecodeError> {
-    let (number, at, by) = (from.u64()?, from.time()?, from.text()?.into());
-    let tag = from.u8()?;
-    let action = AuditAction::ALL
-        .into_iter()
-        .find_map(|(_, action)| (action as u8 == tag).then_some(action));
-    let action = action.ok_or(DecodeError::Tag("an act", tag))?;
-    Ok((
-        number,
-        AuditEntry { at, by, action, target: from.text()?.into(), detail: from.text()?.into() },
-    ))
+impl ScheduleFields {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u64(self.incarnation);
+        out.put_u32(self.revision);
+        out.put_text(&self.kind);
+        out.put_text(&self.queue);
+        out.put_text(&self.key);
+        out.put_u8(self.priority);
+        self.needs.put(out);
+        put_recurrence(out, &self.recurrence);
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            incarnation: from.u64()?,
+            revision: from.u32()?,
+            kind: from.text()?.into(),
+            queue: from.text()?.into(),
+            key: from.text()?.into(),
+            priority: from.u8()?,
+            needs: WorkerRequirements::read(from)?,
+            recurrence: read_recurrence(from)?,
+        })
+    }
 }

@@ -318,6 +318,9 @@ pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
         out.put_bytes(result.output());
         out.put_bytes(result.tail());
     });
+    if let Some(at) = attempt.ready_at() {
+        out.put_time(at);
+    }
 }
 
 pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), DecodeError> {
@@ -335,6 +338,7 @@ pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), Deco
         change: from.u64()?,
         previous: from.u64()?,
         result: from.option(read_result)?,
+        ready_at: from.trailing(Cursor::time)?.unwrap_or_default(),
     };
     Ok((token, attempt))
 }

@@ -37,6 +37,7 @@ pub(crate) mod command {
     pub(crate) const RESCHEDULE: u8 = 40;
     pub(crate) const SETTINGS: u8 = 41;
     pub(crate) const FAULT: u8 = 42;
+    pub(crate) const OBSERVE: u8 = 43;
 }
 
 /// The operation of a command on an archived task.
@@ -113,6 +114,7 @@ pub(crate) mod kind {
     pub(crate) const SKIPS: u8 = 16;
     pub(crate) const SETTINGS: u8 = 17;
     pub(crate) const EVICTIONS: u8 = 18;
+    pub(crate) const WAIT: u8 = 19;
 }
 
 /// The phase in the row of a record.

@@ -15,12 +15,12 @@ use crate::state::State;
 use crate::state::index::ids::{IdIndex, IdLoader};
 use crate::state::index::table::id_hash;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
-use crate::state::rows::audit_log::{put_audit_entry, read_audit_entry};
 use crate::state::rows::codec;
 use crate::state::rows::codec::read_lease;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::rows::grants::{put_named_grant, read_grant};
 use crate::state::rows::instances::Instance;
+use crate::state::rows::journal::JournalEntry;
 use crate::state::rows::limits::{put_limits, read_limits};
 use crate::state::rows::meta::Meta;
 use crate::state::rows::record::{PackedBody, Phase, flag};
@@ -91,6 +91,11 @@ impl SnapshotLoader {
         }
         self.pending.extend_from_slice(piece);
         Ok(())
+    }
+
+    /// The time of the snapshot's state, once its header has been decoded.
+    pub fn at(&self) -> Option<crate::time::Timestamp> {
+        self.state.as_ref().map(State::at)
     }
 
     /// Fails if the stream is incomplete, or its rows are inconsistent or do not match its digest.
@@ -173,9 +178,10 @@ impl SnapshotLoader {
                 let loaded = SettingsRow::read(&mut from)?;
                 self.state()?.edit_settings(|row| *row = loaded);
             }
-            kind::AUDIT => {
-                let number = load_audit_entry(self.state()?, &mut from)?;
-                self.change(number, ChangeRef::Audit)?;
+            kind::AUDIT | kind::WAIT => {
+                let (number, entry) = JournalEntry::read(kind, &mut from)?;
+                load_journal_entry(self.state()?, number, entry)?;
+                self.change(number, ChangeRef::Journal)?;
             }
             kind::DEDUP => {
                 let state = self.state.as_mut().ok_or(NO_HEADER)?;
@@ -439,17 +445,16 @@ fn load_grant(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotEr
     Ok(())
 }
 
-/// Loads an audit entry, and returns its change number.
-fn load_audit_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
-    let (number, act) = read_audit_entry(from)?;
-    if number <= state.outbox.stored() || state.audit_log.contains_key(&number) {
-        return Err(SnapshotError::Inconsistent("an audit entry is out of range"));
+fn load_journal_entry(
+    state: &mut State,
+    number: u64,
+    entry: JournalEntry,
+) -> Result<(), SnapshotError> {
+    if number <= state.outbox.stored() || state.journal.contains_key(&number) {
+        return Err(SnapshotError::Inconsistent("an audit or wait entry is out of range"));
     }
-    let row = state.digest.row(kind::AUDIT, |out| put_audit_entry(out, number, &act));
-    state.digest.add(row);
-    state.backlog.add_attempt(act.bytes());
-    state.audit_log.insert(number, act);
-    Ok(number)
+    state.insert_journal_entry(number, entry);
+    Ok(())
 }
 
 fn load_dedup_entry(

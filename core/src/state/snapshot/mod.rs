@@ -168,10 +168,10 @@ impl State {
         }
     }
 
-    /// Saves the oldest audit entry before it is removed.
-    pub(super) fn keep_audit_image(&mut self, number: u64) {
+    /// Saves the oldest journal entry before it is removed.
+    pub(super) fn keep_journal_image(&mut self, number: u64) {
         if let Some(mut walk) = self.walk.take() {
-            walk.keep_audit_entry(self, number);
+            walk.keep_journal_entry(self, number);
             self.walk = Some(walk);
         }
     }

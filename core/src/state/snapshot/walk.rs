@@ -1,4 +1,4 @@
-//! The incremental snapshot encoder: a cursor over records, attempts, dedup and audit entries.
+//! The incremental snapshot encoder: a cursor over records, attempts, dedup and journal entries.
 //!
 //! A row ahead of the cursor is encoded just before its first change (its *before-image*), and rows
 //! created after the start are omitted. The stream therefore shows the state at the starting index.
@@ -14,7 +14,6 @@ use crate::cursor::Put;
 use crate::state::State;
 use crate::state::digest::{Digest, record_hash, seed};
 use crate::state::rows::attempts::Attempt;
-use crate::state::rows::audit_log::put_audit_entry;
 use crate::state::rows::codec;
 use crate::state::rows::dedup::PartitionId;
 use crate::state::rows::record::Record;
@@ -42,9 +41,9 @@ pub struct SnapshotWalk {
     early_tokens: BTreeSet<u64>,
     /// The positions of the dedup entries that remain to be encoded. No range is empty.
     dedup: BTreeMap<PartitionId, Range<u64>>,
-    /// The change number from which audit entries remain to be encoded.
-    audit: u64,
-    audit_end: u64,
+    /// The change number from which journal entries remain to be encoded.
+    journal: u64,
+    journal_end: u64,
     /// Maps the state's profile numbers to the stream's. The state may safely reuse a number: an
     /// old record holds its profile until it is encoded, and new records are omitted.
     profiles: BTreeMap<u32, u32>,
@@ -66,8 +65,8 @@ impl SnapshotWalk {
             token_end: state.meta.next_token,
             early_tokens: BTreeSet::new(),
             dedup: table.partitions().map(|it| (it, table.positions(it))).collect(),
-            audit: 0,
-            audit_end: state.outbox.newest() + 1,
+            journal: 0,
+            journal_end: state.outbox.newest() + 1,
             profiles: BTreeMap::new(),
             next_profile: 0,
         }
@@ -82,8 +81,8 @@ impl SnapshotWalk {
                 self.visit_token(state);
             } else if let Some((&partition, _)) = self.dedup.first_key_value() {
                 self.visit_dedup_entry(state, partition);
-            } else if self.audit < self.audit_end {
-                self.visit_audit_entry(state);
+            } else if self.journal < self.journal_end {
+                self.visit_journal_entry(state);
             } else {
                 self.item(kind::END, |_| {});
                 return true;
@@ -128,20 +127,20 @@ impl SnapshotWalk {
         }
     }
 
-    fn visit_audit_entry(&mut self, state: &State) {
-        match state.audit_log.range(self.audit..self.audit_end).next() {
-            Some((&number, _)) => self.keep_audit_entry(state, number),
-            None => self.audit = self.audit_end,
+    fn visit_journal_entry(&mut self, state: &State) {
+        match state.journal.range(self.journal..self.journal_end).next() {
+            Some((&number, _)) => self.keep_journal_entry(state, number),
+            None => self.journal = self.journal_end,
         }
     }
 
-    /// Encodes an audit entry before its removal. Removal is in order, so the cursor follows.
-    pub(super) fn keep_audit_entry(&mut self, state: &State, number: u64) {
-        if let Some(act) = state.audit_log.get(&number)
-            && (self.audit..self.audit_end).contains(&number)
+    /// Encodes a journal entry before its removal. Removal is in order, so the cursor follows.
+    pub(super) fn keep_journal_entry(&mut self, state: &State, number: u64) {
+        if let Some(entry) = state.journal.get(&number)
+            && (self.journal..self.journal_end).contains(&number)
         {
-            self.audit = number + 1;
-            self.hashed_item(kind::AUDIT, |out| put_audit_entry(out, number, act));
+            self.journal = number + 1;
+            self.hashed_item(entry.kind(), |out| entry.put(out, number));
         }
     }
 

@@ -9,6 +9,7 @@ mod edits;
 mod grants;
 mod history;
 mod ids;
+mod journal;
 mod keys;
 mod legacy;
 mod levels;

@@ -175,7 +175,10 @@ impl ReferenceModel {
             }
             Command::Limit { queue, new } => self.set_limits(queue, new),
             Command::RaiseLevel(_) => Err(Refusal::Stale),
-            Command::Reschedule(_) | Command::Settings(_) | Command::Fault { .. } => {
+            Command::Reschedule(_)
+            | Command::Settings(_)
+            | Command::Fault { .. }
+            | Command::Observe(_) => {
                 unreachable!("the property test does not generate it")
             }
             Command::Begin { .. } | Command::Save { .. } | Command::SkipAhead => {

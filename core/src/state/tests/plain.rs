@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::{StateFixture, create};
 use crate::state::Command;
 use crate::state::command::codec::put_command;
+use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::codec::put_record;
 use crate::state::rows::record::Record;
 
@@ -13,6 +14,11 @@ use crate::state::rows::record::Record;
 fn record_takes_104_bytes_of_memory() {
     assert_eq!(size_of::<Record>(), 104);
     assert_eq!(size_of::<Option<Record>>(), 104);
+}
+
+#[test]
+fn closed_attempt_takes_128_bytes_of_memory() {
+    assert_eq!(size_of::<Option<Attempt>>() + size_of::<AttemptEnd>(), 128);
 }
 
 #[test]

@@ -85,6 +85,7 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
         tail: bytes::Bytes::new(),
         exit_code: None,
         scheduled_for: Timestamp::from_micros(1),
+        ready_at: None,
         opened_at: Timestamp::from_micros(1),
         started_at: None,
         finished_at: None,
@@ -220,6 +221,7 @@ impl HistoryRead for RacingHistory {
 
 fn cluster_view() -> ClusterView {
     ClusterView {
+        now: Timestamp::from_micros(1),
         level: 1,
         paused: None,
         unknown_time_zones: 0,

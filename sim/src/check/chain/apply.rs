@@ -94,9 +94,9 @@ impl CommittedLog {
         Ok(())
     }
 
-    /// Checks the history rows of all changes after number `newest` (S31, S64, S66).
+    /// Checks the history rows of all changes after number `newest` (S31, S64, S66, S81).
     fn check_changed_rows(&mut self, newest: u64) -> Verdict {
-        let mut after = newest;
+        let (mut after, mut waits) = (newest, Vec::new());
         while let Some(batch) = self.state.history_batch(after, BATCH_ROWS) {
             self.ledger.s66_rows_match(&batch)?;
             self.departed.on_rows(&batch);
@@ -105,8 +105,10 @@ impl CommittedLog {
             }
             self.audit_entries
                 .extend(batch.audit_entries.into_iter().map(|row| (row.number, row.entry)));
+            waits.extend(batch.waits);
             after = batch.through;
         }
+        self.ledger.s81_wait_rows_match(waits)?;
         self.ledger.s31_audit_matches(self.audit_entries.range(newest + 1..).map(|(_, act)| act))
     }
 

@@ -57,6 +57,7 @@ impl CommittedLog {
                 batch.runs.retain(|row| row.number <= end);
                 batch.attempts.retain(|row| row.number <= end);
                 batch.audit_entries.retain(|row| row.number <= end);
+                batch.waits.retain(|row| row.number <= end);
                 batch
             });
             hold!(

@@ -4,9 +4,10 @@
 use dtask_core::grant::{Role, TokenGrants};
 use dtask_core::id::RecordRef;
 use dtask_core::member::LEVEL_2;
-use dtask_core::spec::{Profile, steps};
+use dtask_core::spec::{Profile, Recurrence, steps};
 use dtask_core::state::{
-    Applied, AuditAction, AuditEntry, Command, PrincipalRef, Refusal, RequestId, RerunKind, Start,
+    Applied, AuditAction, AuditEntry, Command, PrincipalRef, Refusal, RequestId, RerunKind,
+    ScheduleFields, Start,
 };
 use dtask_core::stored_text::{AUDIT_REVIVED, AUDIT_SKIPPED_AHEAD};
 use xxhash_rust::xxh3::xxh3_64;
@@ -88,7 +89,11 @@ impl Ledger {
             entry.by
         );
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
-            let audit = entry.by.and_then(|by| self.audit_entry(entry, by, command));
+            let by = match entry.by {
+                Some(by) => Some(by.hash.map_or("", |_| by.name)),
+                None => self.is_audited_without_caller(command).then_some("-"),
+            };
+            let audit = by.and_then(|by| self.audit_entry(entry, by, command));
             self.callers.audit.extend(audit);
         }
         if let (Command::SetGrant { name, grant: pass }, Applied::Done) = (command, answer) {
@@ -205,10 +210,45 @@ impl Ledger {
         })
     }
 
+    /// From level 2, only changes of one-off tasks need a caller, unless they begin or end a wait.
+    fn is_audited_without_caller(&self, command: &Command<'_>) -> bool {
+        let serial = match command {
+            _ if self.level < LEVEL_2 => return false,
+            Command::Trigger { target, rerun }
+                if rerun.kind == RerunKind::Trigger
+                    && self.record(target.serial.0).is_some_and(|task| task.done.is_none()) =>
+            {
+                return true;
+            }
+            Command::Update(update) => update.target.serial,
+            Command::Cancel { target, .. }
+            | Command::Delete { target, .. }
+            | Command::Trigger { target, .. } => target.serial,
+            Command::Rerun { archived, .. } | Command::DeleteArchived { archived, .. } => {
+                archived.serial
+            }
+            _ => return true,
+        };
+        self.record(self.task_of(serial.0)).is_some_and(|task| task.recurrence().is_some())
+    }
+
+    /// Expects the audit entry of a pause that `pause_after_failures` caused.
+    pub(super) fn expect_automatic_pause(&mut self, serial: u64, note: &str) {
+        let entry = AuditEntry::new(self.at, "-", AuditAction::Pause, &self.id_of(serial), note);
+        self.callers.audit.extend((self.level >= LEVEL_2).then_some(entry));
+    }
+
+    /// The fields of a schedule that its audit entries record.
+    fn schedule_fields(&self, serial: u64) -> Option<ScheduleFields> {
+        let task = self.record(serial).filter(|_| self.level >= LEVEL_2)?;
+        let recurrence = task.recurrence()?;
+        Some(fields((serial, task.revision), &task.profile, task.priority, recurrence))
+    }
+
     fn audit_entry(
         &self,
         entry: EntryContext<'_>,
-        by: PrincipalRef<'_>,
+        by: &str,
         command: &Command<'_>,
     ) -> Option<AuditEntry> {
         let id = |target: &RecordRef| self.id_of(target.serial.0);
@@ -218,6 +258,7 @@ impl Ledger {
             RerunKind::Retry(run) => (AuditAction::Retry, format!("run {run}")),
         };
         let plain = |action| (action, String::new());
+        let (mut before, mut after) = (None, None);
         let ((action, detail), target) = match command {
             Command::Create(create) if matches!(create.start, Start::Recurring { .. }) => {
                 (plain(AuditAction::Submit), create.id.into())
@@ -231,7 +272,19 @@ impl Ledger {
                     update.payload,
                     &update.start,
                 );
-                let detail = match task.has_spec(spec, &entry.bytes.profile(update.profile).ok()?) {
+                let (serial, profile) =
+                    (update.target.serial.0, entry.bytes.profile(update.profile).ok()?);
+                let is_same = task.has_spec(spec, &profile);
+                before = self.schedule_fields(serial).filter(|_| !is_same);
+                if let (Some(_), Start::Recurring { recurrence, .. }) = (&before, &update.start) {
+                    after = Some(fields(
+                        (serial, task.revision + 1),
+                        &profile,
+                        update.priority,
+                        recurrence,
+                    ));
+                }
+                let detail = match is_same {
                     _ if self.level < LEVEL_2 => String::new(),
                     true => "no change".into(),
                     false => format!("revision {}", task.revision + 1),
@@ -253,8 +306,12 @@ impl Ledger {
             Command::Rerun { archived, rerun: options } => {
                 (rerun(options.kind), archived.id.into())
             }
-            Command::Delete { target, .. } => (plain(AuditAction::Delete), id(target)),
+            Command::Delete { target, .. } => {
+                before = self.schedule_fields(target.serial.0);
+                (plain(AuditAction::Delete), id(target))
+            }
             Command::DeleteArchived { archived, .. } => {
+                before = self.schedule_fields(archived.serial.0);
                 (plain(AuditAction::Delete), archived.id.into())
             }
             Command::Backfill(backfill) => {
@@ -286,16 +343,23 @@ impl Ledger {
             Command::Settings(_) => (plain(AuditAction::UpdateSettings), Box::default()),
             _ => return None,
         };
-        let by = by.hash.map_or("", |_| by.name).into();
-        Some(AuditEntry { at: self.at, by, action, target, detail: detail.into() })
+        let (before, after) = (before.map(Box::new), after.map(Box::new));
+        Some(AuditEntry { before, after, ..AuditEntry::new(self.at, by, action, &target, &detail) })
     }
 
-    /// S31: a log entry adds one audit entry for each client action, and no others.
+    /// S31: a log entry adds one audit entry for each audited action, and no others.
     pub fn s31_audit_matches<'a>(
         &mut self,
         found: impl Iterator<Item = &'a AuditEntry>,
     ) -> Verdict {
-        let (expected, found) = (std::mem::take(&mut self.callers.audit), Vec::from_iter(found));
+        let mut expected = std::mem::take(&mut self.callers.audit);
+        let mut found = Vec::from_iter(found);
+        // The ledger does not model the order in which one entry pauses several schedules.
+        let order = |it: &AuditEntry| {
+            (&*it.by == "-" && it.action == AuditAction::Pause).then(|| it.target.clone())
+        };
+        expected.sort_by_key(order);
+        found.sort_by_key(|it| order(it));
         let matches = |(expected, found): (&AuditEntry, &&AuditEntry)| {
             found.detail.starts_with(&*expected.detail)
                 && **found == AuditEntry { detail: found.detail.clone(), ..expected.clone() }
@@ -313,5 +377,23 @@ impl Ledger {
         let expected = &self.callers.passes;
         hold!("S22", found == expected, "the state has the tokens {found:?}, not {expected:?}");
         Ok(())
+    }
+}
+
+fn fields(
+    (incarnation, revision): (u64, u32),
+    profile: &Profile,
+    priority: u8,
+    recurrence: &Recurrence,
+) -> ScheduleFields {
+    ScheduleFields {
+        incarnation,
+        revision,
+        kind: profile.kind.clone(),
+        queue: profile.queue.clone(),
+        key: profile.key.clone(),
+        priority,
+        needs: profile.conditions().needs.clone(),
+        recurrence: recurrence.clone(),
     }
 }

@@ -111,6 +111,7 @@ impl Ledger {
         if pauses && task.done.is_none() && !task.cancelled && task.paused.is_none() {
             let note = failures_note(task.failures);
             self.set_paused(parent, &note);
+            self.expect_automatic_pause(parent, &note);
         }
     }
 }

@@ -36,6 +36,7 @@ mod settings;
 mod steps;
 mod stops;
 mod views;
+mod waits;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +108,7 @@ pub struct Ledger {
     /// How often each plan was refused, by serial and attempt number or fire time.
     refused: BTreeMap<(u64, u64), u32>,
     callers: Callers,
+    waits: waits::WaitModel,
     flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
     defaults: settings::SettingsModel,
@@ -245,6 +247,9 @@ impl Ledger {
             Command::Fault { fault, active, .. } => {
                 self.record_fault(*fault, *active);
                 Ok(LedgerEvent::Nothing)
+            }
+            Command::Observe(wait) => {
+                self.s81_wait_entry_is_news(wait, answer).map(|()| LedgerEvent::Nothing)
             }
             Command::TimeOut { token, .. } => {
                 self.time_out(*token);

@@ -305,6 +305,7 @@ impl Ledger {
             error,
             exit_code,
             scheduled_for,
+            ready_at: _,
             opened_at,
             started_at,
             finished_at,
@@ -312,6 +313,7 @@ impl Ledger {
         let Some(known) = self.attempt(*token) else {
             return Err(Violation::new("S8", format!("token {token} was never opened")));
         };
+        super::waits::s81_late_attempt_has_ready_time(view, known.level)?;
         let (record, worker) = (&self.records[&known.serial], &**worker);
         let registered = self.instances.get(&known.instance);
         hold_fields!(

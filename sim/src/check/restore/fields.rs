@@ -338,6 +338,7 @@ fn same_attempt(task: &TaskView, known: &AttemptView, restored: &AttemptView) ->
         outcome,
         stop_requested,
         scheduled_for,
+        ready_at,
         opened_at,
         // An open attempt has no result yet.
         output: _,
@@ -348,7 +349,7 @@ fn same_attempt(task: &TaskView, known: &AttemptView, restored: &AttemptView) ->
         finished_at: _,
     } = known;
     let id = &task.id;
-    same!(id, restored, token, run, attempt, outcome, scheduled_for, opened_at);
+    same!(id, restored, token, run, attempt, outcome, scheduled_for, ready_at, opened_at);
     // A run is restored with its task's newest spec. If that is a workflow, it has no worker.
     if !task.profile.has_steps() {
         same!(id, restored, worker);

@@ -58,9 +58,7 @@ impl State {
             _ if payload.len() > limits::BROADCAST_PAYLOAD_BYTES_MAX => Vec::new(),
             _ => broadcast_steps(workers),
         };
-        self.touch_run(slot);
-        self.unlink(slot);
-        let token = self.start_attempt(slot, InstanceId::SCHEDULER, changes);
+        let token = self.start_queued(slot, InstanceId::SCHEDULER, changes);
         self.alarm_now(slot);
         let first = self
             .run_conditions

@@ -1,9 +1,4 @@
-//! Authorizes a client's command when it is applied, and writes its audit entry (P12.4, P12.8).
-//! This applies only to secured clusters.
-
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
+//! Authorizes a client's command when it is applied (P12.4). This applies only to secured clusters.
 
 use crate::grant::{Role, TokenGrant};
 use crate::id::RecordRef;
@@ -11,14 +6,7 @@ use crate::namespace;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::{Profile, steps};
 use crate::state::apply::{Changes, EntryProfiles};
-use crate::state::outbox::ChangeRef;
-use crate::state::rows::audit_log::{AuditAction, AuditEntry, put_audit_entry};
-use crate::state::rows::record::flag;
-use crate::state::rows::tags::kind;
-use crate::state::{
-    Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, RerunKind, Start, State,
-};
-use crate::stored_text;
+use crate::state::{Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, State};
 
 /// The resources that an access token's scope must cover for a command.
 enum CommandScope<'a> {
@@ -47,21 +35,8 @@ impl State {
         if let Err(refusal) = self.authorize(principal, command, table) {
             return Applied::Refused(refusal);
         }
-        let entry = self.audit_entry_for(principal, command);
-        let before = self.values_edited_by(command);
-        let answer = self.apply_command(command, table, newest, changes);
-        let done = !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. });
-        if let Some(mut entry) = entry.filter(|_| done) {
-            if let Some((before, after)) = before.zip(self.values_edited_by(command)) {
-                entry.detail = before.difference(&after).into();
-            }
-            let number = self.outbox.push(ChangeRef::Audit);
-            let row = self.digest.row(kind::AUDIT, |out| put_audit_entry(out, number, &entry));
-            self.digest.add(row);
-            self.backlog.add_attempt(entry.bytes());
-            self.audit_log.insert(number, entry);
-        }
-        answer
+        let by = if principal.hash.is_some() { principal.name } else { "" };
+        self.apply_audited(by, command, table, newest, changes)
     }
 
     fn authorize(
@@ -175,6 +150,7 @@ impl State {
             Command::SetGrant { .. }
             | Command::Settings(_)
             | Command::Fault { .. }
+            | Command::Observe(_)
             | Command::Open(_)
             | Command::Begin { .. }
             | Command::Save { .. }
@@ -190,109 +166,6 @@ impl State {
             | Command::OnBehalfOf(_)
             | Command::RaiseLevel(_) => (Role::Admin, CommandScope::Unscoped),
         })
-    }
-
-    /// The audit entry for a command, if it gets one. Submits of one-off tasks get none: there can
-    /// be 100,000 per second, and each task has an owner and tags.
-    fn audit_entry_for(
-        &self,
-        principal: &PrincipalRef<'_>,
-        command: &Command<'_>,
-    ) -> Option<AuditEntry> {
-        let nothing = String::new;
-        let (action, target, detail): (_, Box<str>, String) = match command {
-            Command::Create(create) => match create.start {
-                Start::Recurring { .. } => (AuditAction::Submit, create.id.into(), nothing()),
-                Start::Ready | Start::At(_) => return None,
-            },
-            Command::Update(update) => {
-                (AuditAction::Update, self.audit_target(update.target)?, nothing())
-            }
-            Command::Pause { target, note } => {
-                (AuditAction::Pause, self.audit_target(*target)?, (*note).into())
-            }
-            Command::Resume { target, .. } => {
-                (AuditAction::Resume, self.audit_target(*target)?, nothing())
-            }
-            Command::Cancel { target, .. } => {
-                let record = self.record(*target)?;
-                let detail = match record.has(flag::RUN) {
-                    true => format!("run {}", record.body.run_head().number),
-                    false => nothing(),
-                };
-                (AuditAction::Cancel, self.audit_target(*target)?, detail)
-            }
-            Command::Trigger { target, rerun } => {
-                let (action, detail) = rerun_audit(rerun);
-                (action, self.audit_target(*target)?, detail)
-            }
-            Command::Rerun { archived, rerun } => {
-                let (action, detail) = rerun_audit(rerun);
-                (action, archived.id.into(), detail)
-            }
-            Command::Revive { archived, .. } => {
-                (AuditAction::Resume, archived.id.into(), stored_text::AUDIT_REVIVED.into())
-            }
-            Command::DeleteArchived { archived, .. } => {
-                (AuditAction::Delete, archived.id.into(), nothing())
-            }
-            Command::Backfill(backfill) => {
-                let detail = match &backfill.cursor {
-                    Some(cursor) => format!("from {} to {}", cursor.next, cursor.end),
-                    None => "stopped".into(),
-                };
-                (AuditAction::Backfill, self.audit_target(backfill.target)?, detail)
-            }
-            Command::Delete { target, .. } => {
-                (AuditAction::Delete, self.audit_target(*target)?, nothing())
-            }
-            Command::SetQueuePause { queue, pause } => {
-                let action = match (queue.is_empty(), pause) {
-                    (true, Some(_)) => AuditAction::PauseCluster,
-                    (true, None) => AuditAction::ResumeCluster,
-                    (false, Some(_)) => AuditAction::PauseQueue,
-                    (false, None) => AuditAction::ResumeQueue,
-                };
-                (action, (*queue).into(), pause.unwrap_or_default().into())
-            }
-            Command::SkipAhead => (
-                AuditAction::ResumeCluster,
-                Box::default(),
-                stored_text::AUDIT_SKIPPED_AHEAD.into(),
-            ),
-            Command::Limit { queue, .. } => (AuditAction::LimitQueue, (*queue).into(), nothing()),
-            Command::SetGrant { name, grant } => match grant {
-                Some(grant) => (AuditAction::CreateToken, (*name).into(), grant.role.name().into()),
-                None => (AuditAction::RevokeToken, (*name).into(), nothing()),
-            },
-            Command::Settings(update) => {
-                (AuditAction::UpdateSettings, Box::default(), update.audit_detail())
-            }
-            Command::Claim { .. }
-            | Command::Fault { .. }
-            | Command::Open(_)
-            | Command::Begin { .. }
-            | Command::Save { .. }
-            | Command::Close(_)
-            | Command::Fire(_)
-            | Command::Reschedule(_)
-            | Command::TimeOut { .. }
-            | Command::RegisterInstance { .. }
-            | Command::RetireInstance { .. }
-            | Command::HistoryStored { .. }
-            | Command::HistoryDropped { .. }
-            | Command::SetAddresses { .. }
-            | Command::OnBehalfOf(_)
-            | Command::RaiseLevel(_) => return None,
-        };
-        let name = if principal.hash.is_some() { principal.name } else { "" };
-        let (at, principal, detail) = (self.meta.at, name.into(), detail.into());
-        Some(AuditEntry { at, by: principal, action, target, detail })
-    }
-
-    /// The id of a task, or of the task of a run.
-    fn audit_target(&self, target: RecordRef) -> Option<Box<str>> {
-        Some(self.record(self.task_of(target)?)?.body.id().into())
     }
 }
 
@@ -316,6 +189,7 @@ fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::SetGrant { .. }
         | Command::Settings(_)
         | Command::Fault { .. }
+        | Command::Observe(_)
         | Command::Open(_)
         | Command::Begin { .. }
         | Command::Save { .. }
@@ -332,17 +206,4 @@ fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::RaiseLevel(_) => (None, None),
     };
     [task, key.map(|key| key.request)]
-}
-
-fn rerun_audit(rerun: &Rerun<'_>) -> (AuditAction, String) {
-    let (verb, run) = match rerun.kind {
-        RerunKind::Trigger => (AuditAction::Trigger, None),
-        RerunKind::RetryLatest => (AuditAction::Retry, None),
-        RerunKind::Retry(run) => (AuditAction::Retry, Some(format!("run {run}"))),
-    };
-    // Record a run's own payload, or any command could pose as a run of a reviewed task. A table of
-    // steps is excluded because the node generates it.
-    let own = rerun.own_payload().filter(|own| !steps::is_table(own));
-    let own = own.map(|own| stored_text::own_payload_detail(own.len()));
-    (verb, run.into_iter().chain(own).collect::<alloc::vec::Vec<_>>().join(", "))
 }

@@ -169,7 +169,7 @@ impl State {
                 .map_err(|_| "the cluster's worker limit is exceeded")?;
         }
         let Some(open) = &run.open else {
-            self.start_attempt(slot, instance, changes);
+            self.start_attempt(slot, None, instance, changes);
             return Ok(());
         };
         if open.token.0 >= self.meta.next_token || self.attempts.get(open.token.0).is_some() {
@@ -177,7 +177,7 @@ impl State {
         }
         let next = replace(&mut self.meta.next_token, open.token.0);
         let now = replace(&mut self.meta.at, open.opened_at);
-        self.start_attempt(slot, instance, changes);
+        self.start_attempt(slot, open.ready_at, instance, changes);
         (self.meta.next_token, self.meta.at) = (next, now);
         Ok(())
     }

@@ -112,7 +112,9 @@ impl State {
         if !schedule.is_paused && max.is_some_and(|max| schedule.failures >= max) {
             let note = stored_text::failures_note(schedule.failures);
             // The pause is refused if the schedule has finished or is stopping.
-            let _ = self.pause(task, &note, changes);
+            if self.pause(task, &note, changes).is_ok() {
+                self.audit_automatic_pause(task.slot.0, &note);
+            }
         }
     }
 

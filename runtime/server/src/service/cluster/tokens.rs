@@ -112,6 +112,10 @@ fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiEr
             hint,
         ));
     }
+    if request.name == dtask_core::state::NO_ACTOR {
+        let detail = "the name `-` is reserved for audit entries that have no caller";
+        return Err(ApiError::invalid("name", detail, "choose another name"));
+    }
     request.types.iter().try_for_each(|kind| check("types", kind))?;
     request.queues.iter().try_for_each(|queue| check("queues", queue))?;
     check_queues(&request.queues)?;

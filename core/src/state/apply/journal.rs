@@ -1,0 +1,40 @@
+//! Adds audit and wait entries to the journal, and frees them once history has stored them.
+
+use crate::member::LEVEL_2;
+use crate::state::outbox::ChangeRef;
+use crate::state::rows::journal::JournalEntry;
+use crate::state::{Applied, AuditAction, AuditEntry, NO_ACTOR, State, WaitEntry, WaitEvent};
+
+impl State {
+    pub(super) fn append_to_journal(&mut self, entry: JournalEntry) {
+        let number = self.outbox.push(ChangeRef::Journal);
+        self.insert_journal_entry(number, entry);
+    }
+
+    /// Records an observation of the leader (P9.7). A leader's entry gets the time of its log entry,
+    /// by which a restore recognizes the log that it belongs to (P14.6).
+    pub(super) fn observe(&mut self, entry: &WaitEntry) -> Applied {
+        let at = match entry.event {
+            WaitEvent::Line { .. } => entry.at.min(self.meta.at),
+            WaitEvent::Leader { .. } => self.meta.at,
+        };
+        self.append_to_journal(JournalEntry::Wait(WaitEntry { at, event: entry.event.clone() }));
+        Applied::Done
+    }
+
+    /// Audits a pause of the task in `slot` that no client requested.
+    pub(super) fn audit_automatic_pause(&mut self, slot: u32, note: &str) {
+        let Some(task) = self.slab.get(slot).filter(|_| self.meta.level >= LEVEL_2) else { return };
+        let entry =
+            AuditEntry::new(self.meta.at, NO_ACTOR, AuditAction::Pause, task.body.id(), note);
+        self.append_to_journal(JournalEntry::Audit(entry));
+    }
+
+    pub(super) fn journal_entry_stored(&mut self, number: u64) {
+        self.keep_journal_image(number);
+        let Some(entry) = self.journal.remove(&number) else { return };
+        let row = self.digest.journal_entry(number, &entry);
+        self.digest.subtract(row);
+        self.backlog.remove_attempt(entry.bytes());
+    }
+}

@@ -1,0 +1,192 @@
+//! Wait entries, which record why queued runs did not start and when there was no leader (P9.7).
+//!
+//! A *line* is the ready queue of one match class: a queue, a type and worker requirements. Entries
+//! describe lines, never single tasks.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::vec::Vec;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::id::NodeId;
+use crate::limits;
+use crate::spec::{Rate, WorkerRequirements};
+use crate::state::view::WaitCode;
+use crate::time::Timestamp;
+
+/// The size of an id, queue or type in UTF-8.
+const NAME_BYTES_MAX: usize = 4 * limits::NAME_CHARS_MAX;
+/// The size of a line's name: a queue, a type, separators and a hash.
+const LINE_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 18;
+
+/// The first byte of an event.
+const LINE: u8 = 1;
+const LEADER: u8 = 2;
+
+/// One observation of the leader. Entries are ordered by `at`, and then by change number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitEntry {
+    /// For a line, when the leader first saw the reason. For a leader, the time of its log entry.
+    pub at: Timestamp,
+    pub event: WaitEvent,
+}
+
+/// The subject of a [`WaitEntry`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitEvent {
+    /// The reason of a line has changed. It holds until the next entry of that line or of a leader.
+    Line {
+        /// The result of [`line_name`].
+        line: Box<str>,
+        /// `None` if the line is empty or its reason is unknown.
+        reason: Option<LineReason>,
+    },
+    /// A leader has begun or resumed planning. This ends the reasons of all lines.
+    Leader {
+        node: NodeId,
+        /// No leader has planned since this time. `None` if no timer or fire time was overdue.
+        overdue_since: Option<Timestamp>,
+        /// The latest time at which a leader is known to have been active.
+        last_active_at: Timestamp,
+        /// The node was the leader before, but could not plan for several seconds.
+        is_stall: bool,
+    },
+}
+
+/// Why the queued runs of a line do not start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LineReason {
+    /// One of [`Self::CODES`].
+    pub code: WaitCode,
+    /// The taken slots of all matching workers for `NoFreeSlot`, and the queue's open attempts for
+    /// `QueueLimit`. Otherwise 0.
+    pub used: u32,
+    /// The total number of those slots, or the queue's concurrency limit.
+    pub limit: u32,
+    /// The queue's rate limit, for `RateLimit`.
+    pub rate: Option<Rate>,
+    /// The tasks that hold the largest parts of `used`, largest first.
+    pub holders: Vec<SlotHolder>,
+}
+
+/// A task whose open attempts keep a line waiting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlotHolder {
+    pub task: Box<str>,
+    /// The task's part of [`LineReason::used`].
+    pub slots: u32,
+}
+
+/// The name of a line in wait entries: `QUEUE:TYPE`, followed by a hash if that is ambiguous. Names
+/// are stored in the history database, so the result must never change.
+pub fn line_name(queue: &str, kind: &str, needs: &WorkerRequirements) -> Box<str> {
+    let has_separator = |name: &str| name.contains([':', '#']);
+    if *needs == WorkerRequirements::default() && !has_separator(queue) && !has_separator(kind) {
+        return format!("{queue}:{kind}").into();
+    }
+    let mut bytes = Vec::new();
+    bytes.put_text(queue);
+    bytes.put_text(kind);
+    needs.put(&mut bytes);
+    format!("{queue}:{kind}#{:016x}", xxh3_64(&bytes)).into()
+}
+
+impl LineReason {
+    /// The possible reasons. The position of a code is stored, so add new ones only at the end.
+    pub const CODES: [WaitCode; 8] = [
+        WaitCode::PausedCluster,
+        WaitCode::PausedQueue,
+        WaitCode::RateLimit,
+        WaitCode::QueueLimit,
+        WaitCode::KeyLimit,
+        WaitCode::NoWorkerForType,
+        WaitCode::NoWorkerForLabels,
+        WaitCode::NoFreeSlot,
+    ];
+    pub const HOLDERS_MAX: usize = 3;
+
+    /// A reason without details.
+    pub const fn new(code: WaitCode) -> Self {
+        Self { code, used: 0, limit: 0, rate: None, holders: Vec::new() }
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        // Any other code gets a position that the decoder refuses.
+        out.put_u8(Self::CODES.iter().take_while(|code| **code != self.code).count() as u8);
+        out.put_u32(self.used);
+        out.put_u32(self.limit);
+        out.put_option(self.rate, |out, rate| {
+            out.put_u32(rate.starts);
+            out.put_u64(rate.period_ms);
+        });
+        out.put_list(&self.holders, |out, holder| {
+            out.put_text(&holder.task);
+            out.put_u32(holder.slots);
+        });
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            code: from.one_of("a wait reason", &Self::CODES)?,
+            used: from.u32()?,
+            limit: from.u32()?,
+            rate: from.option(|from| Ok(Rate { starts: from.u32()?, period_ms: from.u64()? }))?,
+            holders: from.list(Self::HOLDERS_MAX, |from| {
+                Ok(SlotHolder { task: read_name(from, NAME_BYTES_MAX)?, slots: from.u32()? })
+            })?,
+        })
+    }
+}
+
+impl WaitEntry {
+    /// The size of the entry's text.
+    pub(crate) fn bytes(&self) -> usize {
+        let WaitEvent::Line { line, reason } = &self.event else { return 0 };
+        let holders = reason.iter().flat_map(|reason| &reason.holders);
+        line.len() + holders.map(|holder| holder.task.len()).sum::<usize>()
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_time(self.at);
+        match &self.event {
+            WaitEvent::Line { line, reason } => {
+                out.put_u8(LINE);
+                out.put_text(line);
+                out.put_option(reason.as_ref(), |out, reason| reason.put(out));
+            }
+            WaitEvent::Leader { node, overdue_since, last_active_at, is_stall } => {
+                out.put_u8(LEADER);
+                out.put_u64(node.0);
+                out.put_option(*overdue_since, Vec::put_time);
+                out.put_time(*last_active_at);
+                out.put_flag(*is_stall);
+            }
+        }
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let at = from.time()?;
+        let event = match from.u8()? {
+            LINE => WaitEvent::Line {
+                line: read_name(from, LINE_BYTES_MAX)?,
+                reason: from.option(LineReason::read)?,
+            },
+            LEADER => WaitEvent::Leader {
+                node: NodeId(from.u64()?),
+                overdue_since: from.option(Cursor::time)?,
+                last_active_at: from.time()?,
+                is_stall: from.flag()?,
+            },
+            other => return Err(DecodeError::Tag("a wait event", other)),
+        };
+        Ok(Self { at, event })
+    }
+}
+
+fn read_name(from: &mut Cursor<'_>, bytes_max: usize) -> Result<Box<str>, DecodeError> {
+    let name = from.text()?;
+    let fits = (1..=bytes_max).contains(&name.len());
+    if fits { Ok(name.into()) } else { Err(DecodeError::Range("a name in a wait entry")) }
+}

@@ -1,0 +1,99 @@
+//! S81: checks that wait entries are bounded, are written only at level 2, and become rows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dtask_core::member::LEVEL_2;
+use dtask_core::state::outbox::WaitRow;
+use dtask_core::state::view::{AttemptView, WaitCode};
+use dtask_core::state::{Applied, WaitEntry, WaitEvent};
+use dtask_core::time::Timestamp;
+
+use super::Ledger;
+use crate::check::{Verdict, hold};
+
+/// The most entries about lines in one log entry.
+const LINE_ENTRIES_MAX: usize = 100;
+/// How long a line's reason must have held before it is repeated.
+const REPEAT_AFTER: Duration = Duration::from_secs(300);
+/// An attempt that starts this late records when its run was queued.
+const LATE: Duration = Duration::from_secs(1);
+
+/// The wait entries of the log.
+#[derive(Clone, Debug, Default)]
+pub(super) struct WaitModel {
+    /// The rows that the current log entry must produce.
+    expected: Vec<WaitEntry>,
+    /// All rows, by change number.
+    rows: BTreeMap<u64, WaitEntry>,
+    /// The time and code of each line's latest entry since that of the leader.
+    lines: BTreeMap<Box<str>, (Timestamp, Option<WaitCode>)>,
+    /// The time of the latest leader's entry.
+    leader_at: Timestamp,
+}
+
+impl Ledger {
+    /// S81: the leader writes a wait entry only at level 2, and only if it reports a change.
+    pub(super) fn s81_wait_entry_is_news(&mut self, entry: &WaitEntry, answer: Applied) -> Verdict {
+        let is_allowed = self.level >= LEVEL_2 && answer == Applied::Done;
+        hold!("S81", is_allowed, "{entry:?} is answered {answer:?} at level {}", self.level);
+        let (waits, mut row) = (&mut self.waits, entry.clone());
+        row.at = row.at.min(self.at);
+        match &entry.event {
+            WaitEvent::Leader { overdue_since, last_active_at, .. } => {
+                let is_ordered =
+                    overdue_since.is_none_or(|it| (*last_active_at..self.at).contains(&it));
+                hold!("S81", is_ordered, "{entry:?} has its times out of order at {}", self.at);
+                (row.at, waits.leader_at) = (self.at, self.at);
+                waits.lines.clear();
+            }
+            WaitEvent::Line { line, reason } => {
+                let code = reason.as_ref().map(|reason| reason.code);
+                let last = waits.lines.insert(line.clone(), (row.at, code));
+                let (since, before) = last.unwrap_or((waits.leader_at, None));
+                let is_repeat = code.is_some() && row.at.since(since) >= REPEAT_AFTER;
+                hold!(
+                    "S81",
+                    row.at >= since && (code != before || is_repeat),
+                    "{entry:?} follows {before:?} since {since}"
+                );
+                let fits = reason.as_ref().is_none_or(|reason| {
+                    reason.holders.is_sorted_by(|a, b| a.slots >= b.slots)
+                        && reason.holders.iter().all(|holder| self.by_id.contains_key(&holder.task))
+                });
+                hold!("S81", fits, "{entry:?} names unknown holders, or not the largest first");
+            }
+        }
+        waits.expected.push(row);
+        Ok(())
+    }
+
+    /// S81: a log entry adds one row for each wait entry, and at most 100 about lines.
+    pub fn s81_wait_rows_match(&mut self, rows: Vec<WaitRow>) -> Verdict {
+        let expected = std::mem::take(&mut self.waits.expected);
+        let lines = expected.iter().filter(|it| matches!(it.event, WaitEvent::Line { .. })).count();
+        hold!("S81", lines <= LINE_ENTRIES_MAX, "one entry reports {lines} lines");
+        let is_equal = rows.iter().map(|row| &row.entry).eq(&expected);
+        hold!("S81", is_equal, "history gets {rows:?} for {expected:?}");
+        self.waits.rows.extend(rows.into_iter().map(|row| (row.number, row.entry)));
+        Ok(())
+    }
+
+    /// All wait entries of the log, ordered by change number.
+    pub fn wait_entries(&self) -> impl Iterator<Item = (u64, &WaitEntry)> {
+        self.waits.rows.iter().map(|(number, entry)| (*number, entry))
+    }
+}
+
+/// S81: exactly the attempts that start late at level 2 record when their run was queued.
+pub(super) fn s81_late_attempt_has_ready_time(view: &AttemptView, level: u32) -> Verdict {
+    let AttemptView { token, scheduled_for, ready_at, opened_at, .. } = *view;
+    let since = ready_at.map_or(scheduled_for, |ready_at| ready_at.min(scheduled_for));
+    let is_expected = level >= LEVEL_2 && opened_at.since(since) >= LATE;
+    hold!(
+        "S81",
+        ready_at.is_some() == is_expected && ready_at <= Some(opened_at),
+        "attempt {token} for {scheduled_for} opens at {opened_at} and level {level}, and was queued at {ready_at:?}"
+    );
+    Ok(())
+}
