@@ -3,6 +3,10 @@
 //! Recovery follows the chain of record checksums. It discards a torn write at the end. If
 //! acknowledged data is corrupt, it returns an error and the node does not start.
 
+mod reader;
+
+pub use reader::{SegmentReader, SegmentStart};
+
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -21,6 +21,7 @@ mod log;
 pub mod meter;
 mod node_peer;
 mod peer;
+mod replay;
 #[cfg(feature = "edges")]
 mod requests;
 mod restart;
@@ -78,6 +79,11 @@ pub const TARGETS: &[FuzzTarget] = &[
         name: "restart",
         description: "a node's start from an arbitrary disk",
         run: restart::run,
+    },
+    FuzzTarget {
+        name: "replay",
+        description: "dtask replay on a damaged data directory",
+        run: replay::run,
     },
     FuzzTarget {
         name: "node_peer",

@@ -73,6 +73,15 @@ fn run_round(host: &mut FuzzHost, time: &mut u64, round: u64) {
 }
 
 fn damage(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
+    damage_files(disk, u)?;
+    if bool::arbitrary(u)? {
+        repair(disk, bool::arbitrary(u)?);
+    }
+    Ok(())
+}
+
+/// Removes, truncates, renames or overwrites up to 6 files.
+pub(crate) fn damage_files(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
     for _ in 0..u.int_in_range(0..=6)? {
         let names: Vec<String> = disk.names().map(str::to_owned).collect();
         if names.is_empty() {
@@ -107,14 +116,11 @@ fn damage(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
             }
         }
     }
-    if bool::arbitrary(u)? {
-        repair(disk, bool::arbitrary(u)?);
-    }
     Ok(())
 }
 
 /// Repairs the checksums, and with `link` the chain, so that the damage looks like valid data.
-fn repair(disk: &mut Disk, link: bool) {
+pub(crate) fn repair(disk: &mut Disk, link: bool) {
     let mut segments = BTreeMap::new();
     for name in disk.names() {
         if let Some(DataFile::Segment(number)) = DataFile::parse(name) {

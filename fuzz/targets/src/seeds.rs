@@ -425,7 +425,8 @@ fn requests() -> Vec<Seed> {
 
 /// Random bytes, for the targets that generate their case from the input.
 fn random_seeds() -> Vec<Seed> {
-    let targets = ["cron_oracle", "apply", "restart", "node_peer", "worker", "sessions", "world"];
+    let targets =
+        ["cron_oracle", "apply", "restart", "replay", "node_peer", "worker", "sessions", "world"];
     let mut seeds = Vec::new();
     for target in targets {
         let mut rng = Rng::new(7).fork(target);

@@ -56,10 +56,7 @@ pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, UncommittedTail
             data.display()
         ));
     }
-    let mut writer = BackupWriter::new(file)?;
-    writer.push(&backup.head.encode())?;
-    snapshot_pieces(&mut backup.state).try_for_each(|piece| writer.push(&piece))?;
-    Ok((found.node, writer.finish()?, tail))
+    Ok((found.node, BackupWriter::new(file)?.write(backup)?, tail))
 }
 
 /// Reads a data directory, and rebuilds the state up to the node's commit index.
@@ -162,6 +159,14 @@ impl BackupWriter {
 
     pub fn push(&mut self, piece: &[u8]) -> Result<(), String> {
         self.file.write_all(piece).map_err(|error| format!("{}: {error}", self.path.display()))
+    }
+
+    /// Writes all of `backup` and finishes. Its state is dropped before the file is read back.
+    pub fn write(mut self, mut backup: Backup) -> Result<Backup, String> {
+        self.push(&backup.head.encode())?;
+        snapshot_pieces(&mut backup.state).try_for_each(|piece| self.push(&piece))?;
+        drop(backup);
+        self.finish()
     }
 
     /// Verifies the file by reading it back, and only then renames it over an earlier backup.
