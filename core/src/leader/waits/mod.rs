@@ -71,8 +71,7 @@ impl Leader {
     /// Drafts a leader's entry in the first plan of a term, and after a stall.
     fn record_takeover(&mut self, now: Instant, at: Timestamp, state: &State) {
         let previous = self.waits.planned_at.replace((now, at));
-        // A cluster without any change has no reasons to end and no overdue work.
-        if previous.is_some_and(|(then, _)| now.since(then) < STALL) || state.changes() == 0 {
+        if previous.is_some_and(|(then, _)| now.since(then) < STALL) {
             return;
         }
         let last_active_at = previous.map_or(state.at(), |(_, then)| then);

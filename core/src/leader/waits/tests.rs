@@ -100,14 +100,14 @@ fn holders_are_renewed_only_after_they_have_changed() {
 }
 
 #[test]
-fn nothing_is_written_at_level_1_or_without_changes() {
+fn nothing_is_written_at_level_1_or_while_idle() {
     let mut old = LeaderFixture::at_level(LEVEL_1);
     old.apply(&Command::Create(create("a", None)));
-    for mut rig in [old, LeaderFixture::at_level(LEVEL_2)] {
+    for (mut rig, takeovers) in [(old, 0), (LeaderFixture::at_level(LEVEL_2), 1)] {
         rig.turn();
         let index = rig.state.applied_index();
         run_until(&mut rig, 20);
-        assert_eq!((rig.state.applied_index(), entries(&rig).len()), (index, 0));
+        assert_eq!((rig.state.applied_index(), entries(&rig).len()), (index, takeovers));
     }
 }
 

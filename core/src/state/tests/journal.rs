@@ -82,7 +82,7 @@ fn line_names_are_stable_and_distinct() {
     let none = WorkerRequirements::default();
     let gpu = WorkerRequirements { require: ["gpu=1".into()].into(), ..none.clone() };
     assert_eq!(&*line_name("reports", "exec", &none), "reports:exec");
-    assert_eq!(&*line_name("reports", "exec", &gpu), "reports:exec#HASH");
+    assert_eq!(&*line_name("reports", "exec", &gpu), "reports:exec#de4a6cdf77133bc8");
     assert_ne!(line_name("a:b", "c", &none), line_name("a", "b:c", &none));
 }
 

@@ -39,7 +39,8 @@ fn view(rig: &StateFixture, task: RecordRef) -> TaskView {
 }
 
 fn details(rig: &StateFixture) -> Vec<String> {
-    rig.state.audit_entries_after(0).map(|(_, act)| act.detail.clone().into()).collect()
+    let with_key = rig.state.audit_entries_after(0).filter(|(_, act)| act.by.is_empty());
+    with_key.map(|(_, act)| act.detail.clone().into()).collect()
 }
 
 #[test]
