@@ -27,7 +27,7 @@ export const now = () => Date.now() + offset;
 const kept = new Map();
 /** Lists that a node answers from what it has, without asking the leader. */
 const LAGGING =
-  /^\/v1\/((tasks|executions)(\/[^/]+)?(\/(runs|executions|status)(\/\d+)?)?|runs|fires|errors|stats|queues)$/;
+  /^\/v1\/((tasks|executions)(\/[^/]+)?(\/(runs|executions|status|why)(\/\d+)?)?|runs|fires|errors|stats|queues)$/;
 /** Lists that include payloads and outputs by default. No page shows these. */
 const LISTS = ['/v1/tasks', '/v1/executions'];
 

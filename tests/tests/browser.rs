@@ -8,6 +8,8 @@ mod queue_page;
 mod queue_work;
 #[path = "browser/safety.rs"]
 mod safety;
+#[path = "browser/why.rs"]
+mod why;
 
 use std::process::Command;
 use std::time::Duration;
@@ -105,6 +107,7 @@ fn web_ui_scenarios() -> Result<()> {
         ("the table of runs", queue_work::runs),
         ("the timeline of a workflow", queue_work::timeline),
         ("why it does not run", wait_reasons),
+        ("why a run waited", why::timeline),
         ("all of these at once", bulk_action),
         ("steps, and how far an attempt is", steps),
         ("back, reload and a link show the same", back_and_reload),

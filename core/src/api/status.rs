@@ -79,6 +79,8 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// The replicated time: the timestamp of the latest applied entry.
     pub at: Timestamp,
+    /// This node's wall clock, which `dtask dev --clock` replaces.
+    pub now: Timestamp,
     /// The cluster's feature level (P15.1).
     pub level: u32,
     /// Set while the whole cluster is paused, so that nothing starts or fires.

@@ -242,6 +242,7 @@ impl Node {
             nodes: members.into_iter().map(node).collect(),
             members: table.clone(),
             at: self.state.at(),
+            now: self.now.wall,
             level: self.state.level(),
             paused: self.state.pause_of("").cloned(),
         }

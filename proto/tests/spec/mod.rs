@@ -1,4 +1,4 @@
-//! The JSON of a task spec and its steps.
+//! The JSON of a task spec, its steps and the explanation of a run.
 
 use bytes::Bytes;
 use dtask_proto::v1::{self, *};
@@ -68,4 +68,29 @@ fn steps() {
     golden("StepState", &stands);
     golden("Graph", &Graph { task_id: "report".into(), run: Some(3), steps: vec![stands] });
     golden("GetGraphRequest", &GetGraphRequest { id: "report".into(), run: Some(3) });
+}
+
+#[test]
+fn explanation() {
+    let (id, at) = ("report".to_owned(), "2026-01-05T10:00".to_owned());
+    golden("ExplainTaskRequest", &ExplainTaskRequest { id, at, run: None, stale: true });
+    let span = RunSpan {
+        from: NINE,
+        to: NINE + 1_500_000,
+        code: "no_free_slot".into(),
+        message: "2 of 2 slots taken".into(),
+        actor: String::new(),
+        tasks: vec!["reindex".into()],
+        possible: vec!["key_limit".into()],
+    };
+    golden("RunSpan", &span);
+    let response = ExplainTaskResponse {
+        task_id: "report".into(),
+        summary: "run 3 failed".into(),
+        run: Some(super::run()),
+        spans: vec![span],
+        partial: true,
+        timezone: "Europe/Paris".into(),
+    };
+    golden("ExplainTaskResponse", &response);
 }

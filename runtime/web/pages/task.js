@@ -12,6 +12,7 @@ import { sentence } from '../strip.js';
 import { revision, summary } from '../summary.js';
 import { count, isSaid, line, part, plain, query, table } from '../text.js';
 import { away, moment } from '../time.js';
+import { why, whyCall } from '../why.js';
 
 /** @typedef {import('../app.js').At} At */
 
@@ -50,6 +51,7 @@ function chosen(at) {
   const runs = at.got.runs?.runs ?? [];
   const wanted = Number(at.params.run);
   if (wanted) return runs.find((/** @type {any} */ run) => run.run === wanted) ?? at.got.run;
+  if (at.query.get('at') && at.got.explanation?.run) return at.got.explanation.run;
   return runs.find((/** @type {any} */ run) => run.status !== 'skipped') ?? runs[0] ?? at.got.main?.last_run;
 }
 
@@ -227,6 +229,7 @@ export default {
         `${place}/executions${query({ run: run.run, order_by: 'id desc', page_size: 20, view: 'full' })}`,
       // Only the leader knows the workers.
       why: at.got.main?.status === 'ready' && `${place}/status?consistency=linearizable`,
+      explanation: at.got.main && whyCall(at, at.params.run ?? run?.run),
       live: !hasSteps(at.got.main) && live(at.got.executions?.executions[0]),
       graph: hasSteps(at.got.main) && (!run || run.attempts) && `${place}/graph${query({ run: run?.run })}`,
       fires: at.got.main?.next_run_at && `/v1/fires${query({ task_id: at.params.id, page_size: 5 })}`,
@@ -244,7 +247,7 @@ export default {
     return html` ${head(html`<bdi>${plain(title)}</bdi> <bdi class="muted">${line(subtitle, 100)}</bdi>`, acts(task, at))}
     ${whole(task) ? html`<p>Step of workflow ${taskLink({ id: whole(task) })}</p>` : nothing}
     ${stands(task, at)} ${summary(task, at)}
-    ${at.got.runs?.runs.length > 1 ? runChart(at.got.runs.runs, at, run?.run) : nothing}
+    ${at.got.runs?.runs.length > 1 ? runChart(at.got.runs.runs, at, run?.run) : nothing} ${why(at)}
     ${run ? runPart(task, run, at) : html`<p class="muted">This task has not run yet.</p>`}
     ${hasSteps(task) && (!run || run.attempts) ? steps(at) : nothing}
     ${runTable(at.got.history, at, run?.run)}
@@ -258,6 +261,10 @@ export default {
     }
     ${at.blank ? nothing : definition(task, at)}`;
   },
-  command: (at) =>
-    at.params.run ? ['task', 'logs', at.params.id, '--run', at.params.run] : ['task', 'get', at.params.id],
+  request: (at) => (at.query.get('at') ? whyCall(at) : `/v1${at.path}`),
+  command({ params: { id, run }, query }) {
+    const time = query.get('at');
+    if (time) return ['why', id, '--at', time];
+    return run ? ['task', 'logs', id, '--run', run] : ['task', 'get', id];
+  },
 };

@@ -48,6 +48,29 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
     site.cli(dtask, "cluster backup new.dtask").map(drop)
 }
 
+/// Checks that `dtask why` explains the runs in `archive`, which has no record of their waits.
+pub fn explanations(layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
+    let mut site = unpack(layout, archive)?;
+    site.start_all(dtask, &[])?;
+    site.converge()?;
+    for (question, status, attempts) in [
+        ("succeeded", "succeeded", 1),
+        ("failed", "failed", 2),
+        ("cancelled", "cancelled", 0),
+        ("retried --run 1", "failed", 1),
+        ("retried", "succeeded", 1),
+        ("nightly", "succeeded", 1),
+        ("pending", "ready", 0),
+    ] {
+        let answer: Value =
+            serde_json::from_str(&site.cli(dtask, &format!("-o json why {question}"))?)?;
+        let spans = answer["spans"].as_array().context("no spans")?;
+        let running = spans.iter().filter(|span| span["code"] == "running").count();
+        ensure!(answer["run"]["status"] == status && running == attempts, "{question}: {answer:#}");
+    }
+    Ok(())
+}
+
 /// Checks that `cluster backup --data` and `cluster recover` read each directory in `archive`
 /// without changing its log or snapshot, and that such a backup can be restored.
 pub fn offline_commands(archive: &Path, dtask: &Path) -> Result<()> {

@@ -1,5 +1,7 @@
 //! A mock scheduler node that replies from a script and records the requests it receives.
 
+mod cron_compare;
+
 use std::collections::VecDeque;
 use std::net::TcpListener;
 use std::pin::Pin;
@@ -42,6 +44,8 @@ pub(crate) struct MockScript {
     /// The reply to each successive bulk request.
     pub(crate) bulk_replies: VecDeque<v1::ActOnTasksResponse>,
     pub(crate) bulk_requests: Vec<v1::ActOnTasksRequest>,
+    /// Further tasks that `list_tasks` returns.
+    pub(crate) schedules: Vec<v1::Task>,
     /// The ids that `list_tasks` returns.
     pub(crate) listed: Vec<&'static str>,
 }
@@ -135,6 +139,13 @@ impl TaskService for MockNode {
 
     async fn get_graph(&self, _: Request<v1::GetGraphRequest>) -> Reply<v1::Graph> {
         Err(Status::unimplemented("no script has steps"))
+    }
+
+    async fn explain_task(
+        &self,
+        _: Request<v1::ExplainTaskRequest>,
+    ) -> Reply<v1::ExplainTaskResponse> {
+        Err(unimplemented_status())
     }
 
     async fn get_status(
@@ -231,7 +242,8 @@ impl TaskService for MockNode {
         let prefix = request.into_inner().prefix;
         let script = self.script();
         let ids = script.listed.iter().filter(|id| id.starts_with(&prefix));
-        let tasks = ids.map(|&id| v1::Task { id: id.into(), ..v1::Task::default() }).collect();
+        let tasks = ids.map(|&id| v1::Task { id: id.into(), ..v1::Task::default() });
+        let tasks = tasks.chain(script.schedules.clone()).collect();
         Ok(Response::new(v1::ListTasksResponse { tasks, ..Default::default() }))
     }
 

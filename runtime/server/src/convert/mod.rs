@@ -15,6 +15,7 @@ pub mod spec;
 mod steps;
 pub mod trace;
 pub mod views;
+mod waits;
 
 pub use history_lag::{HISTORY_LAG_HINT, history_lag_message};
 pub use outcome::failure_text;

@@ -8,11 +8,11 @@ use dtask_core::limits;
 use dtask_core::spec::TraceContext;
 use dtask_core::spec::{
     AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile,
-    RecurrenceRule, Schedule,
+    Recurrence, RecurrenceRule, Schedule,
 };
+use dtask_core::state::ScheduleFields;
 use dtask_core::state::view::{
-    AttemptView, BackfillView, PauseView, RunCause, RunView, TaskStatus, TaskView, WaitCode,
-    WaitView,
+    AttemptView, BackfillView, PauseView, RunCause, RunView, TaskStatus, TaskView,
 };
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
@@ -20,6 +20,8 @@ use dtask_core::wire::task::status;
 use dtask_proto::v1::{self, EveryFrom};
 
 use super::scalars::millis;
+use super::waits::wait;
+pub use super::waits::{leaders_wait, wait_code_name};
 use super::{conditions, steps};
 
 /// The time zone shown for a task without a cron expression.
@@ -117,11 +119,49 @@ pub fn from_spec(spec: NewTask) -> v1::Task {
         conditions::fill_task(&conditions, &mut task);
     }
     steps::fill_task(&mut task);
-    let recurrence = match schedule {
-        Schedule::Now => return task,
-        Schedule::At(at) => return v1::Task { at: Some(at.as_micros()), ..task },
-        Schedule::Recurring(recurrence) => *recurrence,
-    };
+    match schedule {
+        Schedule::Now => task,
+        Schedule::At(at) => v1::Task { at: Some(at.as_micros()), ..task },
+        Schedule::Recurring(recurrence) => with_recurrence(task, *recurrence),
+    }
+}
+
+/// Converts the fields of a schedule that an audit entry records.
+pub fn schedule_fields(fields: ScheduleFields) -> v1::ScheduleFields {
+    let ScheduleFields { incarnation, revision, kind, queue, key, priority, needs, recurrence } =
+        fields;
+    let task = v1::Task { timezone: UTC.to_owned(), ..v1::Task::default() };
+    let task = with_recurrence(task, recurrence);
+    v1::ScheduleFields {
+        incarnation,
+        revision,
+        r#type: kind.into(),
+        queue: queue.into(),
+        key: key.into(),
+        priority: priority.into(),
+        every: task.every,
+        every_from: task.every_from,
+        cron_expr: task.cron_expr,
+        timezone: task.timezone,
+        dst_gap: task.dst_gap,
+        dst_fold: task.dst_fold,
+        misfire: task.misfire,
+        catch_up: task.catch_up,
+        overlap: task.overlap,
+        starts_at: task.starts_at,
+        ends_at: task.ends_at,
+        except: task.except,
+        max_runs: task.max_runs,
+        pause_after_failures: task.pause_after_failures,
+        jitter: task.jitter,
+        require: conditions::labels(&needs.require),
+        prefer: conditions::labels(&needs.prefer),
+        slots: needs.slots(),
+        broadcast: needs.broadcast,
+    }
+}
+
+fn with_recurrence(mut task: v1::Task, recurrence: Recurrence) -> v1::Task {
     task.misfire = misfire(recurrence.misfire).into();
     task.catch_up = Some(millis(recurrence.catch_up_ms));
     task.overlap = overlap(recurrence.overlap).into();
@@ -340,40 +380,6 @@ fn pause(view: PauseView) -> v1::Pause {
 /// Converts a stored error, reason or note to its display wording.
 fn display_text(stored: Box<str>) -> String {
     stored_text::display(&stored).into_owned()
-}
-
-pub fn wait_code_name(code: WaitCode) -> &'static str {
-    dtask_proto::json::names::name::<v1::WaitCode>(wait_code(code).into()).unwrap_or_default()
-}
-
-const fn wait_code(code: WaitCode) -> v1::WaitCode {
-    match code {
-        WaitCode::NotDue => v1::WaitCode::NotDue,
-        WaitCode::Backoff => v1::WaitCode::Backoff,
-        WaitCode::NoWorkerForType => v1::WaitCode::NoWorkerForType,
-        WaitCode::NoWorkerForLabels => v1::WaitCode::NoWorkerForLabels,
-        WaitCode::Dependency => v1::WaitCode::Dependency,
-        WaitCode::NoFreeSlot => v1::WaitCode::NoFreeSlot,
-        WaitCode::PausedTask => v1::WaitCode::PausedTask,
-        WaitCode::PausedQueue => v1::WaitCode::PausedQueue,
-        WaitCode::PausedCluster => v1::WaitCode::PausedCluster,
-        WaitCode::QueueLimit => v1::WaitCode::QueueLimit,
-        WaitCode::PreviousRun => v1::WaitCode::PreviousRun,
-        WaitCode::RateLimit => v1::WaitCode::RateLimit,
-        WaitCode::KeyLimit => v1::WaitCode::KeyLimit,
-        WaitCode::NoLeader => v1::WaitCode::NoLeader,
-        WaitCode::UnknownCalendar => v1::WaitCode::UnknownCalendar,
-    }
-}
-
-fn wait(view: WaitView) -> v1::Wait {
-    v1::Wait {
-        code: wait_code(view.code).into(),
-        message: view.message,
-        since: view.since.as_micros(),
-        until: micros(view.until),
-        position: view.position.map(u64::from),
-    }
 }
 
 pub fn status_name(of: TaskStatus) -> &'static str {

@@ -135,6 +135,13 @@ impl TaskService for TaskGrpc {
         unary!(self.0, request, graph)
     }
 
+    async fn explain_task(
+        &self,
+        request: Request<v1::ExplainTaskRequest>,
+    ) -> GrpcResult<v1::ExplainTaskResponse> {
+        unary!(self.0, request, explain_task)
+    }
+
     async fn get_status(
         &self,
         request: Request<v1::GetTaskRequest>,

@@ -34,6 +34,11 @@ pub(super) async fn graph(api: Api, Path(id): Path<String>, pairs: QueryString) 
     json_response(&api, &api.graph(request).await?)
 }
 
+pub(super) async fn why(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
+    let request: v1::ExplainTaskRequest = input::query(&pairs, &[("id", id.into())])?;
+    json_response(&api, &api.explain_task(request).await?)
+}
+
 pub(super) async fn runs(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
     json_response(&api, &api.runs(request).await?)

@@ -95,6 +95,7 @@ files! {
         "time.js"
         "troubles.js"
         "vendor/lit-html/lit-html.js"
+        "why.js"
     ]
     rest [
         "activity.js"

@@ -110,6 +110,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("POST /v1/tasks/{id}/backfill", "BackfillTask", || post(tasks::backfill)).body(),
     Route::new("GET /v1/tasks/{id}/wait", "WaitTask", || get(tasks::wait)),
     Route::new("GET /v1/tasks/{id}/graph", "GetGraph", || get(executions::graph)),
+    Route::new("GET /v1/tasks/{id}/why", "ExplainTask", || get(executions::why)),
     Route::new("GET /v1/tasks/{id}/runs", "ListRuns", || get(executions::runs)),
     Route::new("GET /v1/tasks/{id}/runs/{run}", "ListRuns", || get(executions::run))
         .response_schema("Run"),

@@ -90,6 +90,9 @@ impl Localizer<'_> {
             steps.iter_mut().for_each(|it| self.name(&mut it.task_id));
         } else if let Some(v1::Run { task_id, .. }) = response.downcast_mut() {
             self.name(task_id);
+        } else if let Some(v1::ExplainTaskResponse { task_id, run, .. }) = response.downcast_mut() {
+            self.name(task_id);
+            self.each(run.as_mut_slice());
         } else if let Some(v1::ListRunsResponse { runs, .. }) = response.downcast_mut() {
             self.each(runs);
         } else if let Some(v1::Execution { task_id, task_name, queue, .. }) =

@@ -24,6 +24,7 @@ pub(crate) const fn required_permission(rpc: Rpc) -> Permission {
         | Rpc::ListTasks
         | Rpc::WaitTask
         | Rpc::ListRuns
+        | Rpc::ExplainTask
         | Rpc::ListExecutions
         | Rpc::GetExecution
         | Rpc::StreamLogs

@@ -48,7 +48,7 @@ async fn all_refused(cluster: &TestCluster, lines: &[&str], reason: &str) {
     }
 }
 
-const READS_OF_B: [&str; 11] = [
+const READS_OF_B: [&str; 12] = [
     "GET /v1/tasks/b",
     "GET /v1/tasks/b?consistency=stale",
     "GET /v1/tasks/b/status",
@@ -58,6 +58,7 @@ const READS_OF_B: [&str; 11] = [
     "GET /v1/tasks/b/executions",
     "GET /v1/tasks/b/logs",
     "GET /v1/tasks/b/graph",
+    "GET /v1/tasks/b/why",
     "POST /v1/tasks/b/retry",
     "POST /v1/tasks/b/cancel",
 ];

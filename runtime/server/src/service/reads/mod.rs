@@ -17,3 +17,4 @@ pub(super) mod stored;
 mod unstored;
 mod upcoming;
 mod wait;
+mod why;

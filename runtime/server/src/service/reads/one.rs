@@ -72,16 +72,8 @@ impl Api {
         stale: bool,
     ) -> Result<(), ApiError> {
         let Some(run) = run else { return Ok(()) };
-        let runs = self.read_task(id, stale).await?.runs_count;
-        if (1..=runs).contains(&run) {
-            return Ok(());
-        }
-        let latest = match runs {
-            0 => "it has not run yet".to_owned(),
-            runs => format!("its latest run is {runs}"),
-        };
-        let detail = format!("task {id} has no run {run}: {latest}");
-        Err(ApiError::new(Code::NotFound, Reason::NotFound, detail))
+        let task = self.read_task(id, stale).await?;
+        if (1..=task.runs_count).contains(&run) { Ok(()) } else { Err(no_such_run(&task, run)) }
     }
 
     /// Logs a failed history query, and returns the error for the client.
@@ -271,4 +263,13 @@ impl Api {
             }
         }
     }
+}
+
+pub(super) fn no_such_run(task: &TaskView, run: u32) -> ApiError {
+    let latest = match task.runs_count {
+        0 => "it has not run yet".to_owned(),
+        runs => format!("its latest run is {runs}"),
+    };
+    let detail = format!("task {} has no run {run}: {latest}", task.id);
+    ApiError::new(Code::NotFound, Reason::NotFound, detail)
 }

@@ -369,6 +369,51 @@ class ListRunsResponse(_message.Message):
     partial: bool
     def __init__(self, runs: _Optional[_Iterable[_Union[_types_pb2.Run, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ...) -> None: ...
 
+class ExplainTaskRequest(_message.Message):
+    __slots__ = ("id", "at", "run", "stale")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    at: str
+    run: int
+    stale: bool
+    def __init__(self, id: _Optional[str] = ..., at: _Optional[str] = ..., run: _Optional[int] = ..., stale: _Optional[bool] = ...) -> None: ...
+
+class ExplainTaskResponse(_message.Message):
+    __slots__ = ("task_id", "summary", "run", "spans", "partial", "timezone")
+    TASK_ID_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    SPANS_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
+    task_id: str
+    summary: str
+    run: _types_pb2.Run
+    spans: _containers.RepeatedCompositeFieldContainer[RunSpan]
+    partial: bool
+    timezone: str
+    def __init__(self, task_id: _Optional[str] = ..., summary: _Optional[str] = ..., run: _Optional[_Union[_types_pb2.Run, _Mapping]] = ..., spans: _Optional[_Iterable[_Union[RunSpan, _Mapping]]] = ..., partial: _Optional[bool] = ..., timezone: _Optional[str] = ...) -> None: ...
+
+class RunSpan(_message.Message):
+    __slots__ = ("to", "code", "message", "actor", "tasks", "possible")
+    FROM_FIELD_NUMBER: _ClassVar[int]
+    TO_FIELD_NUMBER: _ClassVar[int]
+    CODE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ACTOR_FIELD_NUMBER: _ClassVar[int]
+    TASKS_FIELD_NUMBER: _ClassVar[int]
+    POSSIBLE_FIELD_NUMBER: _ClassVar[int]
+    to: int
+    code: str
+    message: str
+    actor: str
+    tasks: _containers.RepeatedScalarFieldContainer[str]
+    possible: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, to: _Optional[int] = ..., code: _Optional[str] = ..., message: _Optional[str] = ..., actor: _Optional[str] = ..., tasks: _Optional[_Iterable[str]] = ..., possible: _Optional[_Iterable[str]] = ..., **kwargs) -> None: ...
+
 class ListExecutionsRequest(_message.Message):
     __slots__ = ("task_id", "status", "worker", "queue", "run", "page_size", "page_token", "stale", "view", "order_by", "to", "type")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]

@@ -1,0 +1,236 @@
+//! Explains a run, or its absence. `dtask_explain::why` decides which rows it needs, and this module
+//! reads them from the history database and from memory (P8.7).
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use dtask_client::api::{ApiError, Reason, when};
+use dtask_core::api::{Reply, Request};
+use dtask_core::id::RunNumber;
+use dtask_core::spec::conditions::KEEP_FOREVER;
+use dtask_core::spec::text::parse_time;
+use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::view::{RunView, TaskStatus, TaskView};
+use dtask_core::state::{AuditAction, OwnPayload};
+use dtask_core::time::Timestamp;
+use dtask_explain::why::{self, Answer, Code, Question, Select, Source, Span, WhyError, Window};
+use dtask_history::read::{HistoryRead, QueryFuture, RejectedQuery, RunQuery, TimeWindow};
+use dtask_proto::v1;
+
+use super::one::no_such_run;
+use super::runs::LiveTask;
+use crate::convert::spec::invalid_fields;
+use crate::convert::views;
+use crate::service::{Api, unexpected_reply};
+
+/// The change number of a row that is read from memory, and so cannot be before a gap.
+const IN_MEMORY: u64 = u64::MAX;
+
+impl Api {
+    pub async fn explain_task(
+        &self,
+        mut request: v1::ExplainTaskRequest,
+    ) -> Result<v1::ExplainTaskResponse, ApiError> {
+        self.qualify(&mut [&mut request.id]);
+        let live = self.task_to_explain(&request.id, request.stale).await?;
+        let (task, view) = (&live.task, self.local_view().await?);
+        let now = view.now.max(view.at);
+        let select = select(&request, task, now)?;
+        let (history, mut incomplete) = self.synced_history(request.stale).await?;
+        if let Some(history) = history {
+            let of_task = RejectedQuery::OfTask { id: task.id.clone(), run: None };
+            let rejected = history.rejected_rows(of_task).await;
+            incomplete |= !self.rows_or_partial(rejected, &mut incomplete).is_empty();
+        }
+        let mut question = Question {
+            task,
+            select,
+            now,
+            retained_since: self.retained_since(task, now).await?,
+            incomplete: incomplete || history.is_none(),
+            confined: self.context.scoped_token().is_some(),
+            namespace: self.context.namespace.as_deref().unwrap_or_default(),
+        };
+        self.take_turn().await;
+        let mut rows = Rows { api: self, history, live: &live };
+        let mut answer = why::explain(&rows, &question).await;
+        if let Err(WhyError::Source(_)) = answer {
+            // The database failed halfway, so its earlier rows must not count as complete.
+            (rows.history, question.incomplete) = (None, true);
+            answer = why::explain(&rows, &question).await;
+        }
+        answer.map(|answer| response(task, answer)).map_err(|error| match error {
+            WhyError::Source(error) => error,
+            WhyError::NoSuchRun => no_such_run(task, request.run.unwrap_or_default()),
+            WhyError::Future => {
+                let shown: String = request.at.chars().take(80).collect();
+                let hint = "`dtask fires` and GET /v1/fires list the upcoming fire times";
+                ApiError::invalid("at", format!("{shown:?} is in the future"), hint)
+            }
+        })
+    }
+
+    /// The task with its runs and attempts in memory, and with the leader's reason if it waits.
+    async fn task_to_explain(&self, id: &str, stale: bool) -> Result<LiveTask, ApiError> {
+        let Some(mut live) = self.live(id, stale).await? else {
+            let task = self.stored(id).await?;
+            return Ok(LiveTask { task, runs: Vec::new(), attempts: Vec::new() });
+        };
+        if live.task.status == TaskStatus::Ready && live.task.wait.is_none() && !stale {
+            live.task.wait = self.wait_reason(id.into()).await.and_then(views::leaders_wait);
+        }
+        Ok(live)
+    }
+
+    /// The time before which the task's runs may have been deleted, if there is one.
+    async fn retained_since(
+        &self,
+        task: &TaskView,
+        now: Timestamp,
+    ) -> Result<Option<Timestamp>, ApiError> {
+        let before =
+            |ms| now.plus_micros(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(-1_000));
+        if let Some(retain_ms) = task.profile.conditions().retain_ms {
+            return Ok((retain_ms != KEEP_FOREVER).then(|| before(retain_ms)));
+        }
+        match self.ask_local(Request::Settings { stale: true }).await? {
+            Reply::Settings(row) => Ok(row.retention().and_then(|default| {
+                Some(before(default.retain_ms)).filter(|limit| *limit > default.since)
+            })),
+            reply => Err(unexpected_reply(&reply)),
+        }
+    }
+}
+
+fn select(
+    request: &v1::ExplainTaskRequest,
+    task: &TaskView,
+    now: Timestamp,
+) -> Result<Select, ApiError> {
+    let at = match (&*request.at, request.run) {
+        ("", run) => return Ok(run.map_or(Select::Latest, |run| Select::Run(RunNumber(run)))),
+        (at, None) => at,
+        (_, Some(_)) => {
+            return Err(ApiError::invalid("at", "cannot be combined with `run`", "pass only one"));
+        }
+    };
+    let time = match at.trim().strip_suffix(']').and_then(|rest| rest.split_once('[')) {
+        Some((local, zone)) => parse_time("at", local, Some(zone)),
+        None => parse_time("at", at, Some(why::timezone(task)))
+            .or_else(|_| when::parse_query_time("at", at, now)),
+    };
+    time.map(Select::At).map_err(|wrong| invalid_fields(&[wrong]))
+}
+
+fn response(task: &TaskView, answer: Answer) -> v1::ExplainTaskResponse {
+    let span = |span: Span| v1::RunSpan {
+        from: span.from.as_micros(),
+        to: span.to.as_micros(),
+        code: span.code.name().into(),
+        message: span.message,
+        actor: span.actor.unwrap_or_default().into(),
+        tasks: span.tasks.into_iter().map(Into::into).collect(),
+        possible: span.possible.into_iter().map(|code| Code::Wait(code).name().into()).collect(),
+    };
+    v1::ExplainTaskResponse {
+        task_id: task.id.to_string(),
+        summary: answer.summary,
+        run: answer.run.map(|run| views::run(&task.id, run)),
+        spans: answer.spans.into_iter().map(span).collect(),
+        partial: answer.partial,
+        timezone: answer.timezone.into(),
+    }
+}
+
+/// The rows of one task: those of the history database, overlaid with those in memory.
+struct Rows<'a> {
+    api: &'a Api,
+    history: Option<&'a dyn HistoryRead>,
+    live: &'a LiveTask,
+}
+
+impl<'a> Rows<'a> {
+    /// Runs a history query. It has no rows if there is no database.
+    async fn read<'q, T>(
+        &self,
+        query: impl FnOnce(&'a dyn HistoryRead) -> QueryFuture<'q, Vec<T>>,
+    ) -> Result<Vec<T>, ApiError> {
+        let Some(history) = self.history else { return Ok(Vec::new()) };
+        query(history).await.map_err(|away| self.api.history_failed(&away))
+    }
+}
+
+impl Source for Rows<'_> {
+    type Error = ApiError;
+
+    async fn runs(&self, through: RunNumber, limit: u32) -> Result<Vec<RunRow>, ApiError> {
+        let LiveTask { task, runs: live, .. } = self.live;
+        let after = Some((task.serial, RunNumber(through.0.saturating_add(1))));
+        let (task_id, newest_first) = (task.id.clone(), true);
+        let query = RunQuery { task_id, newest_first, after, limit, ..RunQuery::default() };
+        let stored = self.read(|history| history.runs(query)).await?;
+        let live = live.iter().filter(|view| view.run <= through).map(|view| RunRow {
+            number: IN_MEMORY,
+            task_id: task.id.clone(),
+            incarnation: task.serial,
+            queue: task.profile.queue.clone(),
+            view: view.clone(),
+            payload: OwnPayload::Unrecorded,
+        });
+        let rows = stored.into_iter().filter(|row| row.incarnation == task.serial).chain(live);
+        let rows: BTreeMap<_, _> = rows.map(|row| (row.view.run, row)).collect();
+        Ok(rows.into_values().rev().take(limit as usize).collect())
+    }
+
+    async fn attempts(&self, run: &RunView, limit: u32) -> Result<Vec<AttemptRow>, ApiError> {
+        let LiveTask { task, attempts: live, .. } = self.live;
+        let stored = self
+            .read(|history| history.run_attempts(&task.id, task.serial, run.run, run.token, limit))
+            .await?;
+        // The database was read after memory, so it may have attempts that `run` does not count.
+        let stored = stored
+            .into_iter()
+            .filter(|row| run.status.is_terminal() || row.view.attempt <= run.attempts);
+        let mut rows: BTreeMap<_, _> = stored.map(|row| (row.view.token, row)).collect();
+        for view in live.iter().filter(|view| view.run == run.run) {
+            // The task may have moved to another queue since this attempt, and the stored row knows.
+            let queue = rows.get(&view.token).map_or(&task.profile.queue, |row| &row.queue).clone();
+            let (task_id, incarnation, view) = (task.id.clone(), task.serial, view.clone());
+            let row =
+                AttemptRow { number: IN_MEMORY, task_id, incarnation, run: run.run, queue, view };
+            rows.insert(row.view.token, row);
+        }
+        Ok(rows.into_values().take(limit as usize).collect())
+    }
+
+    async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, ApiError> {
+        self.read(|history| history.waits(line, time_window(window))).await
+    }
+
+    async fn audit(
+        &self,
+        target: &str,
+        actions: &[AuditAction],
+        window: Window,
+    ) -> Result<Vec<AuditRow>, ApiError> {
+        self.read(|history| history.audit_around(target, actions, time_window(window))).await
+    }
+
+    async fn gaps(&self) -> Result<Vec<RangeInclusive<u64>>, ApiError> {
+        self.read(|history| history.gaps(why::GAPS_MAX)).await
+    }
+
+    async fn upstream(&self, id: &str) -> Result<Option<TaskView>, ApiError> {
+        match self.api.read_task(id, true).await {
+            Err(error) if error.is(Reason::HistoryUnavailable) && self.history.is_some() => {
+                Err(error)
+            }
+            // The task is gone, or outside the scope of the caller's access token.
+            found => Ok(found.ok()),
+        }
+    }
+}
+
+const fn time_window(Window { from, to, limit }: Window) -> TimeWindow {
+    TimeWindow { from, to, limit }
+}
