@@ -125,7 +125,7 @@ fn perform(disk: &mut MemoryDisk, ops: &[DiskOp]) {
                 let content = disk.remove(from).expect("it was made");
                 disk.insert(*to, content);
             }
-            DiskOp::Remove { file } => {
+            DiskOp::Remove { file } | DiskOp::Keep { file, .. } => {
                 disk.remove(file);
             }
             DiskOp::Sync { .. } | DiskOp::SyncDir => {}

@@ -43,7 +43,7 @@ impl DataFile {
 }
 
 /// One file system operation. The host performs them in order and crashes if one fails (P4.4),
-/// except for `Remove` of a missing file.
+/// except for `Remove` or `Keep` of a missing file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
     /// Creates or replaces the file with `len` zero bytes, which must be written and not sparse. It
@@ -68,6 +68,14 @@ pub enum DiskOp {
     },
     Remove {
         file: DataFile,
+    },
+    /// Removes an obsolete segment or snapshot from the data directory, like `Remove`. The host may
+    /// move it to [`KEPT_DIRECTORY`](super::KEPT_DIRECTORY) instead of deleting it.
+    Keep {
+        file: DataFile,
+        /// For a snapshot, the bytes that the log grew while it was the newest. `None` if the
+        /// snapshot may be the only state from which the following entries can be replayed.
+        grown: Option<u64>,
     },
     /// Calls `fsync` on the directory, which makes earlier creates, renames and removals durable.
     SyncDir,

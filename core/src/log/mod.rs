@@ -6,6 +6,7 @@
 mod backup;
 mod convert;
 pub mod disk;
+mod kept;
 mod tail;
 
 mod layout;
@@ -17,8 +18,11 @@ mod writer;
 pub use backup::{BackupError, BackupHeader};
 pub use convert::{LegacyLog, conversion};
 pub use disk::{DataFile, DiskOp};
+pub use kept::{KEPT_DIRECTORY, KeptLog, SnapshotBudget};
 pub use layout::LogIdentity;
-pub use recover::{ExpectedOwner, RecoverError, RecoveredLog, recover};
+pub use recover::{
+    ExpectedOwner, RecoverError, RecoveredLog, SegmentReader, SegmentStart, recover,
+};
 pub use writer::LogWriter;
 
 pub use crate::consensus::{LogMetadata, Persist, Recovered};

@@ -1,12 +1,12 @@
 //! Turns [`Persist`]s into disk operations without performing any I/O. The writer tracks the end of
-//! the log, starts new segments and decides which files to delete.
+//! the log, starts new segments and decides which files are obsolete.
 
 use alloc::vec::Vec;
 
-use super::Persist;
 use super::disk::{DataFile, DiskOp};
 use super::layout::{self, HEADER_BYTES, LogIdentity, RECORD_HEAD, RecordLink, SegmentHeader};
 use super::recover::RecoveredLog;
+use super::{LogMetadata, Persist};
 use crate::consensus::{HardState, SnapshotMeta};
 use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::log::tail::{LogTail, Segment};
@@ -23,6 +23,9 @@ pub struct LogWriter {
     marked: u64,
     /// The length of the next segment's file, if it has been preallocated.
     spare: Option<u64>,
+    /// The log offset at which the current snapshot replaced the previous one. `None` for the first
+    /// snapshot of this boot and for one that was received from the leader.
+    replaced_at: Option<u64>,
 }
 
 impl LogWriter {
@@ -92,6 +95,7 @@ impl LogWriter {
             durable: found.tail.offset,
             marked: 0,
             spare: None,
+            replaced_at: None,
         };
         let mut ops = Vec::new();
         for file in &found.obsolete_files {
@@ -122,7 +126,12 @@ impl LogWriter {
             let before = self.tail.snapshot.index;
             self.put(Some(persist), layout::record_len(persist), &mut buffer, ops);
             if self.tail.snapshot.index != before {
-                replaced.push(before);
+                let offset = self.tail.offset;
+                replaced.push((before, self.replaced_at.map(|at| offset - at)));
+                self.replaced_at = (before != 0).then_some(offset);
+            }
+            if matches!(persist.metadata, Some(LogMetadata::Reset(_))) {
+                self.replaced_at = None;
             }
         }
         self.flush_buffer(&mut buffer, ops);
@@ -252,20 +261,20 @@ impl LogWriter {
         }
     }
 
-    /// Removes the segments that the snapshot covers, oldest first, and the `replaced` snapshots.
-    /// The record that allows this must be synced.
-    fn remove_obsolete(&mut self, replaced: &[u64], ops: &mut Vec<DiskOp>) {
+    /// Retires the segments that the snapshot covers, oldest first, and the `replaced` snapshots,
+    /// each given by its index and the log's growth. The record that allows this must be synced.
+    fn remove_obsolete(&mut self, replaced: &[(u64, Option<u64>)], ops: &mut Vec<DiskOp>) {
         let mut removed = false;
         while self.tail.segments.len() > 1
             && let Some(oldest) = self.tail.segments.front()
             && oldest.highest <= self.tail.snapshot.index
         {
-            ops.push(DiskOp::Remove { file: DataFile::Segment(oldest.number) });
+            ops.push(DiskOp::Keep { file: DataFile::Segment(oldest.number), grown: None });
             self.tail.segments.pop_front();
             removed = true;
         }
-        for index in replaced.iter().filter(|index| **index != 0) {
-            ops.push(DiskOp::Remove { file: DataFile::Snapshot(*index) });
+        for &(index, grown) in replaced.iter().filter(|(index, _)| *index != 0) {
+            ops.push(DiskOp::Keep { file: DataFile::Snapshot(index), grown });
             removed = true;
         }
         if removed {

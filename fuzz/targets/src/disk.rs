@@ -46,7 +46,7 @@ impl LosslessDisk {
                     let content = self.take(from).expect("it renames a file that exists");
                     self.put(*to, content);
                 }
-                DiskOp::Remove { file } => {
+                DiskOp::Remove { file } | DiskOp::Keep { file, .. } => {
                     self.take(file);
                 }
                 DiskOp::Sync { .. } | DiskOp::SyncDir => {}

@@ -241,7 +241,9 @@ impl FuzzHost {
                 }
                 DiskOp::Sync { file } => self.disk.sync(&file.name()),
                 DiskOp::Rename { from, to } => self.disk.rename(&from.name(), &to.name()),
-                DiskOp::Remove { file } => self.disk.remove(&file.name()),
+                DiskOp::Remove { file } | DiskOp::Keep { file, .. } => {
+                    self.disk.remove(&file.name());
+                }
                 DiskOp::SyncDir => self.disk.sync_dir(),
             }
         }

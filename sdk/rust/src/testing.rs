@@ -140,6 +140,7 @@ impl TempNode {
             credentials: None,
             own_certificate: None,
             insecure: false,
+            keep_log_bytes: 0,
             snapshot_log_bytes_min: None,
             threads: dtask_server::threads::ThreadLayout::SMALLEST,
         })

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dtask_core::log::{DataFile, SnapshotBudget};
 use dtask_core::rng::Rng;
 
 const SECTOR: usize = 512;
@@ -31,6 +32,12 @@ pub struct Disk {
     live: BTreeMap<String, usize>,
     durable: BTreeMap<String, usize>,
     changes: Vec<DirChange>,
+    /// The files of the kept log. They are never pruned and survive a power loss, after which a
+    /// file can have both its live and its kept name.
+    kept: BTreeMap<DataFile, usize>,
+    budget: SnapshotBudget,
+    /// The indexes of the snapshots that the node received, which excuse gaps in its log (S80).
+    pub received: Vec<u64>,
 }
 
 impl Disk {
@@ -124,6 +131,21 @@ impl Disk {
         if self.live.remove(name).is_some() {
             self.changes.push(DirChange::Unlink(name.to_owned()));
         }
+    }
+
+    /// Performs a `DiskOp::Keep`.
+    pub fn keep(&mut self, file: DataFile, grown: Option<u64>) {
+        let name = file.name();
+        let Some(&inode) = self.live.get(&name) else { return };
+        if self.budget.admits(file, self.inodes[inode].live.len() as u64, grown) {
+            self.kept.insert(file, inode);
+        }
+        self.remove(&name);
+    }
+
+    /// The files of the kept log, with their contents.
+    pub fn kept(&self) -> impl Iterator<Item = (DataFile, &[u8])> {
+        self.kept.iter().map(|(file, &inode)| (*file, self.inodes[inode].live.as_slice()))
     }
 
     /// Whether the file's current content and name would survive a power loss.

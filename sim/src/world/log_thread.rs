@@ -79,6 +79,7 @@ pub(crate) fn perform(disk: &mut Disk, op: &DiskOp) {
         DiskOp::Sync { file } => disk.sync(&file.name()),
         DiskOp::Rename { from, to } => disk.rename(&from.name(), &to.name()),
         DiskOp::Remove { file } => disk.remove(&file.name()),
+        DiskOp::Keep { file, grown } => disk.keep(*file, *grown),
         DiskOp::SyncDir => disk.sync_dir(),
     }
 }
@@ -280,6 +281,9 @@ impl World {
     pub(super) fn log_write(&mut self, who: usize, persist: Persist) {
         if let Some(LogMetadata::Formed { voters, .. }) = &persist.metadata {
             self.chain.formed(voters);
+        }
+        if let Some(LogMetadata::Reset(meta)) = &persist.metadata {
+            self.nodes[who].disk.received.push(meta.index);
         }
         if let Err(violation) = self.maybe_recover_before(who, &persist) {
             self.violate(violation);

@@ -54,7 +54,7 @@ impl CrashDisk {
             DiskOp::Rename { from, to } => {
                 self.name(NameOp::Rename(*from, *to));
             }
-            DiskOp::Remove { file } => {
+            DiskOp::Remove { file } | DiskOp::Keep { file, .. } => {
                 if self.names.contains_key(file) {
                     self.name(NameOp::Remove(*file));
                 }

@@ -3,5 +3,5 @@
 pub(super) mod apply;
 pub(super) mod export;
 mod pause;
-mod prune;
+pub(super) mod prune;
 mod row;

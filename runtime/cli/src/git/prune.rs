@@ -96,7 +96,8 @@ pub(crate) async fn prune(
     Ok(())
 }
 
-async fn schedules_of(client: &Client, owner: &str) -> Result<Vec<v1::Task>, Failure> {
+/// Lists the schedules that have not ended, without payloads. An empty `owner` selects all.
+pub(crate) async fn schedules_of(client: &Client, owner: &str) -> Result<Vec<v1::Task>, Failure> {
     let mut list = v1::ListTasksRequest {
         owner: owner.to_owned(),
         recurring: true,

@@ -7,6 +7,7 @@ use clap::{ArgMatches, Args};
 use dtask_client::api::when;
 use dtask_server::dev;
 use dtask_server::dev::{DevAddress, DevConfig};
+use dtask_server::serve::config::KEEP_LOG_BYTES_DEFAULT;
 
 use super::log;
 use super::log::LogFormat;
@@ -40,6 +41,9 @@ pub(crate) struct DevArgs {
     /// Data directory, which is reused on the next start
     #[arg(long, value_name = "DIR", default_value = "./dtask-data")]
     dir: PathBuf,
+    /// Disk space for each node's old Raft log files, which `dtask replay` reads. 0 keeps none
+    #[arg(long, value_name = "BYTES", default_value_t = KEEP_LOG_BYTES_DEFAULT)]
+    keep_log: u64,
     /// HTTP and web UI address of the first node. If the default port is in use, the next free one
     /// is chosen
     #[arg(
@@ -100,6 +104,7 @@ impl DevArgs {
             nodes: self.nodes,
             workers: self.workers,
             dir: self.dir,
+            keep_log_bytes: self.keep_log,
             grpc: address("grpc", self.grpc),
             http: address("http", self.http),
             http_names: self.http_name,

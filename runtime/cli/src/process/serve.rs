@@ -13,7 +13,9 @@ use dtask_core::id::NodeId;
 use dtask_core::leader::HistoryPacing;
 use dtask_core::limits;
 use dtask_history::PostgresUrl;
-use dtask_server::serve::config::{DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, ThreadLayout};
+use dtask_server::serve::config::{
+    DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, KEEP_LOG_BYTES_DEFAULT, ThreadLayout,
+};
 use dtask_server::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
 use rustix::fs::Mode;
 
@@ -56,6 +58,16 @@ pub(crate) struct ServeArgs {
     /// Data directory for the Raft log and snapshots
     #[arg(long, env = "DTASK_DATA", value_name = "DIR", help_heading = "Cluster")]
     data: PathBuf,
+    /// Disk space for old Raft log files, which `dtask replay` reads. They include the payloads of
+    /// deleted tasks. 0 keeps none
+    #[arg(
+        long,
+        env = "DTASK_KEEP_LOG",
+        value_name = "BYTES",
+        default_value_t = KEEP_LOG_BYTES_DEFAULT,
+        help_heading = "Cluster"
+    )]
+    keep_log: u64,
     /// gRPC listen address for other nodes, workers and clients
     #[arg(
         long,
@@ -254,6 +266,7 @@ impl ServeArgs {
         Ok(ServeConfig {
             id: NodeId(id.unwrap_or_default()),
             data: self.data,
+            keep_log_bytes: self.keep_log,
             join: self.join,
             peers: self.peer.iter().map(|text| parse_peer(text)).collect::<Result<_, _>>()?,
             grpc: Listen::Address(self.grpc),

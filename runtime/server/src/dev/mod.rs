@@ -33,6 +33,8 @@ pub struct DevConfig {
     pub workers: u32,
     /// The directory for all nodes' data and the history database.
     pub dir: PathBuf,
+    /// The size limit of each node's kept log, in bytes.
+    pub keep_log_bytes: u64,
     /// The gRPC address of the first node.
     pub grpc: DevAddress,
     /// The HTTP address of the first node.
@@ -145,6 +147,7 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
         start(ServeConfig {
             id: NodeId(id),
             data: config.dir.join(format!("node{id}")),
+            keep_log_bytes: config.keep_log_bytes,
             peers: peers.clone(),
             join: Vec::new(),
             grpc: Listen::Bound(grpc),

@@ -14,6 +14,7 @@ use crate::storage::{self, RaftLogOptions};
 use super::error::{ServeError, option};
 pub use super::listen::Listen;
 use crate::http::origin::AllowedHosts;
+pub use crate::storage::KEEP_LOG_BYTES_DEFAULT;
 pub use crate::threads::ThreadLayout;
 
 pub const DEFAULT_GRPC_PORT: u16 = 7100;
@@ -39,6 +40,8 @@ pub struct ServeConfig {
     pub id: NodeId,
     /// The data directory, which is created if it is missing.
     pub data: PathBuf,
+    /// The size limit of the kept log, in bytes. 0 keeps nothing.
+    pub keep_log_bytes: u64,
     /// The founding members, including this node, with their gRPC `host:port`. Once the cluster has
     /// formed, these are only address hints.
     pub peers: Vec<(NodeId, String)>,
@@ -175,7 +178,10 @@ impl ServeConfig {
 
     pub(super) fn log_options(&self) -> RaftLogOptions {
         let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
-        RaftLogOptions::new(self.id, others.collect())
+        RaftLogOptions {
+            keep_bytes: self.keep_log_bytes,
+            ..RaftLogOptions::new(self.id, others.collect())
+        }
     }
 
     /// The gRPC address that others should use, as far as it is known before the port is bound.
@@ -238,6 +244,7 @@ mod tests {
         ServeConfig {
             id: NodeId(1),
             data: PathBuf::from("data"),
+            keep_log_bytes: 0,
             peers: vec![(NodeId(1), "127.0.0.1:7100".to_owned())],
             join: Vec::new(),
             grpc: Listen::Address("127.0.0.1:7100".to_owned()),

@@ -10,6 +10,8 @@ use std::thread::JoinHandle;
 use dtask_core::log::{DataFile, DiskOp};
 use rustix::fs::OFlags;
 
+use super::kept::Keeper;
+
 static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
 
 /// The bytes of each segment by number, and the log's other files in ascending order.
@@ -24,6 +26,8 @@ pub(super) struct Directory {
     open: BTreeMap<DataFile, fs::File>,
     /// Files that are being preallocated in the background.
     prepared: BTreeMap<DataFile, JoinHandle<io::Result<fs::File>>>,
+    /// `None` if obsolete files are deleted instead of kept.
+    pub(super) keeper: Option<Keeper>,
 }
 
 /// A failed file operation, with the path that it affected.
@@ -69,6 +73,7 @@ impl Directory {
             _lock: lock,
             open: BTreeMap::new(),
             prepared: BTreeMap::new(),
+            keeper: None,
         }))
     }
 
@@ -113,6 +118,7 @@ impl Directory {
                 }
                 DiskOp::Rename { from, to } => self.rename(from, to)?,
                 DiskOp::Remove { file } => self.remove(file)?,
+                DiskOp::Keep { file, grown } => self.keep(file, grown)?,
                 DiskOp::SyncDir => {
                     self.handle
                         .sync_all()
@@ -160,6 +166,13 @@ impl Directory {
         self.open.clear();
         self.open.extend(moved.map(|open| (to, open)));
         Ok(())
+    }
+
+    /// Moves a file to the kept log, or else deletes it.
+    fn keep(&mut self, file: DataFile, grown: Option<u64>) -> Result<(), DiskError> {
+        self.open.remove(&file);
+        let moved = self.keeper.as_mut().is_some_and(|keeper| keeper.keep(&self.path, file, grown));
+        if moved { Ok(()) } else { self.remove(file) }
     }
 
     fn remove(&mut self, file: DataFile) -> Result<(), DiskError> {

@@ -12,6 +12,8 @@ mod directory;
 #[cfg(not(madsim))]
 mod error;
 #[cfg(not(madsim))]
+mod kept;
+#[cfg(not(madsim))]
 mod open;
 #[cfg(not(madsim))]
 mod options;
@@ -23,6 +25,8 @@ mod snapshots;
 mod thread;
 
 #[cfg(all(test, not(madsim)))]
+mod kept_tests;
+#[cfg(all(test, not(madsim)))]
 mod tests;
 
 #[cfg(not(madsim))]
@@ -32,6 +36,6 @@ pub use error::OpenError;
 #[cfg(not(madsim))]
 pub use open::{LogStore, OpenedLog, open, prepare_join, record_join};
 #[cfg(not(madsim))]
-pub use options::RaftLogOptions;
+pub use options::{KEEP_LOG_BYTES_DEFAULT, RaftLogOptions};
 #[cfg(not(madsim))]
 pub use restore::{PendingRestore, has_log, is_empty, read_offline, restore};

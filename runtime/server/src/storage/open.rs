@@ -12,8 +12,9 @@ use dtask_core::node::Input;
 use tokio::sync::watch;
 
 use super::contents::Contents;
-use super::directory::Directory;
+use super::directory::{Directory, DiskError};
 use super::error::OpenError;
+use super::kept::{self, Keeper, Pruner};
 use super::options::{FIRST_SEGMENT_BYTES, RaftLogOptions, fresh_incarnation};
 use super::snapshots::{SnapshotJob, SnapshotReader};
 use super::thread::DurableSender;
@@ -40,6 +41,10 @@ pub fn open(
     notify: impl Fn(Input) + Send + 'static,
 ) -> Result<OpenedLog, OpenError> {
     let (mut directory, found) = read_or_create(path, options)?;
+    directory.keeper = (options.keep_bytes > 0).then(Keeper::default);
+    // Pruning comes before the first write, because the disk may be full.
+    let mut pruner = Pruner::new(path, options);
+    pruner.prune();
     let (mut writer, ops) = LogWriter::open(&found, options.segment_bytes);
     directory.perform(ops)?;
     writer.synced();
@@ -48,8 +53,9 @@ pub fn open(
         recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_CHUNK_BYTES)?;
     }
     let (sender, durable) = watch::channel(0);
-    let store = LogStore::spawn(path, directory, writer, DurableSender::new(sender), notify)
-        .map_err(|error| OpenError::Disk(format!("cannot start the log thread: {error}")))?;
+    let store =
+        LogStore::spawn(path, directory, writer, pruner, DurableSender::new(sender), notify)
+            .map_err(|error| OpenError::Disk(format!("cannot start the log thread: {error}")))?;
     Ok(OpenedLog { store, durable, incarnation: recovered.incarnation, recovered })
 }
 
@@ -100,6 +106,7 @@ fn read_or_create(
         Some(found) => return Ok((directory, found)),
         None => fresh_incarnation(),
     };
+    kept::clear(path).map_err(|e| DiskError::new("cannot delete the kept log in", path, e))?;
     let bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
     directory.perform(LogWriter::create(LogIdentity { group, node, incarnation }, bytes))?;
     match find(&mut directory, path, options)? {
@@ -134,18 +141,19 @@ impl LogStore {
         path: &Path,
         directory: Directory,
         writer: LogWriter,
+        pruner: Pruner,
         durable: DurableSender,
         notify: impl Fn(Input) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (log, records) = channel();
         let (snapshots, jobs) = channel();
-        let (own, place) = (durable.clone(), path.to_owned());
+        let (own, place, prune) = (durable.clone(), path.to_owned(), snapshots.clone());
         let log_thread = std::thread::Builder::new()
             .name("log".to_owned())
-            .spawn(move || thread::run(directory, writer, &records, &durable))?;
+            .spawn(move || thread::run(directory, writer, &records, &durable, &prune))?;
         let snapshot_thread = std::thread::Builder::new()
             .name("snapshots".to_owned())
-            .spawn(move || snapshots::run(&place, &jobs, &notify, &own))?;
+            .spawn(move || snapshots::run(&place, pruner, &jobs, &notify, &own))?;
         Ok(Self {
             path: path.to_owned(),
             log: Some(log),

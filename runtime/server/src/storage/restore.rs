@@ -8,13 +8,13 @@ use bytes::Bytes;
 use dtask_core::consensus::{SnapshotMeta, cluster_id};
 use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::limits;
-use dtask_core::log::{DataFile, LogIdentity, LogWriter, Recovered};
+use dtask_core::log::{DataFile, KEPT_DIRECTORY, LogIdentity, LogWriter, Recovered};
 
 use super::contents::Contents;
 use super::directory::Directory;
 use super::error::OpenError;
 use super::options::{FIRST_SEGMENT_BYTES, RaftLogOptions, fresh_incarnation};
-use super::snapshots;
+use super::{kept, snapshots};
 
 /// A marker file that exists during a restore, so that no node starts from a partial one.
 const RESTORING: &str = "restoring";
@@ -64,7 +64,7 @@ pub fn restore(
         return Err(OpenError::NotEmpty(path.to_owned()));
     }
     fs::File::create(path.join(RESTORING)).and_then(|_| sync(path)).map_err(failed)?;
-    clear(path).map_err(failed)?;
+    kept::clear(path).and_then(|()| kept::remove_log_files(path)).map_err(failed)?;
     snapshots::write_all(path, before.index, pieces)?;
     let incarnation = fresh_incarnation();
     let founders = vec![(node, incarnation)];
@@ -74,16 +74,6 @@ pub fn restore(
     let formed = (cluster, founders);
     directory.perform(LogWriter::restore(identity, formed, meta, FIRST_SEGMENT_BYTES))?;
     Ok(PendingRestore { cluster, path: path.to_owned(), _locked: directory })
-}
-
-fn clear(path: &Path) -> std::io::Result<()> {
-    for file in fs::read_dir(path)? {
-        let file = file?;
-        if file.file_name().to_str().is_some_and(|name| DataFile::parse(name).is_some()) {
-            fs::remove_file(file.path())?;
-        }
-    }
-    Ok(())
 }
 
 /// Reads a stopped node's snapshot and whole log. Returns `None` unless it was a cluster member.
@@ -113,9 +103,10 @@ pub fn has_log(path: &Path) -> bool {
     files.any(|file| matches!(file, DataFile::Segment(_) | DataFile::Snapshot(_)))
 }
 
-/// Whether a directory has only the remains of an interrupted restore or an unstarted node.
+/// Whether a directory has only the remains of an interrupted restore, an unstarted node or a
+/// deleted log.
 pub fn is_empty(path: &Path) -> bool {
-    let own = ["lock", "closed", "admin.sock", "lost+found", RESTORING];
+    let own = ["lock", "closed", "admin.sock", "lost+found", KEPT_DIRECTORY, RESTORING];
     let files = fs::read_dir(path).into_iter().flatten().flatten();
     let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
     is_restore_unfinished(path) || names.all(|name| own.contains(&&*name))

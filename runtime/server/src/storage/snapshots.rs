@@ -1,11 +1,11 @@
 //! The thread that writes snapshot files. It writes under a temporary name, syncs, renames, syncs
 //! the directory and only then notifies the node (P4.3). It also reports each written piece, so
-//! that the node can wait when it is too far ahead.
+//! that the node can wait when it is too far ahead. Between snapshots, it prunes the kept log.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use dtask_core::log::DataFile;
 use dtask_core::node::Input;
 
 use super::directory::DiskError;
+use super::kept::Pruner;
 use super::thread::DurableSender;
 use crate::ports::SnapshotRead;
 
@@ -22,9 +23,18 @@ const SYNC_EVERY: u64 = 8 << 20;
 /// A request to the snapshot thread. `index` is the log index that the snapshot covers.
 #[derive(Debug)]
 pub(super) enum SnapshotJob {
-    Write { index: u64, data: Bytes },
-    Finish { index: u64 },
-    Abort { index: u64 },
+    Write {
+        index: u64,
+        data: Bytes,
+    },
+    Finish {
+        index: u64,
+    },
+    Abort {
+        index: u64,
+    },
+    /// The log thread has added files to the kept log.
+    Prune,
 }
 
 struct PartialFile {
@@ -35,13 +45,14 @@ struct PartialFile {
 /// Runs until all senders are dropped or the disk fails, and reports progress through `notify`.
 pub(super) fn run(
     path: &Path,
+    mut pruner: Pruner,
     jobs: &Receiver<SnapshotJob>,
     notify: &dyn Fn(Input),
     durable: &DurableSender,
 ) {
     let mut partial: BTreeMap<u64, PartialFile> = BTreeMap::new();
     let mut bytes = 0;
-    while let Ok(job) = jobs.recv() {
+    while let Some(job) = next_job(jobs, &mut pruner) {
         let result = match job {
             SnapshotJob::Write { index, data } => {
                 write(path, &mut partial, index, &data).map(|()| {
@@ -60,12 +71,27 @@ pub(super) fn run(
                 partial.remove(&index);
                 abort(path, index)
             }
+            SnapshotJob::Prune => {
+                pruner.prune();
+                Ok(())
+            }
         };
         if let Err(error) = result {
             durable.fail(&error);
             return;
         }
     }
+}
+
+/// Waits for a job, and watches the free space meanwhile. Returns `None` without senders.
+fn next_job(jobs: &Receiver<SnapshotJob>, pruner: &mut Pruner) -> Option<SnapshotJob> {
+    while let Some(period) = pruner.period() {
+        match jobs.recv_timeout(period) {
+            Err(RecvTimeoutError::Timeout) => pruner.check_space(),
+            received => return received.ok(),
+        }
+    }
+    jobs.recv().ok()
 }
 
 fn write(

@@ -1,6 +1,6 @@
 //! The log thread. It commits all queued records with one write and one fdatasync (P4.5).
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,6 +8,8 @@ use dtask_core::log::{LogWriter, Persist};
 use tokio::sync::watch;
 
 use super::directory::{Directory, DiskError};
+use super::kept::Keeper;
+use super::snapshots::SnapshotJob;
 
 /// The entry bytes in one group commit. This is about the largest append from a peer, and takes a
 /// few milliseconds to write.
@@ -46,6 +48,7 @@ pub(super) fn run(
     mut writer: LogWriter,
     jobs: &Receiver<Persist>,
     durable: &DurableSender,
+    snapshots: &Sender<SnapshotJob>,
 ) {
     let mut ops = Vec::new();
     let mut group = Vec::new();
@@ -72,6 +75,10 @@ pub(super) fn run(
         writer.synced();
         if let Some(last) = group.last() {
             durable.raise(last.n);
+        }
+        if directory.keeper.as_mut().is_some_and(Keeper::take_moved) {
+            // If the snapshot thread has exited, it has logged the cause and the host is stopping.
+            let _ = snapshots.send(SnapshotJob::Prune);
         }
         if closing {
             return;

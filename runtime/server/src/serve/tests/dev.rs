@@ -24,6 +24,7 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
         nodes,
         workers: 1,
         dir: dir.to_owned(),
+        keep_log_bytes: 0,
         // Further nodes use the following ports, which may be taken, so they must be movable.
         grpc: address(),
         http: address(),

@@ -77,6 +77,7 @@ impl TestCluster {
             credentials: None,
             own_certificate: None,
             insecure: false,
+            keep_log_bytes: crate::serve::config::KEEP_LOG_BYTES_DEFAULT,
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
             threads: crate::threads::ThreadLayout::new(2, std::num::NonZeroUsize::new(2)),
         });

@@ -40,6 +40,7 @@ fn start(folder: &std::path::Path, credentials: Option<CredentialSource>) -> Run
         credentials,
         own_certificate: None,
         insecure: false,
+        keep_log_bytes: 0,
         snapshot_log_bytes_min: None,
     };
     node::start(config).expect("the node starts")
