@@ -1,1 +1,195 @@
-//! Explains a run from its history rows.
+//! Explains from history why a run waited, was skipped or never existed.
+//!
+//! [`explain`] decides which rows it needs and reads them from a [`Source`], so the server and the
+//! simulator run the same code. It names a cause only if a row shows it, or if complete records
+//! rule out every other cause. Otherwise it reports `unknown`. Upholds S82.
+
+mod absence;
+mod causes;
+mod evidence;
+mod search;
+mod source;
+mod spans;
+mod specs;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod words;
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dtask_core::id::RunNumber;
+use dtask_core::spec::{RecurrenceRule, zone};
+use dtask_core::state::view::{RunView, TaskView, WaitCode};
+use dtask_core::time::Timestamp;
+
+use self::search::Found;
+use self::source::Reader;
+pub use self::source::{GAPS_MAX, Source, Window};
+
+/// The most spans in an answer. The last one then covers the remaining time.
+pub const SPANS_MAX: usize = 200;
+/// The most rows that are read for an answer.
+pub const ROWS_MAX: u32 = 2_000;
+
+/// What to explain, and for whom.
+#[derive(Clone, Copy, Debug)]
+pub struct Question<'a> {
+    /// The task, with qualified names.
+    pub task: &'a TaskView,
+    pub select: Select,
+    pub now: Timestamp,
+    /// History may have deleted the runs that finished before this time.
+    pub retained_since: Option<Timestamp>,
+    /// There is no history database, or it lacks the latest changes.
+    pub incomplete: bool,
+    /// The caller must not see actors, the notes of cluster pauses or the ids of other tasks.
+    pub confined: bool,
+    /// The namespace to strip from names, or empty.
+    pub namespace: &'a str,
+}
+
+/// Selects the run to explain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Select {
+    Latest,
+    Run(RunNumber),
+    /// The run that was due in the minute of this time, or else one that was unfinished then.
+    At(Timestamp),
+}
+
+/// Why a question has no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WhyError<E> {
+    /// The selected time is in the future.
+    Future,
+    /// The task has never had a run with the selected number.
+    NoSuchRun,
+    Source(E),
+}
+
+/// The explanation of one run, or of its absence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    pub summary: String,
+    pub finding: Finding,
+    pub run: Option<RunView>,
+    /// The time from the run's due time to its end, or to now, without holes.
+    pub spans: Vec<Span>,
+    /// Rows were missing, or a limit was reached.
+    pub partial: bool,
+    /// The time zone of the times in `summary` and in the spans' messages.
+    pub timezone: Box<str>,
+}
+
+/// The kind of an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// The answer describes a run.
+    Run,
+    /// The task did not exist yet.
+    NotCreated,
+    /// The schedule's start time or first fire time had not come.
+    NotStarted,
+    /// The schedule had finished or was cancelled.
+    Ended,
+    ExcludedDate,
+    /// The local time did not exist, because clocks moved forward.
+    DstGap,
+    /// The task or the cluster was paused.
+    Paused,
+    /// The rule had a fire time then before it was edited.
+    Edited,
+    NoFireTime,
+    /// The time is older than the history that is retained.
+    Expired,
+    /// The rows do not show what happened.
+    Unknown,
+}
+
+/// A period in which a run ran, or waited for one reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    pub from: Timestamp,
+    pub to: Timestamp,
+    pub code: Code,
+    pub message: String,
+    /// The access token that caused the wait.
+    pub actor: Option<Box<str>>,
+    /// The tasks that the run waited for.
+    pub tasks: Vec<Box<str>>,
+    /// Other reasons that the rows neither show nor rule out.
+    pub possible: Vec<WaitCode>,
+}
+
+/// What a run did during a [`Span`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Code {
+    Wait(WaitCode),
+    Running,
+    Unknown,
+}
+
+impl Code {
+    /// The name in the API and the CLI.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Wait(code) => code.name(),
+            Self::Running => "running",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl Span {
+    /// A span whose times are not set yet.
+    fn new(code: Code, message: impl Into<String>) -> Self {
+        let (from, to, message) = (Timestamp::default(), Timestamp::default(), message.into());
+        Self { from, to, code, message, actor: None, tasks: Vec::new(), possible: Vec::new() }
+    }
+
+    fn wait(code: WaitCode, message: impl Into<String>) -> Self {
+        Self::new(Code::Wait(code), message)
+    }
+}
+
+/// The time zone of a task's answers: its cron zone, or UTC.
+pub fn timezone(task: &TaskView) -> &str {
+    match task.recurrence.as_ref().map(|recurrence| &recurrence.rule) {
+        Some(RecurrenceRule::Cron { zone, .. }) if zone::find("timezone", zone).is_ok() => zone,
+        Some(RecurrenceRule::Cron { .. } | RecurrenceRule::Every { .. }) | None => zone::UTC,
+    }
+}
+
+/// Answers a question from the rows of `source`.
+pub async fn explain<S: Source>(
+    source: &S,
+    question: &Question<'_>,
+) -> Result<Answer, WhyError<S::Error>> {
+    match question.select {
+        Select::At(at) if at > question.now => Err(WhyError::Future),
+        Select::Run(run) if !(1..=question.task.runs_count).contains(&run.0) => {
+            Err(WhyError::NoSuchRun)
+        }
+        Select::Latest | Select::Run(_) | Select::At(_) => {
+            answer(source, question).await.map_err(WhyError::Source)
+        }
+    }
+}
+
+async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer, S::Error> {
+    let mut reader = Reader::new(source, question).await?;
+    let (finding, summary, run, spans) = match search::find(&mut reader).await? {
+        Found::Run(run, note) => {
+            let facts = spans::RunFacts::read(&mut reader, run).await?;
+            let spans = spans::of_run(&mut reader, &facts).await?;
+            let summary = note + &summary::of_run(question, &facts);
+            (Finding::Run, summary, Some(facts.run.view), spans)
+        }
+        Found::Nothing(finding, summary) => (finding, summary, None, Vec::new()),
+    };
+    let partial = reader.partial || finding == Finding::Unknown;
+    Ok(Answer { summary, finding, run, spans, partial, timezone: timezone(question.task).into() })
+}

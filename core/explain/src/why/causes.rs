@@ -1,0 +1,348 @@
+//! Decides the cause of each instant of a wait. The first of these applies:
+//!
+//! 1. No leader, or a paused cluster.
+//! 2. Before the run entered its line: whatever held it, such as a pause or another run.
+//! 3. In its line: a paused queue, or the reason that the leader recorded for the line.
+//! 4. Unknown.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+use core::ops::Range;
+use core::time::Duration;
+
+use dtask_core::spec::{AttemptOutcome, Backoff, Overlap};
+use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCode};
+use dtask_core::time::Timestamp;
+
+use super::evidence::{self, Evidence};
+use super::source::{Reader, Source, Window};
+use super::spans::{RunFacts, push};
+use super::specs::{Edits, Spec};
+use super::{Code, Question, Span, words};
+
+/// The most upstream tasks that are looked up.
+const UPSTREAMS_MAX: usize = 20;
+
+/// The time that a run waited before, between or after its attempts.
+pub(super) struct Wait<'a> {
+    pub(super) from: Timestamp,
+    pub(super) to: Timestamp,
+    pub(super) previous: Option<&'a AttemptView>,
+    pub(super) next: Option<&'a AttemptRow>,
+}
+
+/// All that history shows about the time in which a run existed.
+pub(super) struct Causes<'a> {
+    question: &'a Question<'a>,
+    facts: &'a RunFacts,
+    edits: Edits,
+    outages: Evidence,
+    cluster: Evidence,
+    task: Evidence,
+    /// For each line that the run may have been in: the pauses of its queue, and its reasons.
+    lines: BTreeMap<Box<str>, [Evidence; 2]>,
+    /// The upstream tasks whose end is known, with that time.
+    upstreams: Vec<(&'a str, Timestamp)>,
+}
+
+impl<'a> Causes<'a> {
+    pub(super) async fn read<'q: 'a, S: Source>(
+        reader: &mut Reader<'q, S>,
+        facts: &'a RunFacts,
+    ) -> Result<Self, S::Error> {
+        let question = reader.question;
+        let window = Window { from: facts.start, to: facts.end, limit: evidence::ROWS };
+        let leaders = reader.leaders(window).await?;
+        let mut causes = Self {
+            question,
+            facts,
+            edits: Edits::read(reader, facts.start).await?,
+            outages: Evidence::outages(question, &leaders),
+            cluster: Evidence::cluster_pauses(reader, window).await?,
+            task: Evidence::task_pauses(reader, window).await?,
+            lines: BTreeMap::new(),
+            upstreams: Vec::new(),
+        };
+        let mut lines = BTreeMap::new();
+        let edits: Vec<_> = causes.edit_times().filter(|at| *at < facts.end).collect();
+        for at in edits.into_iter().filter(|at| *at > facts.start).chain([facts.start, facts.end]) {
+            let spec = causes.spec_at(reader, at).filter(|it| !lines.contains_key(&it.line));
+            let Some(spec) = spec else { continue };
+            let queue = Evidence::queue_pauses(reader, spec.queue, window).await?;
+            let line = Evidence::line(reader, &spec, &leaders, window).await?;
+            lines.insert(spec.line, [queue, line]);
+        }
+        causes.lines = lines;
+        let after = &question.task.profile.conditions().after;
+        for id in after.iter().take(reader.allow(UPSTREAMS_MAX as u32) as usize) {
+            // The id may belong to a later task by now, and only the first end of a task counts.
+            let task = reader.source.upstream(id).await?.filter(|it| {
+                it.serial < question.task.serial && it.recurrence.is_none() && it.runs_count == 1
+            });
+            reader.spend(1);
+            causes
+                .upstreams
+                .extend(task.map(|it| (&**id, it.finished_at.unwrap_or(Timestamp::MAX))));
+        }
+        Ok(causes)
+    }
+
+    fn edit_times(&self) -> impl Iterator<Item = Timestamp> {
+        self.edits.rows().map(|row| row.entry.at).chain(self.question.task.edited_at)
+    }
+
+    /// The spec that applied to the run at `at`. A run keeps the spec with which it started.
+    fn spec_at<'s, S: Source>(&'s self, reader: &Reader<'s, S>, at: Timestamp) -> Option<Spec<'s>> {
+        let task = self.question.task;
+        let first =
+            self.facts.attempts.first().map(|row| &row.view).filter(|it| it.opened_at <= at);
+        match first {
+            Some(_) if task.recurrence.is_none() => Some(Spec::current(task)),
+            // An edit in the same log entry may have come before or after the start.
+            Some(first) if self.edit_times().any(|edited| edited == first.opened_at) => None,
+            Some(first) if first.attempt > 1 && task.revision > 1 => None,
+            Some(first) => self.edits.spec_at(reader, first.opened_at),
+            None if task.recurrence.is_some() => self.edits.spec_at(reader, at),
+            None => {
+                let is_rerun = self.facts.run.view.cause != RunCause::Submit;
+                let is_current = task.spec_changed_at().is_some_and(|changed| changed <= at);
+                (is_rerun || is_current).then(|| Spec::current(task))
+            }
+        }
+    }
+
+    fn all_evidence(&self) -> impl Iterator<Item = &Evidence> {
+        [&self.outages, &self.cluster, &self.task].into_iter().chain(self.lines.values().flatten())
+    }
+
+    /// Appends the spans of a wait.
+    pub(super) fn explain<S: Source>(
+        &self,
+        reader: &mut Reader<'_, S>,
+        wait: &Wait<'_>,
+        spans: &mut Vec<Span>,
+    ) {
+        let timer = self.spec_at(reader, wait.from).map(|spec| self.timer(wait, &spec));
+        let others = self.facts.others.iter().map(|it| &it.view);
+        let mut edges: Vec<Timestamp> = self.all_evidence().flat_map(Evidence::edges).collect();
+        edges.extend(self.edit_times().chain(self.upstreams.iter().map(|(_, end)| *end)));
+        edges.extend(others.flat_map(|it| [Some(it.scheduled_for), it.finished_at]).flatten());
+        edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
+        edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
+        edges.retain(|edge| (wait.from..wait.to).contains(edge));
+        edges.extend([wait.from, wait.to]);
+        edges.sort_unstable();
+        edges.dedup();
+        let change = wait.next.map_or(self.facts.run.change, |row| row.number);
+        for pair in edges.windows(2) {
+            let (from, to) = (pair[0], pair[1]);
+            let found = self.cause_at(reader, wait, timer.as_ref(), from, change);
+            let mut span = found.unwrap_or_else(|possible| {
+                let span = self.unknown(reader, from, change);
+                Span { possible, ..span }
+            });
+            let possible: Vec<&str> = span.possible.iter().map(|it| words::cause(*it)).collect();
+            if !possible.is_empty() {
+                let also = if span.code == Code::Unknown { "" } else { "also " };
+                span.message +=
+                    &format!("; it may {also}have waited for {}", possible.join(" or "));
+            }
+            push(spans, Span { from, to, ..span });
+        }
+    }
+
+    fn unknown<S: Source>(&self, reader: &mut Reader<'_, S>, at: Timestamp, change: u64) -> Span {
+        let is_cut = self.all_evidence().any(|evidence| evidence.horizon <= at);
+        let has_gap = !reader.has_changes_since(at, change);
+        reader.partial |= is_cut || has_gap;
+        let message = if is_cut {
+            "there are more rows about this time than one answer can read"
+        } else if has_gap {
+            "history may lack rows of this time"
+        } else if reader.is_recorded(at) {
+            "no reason was recorded"
+        } else {
+            "history has no wait reasons for this time"
+        };
+        Span::new(Code::Unknown, message)
+    }
+
+    /// The cause at `at`, which precedes the change number `change`. If the rows show none, returns
+    /// the causes that are possible.
+    fn cause_at<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+        timer: Option<&Range<Timestamp>>,
+        at: Timestamp,
+        change: u64,
+    ) -> Result<Span, Vec<WaitCode>> {
+        let run = &self.facts.run.view;
+        let shown = |evidence: &Evidence| evidence.at(reader, at, change).cloned();
+        let is_in_line = self.ready_at(wait).is_some_and(|ready| ready <= at);
+        let is_manual = !matches!(run.cause, RunCause::Submit | RunCause::Schedule);
+        let paused = || shown(&self.task).filter(|_| !is_in_line && !is_manual);
+        if let Some(span) = shown(&self.outages).or_else(|| shown(&self.cluster)).or_else(paused) {
+            return Ok(span);
+        }
+        // Such a run was skipped as it was created, so it never waited for anything else.
+        let is_fire = run.cause == RunCause::Schedule;
+        if is_fire && run.status == TaskStatus::Skipped && *run.reason != *"replaced" {
+            return Err(Vec::new());
+        }
+        let (Some(spec), Some(timer)) = (self.spec_at(reader, at), timer) else {
+            return Err(Vec::new());
+        };
+        let mut possible = Vec::new();
+        if !is_in_line {
+            // Unless the run was edited or paused later, it was outside its line all the time.
+            let mut changed = self.edit_times().chain(self.task.times.iter().copied());
+            let is_outside = wait.next.is_some_and(|row| row.view.ready_at.is_some())
+                && reader.is_recorded(at)
+                && reader.has_changes_since(at, change)
+                && self.task.horizon > wait.to
+                && !changed.any(|time| at < time && time <= wait.to);
+            // A trigger cuts the backoff of a one-off task short.
+            let is_timed = at < timer.start && (is_outside || spec.recurrence.is_some());
+            possible = match self.hold_at(wait, &spec, at) {
+                Ok(span) => return Ok(span),
+                Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),
+                Err(possible) => possible,
+            };
+            let timed = if wait.previous.is_some() { WaitCode::Backoff } else { WaitCode::NotDue };
+            possible.extend((at < timer.end).then_some(timed));
+            possible.extend(spec.has_key.then_some(WaitCode::KeyLimit));
+            match possible[..] {
+                [only] if is_outside => return Ok(self.held(only, wait)),
+                [] | [WaitCode::KeyLimit] if !is_outside => {}
+                _ => return Err(possible),
+            }
+        }
+        let mut evidence = self.lines.get(&spec.line).into_iter().flatten();
+        let span = evidence.find_map(shown).filter(|it| spec.has_key || !is_key_limit(it));
+        possible.clear();
+        possible.extend(spec.has_key.then_some(WaitCode::KeyLimit));
+        let Some(mut span) = span else { return Err(possible) };
+        if !is_key_limit(&span) {
+            span.possible.extend(possible);
+        }
+        Ok(span)
+    }
+
+    /// A time from which the run stayed in its line until the end of the wait.
+    fn ready_at(&self, wait: &Wait<'_>) -> Option<Timestamp> {
+        match wait.next {
+            Some(row) => row.view.ready_at,
+            None => (self.facts.run.view.status == TaskStatus::Ready)
+                .then_some(self.question.task.updated_at),
+        }
+    }
+
+    /// What holds the run now and since when, if the task's wait reason is about this run.
+    fn current_hold(&self, wait: &Wait<'_>) -> Option<(WaitCode, Timestamp)> {
+        let (task, run) = (self.question.task, &self.facts.run.view);
+        let is_shown = wait.next.is_none()
+            && run.status == TaskStatus::Waiting
+            && task.status != TaskStatus::Ready
+            && run.run.0 == task.runs_count;
+        task.wait.as_ref().filter(|_| is_shown).map(|wait| (wait.code, wait.since))
+    }
+
+    /// The range in which the wait's backoff or jitter ends, if no trigger cuts it short.
+    fn timer(&self, wait: &Wait<'_>, spec: &Spec<'_>) -> Range<Timestamp> {
+        let after = |millis: u64| wait.from + Duration::from_millis(millis);
+        let Some(previous) = wait.previous else {
+            let fire = spec.recurrence.filter(|_| self.facts.run.view.cause == RunCause::Schedule);
+            return wait.from..after(fire.map_or(0, |it| it.details.jitter_ms));
+        };
+        match spec.retry.filter(|_| previous.outcome != Some(AttemptOutcome::Interrupted)) {
+            // A handler can ask for a longer delay than the policy's, up to `backoff_max`.
+            Some(retry) => {
+                let least =
+                    retry.backoff_base_ms / if retry.backoff == Backoff::Fixed { 1 } else { 2 };
+                after(least)..after(retry.backoff_max_ms.max(retry.backoff_base_ms))
+            }
+            None => wait.from..Timestamp::MAX,
+        }
+    }
+
+    /// The task or run that held this run at `at`. If the rows show none, returns the kinds that
+    /// they do not rule out.
+    fn hold_at(
+        &self,
+        wait: &Wait<'_>,
+        spec: &Spec<'_>,
+        at: Timestamp,
+    ) -> Result<Span, Vec<WaitCode>> {
+        let (question, run) = (self.question, &self.facts.run.view);
+        let mut possible = Vec::new();
+        let upstreams = &question.task.profile.conditions().after;
+        if wait.previous.is_none() && !upstreams.is_empty() {
+            let open = self.upstreams.iter().filter(|(_, end)| at < *end);
+            if run.cause == RunCause::Submit && open.clone().next().is_some() {
+                let tasks: Vec<_> = open.filter_map(|(id, _)| question.task_name(id)).collect();
+                let span = match tasks.is_empty() {
+                    true => self.held(WaitCode::Dependency, wait),
+                    false => Span::wait(
+                        WaitCode::Dependency,
+                        format!("it waited for {}", tasks.join(", ")),
+                    ),
+                };
+                return Ok(Span { tasks, ..span });
+            }
+            let is_known = self.upstreams.len() == upstreams.len() && run.cause == RunCause::Submit;
+            possible.extend((!is_known).then_some(WaitCode::Dependency));
+        }
+        let exclusive = spec.recurrence.filter(|it| it.overlap != Overlap::Allow);
+        if let Some(recurrence) = exclusive.filter(|_| wait.previous.is_none())
+            && run.cause != RunCause::Backfill
+        {
+            let jitter = Duration::from_millis(recurrence.details.jitter_ms);
+            let others = self.facts.others.iter().map(|other| &other.view);
+            let mut others = others.filter(|other| may_block(other, at));
+            // A manual run may have been exempt from the overlap policy, which no row records.
+            let blocks = |other: &&RunView| {
+                other.run < run.run
+                    && [other.cause, run.cause] == [RunCause::Schedule; 2]
+                    && (other.scheduled_for + jitter <= at
+                        || other.started_at.is_some_and(|it| it <= at))
+                    && wait.next.is_none_or(|next| {
+                        other.finished_at.is_some_and(|end| end <= next.view.opened_at)
+                    })
+            };
+            if let Some(other) = others.clone().rfind(blocks) {
+                let message = format!("run {} had not ended", other.run);
+                return Ok(Span::wait(WaitCode::PreviousRun, message));
+            }
+            possible.extend(others.next().map(|_| WaitCode::PreviousRun));
+        }
+        match self.current_hold(wait).filter(|(_, since)| *since <= at) {
+            Some((code, _)) => Ok(self.held(code, wait)),
+            None => Err(possible),
+        }
+    }
+
+    fn held(&self, code: WaitCode, wait: &Wait<'_>) -> Span {
+        let message = match wait.previous.filter(|_| code == WaitCode::Backoff) {
+            Some(attempt) => format!("it waited to retry after attempt {}", attempt.attempt),
+            None => format!("it waited for {}", words::cause(code)),
+        };
+        Span::wait(code, message)
+    }
+}
+
+fn is_key_limit(span: &Span) -> bool {
+    span.code == Code::Wait(WaitCode::KeyLimit)
+}
+
+/// Whether a run was unfinished at `at`, and may have counted for its task's overlap policy.
+pub(super) fn may_block(run: &RunView, at: Timestamp) -> bool {
+    let was_queued = run.status != TaskStatus::Skipped || *run.reason == *"replaced";
+    was_queued
+        && run.cause != RunCause::Backfill
+        && run.scheduled_for <= at
+        && run.finished_at.is_none_or(|end| end > at)
+}

@@ -1,0 +1,127 @@
+//! Finds the run that a question selects. Fire times increase with run numbers, so a binary search
+//! finds a time with a few reads by primary key, however many runs the task has.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use dtask_core::state::view::{RunCause, RunView};
+use dtask_core::time::Timestamp;
+
+use super::source::{Reader, Run, Source};
+use super::{Finding, Select, absence};
+
+/// The runs that one step of the search reads, so that it can pass over manual runs.
+const PROBE_RUNS: u32 = 8;
+/// The runs that are read before and after the position that the search found.
+pub(super) const RUNS_BEFORE: u32 = 100;
+pub(super) const RUNS_AFTER: u32 = 20;
+const MINUTE_MICROS: i64 = 60_000_000;
+
+pub(super) enum Found {
+    /// A run, and the text that precedes its summary.
+    Run(Run, String),
+    /// The finding and the summary of an answer without a run.
+    Nothing(Finding, String),
+}
+
+/// The runs around a time, newest first.
+pub(super) struct Nearby {
+    pub(super) at: Timestamp,
+    pub(super) runs: Vec<Run>,
+}
+
+impl Nearby {
+    /// The minute that contains the time.
+    pub(super) fn minute(&self) -> Range<Timestamp> {
+        let start = self.at.plus_micros(-self.at.as_micros().rem_euclid(MINUTE_MICROS));
+        start..start.plus_micros(MINUTE_MICROS)
+    }
+
+    /// The runs of the last fire time up to the time, and of the first one after it.
+    pub(super) fn fires(&self) -> [Option<&Run>; 2] {
+        let fires = || self.runs.iter().filter(|run| run.view.cause == RunCause::Schedule);
+        let is_past = |run: &&Run| run.view.scheduled_for <= self.at;
+        [fires().find(is_past), fires().rfind(|run| !is_past(run))]
+    }
+
+    /// Whether no run is missing between the two [`Self::fires`], of `count` runs in total.
+    pub(super) fn is_complete(&self, count: u32) -> bool {
+        let [before, after] = self.fires().map(|run| run.map(|run| run.view.run.0));
+        let numbers =
+            before.unwrap_or(0).saturating_add(1)..after.unwrap_or(count.saturating_add(1));
+        self.runs.iter().filter(|run| numbers.contains(&run.view.run.0)).count() == numbers.len()
+    }
+
+    /// The run that was due in the minute: the last one up to the time, or else the first after it.
+    fn due_in_minute(&self) -> Option<&Run> {
+        let minute = self.minute();
+        let due = self.runs.iter().filter_map(|run| Some((due_time(&run.view)?, run)));
+        let due = due.filter(|(due, _)| minute.contains(due));
+        let distance = |due: Timestamp| due.as_micros().abs_diff(self.at.as_micros());
+        due.min_by_key(|(due, _)| (*due > self.at, distance(*due))).map(|(_, run)| run)
+    }
+}
+
+/// When a run was due. A manual retry or a backfill has the fire time of the past instead.
+pub(super) const fn due_time(run: &RunView) -> Option<Timestamp> {
+    match run.cause {
+        RunCause::Submit | RunCause::Schedule | RunCause::Trigger => Some(run.scheduled_for),
+        RunCause::Retry | RunCause::Backfill => None,
+    }
+}
+
+pub(super) async fn find<S: Source>(reader: &mut Reader<'_, S>) -> Result<Found, S::Error> {
+    let question = reader.question;
+    let number = match question.select {
+        Select::At(at) => return find_at(reader, at).await,
+        Select::Latest if question.task.runs_count == 0 => return Ok(absence::no_runs(question)),
+        Select::Latest => question.task.runs_count,
+        Select::Run(run) => run.0,
+    };
+    let run = reader.runs(number, 1).await?.into_iter().find(|run| run.view.run.0 == number);
+    Ok(match run {
+        Some(run) => Found::Run(run, String::new()),
+        None => Found::Nothing(
+            Finding::Unknown,
+            format!("history does not have run {number}: it has expired or was never stored"),
+        ),
+    })
+}
+
+async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result<Found, S::Error> {
+    let count = reader.question.task.runs_count;
+    // The runs through `low` belong before `at`, and those above `high` after it.
+    let (mut low, mut high) = (0, count);
+    while low < high {
+        let middle = low + (high - low).div_ceil(2);
+        let runs = reader.runs(middle, PROBE_RUNS).await?;
+        let is_past = match runs.iter().find(|run| run.view.cause == RunCause::Schedule) {
+            Some(run) => run.view.scheduled_for <= at,
+            // If rows are missing, they are the oldest ones.
+            None => runs.is_empty() || runs.iter().any(|run| existed_at(&run.view, at)),
+        };
+        if is_past { low = middle } else { high = middle - 1 }
+    }
+    let through = low.saturating_add(RUNS_AFTER).min(count);
+    let nearby = Nearby { at, runs: reader.runs(through, RUNS_BEFORE + RUNS_AFTER).await? };
+    if let Some(run) = nearby.due_in_minute() {
+        return Ok(Found::Run(run.clone(), String::new()));
+    }
+    let absent = absence::explain(reader, &nearby).await?;
+    let unfinished = nearby.runs.iter().rfind(|run| {
+        at >= reader.question.task.created_at
+            && existed_at(&run.view, at)
+            && run.view.finished_at.map_or(!reader.is_stale(run), |end| end > at)
+    });
+    Ok(match (absent, unfinished) {
+        (Found::Nothing(..), Some(run)) => Found::Run(run.clone(), String::new()),
+        (found, _) => found,
+    })
+}
+
+/// Whether a run was certainly due or had started by `at`.
+fn existed_at(run: &RunView, at: Timestamp) -> bool {
+    [due_time(run), run.started_at, run.finished_at].into_iter().flatten().any(|time| time <= at)
+}

@@ -1,0 +1,170 @@
+//! Divides the life of a run into its attempts and the waits between them.
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::view::{AttemptView, RunCause, TaskStatus};
+use dtask_core::time::Timestamp;
+
+use super::causes::{Causes, Wait};
+use super::search::{RUNS_AFTER, RUNS_BEFORE, due_time};
+use super::source::{Reader, Run, Source};
+use super::{Code, SPANS_MAX, Span};
+
+/// The leader samples waits once a second, so a shorter one has no recorded reason.
+pub(super) const RESOLUTION: Duration = Duration::from_secs(1);
+/// The most runs that are searched for the one that caused an overlap skip.
+const OVERLAP_RUNS: u32 = 500;
+
+/// A run with its attempts and its neighbors.
+pub(super) struct RunFacts {
+    pub(super) run: Run,
+    /// Oldest first. Some may be missing.
+    pub(super) attempts: Vec<AttemptRow>,
+    /// The schedule's other runs with nearby numbers, newest first.
+    pub(super) others: Vec<Run>,
+    /// When the run was due, or else the earliest time at which it is known to have existed.
+    pub(super) start: Timestamp,
+    /// When the run finished, or else now.
+    pub(super) end: Timestamp,
+    /// The run's row is unfinished, but a gap in history may hide its end.
+    pub(super) is_stale: bool,
+}
+
+impl RunFacts {
+    pub(super) async fn read<S: Source>(
+        reader: &mut Reader<'_, S>,
+        run: Run,
+    ) -> Result<Self, S::Error> {
+        let (task, view) = (reader.question.task, &run.view);
+        let mut attempts = Vec::new();
+        if view.attempts > 0 {
+            let limit = reader.allow(SPANS_MAX as u32);
+            attempts = reader.source.attempts(view, limit).await?;
+            reader.spend(attempts.len());
+            attempts.retain(|row| row.view.attempt <= view.attempts);
+        }
+        let mut others = Vec::new();
+        if task.recurrence.is_some() {
+            let before =
+                if view.reason.starts_with("overlap") { OVERLAP_RUNS } else { RUNS_BEFORE };
+            let through = view.run.0.saturating_add(RUNS_AFTER).min(task.runs_count);
+            others = reader.runs(through, before + RUNS_AFTER).await?;
+            others.retain(|other| other.view.run != view.run && !reader.is_stale(other));
+        }
+        let opened = attempts.iter().map(|row| row.view.opened_at).max();
+        let end = view.finished_at.unwrap_or(reader.question.now.max(task.updated_at));
+        let end = end.max(opened.unwrap_or(end));
+        // A trigger starts a one-off task before its time.
+        let first = attempts.first().map(|row| row.view.ready_at.unwrap_or(row.view.opened_at));
+        let queued = (view.cause == RunCause::Submit && view.status == TaskStatus::Ready)
+            .then_some(task.updated_at);
+        let due = due_time(view).map(|due| due.max(task.created_at));
+        let start = [due, first, queued].into_iter().flatten().fold(end, Timestamp::min);
+        let is_stale = reader.is_stale(&run);
+        reader.partial |= is_stale || attempts.len() < usize::from(view.attempts);
+        Ok(Self { run, attempts, others, start, end, is_stale })
+    }
+
+    /// When an attempt ended, if that is known. `limit` is when the run next changed.
+    fn end_of(&self, attempt: &AttemptView, limit: Timestamp) -> Option<Timestamp> {
+        let run = &self.run.view;
+        let is_last = attempt.attempt == run.attempts && !self.is_stale;
+        let Some(outcome) = attempt.outcome else {
+            return (is_last && run.status == TaskStatus::Running).then_some(limit);
+        };
+        let ends_run = matches!(outcome, AttemptOutcome::Succeeded | AttemptOutcome::Cancelled)
+            || attempt.stop_requested && run.status == TaskStatus::Cancelled
+            || run.status == TaskStatus::Failed
+                && !matches!(&*run.reason, "queue_timeout" | "deadline");
+        if is_last && ends_run && run.finished_at.is_some() {
+            return Some(limit);
+        }
+        // Only the worker's clock dates the end of an attempt that is retried, and it may be wrong.
+        let finished = attempt.finished_at?;
+        let took = attempt.started_at.map_or(Duration::ZERO, |started| finished.since(started));
+        let earliest = (attempt.opened_at + took).min(limit);
+        Some(if (earliest..=limit).contains(&finished) { finished } else { earliest })
+    }
+}
+
+/// The spans from the run's start to its end.
+pub(super) async fn of_run<S: Source>(
+    reader: &mut Reader<'_, S>,
+    facts: &RunFacts,
+) -> Result<Vec<Span>, S::Error> {
+    let causes = Causes::read(reader, facts).await?;
+    let mut spans = Vec::new();
+    let (mut from, mut previous): (_, Option<&AttemptView>) = (facts.start, None);
+    let mut is_dated = true;
+    for index in 0..=facts.attempts.len() {
+        let next = facts.attempts.get(index);
+        let to = next.map_or(facts.end, |row| row.view.opened_at).max(from);
+        let number = next.map_or(facts.run.view.attempts, |row| row.view.attempt.saturating_sub(1));
+        let follows = previous.map_or(0, |attempt| attempt.attempt) == number;
+        if is_dated && follows && (next.is_some() || !facts.is_stale) {
+            causes.explain(reader, &Wait { from, to, previous, next }, &mut spans);
+        } else {
+            let span = Span::new(Code::Unknown, "history lacks the attempts of this time");
+            push(&mut spans, Span { from, to, ..span });
+        }
+        let Some(attempt) = next.map(|row| &row.view) else { break };
+        let following = facts.attempts.get(index + 1).map(|row| &row.view);
+        let limit = following.map_or(facts.end, |it| it.ready_at.unwrap_or(it.opened_at)).max(to);
+        let end = facts.end_of(attempt, limit);
+        (from, previous, is_dated) = (end.unwrap_or(to), Some(attempt), end.is_some());
+        push(&mut spans, Span { from: to, to: from, ..running(attempt) });
+    }
+    absorb_short_unknowns(&mut spans);
+    if spans.len() > SPANS_MAX {
+        let message = format!("an answer has at most {SPANS_MAX} spans");
+        let (from, to) = (spans[SPANS_MAX - 1].from, facts.end);
+        spans.truncate(SPANS_MAX - 1);
+        spans.push(Span { from, to, ..Span::new(Code::Unknown, message) });
+        reader.partial = true;
+    }
+    Ok(spans)
+}
+
+fn running(attempt: &AttemptView) -> Span {
+    let place = match &*attempt.worker {
+        "" => "".into(),
+        worker => format!(" on {worker}"),
+    };
+    let outcome = match attempt.outcome {
+        None | Some(AttemptOutcome::Succeeded) => "",
+        Some(AttemptOutcome::Failed) => " failed",
+        Some(AttemptOutcome::TimedOut) => " timed out",
+        Some(AttemptOutcome::Lost) => " was lost",
+        Some(AttemptOutcome::Cancelled) => " was cancelled",
+        Some(AttemptOutcome::Interrupted) => " was interrupted",
+    };
+    Span::new(Code::Running, format!("attempt {}{place}{outcome}", attempt.attempt))
+}
+
+/// Appends a span that is not empty, or extends the last one if only their times differ.
+pub(super) fn push(spans: &mut Vec<Span>, span: Span) {
+    match spans.last_mut() {
+        _ if span.from >= span.to => {}
+        Some(last) if *last == (Span { from: last.from, to: last.to, ..span.clone() }) => {
+            last.to = span.to;
+        }
+        Some(_) | None => spans.push(span),
+    }
+}
+
+/// Adds each unknown span that is below the resolution to the next span, or else the previous one.
+fn absorb_short_unknowns(spans: &mut Vec<Span>) {
+    let mut rest = core::mem::take(spans).into_iter().peekable();
+    while let Some(span) = rest.next() {
+        let is_short = span.code == Code::Unknown && span.to.since(span.from) < RESOLUTION;
+        match (rest.peek_mut(), spans.last_mut()) {
+            (Some(next), _) if is_short => next.from = span.from,
+            (None, Some(last)) if is_short => last.to = span.to,
+            _ => push(spans, span),
+        }
+    }
+}

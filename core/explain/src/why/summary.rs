@@ -1,0 +1,119 @@
+//! Writes the one-line summary of a run.
+
+use alloc::format;
+use alloc::string::String;
+
+use dtask_core::spec::RecurrenceRule;
+use dtask_core::spec::schedule::{SKIPPED_MISFIRE, SKIPPED_PAUSED};
+use dtask_core::spec::text::format_duration_ms;
+use dtask_core::state::view::{RunCause, TaskStatus};
+use dtask_core::stored_text;
+use dtask_core::time::Timestamp;
+
+use super::causes::may_block;
+use super::spans::{RESOLUTION, RunFacts};
+use super::{Question, words};
+
+pub(super) fn of_run(question: &Question<'_>, facts: &RunFacts) -> String {
+    let run = &facts.run.view;
+    let time = question.zoned(run.scheduled_for);
+    let origin = match (run.cause, run.retry_of) {
+        (RunCause::Submit | RunCause::Schedule, _) => format!("due {time}"),
+        (RunCause::Trigger, _) | (RunCause::Retry, None) => format!("triggered {time}"),
+        (RunCause::Retry, Some(original)) => format!("a retry of run {original}"),
+        (RunCause::Backfill, _) => format!("a backfill of {time}"),
+    };
+    let first = facts.attempts.first().map(|row| &row.view).filter(|it| it.attempt == 1);
+    let started = match first.map(|attempt| attempt.opened_at) {
+        Some(at) if matches!(run.cause, RunCause::Retry | RunCause::Backfill) => {
+            format!("started at {} and ", question.zoned(at))
+        }
+        Some(at) if at < run.scheduled_for => "started early and ".into(),
+        Some(at) if at.since(facts.start) < RESOLUTION => "started on time and ".into(),
+        Some(at) => format!("started {} late and ", words::between(facts.start, at)),
+        None => String::new(),
+    };
+    format!("run {}, {origin}, {started}{}", run.run, outcome(question, facts))
+}
+
+fn outcome(question: &Question<'_>, facts: &RunFacts) -> String {
+    let run = &facts.run.view;
+    let attempts = match run.attempts {
+        0 => " before it started".into(),
+        1 => String::new(),
+        attempts => format!(" after {attempts} attempts"),
+    };
+    // A failed run's reason is otherwise the handler's error, which may span many lines.
+    let reason = match &*run.reason {
+        "queue_timeout" => ": it waited for longer than its `queue_timeout`",
+        "deadline" => ": it reached its `deadline`",
+        "upstream" => ": an upstream task did not succeed",
+        _ => "",
+    };
+    match run.status {
+        _ if facts.is_stale => "may have ended in a gap in history".into(),
+        TaskStatus::Succeeded => format!("succeeded{attempts}"),
+        TaskStatus::Failed => format!("failed{attempts}{reason}"),
+        TaskStatus::Cancelled => format!("was cancelled{attempts}"),
+        TaskStatus::Skipped => skipped(question, facts),
+        TaskStatus::Running => "is running".into(),
+        TaskStatus::Waiting if run.attempts == 0 && run.scheduled_for > facts.end => {
+            "is not due yet".into()
+        }
+        TaskStatus::Waiting | TaskStatus::Ready => {
+            // The task's wait reason is about this run only if it has no other unfinished one.
+            let is_only = facts.others.iter().all(|other| other.view.finished_at.is_some());
+            match question.task.wait.as_ref().filter(|_| is_only) {
+                Some(wait) => format!("is waiting for {}", words::cause(wait.code)),
+                None => "is waiting".into(),
+            }
+        }
+    }
+}
+
+fn skipped(question: &Question<'_>, facts: &RunFacts) -> String {
+    let run = &facts.run.view;
+    // A reason is a code, optionally followed by `;` and a count of further fire times.
+    let (code, more) = run.reason.split_at(run.reason.find(';').unwrap_or(run.reason.len()));
+    let why: String = match (code, run.cause) {
+        ("overlap", RunCause::Submit) => "a task with the same key was already waiting".into(),
+        ("replaced", RunCause::Submit) => "a later task with the same key replaced it".into(),
+        ("overlap", _) => overlap(question, facts),
+        ("replaced", _) => "a later run replaced it before it started".into(),
+        (SKIPPED_MISFIRE, _) => {
+            format!("the scheduler reached it {} late", words::between(facts.start, facts.end))
+        }
+        (SKIPPED_PAUSED, _) => "the task or the cluster was paused".into(),
+        ("edited", _) => "the rule was edited before the scheduler reached it".into(),
+        ("upstream", _) => "an upstream task did not succeed".into(),
+        ("not_needed", _) => "it runs only if an upstream task fails".into(),
+        _ => return format!("was skipped: {}", stored_text::display(&run.reason)),
+    };
+    format!("was skipped ({code}): {why}{more}")
+}
+
+/// Names the run that was unfinished when the overlap policy skipped this one. That is decided
+/// when the run is created, which can be long after its fire time.
+fn overlap(question: &Question<'_>, facts: &RunFacts) -> String {
+    let earlier = facts.others.iter().map(|it| &it.view).filter(|it| it.run < facts.run.view.run);
+    let blockers = earlier.filter(|other| may_block(other, facts.end));
+    // A manual run may have been exempt from the policy.
+    let Some(blocker) = blockers.max_by_key(|it| (it.cause == RunCause::Schedule, it.run)) else {
+        return "an earlier run had not ended".into();
+    };
+    let started = |at: &Timestamp| *at <= facts.end && blocker.attempts == 1;
+    let took = match (blocker.started_at.filter(started), blocker.finished_at) {
+        (Some(start), Some(end)) => format!("; it took {}", words::between(start, end)),
+        (Some(start), None) => format!("; it has run for {}", words::between(start, question.now)),
+        (None, _) => String::new(),
+    };
+    let task = question.task;
+    let is_current = task.spec_changed_at().is_some_and(|changed| changed <= facts.start);
+    let period = match task.recurrence.as_ref().map(|it| &it.rule) {
+        Some(RecurrenceRule::Every { period_ms, .. }) if is_current && !took.is_empty() => {
+            format!(", and the period is {}", format_duration_ms(*period_ms))
+        }
+        Some(RecurrenceRule::Every { .. } | RecurrenceRule::Cron { .. }) | None => String::new(),
+    };
+    format!("run {} had not ended{took}{period}", blocker.run)
+}
