@@ -25,25 +25,28 @@ impl TaskLocation<'_> {
     /// Falls back to the task's number if the line cannot be found.
     pub(super) fn describe(&self, field: Option<&str>) -> String {
         let name = &self.source.name;
+        let item = self.item.map(|item| item.to_string());
+        let path: Vec<&str> = item.as_deref().into_iter().chain(field).collect();
         let text = Some(&*self.source.text).filter(|text| text.len() <= MAX_SEARCHED_BYTES);
-        let mut documents = text.into_iter().flat_map(serde_norway::Deserializer::from_str);
-        let seek = FieldFinder { item: self.item, field };
-        let found = documents.nth(self.document).map(|document| seek.deserialize(document));
-        match found.and_then(Result::err).and_then(|error| error.location()) {
-            Some(location) => format!("{name}:{}", location.line()),
+        match text.and_then(|text| line_of(text, self.document, &path)) {
+            Some(line) => format!("{name}:{line}"),
             None => format!("{name}, task {}", self.item.unwrap_or(self.document) + 1),
         }
     }
 }
 
-/// A visitor that fails at the given field of the given task.
-#[derive(Clone, Copy)]
-struct FieldFinder<'a> {
-    item: Option<usize>,
-    field: Option<&'a str>,
+/// The line of the value at `path`, which consists of keys and list indexes. If the value does not
+/// exist, this is the line of its closest parent.
+pub(super) fn line_of(text: &str, document: usize, path: &[&str]) -> Option<usize> {
+    let document = serde_norway::Deserializer::from_str(text).nth(document)?;
+    Some(PathFinder(path).deserialize(document).err()?.location()?.line())
 }
 
-impl<'de> DeserializeSeed<'de> for FieldFinder<'_> {
+/// A visitor that fails at the end of the given path.
+#[derive(Clone, Copy)]
+struct PathFinder<'a>(&'a [&'a str]);
+
+impl<'de> DeserializeSeed<'de> for PathFinder<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -51,50 +54,62 @@ impl<'de> DeserializeSeed<'de> for FieldFinder<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for FieldFinder<'_> {
+impl<'de> Visitor<'de> for PathFinder<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a task")
+        f.write_str("a list or a mapping")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        for _ in 0..self.item.unwrap_or_default() {
-            list.next_element::<IgnoredAny>()?;
+        if let Some((index, rest)) = self.0.split_first() {
+            for _ in 0..index.parse().unwrap_or(0_usize) {
+                list.next_element::<IgnoredAny>()?;
+            }
+            list.next_element_seed(Self(rest))?;
         }
-        list.next_element_seed(FieldFinder { item: None, ..self })?;
-        Err(A::Error::custom("it has no such task"))
+        Err(A::Error::custom("the list begins here"))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        if let Some(field) = self.field {
-            while map.next_key_seed(KeyFinder(field))?.is_some() {
+        if let Some((key, rest)) = self.0.split_first() {
+            let finder = KeyFinder { key, is_last: rest.is_empty() };
+            while let Some(matches) = map.next_key_seed(finder)? {
+                if matches {
+                    return map.next_value_seed(Self(rest));
+                }
                 map.next_value::<IgnoredAny>()?;
             }
         }
-        Err(A::Error::custom("here the task begins"))
+        Err(A::Error::custom("the mapping begins here"))
     }
 }
 
-/// A visitor that fails while it reads the given key, so that the error has the key's location.
-struct KeyFinder<'a>(&'a str);
+/// A visitor that tells whether it has read the given key. It fails at the last key of a path, so
+/// that the error has the key's location.
+#[derive(Clone, Copy)]
+struct KeyFinder<'a> {
+    key: &'a str,
+    is_last: bool,
+}
 
 impl<'de> DeserializeSeed<'de> for KeyFinder<'_> {
-    type Value = ();
+    type Value = bool;
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<bool, D::Error> {
         from.deserialize_str(self)
     }
 }
 
 impl Visitor<'_> for KeyFinder<'_> {
-    type Value = ();
+    type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a field's name")
     }
 
-    fn visit_str<E: Error>(self, key: &str) -> Result<(), E> {
-        if key == self.0 { Err(E::custom("here it is")) } else { Ok(()) }
+    fn visit_str<E: Error>(self, key: &str) -> Result<bool, E> {
+        let matches = key == self.key;
+        if matches && self.is_last { Err(E::custom("the key is here")) } else { Ok(matches) }
     }
 }

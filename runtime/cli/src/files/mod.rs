@@ -3,6 +3,7 @@
 
 pub(super) mod declared;
 pub(super) mod diff;
+pub(super) mod document;
 pub(crate) mod input;
 mod location;
 mod outline;

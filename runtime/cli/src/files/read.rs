@@ -18,7 +18,7 @@ use crate::failure::Failure;
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
 const MAX_ERRORS: usize = 50;
 
-struct TaskFileError {
+pub(super) struct TaskFileError {
     location: String,
     detail: String,
     hint: String,
@@ -87,7 +87,7 @@ pub(crate) fn one(source: &SourceFile) -> Result<Declared, Failure> {
 
 /// Calls `visit` with the JSON form of each task of a text, until it returns false. Only one
 /// document is in memory at a time.
-fn for_each_task<'a>(
+pub(super) fn for_each_task<'a>(
     source: &'a SourceFile,
     mut visit: impl FnMut(TaskLocation<'a>, &RawValue) -> bool,
 ) -> Result<(), TaskFileError> {
@@ -232,7 +232,7 @@ fn locate_errors(place: TaskLocation<'_>, api_error: ApiError) -> Vec<TaskFileEr
     api_error.0.errors.into_iter().map(wrong).collect()
 }
 
-fn to_failure(wrong: &[TaskFileError]) -> Failure {
+pub(super) fn to_failure(wrong: &[TaskFileError]) -> Failure {
     if let [TaskFileError { location, detail, hint }] = wrong {
         return Failure::usage(format!("{location}: {detail}")).hint(hint);
     }

@@ -11,7 +11,7 @@ use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
-use super::row::{ApplyResult, ApplyRow};
+pub(crate) use super::row::{ApplyResult, ApplyRow};
 use super::{pause, prune};
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -81,16 +81,13 @@ impl ApplyArgs {
     /// Exits with status 1 if a task was not applied, or if `--exit-code` finds changes.
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let allow_empty = self.yes || self.prune && self.dry_run;
-        let mut wanted = files::read::declared(&files::read_sources(&self.file, allow_empty)?)?;
+        let wanted = read_wanted(&self.file, self.owner.as_deref(), allow_empty)?;
         if wanted.is_empty() && !allow_empty {
             let none = Failure::usage("the files contain no tasks");
             return Err(match self.prune {
                 true => none.hint("pass --yes to delete all of the owner's schedules"),
                 false => none.hint("a task needs an `id` and a `type`; see `dtask export`"),
             });
-        }
-        if let Some(owner) = &self.owner {
-            wanted.iter_mut().try_for_each(|task| prune::claim(&mut task.spec, owner))?;
         }
         let named: BTreeSet<String> = wanted.iter().map(|task| task.spec.id.clone()).collect();
         wanted.iter().for_each(|task| crate::show::pitfalls::warn_of_literal_secrets(&task.spec));
@@ -145,12 +142,8 @@ impl ApplyArgs {
     async fn apply(&self, client: &Client, task: Declared) -> Result<ApplyRow, Failure> {
         let Declared { spec: wanted, paused, notes } = task;
         let current = fetch_task(client, &wanted.id).await?;
-        // A file without an owner must not take over a task that has one.
-        let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
-        if let (Some(current), Some(owner)) = (&current, owner)
-            && let Some(note) = prune::conflict(current, owner)
-        {
-            return Ok(ApplyRow { note, ..ApplyRow::new(wanted.id, ApplyResult::Failed) });
+        if let Some(refused) = refusal(current.as_ref(), &wanted, self.owner.as_deref()) {
+            return Ok(refused);
         }
         let seen = current.as_ref().map(|current| (current.incarnation, current.revision));
         let is_paused = paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
@@ -232,8 +225,33 @@ impl ApplyArgs {
     }
 }
 
+/// Reads and validates the task files, and gives each task the owner.
+pub(crate) fn read_wanted(
+    paths: &[PathBuf],
+    owner: Option<&str>,
+    allow_empty: bool,
+) -> Result<Vec<Declared>, Failure> {
+    let mut wanted = files::read::declared(&files::read_sources(paths, allow_empty)?)?;
+    if let Some(owner) = owner {
+        wanted.iter_mut().try_for_each(|task| prune::claim(&mut task.spec, owner))?;
+    }
+    Ok(wanted)
+}
+
+/// The failed row of a task that belongs to another owner.
+pub(crate) fn refusal(
+    current: Option<&v1::Task>,
+    wanted: &v1::TaskSpec,
+    owner: Option<&str>,
+) -> Option<ApplyRow> {
+    // A file without an owner must not take over a task that has one.
+    let owner = owner.or(wanted.owner.is_empty().then_some(""))?;
+    let note = prune::conflict(current?, owner)?;
+    Some(ApplyRow { note, ..ApplyRow::new(wanted.id.clone(), ApplyResult::Failed) })
+}
+
 /// Decides what to do to make the current task match its file.
-fn plan(
+pub(crate) fn plan(
     current: Option<v1::Task>,
     wanted: &v1::TaskSpec,
     paused: Option<bool>,

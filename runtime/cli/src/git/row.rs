@@ -19,12 +19,12 @@ pub(crate) enum ApplyResult {
 
 /// The report for one task.
 #[derive(Debug, Serialize)]
-pub(super) struct ApplyRow {
+pub(crate) struct ApplyRow {
     pub(super) id: String,
-    pub(super) result: ApplyResult,
+    pub(crate) result: ApplyResult,
     pub(super) changes: Vec<Difference>,
     /// The reason for a `Left` or `Failed` result.
-    pub(super) note: String,
+    pub(crate) note: String,
     /// Lines for standard error: a new schedule in words, and warnings.
     #[serde(skip)]
     pub(super) messages: Vec<String>,
@@ -45,7 +45,7 @@ impl ApplyRow {
     }
 
     /// Formats the row as text: `+` created, `-` deleted, `~` one line per change, `!` not applied.
-    pub(super) fn lines(&self) -> String {
+    pub(crate) fn lines(&self) -> String {
         let Self { id, result, changes, note, messages: _ } = self;
         let changes = changes.iter().map(Difference::line);
         match result {

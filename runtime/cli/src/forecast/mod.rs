@@ -1,0 +1,279 @@
+//! `dtask forecast`: simulates a period with the real scheduler, compares what-ifs with a baseline
+//! and checks limits (docs/reference/forecast.md). `dtask_explain` runs the simulation.
+
+mod backtest;
+mod chart;
+mod clock;
+mod file;
+mod gate;
+mod history;
+mod learn;
+mod model;
+mod progress;
+mod summary;
+mod table;
+#[cfg(test)]
+mod tests;
+mod trials;
+mod what_if;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use dtask_client::api::when::parse_query_time;
+use dtask_core::spec::FieldError;
+use dtask_core::spec::draft::check_time;
+use dtask_core::spec::text::{format_duration_ms, parse_duration_ms};
+use dtask_core::time::Timestamp;
+use dtask_server::convert::edit::spec_of;
+use dtask_server::convert::views;
+use dtask_server::serve::backup;
+
+use self::gate::Rule;
+use self::history::History;
+use self::model::{Model, Task};
+use self::summary::Summary;
+use self::table::Report;
+use self::trials::Plan;
+use self::what_if::WhatIfs;
+use crate::client::Client;
+use crate::failure::{Failure, code};
+use crate::files;
+use crate::show::attempts::first_few;
+use crate::show::out::{self, Printer, counted};
+
+const SPAN_MS: std::ops::RangeInclusive<u64> = 1_000..=366 * 86_400_000;
+
+/// `dtask forecast`
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  dtask forecast --for 7d --slots w2=0 --svg week.svg\n  \
+    dtask forecast -f schedules --fail-on 'report:late>10m,skipped>0'\n  \
+    dtask forecast --save-model model.yaml\n  dtask forecast --model model.yaml --slower 1.5\n  \
+    dtask forecast --backtest 7d")]
+pub(crate) struct ForecastArgs {
+    /// Start of the period, such as 2027-03-22T00:00:00Z or +2d [default: now]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    from: Option<String>,
+    /// Length of the period, at most 366d
+    #[arg(long = "for", value_name = "DURATION", default_value = "7d")]
+    span: String,
+    /// Number of simulations with different draws of the durations, from 1 to 100
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
+    trials: u8,
+    /// Seed of the draws; the same model, period and seed give the same result
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    seed: u64,
+    /// Exit with status 1 if the median exceeds a limit: late>DURATION, skipped>N, failed>N or
+    /// depth>N. The prefix ID: applies a limit to one task, or for depth to one queue
+    #[arg(long, value_name = "LIMITS", value_delimiter = ',', value_parser = Rule::parse)]
+    fail_on: Vec<Rule>,
+    /// Write a chart of each queue's slots and depth to this file
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+    /// Forecast a past period of this length, and compare the result with what happened. The period
+    /// ends now unless you pass --from
+    #[arg(long, value_name = "DURATION")]
+    #[arg(conflicts_with_all = ["span", "fail_on", "svg", "model", "save_model", "backup", "WhatIfs"])]
+    backtest: Option<String>,
+    /// Read the model from this file instead of learning it from the cluster
+    #[arg(long, value_name = "FILE", help_heading = "Model")]
+    model: Option<PathBuf>,
+    /// Write the model to this file, as YAML without payloads and before any what-if
+    #[arg(long, value_name = "FILE", help_heading = "Model")]
+    save_model: Option<PathBuf>,
+    /// Repeat the one-off tasks of this much recent history
+    #[arg(long, value_name = "DURATION", default_value = "7d", conflicts_with = "model")]
+    #[arg(help_heading = "Model")]
+    history: String,
+    /// Start from the time, tasks and queues of this backup instead of an idle cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "from", help_heading = "Model")]
+    backup: Option<PathBuf>,
+    #[command(flatten)]
+    what_ifs: WhatIfs,
+}
+
+impl ForecastArgs {
+    pub(crate) const fn needs_cluster(&self) -> bool {
+        self.model.is_none()
+    }
+
+    pub(crate) async fn run(&self, client: Option<&Client>, out: &Printer) -> Result<(), Failure> {
+        if let Some((text, client)) = self.backtest.as_ref().zip(client) {
+            let span = span("--backtest", text)?;
+            let plan = self.plan(crate::now().plus_micros(-(span.as_micros() as i64)), span)?;
+            let repeat = self::span("--history", &self.history)?;
+            return backtest::run(client, (plan, self.trials.into()), repeat, out).await;
+        }
+        let report = self.report(client).await?;
+        let printed = out.show(&report, Report::text);
+        let failed = report.violations.iter().filter(|violation| violation.fails);
+        let failed: Vec<_> = failed.map(gate::Violation::label).collect();
+        if failed.is_empty() {
+            return printed;
+        }
+        let message = format!("the forecast exceeds its limits: {}", first_few(&failed));
+        Err(Failure::new(code::TASK_FAILED, message))
+    }
+
+    /// The plan for `--from`, or else for `default_from` without its fraction of a second.
+    fn plan(&self, default_from: Timestamp, span: Duration) -> Result<Plan<'_>, Failure> {
+        let from = match &self.from {
+            Some(text) => parse_query_time("--from", text, crate::now())?,
+            None => Timestamp::from_seconds(default_from.as_micros() / 1_000_000),
+        };
+        check_time("--from", Some(from))?;
+        let overtime = gate::overtime(&self.fail_on);
+        Ok(Plan { from, span, overtime, backup: self.backup.as_deref(), seed: self.seed })
+    }
+
+    async fn report(&self, client: Option<&Client>) -> Result<Report, Failure> {
+        let mut plan = self.plan(crate::now(), span("--for", &self.span)?)?;
+        let mut wanted = self.what_ifs.read_files()?;
+        let mut model = self.read_model(client).await?;
+        if let Some(path) = &self.save_model {
+            save(path, &file::text(&model)?, files::MAX_BYTES)?;
+        }
+        if model.partial && !self.fail_on.is_empty() {
+            let why =
+                "--fail-on needs complete history, but the model was learned from a part of it";
+            return Err(Failure::usage(why).hint("run `dtask troubles`, and learn the model again"));
+        }
+        warn_if_partial(model.partial);
+        match plan.backup {
+            Some(path) => plan.from = start_from_backup(&mut model, path)?,
+            None => {
+                model.hash_keys();
+                wanted.iter_mut().for_each(|task| model::hash_keys(&mut task.spec));
+            }
+        }
+        let baseline = if self.what_ifs.is_empty() { None } else { Some(model.to_engine()?) };
+        // The backup, and not the cluster, says which tasks exist.
+        let client = client.filter(|_| plan.backup.is_none());
+        let changes = self.what_ifs.apply_files(&mut model, wanted, client).await?;
+        self.what_ifs.apply_options(&mut model)?;
+        if model.workers.iter().all(|worker| worker.slots == 0) {
+            out::note("warning: the model has no workers, so no run can start");
+        }
+        let mut changed = model.to_engine()?;
+        changed.slowdown_permille = self.what_ifs.slower;
+        let trials = usize::from(self.trials);
+        let before = baseline.as_ref().map_or((&changed, 0), |baseline| (baseline, trials));
+        let [after, before] = plan.run([(&changed, trials), before])?;
+        let (forecast, baseline) = (Summary::of(&after), baseline.map(|_| Summary::of(&before)));
+        self.check_durations(&forecast)?;
+        let period = plan.from..plan.from + plan.span;
+        let report = Report {
+            from: period.start.to_string(),
+            to: period.end.to_string(),
+            trials,
+            seed: self.seed,
+            schedules: model.tasks.iter().filter(|task| model::is_schedule(&task.spec)).count(),
+            changes,
+            clock_changes: clock::changes(&model, &period),
+            violations: gate::check(&self.fail_on, &forecast, baseline.as_ref())?,
+            forecast,
+            baseline,
+        };
+        if let Some(path) = &self.svg {
+            save(path, &chart::svg(&report, &period), usize::MAX)?;
+        }
+        Ok(report)
+    }
+
+    async fn read_model(&self, client: Option<&Client>) -> Result<Model, Failure> {
+        let client = match (&self.model, client) {
+            (Some(path), _) => return file::read(&files::read_source(path)?),
+            (None, Some(client)) => client,
+            (None, None) => return Err(Failure::usage("pass --model, or connect to a cluster")),
+        };
+        let (now, repeat) = (crate::now(), span("--history", &self.history)?);
+        let since = now.plus_micros(-(repeat.as_micros() as i64));
+        let history = History::read(client, since, now).await?;
+        let delayed = history.one_offs.values().filter(|it| it.due > now && it.finished.is_none());
+        let omitted = history.backlog + delayed.count() as u64;
+        if omitted > 0 && self.backup.is_none() {
+            out::note(&format!(
+                "note: the forecast starts idle, without the {} now running, waiting or delayed; \
+                 pass --backup to include them",
+                counted(omitted, "run")
+            ));
+        }
+        let model = history.model(now, since..now, None);
+        let oldest = model.arrivals.iter().map(|arrival| now.since(arrival.at)).max();
+        if let Some(oldest) = oldest.filter(|oldest| *oldest < repeat / 2) {
+            out::note(&format!(
+                "note: the one-off tasks of the last {} repeat only every {}; shorten --history to \
+                 repeat them more often",
+                table::duration(oldest.as_millis() as u64),
+                self.history
+            ));
+        }
+        Ok(Model { repeat: Some(repeat), ..model })
+    }
+
+    /// Names the tasks without known durations. A limit cannot be checked with a guess.
+    fn check_durations(&self, forecast: &Summary) -> Result<(), Failure> {
+        let assumed = forecast.tasks.iter().filter(|(_, task)| task.assumed_duration);
+        let assumed: Vec<String> = assumed.map(|(name, _)| name.clone()).collect();
+        let Some(first) = assumed.first() else { return Ok(()) };
+        let unknown = format!("no durations are known for {}", first_few(&assumed));
+        let hint = format!("pass --duration '{first}=5m', or add them to the model's `durations`");
+        if !self.fail_on.is_empty() {
+            return Err(Failure::usage(format!("--fail-on: {unknown}")).hint(hint));
+        }
+        out::note(&format!("warning: {unknown}, so each attempt takes 1m\nhint: {hint}"));
+        Ok(())
+    }
+}
+
+/// Replaces the model's schedules and queues by those of a backup, and returns the backup's time.
+fn start_from_backup(model: &mut Model, path: &Path) -> Result<Timestamp, Failure> {
+    let state = backup::read(path).map_err(Failure::usage)?.state;
+    let mut schedules = Vec::new();
+    state.walk_recurring((0, false), usize::MAX, |record| {
+        schedules.extend(state.task_view(record).map(views::task));
+        true
+    });
+    model.tasks.clear();
+    for task in schedules.iter().filter(|task| task.finished_at.is_none()) {
+        let (spec, paused) = (model::strip(spec_of(task)?), task.paused.is_some());
+        model.tasks.extend(model::is_schedule(&spec).then_some(Task {
+            spec,
+            paused,
+            in_backup: true,
+        }));
+    }
+    model.queues = state.queues().into_iter().map(|queue| views::queue(queue).into()).collect();
+    Ok(state.at())
+}
+
+/// Parses the length of a period.
+fn span(field: &str, text: &str) -> Result<Duration, FieldError> {
+    let millis = parse_duration_ms(field, text)?;
+    if !SPAN_MS.contains(&millis) {
+        let detail = format!("{} is out of range", format_duration_ms(millis));
+        return Err(FieldError::invalid(field, detail, "use a duration from 1s to 366d"));
+    }
+    Ok(Duration::from_millis(millis))
+}
+
+fn warn_if_partial(partial: bool) {
+    if partial {
+        out::note(
+            "warning: the history database was unavailable or behind, so runs may be missing",
+        );
+    }
+}
+
+/// Writes a file, unless it would exceed the size that can be read again.
+fn save(path: &Path, text: &str, max_bytes: usize) -> Result<(), Failure> {
+    if text.len() > max_bytes {
+        let why = format!("{} would exceed {}", path.display(), files::input::size(max_bytes));
+        return Err(Failure::usage(why).hint("shorten --history, for example to 1d"));
+    }
+    std::fs::write(path, text).map_err(|error| {
+        Failure::new(code::REFUSED, format!("cannot write {}: {error}", path.display()))
+    })
+}

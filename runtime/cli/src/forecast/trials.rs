@@ -1,0 +1,125 @@
+//! Runs the trials of a forecast on all processor cores, within the limit on simulated runs.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dtask_core::spec::Schedule;
+use dtask_core::spec::schedule::{FireTimes, ParsedRule};
+use dtask_core::time::Timestamp;
+use dtask_explain::forecast::{self as engine, Event, ForecastError, RUNS_MAX, Start, Trial};
+use dtask_server::serve::backup;
+
+use super::progress::Progress;
+use crate::failure::Failure;
+
+/// The number of intervals in a series. A week has 336 half hours.
+const BUCKETS: usize = 336;
+
+/// The period of a forecast, and the state that it starts from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plan<'a> {
+    pub from: Timestamp,
+    pub span: Duration,
+    /// How long after the period its runs may still start.
+    pub overtime: Duration,
+    pub backup: Option<&'a Path>,
+    pub seed: u64,
+}
+
+impl Plan<'_> {
+    /// Runs each model its number of times. Trial `n` of every model has the same seed.
+    pub(super) fn run<const N: usize>(
+        &self,
+        models: [(&engine::Model, usize); N],
+    ) -> Result<[Vec<Trial>; N], Failure> {
+        let jobs = models.iter().enumerate();
+        let jobs: Vec<_> =
+            jobs.flat_map(|(at, (_, count))| (0..*count).map(move |n| (at, n))).collect();
+        let runs_max = RUNS_MAX / jobs.len().max(1) as u64;
+        if models.iter().any(|(model, count)| *count > 0 && self.runs(model, runs_max) > runs_max) {
+            return Err(too_many_runs());
+        }
+        let (next, simulated, progress) = (AtomicUsize::new(0), AtomicU64::new(0), Progress::new());
+        let total = self.span.as_millis() as u64 * jobs.len() as u64;
+        let work = || {
+            let mut done = Vec::new();
+            while let Some(&(at, number)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let mut reached = 0;
+                let trial = self.trial(models[at].0, number, runs_max, |now| {
+                    let millis = now.since(self.from).min(self.span).as_millis() as u64;
+                    let step = millis.saturating_sub(std::mem::replace(&mut reached, millis));
+                    let percent = 100 * simulated.fetch_add(step, Ordering::Relaxed) / total;
+                    progress.show(|| format!("simulated {percent}% of {} trials", jobs.len()));
+                });
+                // The other trials would fail in the same way.
+                let trial = trial.inspect_err(|_| next.store(jobs.len(), Ordering::Relaxed))?;
+                done.push((at, number, trial));
+            }
+            Ok::<_, Failure>(done)
+        };
+        let threads = std::thread::available_parallelism().map_or(1, usize::from).min(jobs.len());
+        let done: Result<Vec<_>, _> = std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+            let results = threads.into_iter().map(|thread| thread.join());
+            results.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+        });
+        let mut done: Vec<_> = done?.into_iter().flatten().collect();
+        done.sort_by_key(|(at, number, _)| (*at, *number));
+        let mut trials = [const { Vec::new() }; N];
+        done.into_iter().for_each(|(at, _, trial)| trials[at].push(trial));
+        Ok(trials)
+    }
+
+    fn trial(
+        &self,
+        model: &engine::Model,
+        number: usize,
+        runs_max: u64,
+        mut reached: impl FnMut(Timestamp),
+    ) -> Result<Trial, Failure> {
+        let start = match self.backup {
+            Some(path) => {
+                Start::Backup(Box::new(backup::read(path).map_err(Failure::usage)?.state))
+            }
+            None => Start::Idle(self.from),
+        };
+        let Self { span, overtime, .. } = *self;
+        let seed = self.seed.wrapping_mul(1_000).wrapping_add(number as u64);
+        let options = engine::Options { seed, span, overtime, buckets: BUCKETS, runs_max };
+        let trial = engine::run(model, start, &options, &mut |event| {
+            if let Event::Progress { at, .. } = event {
+                reached(at);
+            }
+        });
+        reached(self.from + span);
+        trial.map_err(|error| match error {
+            ForecastError::TooManyRuns { .. } => too_many_runs(),
+            error => Failure::usage(format!("cannot simulate the model: {error}")),
+        })
+    }
+
+    /// A lower bound of the runs in one trial, counted up to just past `max`, so that a forecast
+    /// that is too large is refused before it starts.
+    fn runs(&self, model: &engine::Model, max: u64) -> u64 {
+        let repeats = model.arrivals_repeat.map(|it| self.span.as_micros() / it.as_micros().max(1));
+        let mut runs = model.arrivals.len() as u64 * repeats.unwrap_or(0) as u64;
+        let until = self.from + self.span;
+        for task in model.tasks.iter().filter(|task| !task.paused) {
+            let Schedule::Recurring(recurrence) = &task.task.schedule else { continue };
+            let Ok(rule) = ParsedRule::new(&recurrence.rule) else { continue };
+            let times = FireTimes::new(&rule, &recurrence.details);
+            let fires =
+                std::iter::successors(times.first(self.from), |at| times.next_after(*at, *at));
+            let left = (max + 1).saturating_sub(runs);
+            let left = left.min(recurrence.details.max_runs.map_or(u64::MAX, u64::from));
+            runs += fires.take_while(|at| *at < until).take(left as usize).count() as u64;
+        }
+        runs
+    }
+}
+
+fn too_many_runs() -> Failure {
+    let why = format!("the trials would simulate more than {RUNS_MAX} runs in total");
+    Failure::usage(why).hint("lower --trials, or shorten the period with --for")
+}

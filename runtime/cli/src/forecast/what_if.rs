@@ -1,0 +1,242 @@
+//! The options of `dtask forecast` that change a model, so that it can be compared with a baseline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use dtask_client::api::json::nearest;
+use dtask_core::limits::WORKER_SLOTS_MAX;
+use dtask_core::namespace;
+use dtask_core::spec::defaults;
+use dtask_core::spec::text::parse_duration_ms;
+use dtask_explain::forecast::{Outcome, Sample};
+use dtask_proto::v1;
+use dtask_server::convert::spec::new_task;
+use dtask_server::convert::views;
+
+use super::model::{self, Model, Queue, Task};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::files::declared::Declared;
+use crate::git::apply::{self, ApplyResult, ApplyRow};
+use crate::task::fetch_task;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "What-ifs")]
+pub(super) struct WhatIfs {
+    /// Apply these task files or directories to the model, as `dtask apply` would
+    #[arg(short, long, value_name = "FILE", num_args = 1..)]
+    file: Vec<PathBuf>,
+    /// Owner to set on the tasks in the files
+    #[arg(long, value_name = "NAME", requires = "file")]
+    #[arg(value_parser = crate::task::filter::not_empty)]
+    owner: Option<String>,
+    /// Remove the owner's schedules that are not in the files (requires --owner)
+    #[arg(long, requires = "owner")]
+    prune: bool,
+    /// Give each worker with this name N slots; 0 removes it
+    #[arg(long, value_name = "WORKER=N", value_parser = slots)]
+    slots: Vec<(String, u32)>,
+    /// Set the concurrency limit of a queue to N, or to `none`
+    #[arg(long, value_name = "QUEUE=N", value_parser = limit)]
+    limit: Vec<(String, Option<u32>)>,
+    /// Multiply every duration by this factor, such as 1.5
+    #[arg(long, value_name = "FACTOR", value_parser = permille)]
+    pub slower: Option<u32>,
+    /// Let every attempt of a task succeed after this long; ID is a name in the TASK column
+    #[arg(long, value_name = "ID=DURATION", value_parser = duration)]
+    duration: Vec<(String, Duration)>,
+}
+
+fn pair<T>(text: &str, value: impl Fn(&str) -> Result<T, String>) -> Result<(String, T), String> {
+    let (name, rest) = text.rsplit_once('=').ok_or("write a name, `=` and a value")?;
+    Ok((name.to_owned(), value(rest)?))
+}
+
+fn slots(text: &str) -> Result<(String, u32), String> {
+    let wrong = || format!("use a number of slots from 0 to {WORKER_SLOTS_MAX}");
+    pair(text, |it| it.parse().ok().filter(|slots| *slots <= WORKER_SLOTS_MAX).ok_or_else(wrong))
+}
+
+fn limit(text: &str) -> Result<(String, Option<u32>), String> {
+    pair(text, |value| match (value, value.parse()) {
+        ("none", _) => Ok(None),
+        (_, Ok(limit @ 1..)) => Ok(Some(limit)),
+        _ => Err("use a limit of 1 or more, or `none`".to_owned()),
+    })
+}
+
+fn duration(text: &str) -> Result<(String, Duration), String> {
+    let millis =
+        |it: &str| parse_duration_ms("", it).map_err(|it| format!("{}; {}", it.detail, it.hint));
+    pair(text, |value| millis(value).map(Duration::from_millis))
+}
+
+fn permille(text: &str) -> Result<u32, String> {
+    let factor = text.parse::<f64>().ok().filter(|factor| (0.001..=1_000.0).contains(factor));
+    let factor = factor.ok_or("use a factor from 0.001 to 1000, such as 1.5")?;
+    Ok((factor * 1_000.0).round() as u32)
+}
+
+impl WhatIfs {
+    pub(super) fn is_empty(&self) -> bool {
+        let has_lists = self.file.len() + self.slots.len() + self.limit.len() + self.duration.len();
+        has_lists == 0 && self.slower.is_none()
+    }
+
+    /// Reads the task files, before any slow work.
+    pub(super) fn read_files(&self) -> Result<Vec<Declared>, Failure> {
+        let wanted = apply::read_wanted(&self.file, self.owner.as_deref(), self.prune)?;
+        if wanted.is_empty() && !self.file.is_empty() && !self.prune {
+            let hint = "a task needs an `id` and a `type`; see `dtask export`";
+            return Err(Failure::usage("the files contain no tasks").hint(hint));
+        }
+        Ok(wanted)
+    }
+
+    /// Applies the files to a model, and returns the lines that `dtask apply` would print.
+    pub(super) async fn apply_files(
+        &self,
+        model: &mut Model,
+        wanted: Vec<Declared>,
+        client: Option<&Client>,
+    ) -> Result<Vec<String>, Failure> {
+        let ids = model.tasks.iter().map(|task| task.spec.id.clone());
+        let indexes: BTreeMap<String, usize> = ids.zip(0..).collect();
+        let (mut rows, mut named) = (Vec::new(), BTreeSet::new());
+        for Declared { spec, paused, .. } in wanted {
+            let (mut spec, mut index) = (model::strip(spec), None);
+            // A task that is not in the model may still exist: it has ended, or runs only once.
+            let mut current = match client.filter(|_| !indexes.contains_key(&spec.id)) {
+                Some(client) => fetch_task(client, &spec.id).await?,
+                None => None,
+            };
+            // Within a namespace, the cluster returns local names for qualified ones.
+            if let Some(local) = current.as_ref().map(|it| &it.id).filter(|id| **id != spec.id) {
+                spec.queue = namespace::local_name(namespace::of(&spec.id), &spec.queue).into();
+                spec.id.clone_from(local);
+            }
+            if let Some(&at) = indexes.get(&spec.id) {
+                let task = &model.tasks[at];
+                // An unchanged interval keeps its fire times, which the model has as `starts_at`.
+                if spec.every.is_some() && spec.every == task.spec.every && !task.in_backup {
+                    spec.starts_at = spec.starts_at.or(task.spec.starts_at);
+                }
+                (index, current) = (Some(at), Some(as_stored(task)?));
+            }
+            let is_paused =
+                paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
+            let row = match apply::refusal(current.as_ref(), &spec, self.owner.as_deref()) {
+                Some(row) => row,
+                None => apply::plan(current, &spec, paused)?,
+            };
+            named.insert(spec.id.clone());
+            let task = Task { spec, paused: is_paused, in_backup: false };
+            match (row.result, index) {
+                (ApplyResult::Failed, _) => {
+                    let why =
+                        format!("`dtask apply` would fail for {}: {}", task.spec.id, row.note);
+                    return Err(Failure::usage(why));
+                }
+                (ApplyResult::Unchanged | ApplyResult::Left | ApplyResult::Removed, _) => continue,
+                (ApplyResult::Created | ApplyResult::Updated, Some(at)) => model.tasks[at] = task,
+                (ApplyResult::Created | ApplyResult::Updated, None) => model.tasks.push(task),
+            }
+            rows.push(row);
+        }
+        let owner = self.owner.as_ref().filter(|_| self.prune);
+        let is_pruned = |Task { spec, .. }: &mut Task| {
+            owner == Some(&spec.owner)
+                && namespace::of(&spec.id).is_empty()
+                && !named.contains(&spec.id)
+        };
+        for Task { spec, in_backup, .. } in model.tasks.extract_if(.., is_pruned) {
+            model.removed.extend(in_backup.then(|| spec.id.as_str().into()));
+            rows.push(ApplyRow::new(spec.id, ApplyResult::Removed));
+        }
+        Ok(rows
+            .iter()
+            .flat_map(|row| row.lines().lines().map(String::from).collect::<Vec<_>>())
+            .collect())
+    }
+
+    /// Applies the options other than the files and `--slower`. Fails for an unknown name.
+    pub(super) fn apply_options(&self, model: &mut Model) -> Result<(), Failure> {
+        for (name, slots) in &self.slots {
+            check_name("--slots", "worker", name, model.workers.iter().map(|it| it.name.clone()))?;
+            model.workers.iter_mut().filter(|it| it.name == *name).for_each(|it| it.slots = *slots);
+        }
+        for (name, concurrency) in &self.limit {
+            check_name("--limit", "queue", name, queue_names(model))?;
+            match model.queues.iter_mut().find(|queue| queue.name == *name) {
+                Some(queue) => queue.concurrency = *concurrency,
+                None => {
+                    model.queues.push(Queue {
+                        concurrency: *concurrency,
+                        ..Queue::unlimited(name.clone())
+                    });
+                }
+            }
+        }
+        for (name, duration) in &self.duration {
+            // A backup may have one-off tasks of any type.
+            if !name.starts_with('*') || !model.tasks.iter().any(|task| task.in_backup) {
+                check_name("--duration", "task", name, row_names(model))?;
+            }
+            model.durations.retain(|row, _| model::owner_of(row) != name);
+            let sample = Sample { duration: *duration, outcome: Outcome::Succeeded };
+            model.durations.insert(name.as_str().into(), vec![sample]);
+            let arrivals = model.arrivals.iter_mut();
+            let own = arrivals.filter(|arrival| model.templates[arrival.template].id == *name);
+            own.for_each(|arrival| arrival.attempts.clear());
+        }
+        Ok(())
+    }
+}
+
+/// A task of the model as the cluster would return it.
+fn as_stored(task: &Task) -> Result<v1::Task, Failure> {
+    let paused = task.paused.then(v1::Pause::default);
+    Ok(v1::Task { paused, ..views::from_spec(new_task(task.spec.clone(), String::new)?) })
+}
+
+fn queue_names(model: &Model) -> impl Iterator<Item = String> {
+    let of_spec = |spec: &v1::TaskSpec| {
+        let own = if spec.queue.is_empty() { defaults::QUEUE } else { &spec.queue };
+        let steps = spec.steps.iter().map(|step| &*step.queue).filter(|name| !name.is_empty());
+        steps
+            .chain([own])
+            .map(|it| namespace::qualify(namespace::of(&spec.id), it))
+            .collect::<Vec<_>>()
+    };
+    model.queues.iter().map(|queue| queue.name.clone()).chain(model.specs().flat_map(of_spec))
+}
+
+/// The names of the tasks, of their steps and of the groups of one-off tasks.
+pub(super) fn row_names(model: &Model) -> impl Iterator<Item = String> {
+    model.specs().flat_map(|spec| {
+        let steps = spec.steps.iter().map(|step| format!("{}~{}", spec.id, step.name));
+        steps.chain([spec.id.clone()])
+    })
+}
+
+/// Fails if `name` is not among the `known` names.
+pub(super) fn check_name(
+    option: &str,
+    noun: &str,
+    name: &str,
+    known: impl Iterator<Item = String>,
+) -> Result<(), Failure> {
+    let known: BTreeSet<String> = known.collect();
+    if known.contains(name) {
+        return Ok(());
+    }
+    let known: Vec<&str> = known.iter().map(String::as_str).collect();
+    let hint = match nearest(name, &known) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None if known.is_empty() => format!("it has no {noun}s"),
+        None => format!("it has {}", known[..known.len().min(10)].join(", ")),
+    };
+    Err(Failure::usage(format!("{option}: the model has no {noun} {name:?}")).hint(hint))
+}
