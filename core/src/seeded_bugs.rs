@@ -32,6 +32,7 @@ pub enum Bug {
     LostAttemptSkipsBackoff,
     NodeIdReused,
     OpenIgnoresPause,
+    PruningDropsNeededSegment,
     QueueTimeoutCountsPause,
     RateLimitDrifts,
     RecoveryDropsLogTail,

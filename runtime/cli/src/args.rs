@@ -125,12 +125,14 @@ pub(crate) enum Command {
     /// Convert crontab, Dkron or Kubernetes jobs to task files
     #[command(subcommand)]
     Import(import::ImportCommand),
-    /// Check cron expressions without a cluster
+    /// Check cron expressions, and compare time zone rules before an upgrade
     #[command(subcommand)]
     Cron(cron::CronCommand),
 
     /// List current problems and their fixes; exit with status 4 if any
     Troubles(troubles::TroublesArgs),
+    /// Explain why a run waited, was skipped or does not exist
+    Why(crate::why::WhyArgs),
     /// List failed attempts, grouped by error message
     Errors(errors::ErrorsArgs),
     /// List the attempts (executions) of all tasks, newest first
@@ -141,8 +143,20 @@ pub(crate) enum Command {
     Fires(fires::FiresArgs),
     /// Count the finished attempts and skipped runs in each time interval
     Stats(stats::StatsArgs),
-    /// Show the audit log of a secured cluster
+    /// Show who changed tasks, queues and access tokens, and what changed
     Audit(audit::AuditArgs),
+    /// Verify a node's kept log, or show or back up a past state
+    ///
+    /// Applies the log in a data directory again, without a cluster and without changing the
+    /// directory. Exits with status 1 if this version computes another state or other fire times
+    /// than the log has, and with 2 if the log is damaged or does not cover --at.
+    Replay(crate::replay::ReplayArgs),
+    /// Simulate the coming days to predict late runs, skips and queue depths
+    ///
+    /// Runs the scheduler in virtual time, with durations from the cluster's history or from a
+    /// model file. It changes nothing in the cluster. Exits with status 1 if a limit of --fail-on
+    /// is exceeded.
+    Forecast(Box<crate::forecast::ForecastArgs>),
 
     /// List, limit, pause and resume queues
     #[command(subcommand)]

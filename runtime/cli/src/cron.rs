@@ -1,4 +1,7 @@
-//! The `dtask cron` commands, which evaluate and explain cron expressions without a cluster.
+//! The `dtask cron` commands, which evaluate and explain cron expressions. Only `compare` needs a
+//! cluster.
+
+mod compare;
 
 use clap::{Args, Subcommand};
 use dtask_core::spec::cron::{self, CronUnion, explain};
@@ -10,6 +13,7 @@ use serde::Serialize;
 use super::failure::Failure;
 use super::show::out::{self, Printer};
 use super::show::pitfalls;
+use super::{ClusterTarget, with_client};
 
 /// The longest expression whose error is underlined. A longer one would wrap in a terminal.
 const MAX_UNDERLINED_LEN: usize = 100;
@@ -27,6 +31,9 @@ pub(crate) enum CronCommand {
         #[arg(value_name = "EXPR", allow_hyphen_values = true)]
         expr: String,
     },
+    /// List the schedules whose fire times differ between this binary's time zone database and the
+    /// cluster's
+    Compare(compare::CompareArgs),
 }
 
 /// `dtask cron next`
@@ -77,8 +84,9 @@ struct ExplainOutput<'a> {
 }
 
 impl CronCommand {
-    pub(crate) fn run(&self, out: &Printer) -> Result<(), Failure> {
+    pub(super) fn run(&self, to: &ClusterTarget, out: &Printer) -> Result<(), Failure> {
         match self {
+            Self::Compare(args) => with_client(to, async |client| args.run(client, out).await),
             Self::Next(args) => args.run(out),
             Self::Explain { expr } => {
                 check(expr)?;

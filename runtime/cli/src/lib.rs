@@ -12,17 +12,20 @@ pub mod config;
 mod cron;
 mod failure;
 mod files;
+mod forecast;
 mod git;
 mod help;
 mod import;
 mod overview;
 mod process;
+mod replay;
 mod server_cache;
 mod show;
 mod signals;
 mod socket;
 mod task;
 mod usage;
+mod why;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -139,15 +142,21 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
         }
         Command::Completions { shell } => show::out::raw(complete::script(shell).as_bytes()),
         Command::Man { directory } => help::man::write(&directory),
-        Command::Cron(cron) => cron.run(&out),
+        Command::Cron(cron) => cron.run(to, &out),
         Command::Run(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Submit(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Task(task) => with_client(to, async |client| task.run(client, &out).await),
         Command::Apply(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Export(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Import(import) => import.run(),
+        Command::Replay(args) => args.run(&out),
+        Command::Forecast(args) if args.needs_cluster() => {
+            with_client(to, async |client| args.run(Some(client), &out).await)
+        }
+        Command::Forecast(args) => block_on(args.run(None, &out))?,
         Command::Executions(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Troubles(args) => with_client(to, async |client| args.run(client, &out).await),
+        Command::Why(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Fires(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Runs(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Errors(args) => with_client(to, async |client| args.run(client, &out).await),
@@ -245,6 +254,12 @@ fn add_credentials(
     Ok((servers.to_vec(), config))
 }
 
+fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
+    this_thread::run(work).map_err(|error| {
+        Failure::new(code::REFUSED, format!("cannot start the async runtime: {error}"))
+    })
+}
+
 /// Runs a client command on a single-threaded runtime.
 fn with_client(
     to: &ClusterTarget,
@@ -253,9 +268,7 @@ fn with_client(
     let (servers, config) = to.addresses()?;
     let found = ServerCache::new(&servers);
     let client = Client::new(&found.reorder(&servers), config);
-    let done = this_thread::run(work(&client)).map_err(|error| {
-        Failure::new(code::REFUSED, format!("cannot start the async runtime: {error}"))
-    })?;
+    let done = block_on(work(&client))?;
     found.remember(client.last_server());
     done
 }

@@ -27,6 +27,7 @@ catalog! {
     SnapshotOutrunsDisk: "A snapshot is buffered in memory when the disk is slow.",
     SnapshotDropsWaiters: "Installing a snapshot never replies to clients whose task finished.",
     WrongClockStampsEntries: "A leader with a wrong clock stamps entries with it.",
+    PruningDropsNeededSegment: "Pruning the kept log deletes a segment that a snapshot needs.",
     DivergenceIgnored: "A node ignores that its digest differs from the majority's.",
 
     // Leases and workers

@@ -25,6 +25,7 @@ mod edge;
 pub mod event;
 pub mod faults;
 pub mod flood;
+pub mod forecast;
 pub mod handlers;
 pub mod history;
 pub mod idle;
@@ -49,6 +50,7 @@ mod reads;
 mod reasons;
 mod recovery;
 pub mod releases;
+mod replay;
 mod requests;
 mod resends;
 pub mod response_times;
@@ -177,6 +179,8 @@ pub struct World {
     quota_reply: Option<Reply>,
     /// The size of the largest submit so far, in bytes.
     largest_submit: usize,
+    /// Decides what handlers do while a forecast is being compared (S83).
+    script: Option<forecast::script::Script>,
     over: bool,
     failure: Option<Violation>,
 }
@@ -271,6 +275,7 @@ impl World {
             response_times: PendingReplies::default(),
             quota_reply: None,
             largest_submit: 0,
+            script: None,
             over: false,
             failure: None,
             config,
@@ -302,8 +307,10 @@ impl World {
         if self.failure.is_none()
             && let Err(violation) = self
                 .check_final_state()
+                .and_then(|()| self.s80_replay_matches_the_log())
                 .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())
+                .and_then(|()| self.s83_forecast_matches_cluster())
         {
             self.violate(violation);
         }

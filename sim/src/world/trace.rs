@@ -115,7 +115,11 @@ macro_rules! probes {
 }
 
 probes! {
+    ReplayedKeptLog = "replayed kept segments",
+    ReplayedAcrossGap = "replayed across a received snapshot",
+    ReplayedPrunedLog = "replayed a pruned log",
     BackupTaken = "backup taken and restored",
+    ForecastCompared = "forecast compared with a cluster",
     GavePlace = "paused for its restored successor",
     MajorityBack = "lost majority came back",
     TailRecovered = "recovered with a committed tail",
