@@ -36,6 +36,7 @@ mod settings;
 mod steps;
 mod stops;
 mod views;
+mod waiting;
 mod waits;
 mod workers;
 
@@ -60,6 +61,7 @@ pub use self::access::queue_matches;
 pub use self::observation::{LedgerEvent, PriorTask};
 pub use self::pauses::Touched;
 pub use self::record::{FinalStatus, LedgerAttempt, LedgerRecord, RecordKind};
+pub use self::waiting::Causes;
 
 /// The model of everything that the log has done so far.
 #[derive(Clone, Debug, Default)]
