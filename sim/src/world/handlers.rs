@@ -61,7 +61,7 @@ impl World {
             self.violate(violation);
             return;
         }
-        let attached = self.attach_reader(who, token, &assignment.task_id);
+        let attached = self.script.is_none() && self.attach_reader(who, token, &assignment.task_id);
         let polls = self.config.mix.is_dense && token.0.is_multiple_of(4);
         let config = &self.config;
         let host = &mut self.workers[who];
@@ -89,7 +89,10 @@ impl World {
             }
         };
         let ignores_term = rng.chance(1, 4);
-        let run = HandlerRun { key, ending, hangs, ignores_term, length, attached };
+        let mut run = HandlerRun { key, ending, hangs, ignores_term, length, attached };
+        if let Some(script) = &mut self.script {
+            run = script.handler(run, assignment, config.epoch + at as i64);
+        }
         host.handlers.insert(token, run);
         let life = ProcessRef { who, incarnation: host.incarnation };
         let slow = rng.below(2_000);
@@ -168,6 +171,7 @@ impl World {
         let Some(run) = host.handlers.get(&token) else { return };
         let wait = match signal {
             HandlerSignal::Term if run.ignores_term => return,
+            HandlerSignal::Term if self.script.is_some() => 1,
             HandlerSignal::Term => 1_000 + around(&mut host.rng, 300_000),
             HandlerSignal::Kill => 1 + host.rng.below(2_000),
         };
