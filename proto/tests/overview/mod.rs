@@ -152,8 +152,21 @@ fn audit() {
         act: "pause".into(),
         target: "report".into(),
         detail: "until the relay is back".into(),
+        before: None,
+        after: None,
     };
     golden("AuditEntry", &entry);
+    let schedule = ScheduleFields {
+        incarnation: 7,
+        revision: 2,
+        r#type: "exec".into(),
+        queue: "reports".into(),
+        every: Some(90_000),
+        ends_at: Some(NINE),
+        slots: 1,
+        ..ScheduleFields::default()
+    };
+    golden("ScheduleFields", &schedule);
     let next_page_token = "00000011.a.1.2".into();
     golden(
         "ListAuditResponse",

@@ -38,6 +38,7 @@ async fn main() {
                 runs: Vec::new(),
                 attempts: (first..last).map(|number| attempt(number, ordered)).collect(),
                 audit_entries: Vec::new(),
+                waits: Vec::new(),
             };
             let (start, cpu_start) = (Instant::now(), cpu_time());
             writer.store(&batch).await.expect("stored");
@@ -155,6 +156,7 @@ fn attempt(number: u64, ordered: bool) -> AttemptRow {
             error: "".into(),
             exit_code: Some(0),
             scheduled_for: at,
+            ready_at: None,
             opened_at: at,
             started_at: Some(at),
             finished_at: Some(at),

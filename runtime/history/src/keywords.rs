@@ -58,9 +58,12 @@ pub(super) const WAITS: [(&str, WaitCode); 15] = [
     ("key_limit", WaitCode::KeyLimit),
 ];
 
-/// The actor of an audit entry: a token's name, or the reserved name `key` for the cluster key.
+/// The reserved token name that stands for the cluster key.
+pub(super) const KEY_ACTOR: &str = "key";
+
+/// The actor of an audit entry: a token's name, [`KEY_ACTOR`] or the core's `NO_ACTOR`.
 pub(super) fn actor(act: &AuditEntry) -> &str {
-    if act.by.is_empty() { "key" } else { &act.by }
+    if act.by.is_empty() { KEY_ACTOR } else { &act.by }
 }
 
 /// The stored text of a value. Each table above covers its whole type.

@@ -37,6 +37,8 @@ pub mod restore_source;
 #[cfg(not(madsim))]
 mod rows;
 #[cfg(not(madsim))]
+mod schedule_fields;
+#[cfg(not(madsim))]
 mod spans;
 #[cfg(not(madsim))]
 mod sql;
@@ -50,6 +52,10 @@ mod stored_ids;
 mod sweep;
 #[cfg(not(madsim))]
 mod tables;
+#[cfg(not(madsim))]
+mod timeline;
+#[cfg(not(madsim))]
+mod waits;
 pub mod writer;
 
 #[cfg(not(madsim))]

@@ -33,6 +33,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0012_rejected_rows"
     "0013_minutes"
     "0014_smaller_indexes"
+    "0015_waits"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -54,6 +55,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0016_payloads_of_runs"
     "0017_rejected_rows"
     "0018_minutes"
+    "0019_waits"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

@@ -62,7 +62,7 @@ struct StoredDebounce {
 /// A schedule's optional settings. Times are in microseconds and durations in milliseconds.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-struct StoredSchedule {
+pub(super) struct StoredSchedule {
     #[serde(skip_serializing_if = "Option::is_none")]
     starts_at: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -90,6 +90,26 @@ impl From<&ScheduleDetails> for StoredSchedule {
             jitter: Some(details.jitter_ms).filter(|jitter| *jitter > 0),
             from_finish: details.from_finish.then_some(true),
         }
+    }
+}
+
+impl TryFrom<StoredSchedule> for ScheduleDetails {
+    type Error = Error;
+
+    fn try_from(stored: StoredSchedule) -> Result<Self> {
+        let day = |date: &String| {
+            ExcludedDate::parse("except", date)
+                .map_err(|error| Error::Decode(error.to_string().into()))
+        };
+        Ok(Self {
+            starts_at: stored.starts_at.map(Timestamp::from_micros),
+            ends_at: stored.ends_at.map(Timestamp::from_micros),
+            except: stored.except.iter().map(day).collect::<Result<_>>()?,
+            max_runs: stored.max_runs,
+            pause_after_failures: stored.pause_after_failures,
+            jitter_ms: stored.jitter.unwrap_or(0),
+            from_finish: stored.from_finish.unwrap_or(false),
+        })
     }
 }
 
@@ -129,20 +149,7 @@ impl MoreColumn {
     }
 
     pub(super) fn details(self) -> Result<ScheduleDetails> {
-        let Some(stored) = self.schedule else { return Ok(ScheduleDetails::default()) };
-        let day = |date: &String| {
-            ExcludedDate::parse("except", date)
-                .map_err(|error| Error::Decode(error.to_string().into()))
-        };
-        Ok(ScheduleDetails {
-            starts_at: stored.starts_at.map(Timestamp::from_micros),
-            ends_at: stored.ends_at.map(Timestamp::from_micros),
-            except: stored.except.iter().map(day).collect::<Result<_>>()?,
-            max_runs: stored.max_runs,
-            pause_after_failures: stored.pause_after_failures,
-            jitter_ms: stored.jitter.unwrap_or(0),
-            from_finish: stored.from_finish.unwrap_or(false),
-        })
+        self.schedule.unwrap_or_default().try_into()
     }
 
     pub(super) fn debounce(&self) -> Option<Debounce> {

@@ -4,7 +4,7 @@ use super::keywords::{STATUSES, word};
 use super::queries::{of_queue, union};
 use super::sql::{Sql, SqlValue, signed};
 use super::stats::{HOURS, MINUTES};
-use super::tables::RUNS;
+use super::tables::{AUDIT, RUNS};
 use crate::read::{AuditQuery, BadRunQuery, RunPosition, StatsQuery};
 
 /// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
@@ -58,8 +58,9 @@ pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     })
 }
 
-pub(super) fn audit_page(query: &AuditQuery) -> Sql {
-    let mut sql = Sql::new("SELECT at, change, actor, act, target, detail FROM dtask_audit");
+/// A page of the audit log. `is_migrated` says whether it has the columns `before` and `after`.
+pub(super) fn audit_page(query: &AuditQuery, is_migrated: bool) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {} FROM dtask_audit", AUDIT.readable(is_migrated)));
     sql.push(" WHERE at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
     if let Some(to) = query.to {
         sql.push(" AND at < ").bind(SqlValue::Time(to));

@@ -13,7 +13,7 @@ use dtask_core::time::Timestamp;
 use super::keywords::{OUTCOMES, STATUSES, word};
 use super::rejected::IS_REJECTED_ROW;
 use super::spans::{FilterStrategy, SpanFilter, SpanIndex};
-use super::tables::{ATTEMPTS, RUNS, TASKS, TableSchema};
+use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::{more, spans};
 use crate::read::{ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
 use crate::sql::{Sql, SqlValue, signed};
@@ -57,7 +57,7 @@ pub(super) fn gap_after(id: &str, has_rejected: bool) -> Sql {
 }
 
 pub(super) fn execution(token: Token) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE id = "));
+    let mut sql = Sql::new(format!("SELECT {} FROM execution_logs WHERE id = ", ATTEMPTS.common()));
     sql.bind(SqlValue::Number(signed(token.0)));
     sql
 }
@@ -78,7 +78,7 @@ fn of_task(sql: &mut Sql, id: &str) {
 
 /// The latest execution of a task, or of one of its runs.
 pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE "));
+    let mut sql = Sql::new(format!("SELECT {} FROM execution_logs WHERE ", ATTEMPTS.common()));
     of_task(&mut sql, task_id);
     if let Some(run) = run {
         sql.push(" AND run = ").bind(SqlValue::Number(run.0.into()));
@@ -214,7 +214,7 @@ fn tasks_of(
         (later(filter.created_after, after), filter.created_before)
     };
     let micros = |at: Option<Timestamp>| at.map(Timestamp::as_micros);
-    rows.select(sql, &TASKS, micros(from), micros(to));
+    rows.select(sql, &TASKS.brief(), micros(from), micros(to));
     sql.push(" AND NOT deleted");
     if let Some(status) = status {
         of_status(sql, status);
@@ -314,7 +314,8 @@ fn executions_of(
     let id = rows.column();
     let after = query.after.map_or(-1, |after| signed(after.0));
     let before = query.before.map(|before| signed(before.0));
-    rows.select(sql, &ATTEMPTS, Some(after), before);
+    // In SQLite, `ready_at` is behind the large columns, so reading it would slow the list.
+    rows.select(sql, &ATTEMPTS.readable(false), Some(after), before);
     sql.push(format_args!(" AND {id} > ")).bind(SqlValue::Number(after));
     if let Some(before) = before {
         sql.push(format_args!(" AND {id} < ")).bind(SqlValue::Number(before));
@@ -371,8 +372,8 @@ impl<'q> AccessPath<'q> {
 
     /// Appends the query up to its first condition. The bounds select only spans, so the caller
     /// must still compare each row with them.
-    fn select(&self, sql: &mut Sql, columns: &TableSchema, from: Option<i64>, to: Option<i64>) {
-        sql.push(format_args!("SELECT {} FROM ", columns.brief()));
+    fn select(&self, sql: &mut Sql, columns: &str, from: Option<i64>, to: Option<i64>) {
+        sql.push(format_args!("SELECT {columns} FROM "));
         match &self.spans {
             Some(spans) => spans.of_rows(sql, self.table, self.column, from, to),
             None => {

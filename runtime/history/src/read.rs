@@ -1,5 +1,6 @@
 //! The trait through which a node reads the history database, with its query and row types.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,8 +8,9 @@ use bytes::Bytes;
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
+use dtask_core::state::{AuditAction, ScheduleFields};
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
 
@@ -184,6 +186,26 @@ pub struct AuditRow {
     pub target: Box<str>,
     /// A description for people.
     pub detail: Box<str>,
+    /// The schedule before an update or a delete.
+    pub before: Option<Box<ScheduleFields>>,
+    /// The schedule after an update.
+    pub after: Option<Box<ScheduleFields>>,
+}
+
+/// How long the rows of `dtask_waits` are kept.
+pub const WAITS_KEPT: Duration = Duration::from_secs(90 * 86_400);
+/// The line of the leader rows in `dtask_waits`. No line of queued runs has this name.
+pub const LEADER_LINE: &str = "";
+/// How many attempts of a task [`HistoryRead::run_attempts`] examines.
+pub const RUN_ATTEMPTS_SCAN: u32 = 2_000;
+
+/// Selects the first `limit` rows from `from` to `to` inclusive, the last row before them and the
+/// first row after them. Rows are ordered by time and change number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimeWindow {
+    pub from: Timestamp,
+    pub to: Timestamp,
+    pub limit: u32,
 }
 
 /// The events of one history transaction, which covers the change numbers `first..=last`.
@@ -317,6 +339,38 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>>;
     /// A page of the audit log. It is empty if the database keeps none.
     fn audit(&self, _query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The audit entries of `target` with one of the `actions`, oldest first. Each action has its own
+    /// entry before the window and after it.
+    fn audit_around(
+        &self,
+        _target: &str,
+        _actions: &[AuditAction],
+        _window: TimeWindow,
+    ) -> QueryFuture<'_, Vec<outbox::AuditRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The wait rows of a line, or the leader rows for [`LEADER_LINE`], oldest first.
+    fn waits(&self, _line: &str, _window: TimeWindow) -> QueryFuture<'_, Vec<WaitRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The last `limit` attempts of a run, oldest first and without their output. Only this read
+    /// sets `ready_at`. It examines the task's last [`RUN_ATTEMPTS_SCAN`] attempts up to `latest`,
+    /// the run's latest attempt, so earlier attempts of a run can be missing.
+    fn run_attempts(
+        &self,
+        _task_id: &str,
+        _incarnation: u64,
+        _run: RunNumber,
+        _latest: Option<Token>,
+        _limit: u32,
+    ) -> QueryFuture<'_, Vec<AttemptRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Up to `limit` ranges of change numbers that the database lacks, newest first. The rejected
+    /// rows of single tasks are left out, because [`Self::rejected_rows`] reports those.
+    fn gaps(&self, _limit: u32) -> QueryFuture<'_, Vec<RangeInclusive<u64>>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>>;

@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::future::Future;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dtask_core::api::StoredId;
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::AuditAction;
+use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -19,11 +21,12 @@ use super::rows::Columns;
 use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::stats::MINUTES;
-use super::{claim, losses, overviews, queries, rows, stored_ids};
+use super::tables::WAITS;
+use super::{claim, losses, overviews, queries, rows, stored_ids, timeline, waits};
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
     HistoryUnavailable, QueryFuture, QueryGate, RejectedQuery, RejectedRow, ResentId, RunQuery,
-    SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
+    SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary, TimeWindow,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -87,6 +90,8 @@ struct ReaderShared {
     has_rejected: AtomicBool,
     /// The table `dtask_minutes` is known to exist.
     has_minutes: AtomicBool,
+    /// The table `dtask_waits` is known to exist.
+    has_waits: AtomicBool,
 }
 
 impl<S: ReadBackend> HistoryReader<S> {
@@ -101,8 +106,9 @@ impl<S: ReadBackend> HistoryReader<S> {
             let _inside = runtime.enter();
             source()
         };
-        let (has_rejected, has_minutes) = Default::default();
-        let shared = Arc::new(ReaderShared { runtime: Some(runtime), has_rejected, has_minutes });
+        let (has_rejected, has_minutes, has_waits) = Default::default();
+        let shared =
+            Arc::new(ReaderShared { runtime: Some(runtime), has_rejected, has_minutes, has_waits });
         Ok(Self { source, shared, gate: None })
     }
 
@@ -187,6 +193,11 @@ impl<S: ReadBackend> HistoryReader<S> {
 
     async fn has_rejected(&self) -> Result<bool, HistoryUnavailable> {
         self.has_table("dtask_rejected", &self.shared.has_rejected).await
+    }
+
+    /// Whether the database has `dtask_waits`, and so the columns that the same migration adds.
+    async fn has_waits(&self) -> Result<bool, HistoryUnavailable> {
+        self.has_table(WAITS.name, &self.shared.has_waits).await
     }
 
     fn first<T: Send + 'static>(
@@ -346,7 +357,64 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
-        self.all(overviews::audit_page(&query), rows::audit_entry)
+        Box::pin(async move {
+            let page = overviews::audit_page(&query, self.has_waits().await?);
+            self.all(page, rows::audit_entry).await
+        })
+    }
+
+    fn audit_around(
+        &self,
+        target: &str,
+        actions: &[AuditAction],
+        window: TimeWindow,
+    ) -> QueryFuture<'_, Vec<outbox::AuditRow>> {
+        let (target, actions) = (target.to_owned(), actions.to_vec());
+        Box::pin(async move {
+            if actions.is_empty() {
+                return Ok(Vec::new());
+            }
+            let is_migrated = self.has_waits().await?;
+            let query = timeline::audit(&target, &actions, window, is_migrated, S::FILTER_STRATEGY);
+            let rows = self.all(query, rows::typed_audit_entry).await?;
+            Ok(timeline::in_order(rows, window, |row| (row.entry.at, row.number)))
+        })
+    }
+
+    fn waits(&self, line: &str, window: TimeWindow) -> QueryFuture<'_, Vec<WaitRow>> {
+        let query = timeline::waits(line, window);
+        Box::pin(async move {
+            if !self.has_waits().await? {
+                return Ok(Vec::new());
+            }
+            let rows = self.all(query, waits::decode).await?;
+            Ok(timeline::in_order(rows, window, |row| (row.entry.at, row.number)))
+        })
+    }
+
+    fn run_attempts(
+        &self,
+        task_id: &str,
+        incarnation: u64,
+        run: RunNumber,
+        latest: Option<Token>,
+        limit: u32,
+    ) -> QueryFuture<'_, Vec<AttemptRow>> {
+        let task_id = task_id.to_owned();
+        Box::pin(async move {
+            let (run, is_migrated) = ((&*task_id, incarnation, run), self.has_waits().await?);
+            let query = timeline::run_attempts(run, latest, limit, is_migrated);
+            let mut attempts = self.all(query, rows::timed_attempt).await?;
+            attempts.reverse();
+            Ok(attempts)
+        })
+    }
+
+    fn gaps(&self, limit: u32) -> QueryFuture<'_, Vec<RangeInclusive<u64>>> {
+        let gap = |row: &dyn Columns| Ok(rows::number(row, "first")?..=rows::number(row, "last")?);
+        Box::pin(
+            async move { self.all(timeline::gaps(limit, self.has_rejected().await?), gap).await },
+        )
     }
 
     fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>> {

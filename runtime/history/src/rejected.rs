@@ -11,7 +11,7 @@ use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 
 use super::sql::{Sql, SqlValue, signed};
-use super::tables::{ATTEMPTS, AUDIT, RUNS, TASKS};
+use super::tables::{ATTEMPTS, AUDIT, RUNS, TASKS, WAITS};
 
 /// Rejected rows recorded by one statement. Keeps the parameters far below both databases' limits.
 const RECORDED_AT_ONCE: usize = 100;
@@ -44,7 +44,7 @@ pub(super) trait BisectTransaction {
 pub(super) struct RejectedRow {
     table: &'static str,
     change: u64,
-    /// The task's id and incarnation. An audit row has none.
+    /// The task's id and incarnation. Audit rows and wait rows have none.
     task: Option<(Box<str>, u64)>,
     run: Option<u64>,
     execution: Option<u64>,
@@ -58,8 +58,11 @@ pub(super) async fn store_accepted<T: BisectTransaction>(
     batch: &HistoryBatch,
     now: Timestamp,
 ) -> Result<Vec<RejectedRow>, T::Error> {
-    let count =
-        batch.tasks.len() + batch.runs.len() + batch.attempts.len() + batch.audit_entries.len();
+    let count = batch.tasks.len()
+        + batch.runs.len()
+        + batch.attempts.len()
+        + batch.audit_entries.len()
+        + batch.waits.len();
     let (mut pending, mut rejected) = (Vec::new(), Vec::new());
     pending.push(0..count);
     while let Some(range) = pending.pop() {
@@ -97,7 +100,7 @@ pub(super) fn log(rejected: &[RejectedRow]) {
     }
 }
 
-/// The rows in `range`, counting tasks, then runs, then attempts, then audit rows.
+/// The rows in `range`, counting tasks, then runs, then attempts, then audit rows, then waits.
 fn part_of(batch: &HistoryBatch, range: &Range<usize>) -> HistoryBatch {
     fn take<R: Clone>(rows: &[R], range: &Range<usize>, offset: &mut usize) -> Vec<R> {
         let index = |position: usize| position.saturating_sub(*offset).min(rows.len());
@@ -111,6 +114,7 @@ fn part_of(batch: &HistoryBatch, range: &Range<usize>) -> HistoryBatch {
         runs: take(&batch.runs, range, offset),
         attempts: take(&batch.attempts, range, offset),
         audit_entries: take(&batch.audit_entries, range, offset),
+        waits: take(&batch.waits, range, offset),
         ..*batch
     }
 }
@@ -145,7 +149,8 @@ impl RejectedRow {
             let (run, execution) = (Some(attempt.run.0.into()), Some(attempt.view.token.0));
             return Some(Self { run, execution, ..row(ATTEMPTS.name, attempt.number, id) });
         }
-        part.audit_entries.first().map(|act| row(AUDIT.name, act.number, None))
+        let audit = part.audit_entries.first().map(|act| row(AUDIT.name, act.number, None));
+        audit.or_else(|| part.waits.first().map(|wait| row(WAITS.name, wait.number, None)))
     }
 }
 

@@ -12,13 +12,13 @@ use dtask_core::state::{self, AuditAction, Reconciler, State, UncommittedTail};
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
-use super::queries;
 use super::rows::{self, Columns};
 use super::sql::{Sql, SqlValue, signed};
-use super::tables::{ATTEMPTS, RUNS, TASKS};
+use super::tables::{ATTEMPTS, RUNS, TASKS, WAITS};
 use super::writer::{CursorPosition, HistoryWriter as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
-use crate::read::{AuditQuery, AuditRow, HistoryRead};
+use super::{queries, waits};
+use crate::read::{AuditQuery, AuditRow, HistoryRead, LEADER_LINE};
 
 /// Rows per query. Each can be a megabyte.
 const PAGE: usize = 256;
@@ -134,6 +134,16 @@ impl SurvivingHistory {
         if acts.iter().any(|act| tail.is_contradicted_by_audit(act.change, act.at)) {
             return Ok(true);
         }
+        if let Some(after) = tail.after() {
+            // A leader row has its log entry's time, like an audit entry. Other wait rows do not.
+            let mut sql = Sql::new(format!("SELECT {WAITS} FROM dtask_waits WHERE line = "));
+            sql.text(LEADER_LINE).push(" AND change > ").bind(SqlValue::Number(signed(after)));
+            sql.push(format_args!(" ORDER BY change LIMIT {WINDOW}"));
+            let leaders = self.query(sql, waits::decode).await?;
+            if leaders.iter().any(|row| tail.is_contradicted_by_audit(row.number, row.entry.at)) {
+                return Ok(true);
+            }
+        }
         let mut cursor_id = Some(Box::default());
         while let Some((id, after)) = cursor_id.zip(tail.after()) {
             let tasks;
@@ -224,7 +234,7 @@ impl SurvivingHistory {
             // Read the newest first, because a schedule can have years of older attempts.
             let rest = format!(" AND run = {run} ORDER BY id DESC LIMIT {count}");
             let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
-            attempts.extend(self.query(sql, rows::attempt_brief).await?);
+            attempts.extend(self.query(sql, rows::timed_attempt).await?);
         }
         Ok((runs, attempts))
     }

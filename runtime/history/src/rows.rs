@@ -4,14 +4,16 @@ use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::spec::draft::keywords;
 use dtask_core::spec::{Profile, Recurrence, RecurrenceRule, RetryPolicy};
-use dtask_core::state::OwnPayload;
-use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::outbox::{self, AttemptRow, RunRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView, WaitView};
+use dtask_core::state::{AuditAction, AuditEntry, OwnPayload};
 use dtask_core::time::Timestamp;
+use serde::de::DeserializeOwned;
 use sqlx::{Error, Result};
 
-use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
+use super::keywords::{CAUSES, KEY_ACTOR, OUTCOMES, STATUSES, WAITS, value};
 use super::more::MoreColumn;
+use super::schedule_fields;
 use crate::read::{
     AuditRow, ChangeEvents, RejectedRow, RowKind, StatsQuery, StatsRow, TaskSummary,
 };
@@ -104,7 +106,14 @@ pub(super) fn attempt(row: &dyn Columns) -> Result<AttemptRow> {
     Ok(whole)
 }
 
-/// A row of `execution_logs` without its result and log tail.
+/// A row of `execution_logs` without its result and log tail, but with `ready_at`.
+pub(super) fn timed_attempt(row: &dyn Columns) -> Result<AttemptRow> {
+    let mut timed = attempt_brief(row)?;
+    timed.view.ready_at = if_selected(row.time("ready_at"))?;
+    Ok(timed)
+}
+
+/// A row of `execution_logs` without its result, log tail and `ready_at`.
 pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
     let run = RunNumber(number(row, "run")?);
     Ok(AttemptRow {
@@ -128,6 +137,7 @@ pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
                 None => None,
             },
             scheduled_for: time(row, "scheduled_for")?,
+            ready_at: None,
             opened_at: time(row, "opened_at")?,
             started_at: row.time("started_at")?,
             finished_at: row.time("finished_at")?,
@@ -246,7 +256,26 @@ pub(super) fn audit_entry(row: &dyn Columns) -> Result<AuditRow> {
         action: text(row, "act")?,
         target: text(row, "target")?,
         detail: text(row, "detail")?,
+        before: if_selected(schedule_fields::read(row, "before"))?,
+        after: if_selected(schedule_fields::read(row, "after"))?,
     })
+}
+
+/// A row of `dtask_audit` as the core wrote it. It fails for an action of a newer release.
+pub(super) fn typed_audit_entry(row: &dyn Columns) -> Result<outbox::AuditRow> {
+    let AuditRow { at, change, actor, action, target, detail, before, after } = audit_entry(row)?;
+    let by = if *actor == *KEY_ACTOR { Box::default() } else { actor };
+    let action = keyword(&action, "act", &AuditAction::ALL)?;
+    let entry = AuditEntry { at, by, action, target, detail, before, after };
+    Ok(outbox::AuditRow { number: change, entry })
+}
+
+/// Treats a column as NULL if the query left it out because the database is not migrated yet.
+fn if_selected<T>(value: Result<Option<T>>) -> Result<Option<T>> {
+    match value {
+        Err(Error::ColumnNotFound(_)) => Ok(None),
+        value => value,
+    }
 }
 
 fn wait(row: &dyn Columns) -> Result<Option<WaitView>> {
@@ -288,21 +317,21 @@ fn maybe_run(row: &dyn Columns, column: &str) -> Result<Option<RunNumber>> {
     }
 }
 
-fn required<T>(value: Option<T>, column: &str) -> Result<T> {
+pub(super) fn required<T>(value: Option<T>, column: &str) -> Result<T> {
     value.ok_or_else(|| unrecognized(column, "NULL"))
 }
 
 /// Reads a required number, and checks that it fits `T`.
-fn number<T: TryFrom<i64>>(row: &dyn Columns, column: &str) -> Result<T> {
+pub(super) fn number<T: TryFrom<i64>>(row: &dyn Columns, column: &str) -> Result<T> {
     let number = required(row.number(column)?, column)?;
     T::try_from(number).map_err(|_| unrecognized(column, &number.to_string()))
 }
 
-fn text(row: &dyn Columns, column: &str) -> Result<Box<str>> {
+pub(super) fn text(row: &dyn Columns, column: &str) -> Result<Box<str>> {
     required(row.text(column)?, column).map(Box::from)
 }
 
-fn time(row: &dyn Columns, column: &str) -> Result<Timestamp> {
+pub(super) fn time(row: &dyn Columns, column: &str) -> Result<Timestamp> {
     required(row.time(column)?, column)
 }
 
@@ -311,8 +340,17 @@ fn bytes(row: &dyn Columns, column: &str) -> Result<Bytes> {
 }
 
 fn choice<T: Copy>(row: &dyn Columns, column: &str, words: &[(&'static str, T)]) -> Result<T> {
-    let word = required(row.text(column)?, column)?;
+    keyword(required(row.text(column)?, column)?, column, words)
+}
+
+/// The value of a `word` that was read from `column`.
+pub(super) fn keyword<T: Copy>(word: &str, column: &str, words: &[(&'static str, T)]) -> Result<T> {
     value(words, word).ok_or_else(|| unrecognized(column, word))
+}
+
+pub(super) fn json<T: DeserializeOwned>(row: &dyn Columns, column: &str) -> Result<Option<T>> {
+    let parsed = row.text(column)?.map(serde_json::from_str).transpose();
+    parsed.map_err(|error| Error::ColumnDecode { index: column.into(), source: error.into() })
 }
 
 /// The error for a value that a newer release or an operator wrote.

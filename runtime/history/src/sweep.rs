@@ -1,7 +1,10 @@
 //! Deletes history that is older than its task's `retain`, in slices between batches (P17.9). The
-//! task's row is deleted last, so the next sweep finds whatever an interrupted one left.
+//! task's row is deleted last, so the next sweep finds whatever an interrupted one left. It also
+//! deletes the expired rows of `dtask_waits`.
 
 use dtask_core::time::Timestamp;
+
+use crate::read::WAITS_KEPT;
 
 /// Rows deleted per statement: the size of a batch, so that sweeping keeps up with writing.
 pub(super) const SLICE: i64 = 2_000;
@@ -29,6 +32,15 @@ pub(super) async fn slice<D: SweepBackend>(
     now: Timestamp,
     done: &mut i64,
 ) -> Result<bool, String> {
+    // The oldest go first, so that no wait row outlives the later row that ends it.
+    let expired = D::time_literal(now.plus_micros(-(WAITS_KEPT.as_micros() as i64)));
+    let waits = format!(
+        "DELETE FROM dtask_waits WHERE at < {expired} AND (at, change) IN (SELECT at, change \
+         FROM dtask_waits WHERE at < {expired} ORDER BY at, change LIMIT {SLICE})"
+    );
+    if database.delete(waits).await? >= SLICE {
+        return Ok(true);
+    }
     let retain = D::RETAIN;
     let with = format!("FROM tasks WHERE more IS NOT NULL AND {retain} IS NOT NULL AND {retain}");
     // A `retain` of 0 means forever, and `through` is never below 0.

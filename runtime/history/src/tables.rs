@@ -10,9 +10,9 @@ use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 
-use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS, actor, word};
-use super::more;
+use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS as WAIT_CODES, actor, word};
 use super::sql::signed;
+use super::{more, schedule_fields};
 
 /// The schema of a history table. `Display` writes its column list.
 pub(super) struct TableSchema {
@@ -152,6 +152,7 @@ pub(super) static ATTEMPTS: TableSchema = TableSchema {
         column("opened_at", Time),
         column("started_at", Time),
         column("finished_at", Time),
+        rare("ready_at", Time),
     ],
     newer: "excluded.change >= execution_logs.change",
 };
@@ -166,8 +167,23 @@ pub(super) static AUDIT: TableSchema = TableSchema {
         column("act", Text),
         column("target", Text),
         column("detail", Text),
+        rare("before", Text),
+        rare("after", Text),
     ],
     // Audit entries never change.
+    newer: "false",
+};
+
+pub(super) static WAITS: TableSchema = TableSchema {
+    name: "dtask_waits",
+    key: "at, change",
+    columns: &[
+        column("at", Time),
+        column("change", Number),
+        column("line", Text),
+        column("code", Text),
+        column("detail", Text),
+    ],
     newer: "false",
 };
 
@@ -183,8 +199,13 @@ impl TableSchema {
         self.names(|column| column.kind != Bytes)
     }
 
-    /// The columns that are not rare. Lists of runs select these, so they also work before the leader has
-    /// migrated the database.
+    /// The columns without blobs, and with the rare ones only if the database has been migrated.
+    pub(super) fn readable(&self, is_migrated: bool) -> String {
+        self.names(|column| column.kind != Bytes && (is_migrated || !column.rare))
+    }
+
+    /// The columns that are not rare. Reads of runs and attempts select these, so they also work
+    /// before the leader has migrated the database.
     pub(super) fn common(&self) -> String {
         self.names(|column| !column.rare)
     }
@@ -278,7 +299,7 @@ pub(super) fn task<'r>(row: &mut impl BindRow<'r>, task: &'r TaskRow, plain: boo
         match &view.wait {
             None => row.nulls(4),
             Some(wait) => row
-                .text(word(&WAITS, &wait.code))
+                .text(word(&WAIT_CODES, &wait.code))
                 .text(wait.message.as_str())
                 .time(wait.since)
                 .maybe_time(wait.until),
@@ -357,7 +378,7 @@ pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {
     row.bytes(&view.output).bytes(&view.tail).text(&view.error);
     row.maybe(view.exit_code.map(i64::from));
     row.time(view.scheduled_for).time(view.opened_at);
-    row.maybe_time(view.started_at).maybe_time(view.finished_at);
+    row.maybe_time(view.started_at).maybe_time(view.finished_at).maybe_time(view.ready_at);
 }
 
 pub(super) fn audit_entry<'r>(
@@ -366,4 +387,10 @@ pub(super) fn audit_entry<'r>(
 ) {
     row.time(entry.at).number(*number).text(actor(entry)).text(entry.action.name());
     row.text(&entry.target).text(&entry.detail);
+    for fields in [&entry.before, &entry.after] {
+        match fields.as_deref().and_then(schedule_fields::write) {
+            Some(json) => row.owned_text(json),
+            None => row.nulls(1),
+        };
+    }
 }

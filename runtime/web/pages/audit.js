@@ -20,6 +20,15 @@ const RANGES = [
   ['', 'All'],
 ];
 
+/** The actors that are not access tokens. */
+const RESERVED_ACTORS = new Map([
+  ['key', 'cluster key'],
+  ['-', 'no token'],
+]);
+
+/** @param {Entry} entry */
+const actor = (entry) => RESERVED_ACTORS.get(entry.actor) ?? plain(entry.actor);
+
 /** @param {Entry} entry */
 function target({ act, target: name }) {
   if (QUEUE_ACTIONS.includes(act)) return queueLink(name);
@@ -32,28 +41,17 @@ const row = (entry, at) =>
   html`<tr>
     <td class="moment">${when(entry.at, at)}</td>
     <td>
-      <a class="quiet" href=${withQuery(at, { actor: entry.actor })}
-        ><bdi>${entry.actor === 'key' ? 'cluster key' : plain(entry.actor)}</bdi></a
-      >
+      <a class="quiet" href=${withQuery(at, { actor: entry.actor })}><bdi>${actor(entry)}</bdi></a>
     </td>
     <td>${plain(entry.act.replaceAll('_', ' '))}</td>
     <td class="subject">${target(entry)}</td>
     <td class="grow whole reason"><bdi>${plain(entry.detail)}</bdi></td>
   </tr>`;
 
-const UNAUTHENTICATED = html`<div class="empty panel">
-  <h2>This cluster has no audit log</h2>
-  <p>
-    The audit log records which access token changed a task, a queue or another token. This cluster runs
-    without authentication, so it cannot identify its clients and records nothing.
-  </p>
-  <p>To enable authentication, create a cluster key, stop all nodes and start them with the key:</p>
-  <pre class="lines" tabindex="0">
-${'dtask cluster key cluster.key\ndtask serve --cluster-key cluster.key …'}</pre>
-  <p>
-    Then give each person and service its own token with <code>dtask token create NAME --role operate</code>.
-  </p>
-</div>`;
+const UNAUTHENTICATED = html`<p class="notice">
+  This cluster runs without authentication, so the log cannot show who made a change. To record that, start
+  the nodes with <code>--cluster-key</code> and give each person and service its own access token.
+</p>`;
 
 /** @param {At} at @param {Entry[]} entries */
 const fields = (at, entries) =>
@@ -76,7 +74,6 @@ export default {
     const { main, cluster } = at.got;
     if (!main) return head('Audit log');
     const open = cluster?.closed === false;
-    if (open && !main.entries.length) return html`${head('Audit log')}${UNAUTHENTICATED}`;
     const list = steady(at, 'rows', main.entries, (entry) => JSON.stringify(entry));
     const ranges = tabs(
       RANGES.map(([from, name]) => [withQuery(at, { from }), name]),
@@ -87,7 +84,7 @@ export default {
       <p class="hint">
         Changes to tasks, queues and access tokens, newest first. Submits of one-off tasks are not recorded.
       </p>
-      ${open ? html`<p class="notice">Authentication is off, so new changes are not recorded.</p>` : nothing}
+      ${open ? UNAUTHENTICATED : nothing}
       <div class="bar">${fields(at, main.entries)}${newer(list)}</div>
       ${partial(main)}
       ${

@@ -58,8 +58,11 @@ pub(super) fn lists(ui: &UiFixture) -> Result<()> {
     ui.go("/workers")?;
     filter(ui, "type", "mail.send")?;
     expect(ui, &texts(".workers .subject a"), &json!(["mailer"]))?;
-    ui.go("/audit")?;
+    sample_data::post(&ui.cluster, "/v1/queues/receipts/limit", &json!({"concurrency": 7}))?;
+    ui.go("/audit?target=receipts")?;
     ui.shows("without authentication")?;
+    let entry = json!(["no token", "concurrency none -> 7"]);
+    expect(ui, &texts(".audit a.quiet[href*=actor], .audit .reason"), &entry)?;
     ui.check_no_errors("filters")
 }
 

@@ -14,14 +14,15 @@ use crate::task::runs;
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  dtask audit nightly-report\n  dtask audit --actor ci --from -12h\n\n\
-        Only a secured cluster keeps an audit log. Submissions of one-off tasks are not recorded."
+        An update lists the old and new value of each changed field. Submissions of one-off tasks \
+        are not recorded. The actor is `-` if the cluster has no authentication or acted by itself."
 )]
 pub(crate) struct AuditArgs {
     /// Show only actions on this task id, queue name or access token name
     #[arg(value_name = "TARGET", default_value = "", hide_default_value = true)]
     target: String,
     /// Show only actions by the access token with this name; `key` selects actions authenticated
-    /// by the cluster key or the admin socket
+    /// by the cluster key or the admin socket, and `-` those without an authenticated client
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     #[arg(help_heading = "Filters")]
     actor: String,
@@ -67,13 +68,13 @@ impl AuditArgs {
             .await?;
         out.show(&list, |list| {
             let rows = list.entries.iter().map(|entry| {
-                let v1::AuditEntry { at, actor, act: entry, target, detail } = entry.clone();
+                let v1::AuditEntry { at, actor, act: entry, target, detail, .. } = entry.clone();
                 [tables::format_time(Some(at)), actor, entry, target, detail]
             });
             table(["AT", "ACTOR", "ACTION", "TARGET", "DETAIL"], rows)
         })?;
         if out.is_table() && list.entries.is_empty() {
-            out::note("note: no entries; only a cluster with a cluster key keeps an audit log");
+            out::note("note: no matching entries in the audit log");
         }
         runs::print_page_notes(out, list.partial, &list.next_page_token);
         Ok(())

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use dtask_core::id::Token;
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::state::AuditAction;
 use sqlx::postgres::PgArguments;
 use sqlx::{Error, Row as _};
 
@@ -10,13 +11,13 @@ use super::columns::{arguments, sqlstate};
 use super::pool::Pool;
 use super::url::PostgresUrl;
 use crate::read::{
-    BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery,
+    BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery, TimeWindow,
 };
 use crate::reader::{HistoryReader, QueryResult, ReadBackend};
 use crate::rows::Columns;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
-use crate::{overviews, queries};
+use crate::{overviews, queries, timeline};
 
 /// The SQLSTATE code for `untranslatable_character`.
 const UNTRANSLATABLE: &str = "22P05";
@@ -54,6 +55,12 @@ pub enum ExplainQuery {
     /// When an execution was opened: one step of a binary search by time.
     Opened(Token),
     Hours(StatsQuery),
+    /// The wait rows of a line.
+    Waits(Box<str>, TimeWindow),
+    /// The audit entries of a target with one action.
+    AuditAround(Box<str>, AuditAction, TimeWindow),
+    /// The attempts of a run, by task id, incarnation, run and latest attempt.
+    RunAttempts(Box<str>, u64, RunNumber, Token),
 }
 
 impl PostgresReader {
@@ -76,6 +83,13 @@ impl PostgresReader {
             ExplainQuery::Execution(token) => queries::execution(token),
             ExplainQuery::Opened(token) => queries::opened(token),
             ExplainQuery::Hours(query) => overviews::hours(&query, true),
+            ExplainQuery::Waits(line, window) => timeline::waits(&line, window),
+            ExplainQuery::AuditAround(target, action, window) => {
+                timeline::audit(&target, &[action], window, true, PostgresBackend::FILTER_STRATEGY)
+            }
+            ExplainQuery::RunAttempts(id, incarnation, run, latest) => {
+                timeline::run_attempts((&id, incarnation, run), Some(latest), 200, true)
+            }
         };
         statement.text.insert_str(0, "EXPLAIN (ANALYZE, BUFFERS) ");
         let line = |row: &dyn Columns| Ok(row.text("QUERY PLAN")?.unwrap_or_default().to_owned());

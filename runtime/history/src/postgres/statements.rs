@@ -18,7 +18,7 @@ use crate::changes::KEPT;
 use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
 use crate::sql::signed;
-use crate::tables::{self, ATTEMPTS, AUDIT, BindRow, ColumnType, RUNS, TASKS, TableSchema};
+use crate::tables::{self, ATTEMPTS, AUDIT, BindRow, ColumnType, RUNS, TASKS, TableSchema, WAITS};
 
 /// The most rows in one statement.
 const ROWS_MAX: usize = 1_000;
@@ -30,6 +30,7 @@ static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| statement(&TASKS));
 static UPSERT_RUNS: LazyLock<String> = LazyLock::new(|| statement(&RUNS));
 static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS));
 static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT));
+static INSERT_WAITS: LazyLock<String> = LazyLock::new(|| statement(&WAITS));
 
 fn statement(table: &TableSchema) -> String {
     let arrays = table.columns.iter().enumerate().map(|(index, column)| {
@@ -116,7 +117,7 @@ impl<'b> WritePlan<'b> {
         !(self.copied_tasks.is_empty() && self.copied_attempts.is_empty())
     }
 
-    /// Writes the batch's tasks, runs, attempts and audit entries.
+    /// Writes the batch's tasks, runs, attempts, audit entries and wait rows.
     pub(super) async fn write(&self, db: &mut PgSession) -> Result<()> {
         let runs = Vec::from_iter(&self.batch.runs);
         let audit_entries = Vec::from_iter(&self.batch.audit_entries);
@@ -125,7 +126,9 @@ impl<'b> WritePlan<'b> {
         upsert(db, &RUNS, &UPSERT_RUNS, &runs, tables::run).await?;
         copy::insert(db, &ATTEMPTS, &self.copied_attempts, tables::attempt).await?;
         upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, &self.upserted_attempts, tables::attempt).await?;
-        upsert(db, &AUDIT, &INSERT_AUDIT, &audit_entries, tables::audit_entry).await
+        upsert(db, &AUDIT, &INSERT_AUDIT, &audit_entries, tables::audit_entry).await?;
+        let waits = Vec::from_iter(&self.batch.waits);
+        upsert(db, &WAITS, &INSERT_WAITS, &waits, crate::waits::bind).await
     }
 }
 

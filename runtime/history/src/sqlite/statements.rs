@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRow, WaitRow};
 use rusqlite::Connection;
 
 use super::row::RowBinder;
@@ -11,13 +11,16 @@ use crate::changes::KEPT;
 use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
 use crate::sql::signed;
-use crate::tables::{self, ATTEMPTS, AUDIT, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema};
+use crate::tables::{
+    self, ATTEMPTS, AUDIT, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema, WAITS,
+};
 
 static UPSERT_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |_| true));
 static UPSERT_PLAIN_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |it| !it.rare));
 static UPSERT_RUN: LazyLock<String> = LazyLock::new(|| statement(&RUNS, |_| true));
 static UPSERT_ATTEMPT: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS, |_| true));
 static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT, |_| true));
+static INSERT_WAIT: LazyLock<String> = LazyLock::new(|| statement(&WAITS, |_| true));
 
 /// Builds an upsert that binds only the `given` columns. The others are NULL in `excluded`.
 fn statement(table: &TableSchema, given: fn(&ColumnSchema) -> bool) -> String {
@@ -74,6 +77,14 @@ pub(super) fn audit_entries(db: &Connection, rows: &[AuditRow]) -> rusqlite::Res
         return Ok(());
     }
     upsert(db, &INSERT_AUDIT, rows, tables::audit_entry)
+}
+
+/// Inserts wait rows, ignoring duplicates.
+pub(super) fn waits(db: &Connection, rows: &[WaitRow]) -> rusqlite::Result<()> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    upsert(db, &INSERT_WAIT, rows, crate::waits::bind)
 }
 
 pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result<()> {

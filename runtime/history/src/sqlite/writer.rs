@@ -164,6 +164,7 @@ fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result
     statements::runs(connection, &batch.runs)?;
     statements::attempts(connection, &batch.attempts)?;
     statements::audit_entries(connection, &batch.audit_entries)?;
+    statements::waits(connection, &batch.waits)?;
     stats::add_batch(connection, batch)?;
     spans::index_batch(connection, batch)
 }

@@ -10,6 +10,7 @@ mod pages;
 mod rejected;
 mod resends;
 mod sweeps;
+mod timeline;
 
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ pub(crate) use pages::*;
 pub(crate) use rejected::*;
 pub(crate) use resends::*;
 pub(crate) use sweeps::*;
+pub(crate) use timeline::*;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);
 
@@ -46,6 +48,8 @@ pub(crate) trait Backend: Sized + Send + 'static {
 
     /// Statements that make it reject tasks named `bad` and executions whose error is `bad`.
     const REJECT_BAD: [&'static str; 2];
+    /// The table that lists the applied migrations.
+    const MIGRATIONS_TABLE: &'static str;
     /// A statement that records a migration of a newer release.
     const NEWER_MIGRATION: &'static str;
 
@@ -89,6 +93,7 @@ impl<B: Backend> Database<B> {
             runs: Vec::new(),
             attempts: Vec::new(),
             audit_entries: Vec::new(),
+            waits: Vec::new(),
         }
     }
 

@@ -36,6 +36,7 @@ async fn store_next(writer: &mut PostgresWriter) -> u64 {
         runs: Vec::new(),
         attempts: vec![attempt(through)],
         audit_entries: Vec::new(),
+        waits: Vec::new(),
     };
     writer.store(&batch).await.expect("stored")
 }

@@ -18,6 +18,8 @@ mod postgres;
 mod rows;
 mod sqlite;
 #[cfg(feature = "real")]
+mod timeline;
+#[cfg(feature = "real")]
 mod tls;
 
 /// Generates one test of `$backend` for each named contract case.
@@ -69,6 +71,15 @@ macro_rules! contract_tests {
             change_events_are_ordered_and_the_oldest_expire
             sweep_deletes_only_expired_rows
             default_retention_spares_own_retentions_and_earlier_history
+            wait_rows_round_trip_and_are_stored_once
+            window_has_its_rows_and_one_on_each_side
+            audit_entries_keep_the_schedule_before_and_after
+            each_action_has_its_own_entries_next_to_the_window
+            attempts_of_a_run_have_their_ready_time
+            search_for_the_attempts_of_a_run_is_limited
+            wait_rows_expire_after_90_days
+            rejected_wait_row_is_a_gap_but_a_rejected_task_is_not
+            database_without_wait_rows_is_readable_and_migrates
             covers_waits_for_the_cursor
             closed_database_can_be_read_and_reopened
         }

@@ -57,6 +57,7 @@ impl Backend for PostgresDatabase {
         "ALTER TABLE tasks ADD CONSTRAINT bad_task CHECK (name <> 'bad')",
         "ALTER TABLE execution_logs ADD CONSTRAINT bad_execution CHECK (error <> 'bad')",
     ];
+    const MIGRATIONS_TABLE: &'static str = "dtask_migrations";
     const NEWER_MIGRATION: &'static str = "INSERT INTO dtask_migrations \
         (version, description, success, checksum, execution_time) \
         SELECT 9999, 'newer', success, checksum, 1 FROM dtask_migrations WHERE version = 1";
@@ -102,6 +103,7 @@ async fn dedicated_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBa
         runs: Vec::new(),
         attempts: (1..=3).map(attempt).collect(),
         audit_entries: Vec::new(),
+        waits: Vec::new(),
     };
     (server, url, writer, batch)
 }

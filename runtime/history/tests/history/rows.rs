@@ -103,6 +103,7 @@ pub(crate) fn attempt(number: u64) -> AttemptRow {
             error: "".into(),
             exit_code: Some(0),
             scheduled_for: at(1),
+            ready_at: None,
             opened_at: at(2),
             started_at: Some(at(3)),
             finished_at: Some(at(4)),

@@ -37,6 +37,7 @@ impl Backend for SqliteFile {
         "CREATE TRIGGER bad_execution BEFORE INSERT ON execution_logs WHEN new.error = 'bad' \
          BEGIN SELECT raise(ABORT, 'bad_execution'); END",
     ];
+    const MIGRATIONS_TABLE: &'static str = "_sqlx_migrations";
     const NEWER_MIGRATION: &'static str = "INSERT INTO _sqlx_migrations \
         (version, description, success, checksum, execution_time) \
         SELECT 9999, 'newer', success, checksum, 1 FROM _sqlx_migrations WHERE version = 1";

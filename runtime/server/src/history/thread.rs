@@ -358,6 +358,7 @@ mod tests {
             runs: Vec::new(),
             attempts: Vec::new(),
             audit_entries: Vec::new(),
+            waits: Vec::new(),
         })
     }
 

@@ -1,11 +1,14 @@
 //! Lists the audit log.
 
 use dtask_client::api::ApiError;
-use dtask_core::state::AuditAction;
+use dtask_core::spec::RecurrenceRule;
+use dtask_core::spec::text::{JsonString, format_duration_ms};
+use dtask_core::state::{AuditAction, ScheduleFields};
 use dtask_core::time::Timestamp;
 use dtask_history::read::{AuditQuery, AuditRow};
 use dtask_proto::v1;
 
+use crate::convert::views::schedule_fields;
 use crate::service::page::{PagePosition, cut};
 use crate::service::{Api, page};
 
@@ -59,12 +62,31 @@ impl Api {
 }
 
 fn view(row: AuditRow) -> v1::AuditEntry {
-    let AuditRow { at, change: _, actor, action, target, detail } = row;
+    let AuditRow { at, change: _, actor, action, target, detail, before, after } = row;
+    let detail = match before.as_deref() {
+        Some(deleted) if *action == *AuditAction::Delete.name() => describe_deleted(deleted),
+        Some(_) | None => dtask_core::stored_text::display_audit(&action, &detail).into_owned(),
+    };
     v1::AuditEntry {
         at: at.as_micros(),
         actor: actor.into(),
-        detail: dtask_core::stored_text::display_audit(&action, &detail).into_owned(),
+        detail,
         act: action.into(),
         target: target.into(),
+        before: before.map(|fields| schedule_fields(*fields)),
+        after: after.map(|fields| schedule_fields(*fields)),
     }
+}
+
+/// The detail of a deleted schedule, in the form of an update's detail.
+fn describe_deleted(schedule: &ScheduleFields) -> String {
+    let rule = match &schedule.recurrence.rule {
+        RecurrenceRule::Every { period_ms, .. } => {
+            format!("every {}", format_duration_ms(*period_ms))
+        }
+        RecurrenceRule::Cron { expr, zone, .. } => {
+            format!("cron_expr {}; timezone {}", JsonString(expr), JsonString(zone))
+        }
+    };
+    format!("revision {} had {rule}; queue {}", schedule.revision, JsonString(&schedule.queue))
 }
