@@ -148,7 +148,8 @@ impl ForecastArgs {
                 wanted.iter_mut().for_each(|task| model::hash_keys(&mut task.spec));
             }
         }
-        let baseline = if self.what_ifs.is_empty() { None } else { Some(model.to_engine()?) };
+        let has_changes = self.what_ifs.complete_baseline(&mut model);
+        let baseline = has_changes.then(|| model.to_engine()).transpose()?;
         // The backup, and not the cluster, says which tasks exist.
         let client = client.filter(|_| plan.backup.is_none());
         let changes = self.what_ifs.apply_files(&mut model, wanted, client).await?;

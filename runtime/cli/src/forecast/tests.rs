@@ -192,6 +192,17 @@ fn gate_refuses_to_pass_without_evidence() {
 }
 
 #[test]
+fn missing_duration_is_an_input_of_the_baseline_too() {
+    let model = MODEL.replace("w2, slots: 1", "w2, slots: 0").replace("  reindex: 1h\n", "");
+    let folder = Folder::with(&model);
+    let alone = folder.day("--duration reindex=1h --fail-on late>10m");
+    assert!(alone.baseline.is_none());
+    assert_eq!(violations(&alone)[0], ["report late>10m"]);
+    let compared = folder.day("--duration reindex=1h --slower 2");
+    assert_eq!(compared.baseline.map(|it| late(&it, "report")), Some(30 * MINUTE));
+}
+
+#[test]
 fn trials_give_a_median_and_a_worst_value_and_repeat_exactly() {
     let durations = "reindex: [40m, 40m, 40m, 40m, 2h]";
     let folder = Folder::with(

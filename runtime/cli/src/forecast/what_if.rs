@@ -15,7 +15,7 @@ use dtask_proto::v1;
 use dtask_server::convert::spec::new_task;
 use dtask_server::convert::views;
 
-use super::model::{self, Model, Queue, Task};
+use super::model::{self, Model, Queue, Task, owner_of};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::files::declared::Declared;
@@ -80,9 +80,22 @@ fn permille(text: &str) -> Result<u32, String> {
 }
 
 impl WhatIfs {
-    pub(super) fn is_empty(&self) -> bool {
-        let has_lists = self.file.len() + self.slots.len() + self.limit.len() + self.duration.len();
-        has_lists == 0 && self.slower.is_none()
+    /// Gives the baseline the durations that it lacks, so that it does not rest on a guess. Returns
+    /// whether any option remains that changes it.
+    pub(super) fn complete_baseline(&self, model: &mut Model) -> bool {
+        let mut changes = self.file.len() + self.slots.len() + self.limit.len();
+        for (name, duration) in &self.duration {
+            let mut rows = model.durations.keys().map(|row| &**row);
+            let mut arrivals = model.arrivals.iter().filter(|it| !it.attempts.is_empty());
+            if rows.any(|row| row == name || owner_of(row) == name || row == owner_of(name))
+                || arrivals.any(|arrival| model.templates[arrival.template].id == *name)
+            {
+                changes += 1;
+            } else {
+                set_duration(model, name, *duration);
+            }
+        }
+        changes > 0 || self.slower.is_some()
     }
 
     /// Reads the task files, before any slow work.
@@ -184,15 +197,17 @@ impl WhatIfs {
             if !name.starts_with('*') || !model.tasks.iter().any(|task| task.in_backup) {
                 check_name("--duration", "task", name, row_names(model))?;
             }
-            model.durations.retain(|row, _| model::owner_of(row) != name);
-            let sample = Sample { duration: *duration, outcome: Outcome::Succeeded };
-            model.durations.insert(name.as_str().into(), vec![sample]);
-            let arrivals = model.arrivals.iter_mut();
-            let own = arrivals.filter(|arrival| model.templates[arrival.template].id == *name);
-            own.for_each(|arrival| arrival.attempts.clear());
+            set_duration(model, name, *duration);
         }
         Ok(())
     }
+}
+
+fn set_duration(model: &mut Model, name: &str, duration: Duration) {
+    model.durations.retain(|row, _| owner_of(row) != name);
+    model.durations.insert(name.into(), vec![Sample { duration, outcome: Outcome::Succeeded }]);
+    let own = model.arrivals.iter_mut().filter(|it| model.templates[it.template].id == name);
+    own.for_each(|arrival| arrival.attempts.clear());
 }
 
 /// A task of the model as the cluster would return it.
