@@ -36,10 +36,10 @@ function timeline(spans, at) {
       >
       <span class="right">${span(length(it))}</span>
       <code class=${color(it)}>${it.code}</code>
-      <p><bdi>${plain(it.message)}</bdi> ${it.tasks.map((id) => html`${taskLink({ id })} `)}</p>
+      <p><bdi>${plain(it.message)}</bdi> ${it.tasks.map((id) => html` · ${taskLink({ id })}`)}</p>
     </li>`;
   return html`<svg aria-hidden="true">${spans.map(rect)}</svg>
-    <ol aria-label="Periods of the run">
+    <ol tabindex="0" aria-label="Periods of the run">
       ${spans.map(item)}
     </ol>`;
 }

@@ -130,13 +130,14 @@ fn wait_for_slots_names_the_tasks_that_held_them() -> Result<()> {
 fn scoped_token_sees_causes_but_no_actors_or_other_tasks() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let file = |name: &str| cluster.folder().join(name).display().to_string();
-    let [key, ops, team, shop] = ["key", "ops", "team", "shop"].map(file);
+    let [key, worker, ops, team, shop] = ["key", "worker", "ops", "team", "shop"].map(file);
     ensure!(dtask().args(["cluster", "key", &key]).output()?.status.success(), "no key was made");
-    let args = vec!["--cluster-key".to_owned(), key.clone()];
-    cluster.options(1).args.clone_from(&args);
+    cluster.options(1).args = vec!["--cluster-key".to_owned(), key.clone()];
     cluster.start_all()?;
-    cluster.start_worker_at("w1", 1, ProcessOptions { args, ..ProcessOptions::default() })?;
     let admin = Cli::new(&cluster, &["--cluster-key", &key]);
+    admin.ok(&format!("token create w1 --role worker --type exec --out {worker}"))?;
+    let args = vec!["--access".to_owned(), worker];
+    cluster.start_worker_at("w1", 1, ProcessOptions { args, ..ProcessOptions::default() })?;
     admin.ok(&format!("token create night-shift --role operate --out {ops}"))?;
     admin.ok(&format!("token create team --role read --queue shop/reports --out {team}"))?;
     admin.ok(&format!("token create shop --role read --namespace shop --out {shop}"))?;
@@ -145,7 +146,7 @@ fn scoped_token_sees_causes_but_no_actors_or_other_tasks() -> Result<()> {
 
     let ops = Cli::new(&cluster, &["--access", &ops, "--namespace", "shop"]);
     ops.ok("queue pause reports --note db+upgrade")?;
-    ops.ok("submit --id report --queue reports -- true")?;
+    admin.ok("--namespace shop submit --id report --queue reports -- true")?;
     let paused =
         ops.until("why report", |it| span(it, "paused_queue")["actor"] == "night-shift")?;
     ensure!(text(&span(&paused, "paused_queue")["message"]).contains("db upgrade"), "{paused:#}");
@@ -254,7 +255,10 @@ fn wrong_questions_are_refused_and_no_database_is_partial() -> Result<()> {
     let answer = cli.json("why photo --at now")?;
     ensure!(answer["partial"] == true && answer["run"]["run"] == 1, "{answer:#}");
     let table = cli.ok("why photo")?;
-    ensure!(table.contains("no_worker_for_type") && table.contains("may be incomplete"), "{table}");
+    ensure!(
+        table.contains("is waiting for a worker") && table.contains("may be incomplete"),
+        "{table}"
+    );
     Ok(())
 }
 

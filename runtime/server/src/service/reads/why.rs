@@ -10,7 +10,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::text::parse_time;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
-use dtask_core::state::view::{RunView, TaskStatus, TaskView};
+use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, OwnPayload};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{self, Answer, Code, Question, Select, Source, Span, WhyError, Window};
@@ -73,7 +73,11 @@ impl Api {
     /// The task with its runs and attempts in memory, and with the leader's reason if it waits.
     async fn task_to_explain(&self, id: &str, stale: bool) -> Result<LiveTask, ApiError> {
         let Some(mut live) = self.live(id, stale).await? else {
-            let task = self.stored(id).await?;
+            let mut task = self.stored(id).await?;
+            // A stored `last_run` has no times. Only a one-off task's first run has no row with them.
+            if task.last_run.take().is_some_and(|run| run.cause == RunCause::Submit) {
+                task.last_run = self.only_run(id).await?;
+            }
             return Ok(LiveTask { task, runs: Vec::new(), attempts: Vec::new() });
         };
         if live.task.status == TaskStatus::Ready && live.task.wait.is_none() && !stale {
