@@ -94,7 +94,7 @@ pub(crate) fn repair_header(
 ) {
     let len = segment.len() as u64;
     segment[..8].copy_from_slice(b"DTASKLOG");
-    put(segment, 8, &1_u32.to_le_bytes());
+    put(segment, 8, &2_u32.to_le_bytes());
     put(segment, 24, &number.to_le_bytes());
     put(segment, 72, &len.to_le_bytes());
     if link {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::log::{DataFile, KeptLog};
+use dtask_core::log::{DataFile, KeptLog, Recovered};
 use dtask_core::rng::Rng;
 use dtask_core::state::State;
 use dtask_explain::replay::{Range, Replay, ReplayError, ReplayOptions};
@@ -21,17 +21,18 @@ type Files<'a> = BTreeMap<DataFile, &'a [u8]>;
 impl World {
     /// S80, at the end of a run. Logs that the simulator has corrupted on purpose are left out.
     pub(super) fn s80_replay_matches_the_log(&mut self) -> Verdict {
-        if !self.config.seed.is_multiple_of(SEEDS_PER_CHECK) {
+        // The choice is random, because the seed's remainder selects the profile.
+        let mut rng = Rng::new(self.config.seed).fork("kept log");
+        if !rng.chance(1, SEEDS_PER_CHECK) {
             return Ok(());
         }
-        let mut rng = Rng::new(self.config.seed).fork("kept log");
         for who in 0..self.nodes.len() {
             if self.nodes[who].is_corrupt || self.may_have_diverged(who) {
                 continue;
             }
-            let commit = self.find_log(who)?.map_or(0, |log| log.recovered.hard_state.commit);
-            if commit > 0 {
-                for probe in self.check_replay(who, commit, &mut rng)? {
+            let log = self.find_log(who)?.map(|log| log.recovered);
+            if let Some(log) = log.filter(|log| log.hard_state.commit > 0) {
+                for probe in self.check_replay(who, &log, &mut rng)? {
                     self.probes.hit(probe);
                 }
             }
@@ -39,15 +40,15 @@ impl World {
         Ok(())
     }
 
-    /// Replays all files of a node whose log is committed through `commit`, and then the files that
-    /// remain under a random size limit.
+    /// Replays all files of a node whose live files hold `log`, and then the files that remain
+    /// under a random size limit.
     fn check_replay(
         &self,
         who: usize,
-        commit: u64,
+        log: &Recovered,
         rng: &mut Rng,
     ) -> Result<Vec<Probe>, Violation> {
-        let (disk, node) = (&self.nodes[who].disk, who + 1);
+        let (disk, node, commit) = (&self.nodes[who].disk, who + 1, log.hard_state.commit);
         let live = disk.names().filter_map(|name| Some((DataFile::parse(name)?, disk.read(name)?)));
         let (live, mut kept): (Files<'_>, Files<'_>) = (live.collect(), disk.kept().collect());
 
@@ -58,6 +59,10 @@ impl World {
             let is_excused = first.index == 0
                 || reached >= commit
                 || disk.received.iter().any(|index| (reached + 1..=first.index).contains(index));
+            if !is_excused && first == last {
+                // The node saved a leader's snapshot and did not install it.
+                continue;
+            }
             hold!("S80", is_excused, "node {node} lost entries {} to {}", reached + 1, first.index);
             reached = last.index;
         }
@@ -82,7 +87,13 @@ impl World {
 
         // Pruning removes a prefix of the states, up to the oldest remaining snapshot at most.
         let pruned = self.replay(who, &live, &kept)?;
-        let start = pruned.first().map_or(0, |range| range.first.index);
+        let oldest = kept.keys().find_map(|file| match file {
+            DataFile::Snapshot(index) => Some(*index),
+            DataFile::Segment(_) | DataFile::SegmentTemp(_) | DataFile::SnapshotTemp(_) => None,
+        });
+        let is_whole = pruned.first().is_some_and(|range| range.first.index == 0);
+        let current = log.meta.as_ref().map_or(0, |meta| meta.index);
+        let start = if is_whole { 0 } else { oldest.unwrap_or(current) };
         let from_start = |ranges: &[Range]| -> Vec<(u64, u64)> {
             let rest = ranges.iter().filter(|range| range.last.index >= start);
             rest.map(|range| (range.first.index.max(start), range.last.index)).collect()

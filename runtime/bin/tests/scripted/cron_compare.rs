@@ -1,5 +1,5 @@
 //! Tests of `dtask cron compare` against a node with another time zone database. The node reads one
-//! zone's name as another zone, whose rules for 2024 stand in for the other database.
+//! zone's name as another zone, whose past rules stand in for the other database.
 
 use std::net::TcpListener;
 
@@ -90,8 +90,6 @@ impl OtherDatabase {
     }
 }
 
-const COMPARE: [&str; 4] = ["cron", "compare", "--from", "2024-01-10T00:00:00Z"];
-
 fn schedule(expr: &str, zone: &str) -> v1::Task {
     let (id, cron_expr, timezone) = ("job".into(), Some(expr.into()), zone.into());
     v1::Task { id, cron_expr, timezone, ..v1::Task::default() }
@@ -99,8 +97,13 @@ fn schedule(expr: &str, zone: &str) -> v1::Task {
 
 /// The change of one schedule, if the node has `rules` for its zone. `Null` if there is none.
 fn change(zone: &'static str, rules: &'static str, task: v1::Task) -> Value {
+    change_in("2024", zone, rules, task)
+}
+
+fn change_in(year: &str, zone: &'static str, rules: &'static str, task: v1::Task) -> Value {
     let server = OtherDatabase { zone, rules }.start(vec![task]);
-    let output = dtask(&server, &[&COMPARE[..], &["-o", "json"]].concat());
+    let from = format!("--from={year}-01-10T00:00:00Z");
+    let output = dtask(&server, &["cron", "compare", &from, "--limit=10000", "-o", "json"]);
     let errors = String::from_utf8_lossy(&output.stderr);
     let report: Value = serde_json::from_slice(&output.stdout).expect(&errors);
     assert_eq!(report["differing_timezones"], json!([zone]));
@@ -113,7 +116,8 @@ fn change(zone: &'static str, rules: &'static str, task: v1::Task) -> Value {
 #[track_caller]
 fn assert_moves(expr: &str, zones: [&'static str; 2], times: [&str; 2]) {
     for (own, other) in [(0, 1), (1, 0)] {
-        let change = change(zones[own], zones[other], schedule(expr, zones[own]));
+        let change =
+            change_in(&times[1][..4], zones[own], zones[other], schedule(expr, zones[own]));
         assert_eq!([&change["this_binary"], &change["cluster"]], [times[own], times[other]]);
     }
 }
@@ -126,10 +130,10 @@ fn changed_offset_moves_the_next_fire_time() {
 
 #[test]
 fn changed_transition_hour_is_found() {
-    // The offsets are equal at every noon and midnight. Athens changes at 03:00, Chisinau at 02:00.
+    // The offsets are equal at every noon and midnight. Athens changed at 03:00, Chisinau at 02:00.
     let zones = ["Europe/Athens", "Europe/Chisinau"];
-    assert_moves("30 2 * * *", zones, ["2024-03-31T02:30:00+02:00", "2024-03-31T03:00:00+03:00"]);
-    assert_eq!(change(zones[0], zones[1], schedule("0 9 * * *", zones[0])), Value::Null);
+    assert_moves("30 2 * * *", zones, ["2019-03-31T02:30:00+02:00", "2019-03-31T03:00:00+03:00"]);
+    assert_eq!(change_in("2019", zones[0], zones[1], schedule("0 9 * * *", zones[0])), Value::Null);
 }
 
 #[test]
@@ -141,14 +145,14 @@ fn temporary_offset_is_found() {
 
 #[test]
 fn frequent_schedule_is_compared_across_pages() {
-    // Every 5 minutes is the same in both zones, until February ends.
+    // Every 20 minutes is the same in both zones, until February ends.
     let times = ["2025-01-01T00:00:00+01:00", "2024-02-29T23:00:00+00:00"];
-    assert_moves("*/5 * * 1,2 *", ["Europe/Paris", "Europe/London"], times);
+    assert_moves("*/20 * * 1,2 *", ["Europe/Paris", "Europe/London"], times);
     let change = |expr| change("Europe/Paris", "Europe/London", schedule(expr, "Europe/Paris"));
-    assert_eq!(change("*/30 * * * *"), Value::Null);
+    assert_eq!(change("0 * * * *"), Value::Null);
     let undetermined = change("* * * * * *");
     assert_eq!(undetermined["change"], "undetermined");
-    assert_eq!(undetermined["equal_until"], "2024-01-16T07:00:00+01:00");
+    assert_eq!(undetermined["equal_until"], "2024-01-10T03:46:40+01:00");
 }
 
 #[test]
@@ -173,12 +177,12 @@ fn table_lists_moved_and_unsupported_schedules_only() {
     let named = |id: &str, expr, zone| v1::Task { id: id.into(), ..schedule(expr, zone) };
     let server = OtherDatabase { zone: "Europe/Paris", rules: "Europe/London" }.start(vec![
         named("report", "30 2 * * *", "Europe/Paris"),
-        named("hourly", "0 * * * *", "Europe/Paris"),
+        v1::Task { ends_at: Some(0), ..named("ended", "0 9 * * *", "Europe/Paris") },
         named("tokyo", "30 2 * * *", "Asia/Tokyo"),
         named("mars", "0 0 * * *", "Mars/Base"),
         v1::Task { cron_expr: None, ..named("interval", "", "UTC") },
     ]);
-    let output = dtask(&server, &COMPARE);
+    let output = dtask(&server, &["cron", "compare", "--from=2024-01-10T00:00:00Z"]);
     let text = String::from_utf8_lossy(&output.stdout);
     let (head, rest) = text.split_once('\n').expect("several lines");
     assert!(head.starts_with("compared 4 cron schedules in 3 time zones"), "{text}");

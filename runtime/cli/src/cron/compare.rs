@@ -31,8 +31,6 @@ const DAY: i64 = 86_400 * SECOND;
 const DAYS_COMPARED: i64 = 366;
 /// The most fire times that `ExplainCron` returns.
 const PAGE: u32 = 1_000;
-/// The most requests for one schedule. They cover a whole year of a schedule that fires each minute.
-const PAGES_MAX: usize = 540;
 
 /// `dtask cron compare`
 #[derive(Args, Debug)]
@@ -45,6 +43,11 @@ pub(crate) struct CompareArgs {
     /// Compare fire times after this time, such as 2026-03-01T09:00:00Z or +30d (default: now)
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     from: Option<String>,
+    /// Maximum number of fire times to compare for each schedule, rounded up to a multiple of 1000.
+    /// The default covers a schedule that fires every minute
+    #[arg(long, value_name = "N", default_value_t = 540_000)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
 }
 
 /// The output of `dtask cron compare`.
@@ -78,7 +81,7 @@ enum Change {
     Moved { cluster: Option<String>, this_binary: Option<String> },
     /// This binary cannot evaluate the schedule, usually because it does not know the zone.
     Unsupported { error: String },
-    /// The schedule fires too often to compare it to the end. It is unchanged until this time.
+    /// The schedule has more fire times than `--limit`. It is unchanged until this time.
     Undetermined { equal_until: String },
 }
 
@@ -114,7 +117,9 @@ impl CompareArgs {
             };
             let Some(period) = period else { continue };
             comparison.differing_timezones.push(name);
-            comparison.changes.extend(changed_schedules(&node, schedules, &period).await?);
+            comparison
+                .changes
+                .extend(changed_schedules(&node, schedules, &period, self.limit).await?);
         }
         out.show(&comparison, Comparison::text)?;
         match comparison.changes.is_empty() {
@@ -143,9 +148,10 @@ impl Comparison {
             let (cluster, own) = match it.change.clone() {
                 Change::Moved { cluster, this_binary } => (cluster, this_binary),
                 Change::Unsupported { error } => (None, Some(error)),
-                Change::Undetermined { equal_until } => {
-                    (None, Some(format!("too frequent to compare after {equal_until}")))
-                }
+                Change::Undetermined { equal_until } => (
+                    None,
+                    Some(format!("equal until {equal_until}; raise --limit to compare more")),
+                ),
             };
             let [cluster, own] = [cluster, own].map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
             [it.id.clone(), it.cron_expr.clone(), it.timezone.clone(), cluster, own]
@@ -197,6 +203,7 @@ async fn changed_schedules(
     node: &Client,
     mut schedules: Vec<v1::Task>,
     period: &RangeInclusive<i64>,
+    limit: u32,
 ) -> Result<Vec<ChangedSchedule>, Failure> {
     schedules.sort_by(|a, b| a.id.cmp(&b.id));
     let (mut known, mut changed) = (BTreeMap::new(), Vec::new());
@@ -205,7 +212,7 @@ async fn changed_schedules(
         let change = match known.entry((expr, policies, task.starts_at, task.ends_at, &task.except))
         {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(first_change(node, task, period).await?),
+            Entry::Vacant(entry) => entry.insert(first_change(node, task, period, limit).await?),
         };
         changed.extend(change.clone().map(|change| ChangedSchedule {
             id: task.id.clone(),
@@ -222,6 +229,7 @@ async fn first_change(
     node: &Client,
     task: &v1::Task,
     period: &RangeInclusive<i64>,
+    limit: u32,
 ) -> Result<Option<Change>, Failure> {
     let (gap, fold) = dst_policies(task.dst_gap, task.dst_fold)?;
     let calendar = match CronUnion::parse(task.cron_expr(), &task.timezone, gap, fold) {
@@ -235,7 +243,7 @@ async fn first_change(
     // `equal` is the last fire time of both sides, and `listed` the last one that the node returned.
     let mut equal = task.starts_at.map_or(*period.start(), |at| (at - 1).max(*period.start()));
     let mut listed = equal;
-    for _ in 0..PAGES_MAX {
+    for _ in 0..limit.div_ceil(PAGE) {
         let (dst_gap, dst_fold) = (task.dst_gap, task.dst_fold);
         let ask = request(task.cron_expr(), &task.timezone, listed, PAGE);
         let page = fires(node, v1::ExplainCronRequest { dst_gap, dst_fold, ..ask }).await?;
