@@ -78,8 +78,9 @@ fn deleted_task_is_shown_and_restored_beside_a_running_node() -> Result<()> {
     let data = restored.data(1).display().to_string();
     run(folder, &format!("cluster restore past.dtask --data {data} --history none"), 0)?;
     restored.start_all()?;
-    restored.leader()?;
-    let again: Value = serde_json::from_str(&client(&restored, "task get report -o json")?)?;
+    let again = restored.until("the task is readable", Duration::from_secs(30), |restored| {
+        Ok(restored.http(1, "/v1/tasks/report").ok())
+    })?;
     ensure!(again["name"] == "MARKER" && again["paused"] == before["paused"], "{again}");
     client(&restored, "cluster backup third.dtask")?;
     ensure!(json_of(folder, &format!("replay {data}"))?["findings"] == json!([]));

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use dtask_core::id::{InstanceId, RecordRef};
 use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{Applied, Command, Patch, Refusal, Start, State};
+use dtask_core::state::{Applied, Command, Patch, Refusal, Start, State, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::Step;
@@ -60,7 +60,7 @@ impl Step<'_> {
             })
             .collect();
         if events.is_empty() {
-            events.push(TraceEvent::new(if entry.conf_change { "membership" } else { "tick" }));
+            events.push(TraceEvent::new(if entry.conf_change { "membership" } else { "empty" }));
         }
         events.extend(changes.spawned.iter().map(|it| TraceEvent::new("spawned").of(*it, state)));
         events.extend(changes.opened.iter().map(|(token, run, worker)| {
@@ -68,8 +68,8 @@ impl Step<'_> {
             event.number("token", token.0).worker(*worker, state)
         }));
         events.extend(changes.finished.iter().map(|it| {
-            let event = TraceEvent::new("finished").of(it.task, state);
-            event.number("run", it.run.0).constant("status", it.status.name())
+            let event = TraceEvent::new("finished").of_run(it.target, state);
+            event.constant("status", it.status.name())
         }));
         events
     }
@@ -159,7 +159,12 @@ fn describe(command: &Command<'_>, state: &State) -> TraceEvent {
         Command::Claim { .. } => event("claim_request"),
         Command::Settings(_) => event("settings"),
         Command::OnBehalfOf(_) => event("caller"),
-        Command::Observe(_) => event("observe"),
+        Command::Observe(it) => match it.event {
+            WaitEvent::Line { .. } => event("wait_reason"),
+            WaitEvent::Leader { node, overdue_since, .. } => {
+                event("leader").number("node", node.0).time("overdue_since", overdue_since)
+            }
+        },
     }
 }
 

@@ -73,12 +73,12 @@ impl ReplayArgs {
             out::note(&show::summary(replay.report()));
         } else if let Some(id) = &self.task {
             show_task(&mut replay, id, out)?;
-            note_findings(replay.report());
+            note_problems(replay.report());
         } else {
             drive(&mut replay, true, |_| Ok(()))?;
             if self.at.is_some() {
                 show::state(replay.state().ok_or(ReplayError::NoStart)?, out)?;
-                note_findings(replay.report());
+                note_problems(replay.report());
             } else {
                 show::report(replay.report(), out)?;
             }
@@ -197,7 +197,7 @@ fn write_backup(mut replay: Replay<'_>, file: &Path, out: &Printer) -> Result<()
     let writer = BackupWriter::new(file).map_err(|why| Failure::usage(format!("--out: {why}")))?;
     drive(&mut replay, true, |_| Ok(()))?;
     let report = replay.report().clone();
-    note_findings(&report);
+    note_problems(&report);
     if report.digests_different + report.consistency_failures > 0 {
         let why = "no backup was written, because the replayed state may be wrong";
         let hint = "use the version of DTask that wrote the log, or another node's directory";
@@ -210,8 +210,9 @@ fn write_backup(mut replay: Replay<'_>, file: &Path, out: &Printer) -> Result<()
     exit_status(&report)
 }
 
-fn note_findings(report: &Report) {
-    if !report.findings.is_empty() {
+/// Prints the summary if there is a difference, or if the replay could not reach the log's end.
+fn note_problems(report: &Report) {
+    if !report.findings.is_empty() || report.unreachable > 0 {
         out::note(&show::summary(report));
     }
 }
