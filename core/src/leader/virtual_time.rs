@@ -25,9 +25,10 @@ impl Leader {
         }
     }
 
-    /// When the next timer or fire time is due, or a rate limit allows the next start.
+    /// When the next timer or fire time is due, or the time alone may allow another start.
     pub fn next_wall_time(&self, state: &State) -> Option<Timestamp> {
-        self.next_due(state).into_iter().chain(self.dispatcher.next_start()).min()
+        let dispatch = [self.dispatcher.next_start(), self.dispatcher.next_clearing()];
+        dispatch.into_iter().flatten().chain(self.next_due(state)).min()
     }
 
     /// Why a run waits, or `None` if it is running or has finished.

@@ -43,7 +43,7 @@ impl Leader {
             classes.filter(|it| it.class != class && it.needs.extra_slots > 0).collect()
         });
         // A worker keeps its free slots for a run that needs more of them.
-        let is_kept = |worker: &WorkerSession| {
+        let may_be_kept = |worker: &WorkerSession| {
             large
                 .iter()
                 .any(|it| sessions.serves(worker, it.queue, it.kind) && worker.meets(it.needs))
@@ -51,9 +51,12 @@ impl Leader {
         let mut reason = LineReason::new(code);
         for worker in sessions.serving(queue, kind).filter(|it| it.meets(needs)) {
             let free = sessions.free_slots(now.mono, worker);
-            if free >= needs.slots() && !is_kept(worker) {
+            if free >= needs.slots() {
                 // The plan may have used up the rest of the queue's capacity.
-                return state.restriction(queue, runs, at);
+                let restriction = state.restriction(queue, runs, at);
+                if restriction.is_some() || !may_be_kept(worker) {
+                    return restriction;
+                }
             }
             reason.used = reason.used.saturating_add(worker.hello.slots - free);
             reason.limit = reason.limit.saturating_add(worker.hello.slots);

@@ -159,7 +159,10 @@ impl Comparison<'_> {
         for open in open.iter().filter(|open| open.outcome.is_none()) {
             let attempt = attempts.iter().find(|attempt| attempt.token == open.token);
             hold!("S45", attempt.is_some(), "{id} has lost its open attempt {open:?}");
-            attempt.map_or(Ok(()), |it| same_attempt(known, open, it))?;
+            // A backup from before the upgrade is restored at level 1, which has no such field.
+            let ready_at = open.ready_at.filter(|_| restored.level() >= LEVEL_2);
+            let open = AttemptView { ready_at, ..open.clone() };
+            attempt.map_or(Ok(()), |it| same_attempt(known, &open, it))?;
         }
         Ok(())
     }
