@@ -99,10 +99,16 @@ pub fn compare(seed: u64) -> Result<Vec<FinishedRun>, Violation> {
     predicted.sort();
 
     let (actual, figures) = world.recorded_runs();
-    let differs = |index: &usize| predicted.get(*index) != actual.get(*index);
-    let first = (0..predicted.len().max(actual.len())).find(differs);
-    let pair = first.map(|index| (predicted.get(index), actual.get(index)));
-    hold!("S83", pair.is_none(), "the forecast and the cluster first differ in {pair:?}");
+    let extra = |runs: &[FinishedRun], others: &[FinishedRun]| -> Vec<FinishedRun> {
+        runs.iter().filter(|run| !others.contains(run)).take(3).cloned().collect()
+    };
+    hold!(
+        "S83",
+        predicted == actual,
+        "the forecast has {:?}, but the cluster has {:?}",
+        extra(&predicted, &actual),
+        extra(&actual, &predicted)
+    );
     let ticks = |span: Duration| span.as_micros() as i64 / TICK;
     for (key, actual) in &figures {
         let predicted = trial.tasks.get(&**key).map(|task| Figures {

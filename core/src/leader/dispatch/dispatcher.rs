@@ -111,6 +111,12 @@ impl Dispatcher {
         self.next_start
     }
 
+    /// When another worker is kept clear for a large run, which may free slots for other runs. A
+    /// node needs no deadline for this, because it plans at every Raft tick.
+    pub(in crate::leader) const fn next_clearing(&self) -> Option<Timestamp> {
+        self.planner.next_clearing
+    }
+
     /// Keeps slots for the runs whose timers are due. The turn's first entry makes these runs ready
     /// before it applies any command. Otherwise a new task could take the last free slot just
     /// before an urgent run wakes, and the urgent run would wait for the whole task.

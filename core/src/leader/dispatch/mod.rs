@@ -54,6 +54,8 @@ pub struct Planner {
     pools: Pools,
     classes: ClassIndex,
     withheld: Withheld,
+    /// When the latest pairing would keep another worker clear for a large run (P17.8).
+    next_clearing: Option<Timestamp>,
 }
 
 /// The slots that runs which do not exist yet may not take in this plan (P2.2).

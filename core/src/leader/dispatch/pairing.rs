@@ -7,6 +7,7 @@ use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::ops::Bound::{Excluded, Unbounded};
+use core::time::Duration;
 
 use super::classes::ClassIndex;
 use super::eligible::WorkerSource;
@@ -41,6 +42,7 @@ struct Plan<'a> {
     /// The last awake pool that was added to `unmerged`, with its first class.
     last_reached: Option<(Rank, PoolId)>,
     pairings: Vec<Pairing>,
+    next_clearing: &'a mut Option<Timestamp>,
 }
 
 impl Planner {
@@ -52,6 +54,7 @@ impl Planner {
         sessions: &Sessions,
         max: usize,
     ) -> Vec<Pairing> {
+        self.next_clearing = None;
         if self.is_full() || self.is_building() || state.pause_of("").is_some() {
             return Vec::new();
         }
@@ -66,6 +69,7 @@ impl Planner {
             unmerged: BinaryHeap::new(),
             last_reached: None,
             pairings: Vec::new(),
+            next_clearing: &mut self.next_clearing,
         };
         plan.start_owed();
         plan.reach_next_pool();
@@ -177,6 +181,8 @@ impl Plan<'_> {
             return best;
         }
         let turn = (1 + self.at.since(next.run.since).as_secs() / CLEARING_SECONDS).ilog2();
+        let ends = next.run.since + Duration::from_secs(CLEARING_SECONDS * ((2 << turn) - 1));
+        *self.next_clearing = Some(self.next_clearing.map_or(ends, |other| other.min(ends)));
         let route = &self.routes[self.pools[next.pool].route];
         let source = WorkerSource { route, slots: self.slots, sessions: self.sessions };
         let cleared = self.pools.workers_of(next.pool).in_turn(turn as usize, source)?;

@@ -139,8 +139,11 @@ fn task<'a>(rng: &mut Rng, id: &'a str) -> TaskDraft<'a> {
         run_timeout_ms: Some(pick(rng, &[6_300, 9_700, 60_000])),
         ..TaskDraft::default()
     };
-    draft.conditions.slots = rng.chance(1, 8).then_some(2);
-    draft.conditions.require.extend(rng.chance(1, 8).then_some(("gpu", "1")));
+    // Only the first worker takes large runs. A choice among several depends on their random ids.
+    if rng.chance(1, 4) {
+        draft.conditions.require.push(("gpu", "1"));
+        draft.conditions.slots = rng.chance(1, 2).then_some(2);
+    }
     draft
 }
 

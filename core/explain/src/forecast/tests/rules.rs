@@ -118,6 +118,18 @@ fn runs_behind_a_concurrency_key_count_as_depth() {
 }
 
 #[test]
+fn slot_kept_for_a_large_run_is_released_when_another_worker_is_cleared() {
+    let conditions = ConditionsDraft { slots: Some(2), ..ConditionsDraft::default() };
+    let samples = [succeeds(1_000)];
+    let long = |id| (one_off(id), &samples[..]);
+    let large = (TaskDraft { conditions, ..one_off("large") }, &[][..]);
+    let mut model = with_arrivals(model(2, [long("a"), long("b"), long("c"), large]), &[100], 1);
+    model.workers.push(ModelWorker { name: "w2".into(), ..model.workers[0].clone() });
+    // The only free slot is on w2, which is kept clear from 60 to 180 s.
+    assert_eq!(trial(&model, HOUR).tasks["job"].latest, late(80, 100, WaitCode::NoFreeSlot));
+}
+
+#[test]
 fn run_that_never_starts_is_late_with_its_cause() {
     let needs = ConditionsDraft { require: vec![("gpu", "1")], ..ConditionsDraft::default() };
     let tasks = [
