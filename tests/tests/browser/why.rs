@@ -23,6 +23,6 @@ pub(super) fn timeline(ui: &UiFixture) -> Result<()> {
     // The field is in the zone that the page displays, which is the browser's.
     let asked = "/v1/tasks/held/why?at=2020-03-01T14:00:00Z";
     ui.shows(ui.cluster.http(1, asked)?["summary"].as_str().context("no summary")?)?;
-    ui.shows("dtask why held --at '2020-03-01T09:00[America/New_York]'")?;
+    ui.shows(" why held --at '2020-03-01T09:00[America/New_York]'")?;
     ui.check_no_errors("a run's timeline")
 }

@@ -135,7 +135,7 @@ fn scoped_token_sees_causes_but_no_actors_or_other_tasks() -> Result<()> {
     cluster.options(1).args = vec!["--cluster-key".to_owned(), key.clone()];
     cluster.start_all()?;
     let admin = Cli::new(&cluster, &["--cluster-key", &key]);
-    admin.ok(&format!("token create w1 --role worker --type exec --out {worker}"))?;
+    admin.ok(&format!("token create w1 --role worker --type * --out {worker}"))?;
     let args = vec!["--access".to_owned(), worker];
     cluster.start_worker_at("w1", 1, ProcessOptions { args, ..ProcessOptions::default() })?;
     admin.ok(&format!("token create night-shift --role operate --out {ops}"))?;
@@ -208,6 +208,8 @@ fn missing_run_is_explained_by_the_edit_that_removed_its_fire_time() -> Result<(
     advance_to("2026-01-06T15:00:00Z")?;
     cli.ok("task update report --cron 0+4+*+*+*")?;
     advance_to("2026-01-08T12:00:00Z")?;
+    // The node may still be creating its history database.
+    cli.until("why report", |answer| answer["partial"] == false)?;
 
     for (at, run) in [
         ("2026-01-06T02:30", json!(2)),
