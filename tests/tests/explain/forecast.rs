@@ -25,8 +25,8 @@ fn start(slots: usize) -> Result<Cluster> {
 /// Runs a command in the cluster's directory, checks its exit status and returns its output.
 fn run(cluster: &Cluster, words: &str, code: i32) -> Result<String> {
     let output = dtask()
-        .args(words.split_whitespace())
         .args(["--server", &cluster.servers()])
+        .args(words.split_whitespace())
         .current_dir(cluster.folder())
         .output()?;
     let [out, error] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));

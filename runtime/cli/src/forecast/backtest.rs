@@ -81,15 +81,7 @@ pub(super) async fn run(
         );
     }
     actual.total = total(actual.tasks.values());
-    super::warn_if_partial(history.partial);
-    let attempts = history.attempts.values().flat_map(BTreeMap::values);
-    let workers = attempts.filter(|it| period.contains(&it.opened)).map(|it| &*it.worker);
-    let mut gone: BTreeSet<&str> = workers.filter(|name| !name.is_empty()).collect();
-    gone.retain(|name| history.workers.iter().all(|worker| worker.name != *name));
-    if let Some(name) = gone.first() {
-        let count = out::counted(gone.len(), "worker");
-        out::note(&format!("warning: the back-test lacks {count} of the period, such as {name}"));
-    }
+    warn_of_differences(&history, &period);
 
     let mut replayed = history.model(now, plan.from..now, Some(&not_scored)).to_engine()?;
     add_actual_durations(&history, &mut replayed);
@@ -99,6 +91,26 @@ pub(super) async fn run(
     let (from, to) = (period.start.to_string(), period.end.to_string());
     let (replayed, learned) = (predicted(&replayed), predicted(&learned));
     out.show(&Report { from, to, not_scored, actual, replayed, learned }, Report::text)
+}
+
+/// Warns of facts of the period that the forecasts do not have.
+fn warn_of_differences(history: &History, period: &Range<Timestamp>) {
+    super::warn_if_partial(history.partial);
+    let attempts = || history.attempts.values().flat_map(BTreeMap::values);
+    let workers = attempts().filter(|it| period.contains(&it.opened)).map(|it| &*it.worker);
+    let mut gone: BTreeSet<&str> = workers.filter(|name| !name.is_empty()).collect();
+    gone.retain(|name| history.workers.iter().all(|worker| worker.name != *name));
+    if let Some(name) = gone.first() {
+        let count = out::counted(gone.len(), "worker");
+        out::note(&format!("warning: the back-test lacks {count} of the period, such as {name}"));
+    }
+    let carried =
+        attempts().filter(|it| it.due < period.start && it.opened + it.duration > period.start);
+    let carried = carried.count();
+    if carried > 0 {
+        let count = out::counted(carried, "attempt");
+        out::note(&format!("note: the back-test starts idle, without {count} of earlier runs"));
+    }
 }
 
 /// The schedules whose runs since `from` do not all follow from their current definitions.
@@ -285,7 +297,7 @@ impl Report {
         let row = |name: &str, of: &dyn Fn(&Side) -> u64, format: fn(u64) -> String| {
             let actual = of(&self.actual);
             let with_error = |side| match of(side) {
-                value if value == actual || actual == 0 => format(value),
+                value if value == actual || format(actual) == format(0) => format(value),
                 value => format!(
                     "{} ({:+.1}%)",
                     format(value),

@@ -24,7 +24,10 @@ const STYLE: &str = "text{font:12px sans-serif;fill:#444}.name{font-weight:bold;
 pub(super) fn svg(report: &Report, period: &Range<Timestamp>) -> String {
     let rows = report.queue_rows();
     let height = HEAD_HEIGHT + ROW_HEIGHT * rows.len().min(LINES_MAX);
-    let mut legend = format!("Median of {}. Times are in UTC.", counted(report.trials, "trial"));
+    let mut legend = format!(
+        "Highest value in each interval, median of {}. Times are in UTC.",
+        counted(report.trials, "trial")
+    );
     if report.baseline.is_some() {
         legend += " Blue area: with the changes. Dashed orange line: baseline.";
     }

@@ -41,6 +41,7 @@ struct ModelFile {
     schedules: Vec<Map<String, Value>>,
     #[serde(default)]
     durations: BTreeMap<String, Value>,
+    #[serde(default, deserialize_with = "model::present")]
     repeat: Option<Value>,
     #[serde(default)]
     one_offs: Vec<OneOffs>,

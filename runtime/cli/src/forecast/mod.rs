@@ -40,7 +40,6 @@ use self::what_if::WhatIfs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files;
-use crate::show::attempts::first_few;
 use crate::show::out::{self, Printer, counted};
 
 const SPAN_MS: std::ops::RangeInclusive<u64> = 1_000..=366 * 86_400_000;
@@ -113,7 +112,7 @@ impl ForecastArgs {
         if failed.is_empty() {
             return printed;
         }
-        let message = format!("the forecast exceeds its limits: {}", first_few(&failed));
+        let message = format!("the forecast exceeds its limits: {}", list(&failed));
         Err(Failure::new(code::TASK_FAILED, message))
     }
 
@@ -165,6 +164,10 @@ impl ForecastArgs {
         let (forecast, baseline) = (Summary::of(&after), baseline.map(|_| Summary::of(&before)));
         self.check_durations(&forecast)?;
         let period = plan.from..plan.from + plan.span;
+        let has_arrivals = forecast.tasks.keys().any(|row| row.starts_with('*'));
+        if !has_arrivals && !model.arrivals.is_empty() && model.repeat.is_none() {
+            out::note("warning: no one-off task arrives in the period; set `repeat` in the model");
+        }
         let report = Report {
             from: period.start.to_string(),
             to: period.end.to_string(),
@@ -219,7 +222,7 @@ impl ForecastArgs {
         let assumed = forecast.tasks.iter().filter(|(_, task)| task.assumed_duration);
         let assumed: Vec<String> = assumed.map(|(name, _)| name.clone()).collect();
         let Some(first) = assumed.first() else { return Ok(()) };
-        let unknown = format!("no durations are known for {}", first_few(&assumed));
+        let unknown = format!("no durations are known for {}", list(&assumed));
         let hint = format!("pass --duration '{first}=5m', or add them to the model's `durations`");
         if !self.fail_on.is_empty() {
             return Err(Failure::usage(format!("--fail-on: {unknown}")).hint(hint));
@@ -258,6 +261,13 @@ fn span(field: &str, text: &str) -> Result<Duration, FieldError> {
         return Err(FieldError::invalid(field, detail, "use a duration from 1s to 366d"));
     }
     Ok(Duration::from_millis(millis))
+}
+
+/// Joins the first names of a list, and counts the others.
+fn list(names: &[String]) -> String {
+    let (shown, others) = names.split_at(names.len().min(table::LINES_MAX));
+    let others = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
+    shown.join(", ") + &others.unwrap_or_default()
 }
 
 fn warn_if_partial(partial: bool) {

@@ -11,7 +11,7 @@ use dtask_explain::forecast::{self as engine, Arrival, Sample};
 use dtask_proto::v1;
 use dtask_server::convert::limits::parse_limits;
 use dtask_server::convert::spec::new_task;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::failure::Failure;
@@ -66,13 +66,20 @@ pub(super) struct Queue {
     pub name: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub rate: Option<String>,
     /// `None` means no limit, as in the API.
     #[serde(default = "default_per_key")]
     pub per_key: Option<u32>,
+}
+
+/// Reads an optional field, but refuses one without a value, which is usually a mistake.
+pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
 }
 
 const fn default_per_key() -> Option<u32> {

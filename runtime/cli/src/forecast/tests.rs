@@ -299,6 +299,8 @@ fn mistake_in_the_model_has_its_line() {
         ("reindex: 1h", "reindex: 1h 30m", "model.yaml:11: durations.reindex: \"1h 30m\""),
         ("[10m]", "[10]", "model.yaml:12: durations.report: \"10\" has a number without a unit"),
         ("[10m]", "[10m/lost]", "model.yaml:12: durations.report: 10m/lost has an unknown outcome"),
+        ("durations:", "repeat:\ndurations:", "model.yaml:10: repeat"),
+        ("durations:", "queues: [{name: q, concurrency: }]\ndurations:", "10: queues.concurrency"),
         ("durations:", "duration:", "model.yaml:10: duration: unknown field"),
         ("durations:", "---\ndurations:", "model.yaml:11: expected one mapping"),
         ("durations:", "queues: [{name: q, concurrency: 0}]\ndurations:", "model.yaml:10: queues"),

@@ -1,5 +1,7 @@
 //! Runs the trials of a forecast on all processor cores, within the limit on simulated runs.
 
+use std::collections::BTreeMap;
+use std::iter::successors;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -105,15 +107,18 @@ impl Plan<'_> {
         let repeats = model.arrivals_repeat.map(|it| self.span.as_micros() / it.as_micros().max(1));
         let mut runs = model.arrivals.len() as u64 * repeats.unwrap_or(0) as u64;
         let until = self.from + self.span;
+        // Many schedules have the same rule, and a cron search is slow.
+        let mut counted = BTreeMap::new();
         for task in model.tasks.iter().filter(|task| !task.paused) {
             let Schedule::Recurring(recurrence) = &task.task.schedule else { continue };
-            let Ok(rule) = ParsedRule::new(&recurrence.rule) else { continue };
-            let times = FireTimes::new(&rule, &recurrence.details);
-            let fires =
-                std::iter::successors(times.first(self.from), |at| times.next_after(*at, *at));
             let left = (max + 1).saturating_sub(runs);
             let left = left.min(recurrence.details.max_runs.map_or(u64::MAX, u64::from));
-            runs += fires.take_while(|at| *at < until).take(left as usize).count() as u64;
+            runs += *counted.entry(format!("{recurrence:?}")).or_insert_with(|| {
+                let Ok(rule) = ParsedRule::new(&recurrence.rule) else { return 0 };
+                let times = FireTimes::new(&rule, &recurrence.details);
+                let fires = successors(times.first(self.from), |at| times.next_after(*at, *at));
+                fires.take_while(|at| *at < until).take(left as usize).count() as u64
+            });
         }
         runs
     }
