@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
 use dtask_tests::process::dtask;
 use dtask_tests::releases::fixture::committed;
-use dtask_tests::releases::{Layout, RELEASES};
+use dtask_tests::releases::{E756E8D6, Layout, RELEASES};
 use serde_json::{Value, json};
 
 /// Runs a command in `folder`, checks its exit code and returns its two output streams.
@@ -92,10 +92,7 @@ fn logs_of_earlier_releases_produce_the_digests_of_their_snapshots() -> Result<(
     for release in RELEASES {
         let (mut digests, mut fires) = (0, 0);
         for layout in Layout::COMMITTED {
-            let folder = tempfile::tempdir()?;
-            let mut tar = Command::new("tar");
-            tar.arg("-xzf").arg(committed(release, layout)).arg("-C").arg(folder.path());
-            ensure!(tar.status()?.success());
+            let folder = unpack(release, layout)?;
             let directories: &[&str] = match layout {
                 Layout::Dev => &["data"],
                 Layout::SinglePostgres => &["data/node1"],
@@ -114,4 +111,36 @@ fn logs_of_earlier_releases_produce_the_digests_of_their_snapshots() -> Result<(
         ensure!(digests >= 3 && fires > 0, "{release}: {digests} digests, {fires} fire times");
     }
     Ok(())
+}
+
+#[test]
+fn difference_exits_with_1_and_damage_with_2() -> Result<()> {
+    let (own, other) = (unpack(E756E8D6, Layout::Dev)?, unpack(E756E8D6, Layout::SinglePostgres)?);
+    // An intact snapshot of entry 50 that this log does not produce. It follows the backup's header.
+    run(other.path(), "replay data/node1 --at 50 --out other.dtask", 0)?;
+    let backup = std::fs::read(other.path().join("other.dtask"))?;
+    let header = 20 + u32::from_le_bytes(backup[16..20].try_into()?) as usize;
+    let snapshot = own.path().join("data/node1/snapshot-0000000000000032.bin");
+    std::fs::write(&snapshot, &backup[header..])?;
+    let (report, _) = run(own.path(), "replay data", 1)?;
+    ensure!(report.contains("difference: entries 1 to 50 produce digest"), "{report}");
+    let (_, refusal) = run(own.path(), "replay data --out wrong.dtask", 1)?;
+    ensure!(refusal.contains("no backup was written") && !own.path().join("wrong.dtask").exists());
+
+    std::fs::remove_file(snapshot)?;
+    let segment = own.path().join("data/node1/segment-0000000000000001.log");
+    let mut bytes = std::fs::read(&segment)?;
+    bytes[4100] ^= 1;
+    std::fs::write(segment, bytes)?;
+    let (_, error) = run(own.path(), "replay data", 2)?;
+    ensure!(error.contains("segment-0000000000000001.log is damaged at byte 4096"), "{error}");
+    Ok(())
+}
+
+fn unpack(release: &str, layout: Layout) -> Result<tempfile::TempDir> {
+    let folder = tempfile::tempdir()?;
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(committed(release, layout)).arg("-C").arg(folder.path());
+    ensure!(tar.status()?.success(), "cannot unpack {release}");
+    Ok(folder)
 }
