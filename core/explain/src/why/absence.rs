@@ -91,9 +91,21 @@ pub(super) async fn explain<S: Source>(
     let fires = nearby.fires().map(|run| run.map(|run| run.view.scheduled_for));
     let anchor = fires.into_iter().chain([task.next_run_at]).flatten().find(is_in_force);
     let details = &recurrence.details;
-    let fire = match fire_in(recurrence, details, anchor, &minute) {
+    // The rule counts only from when it was set until it was replaced.
+    let changes = edits.rows().map(|row| &row.entry).filter(|entry| {
+        let fields = entry.before.as_ref().zip(entry.after.as_ref());
+        fields.is_none_or(|(old, new)| !old.recurrence.same_fire_times(&new.recurrence))
+    });
+    let mut period = minute;
+    for time in changes.map(|entry| entry.at).chain([task.created_at]) {
+        match time <= at {
+            true => period.start = period.start.max(time.plus_micros(1)),
+            false => period.end = period.end.min(time),
+        }
+    }
+    let fire = match fire_in(recurrence, details, anchor, &period) {
         _ if details.from_finish => None,
-        Ok(fire) => fire.filter(|fire| *fire > task.created_at && is_in_force(fire)),
+        Ok(fire) => fire,
         Err(why) => return Ok(unknown(why)),
     };
     if fire.is_none() && !details.from_finish {
@@ -153,6 +165,7 @@ async fn missing_fire<S: Source>(
     if let Some(row) = stops.iter().rfind(|row| row.entry.at <= at)
         && row.entry.action == AuditAction::Cancel
         && row.entry.detail.is_empty()
+        && nearby.fires()[0].is_none_or(|run| run.view.scheduled_for <= row.entry.at)
         && is_complete
         && reader.has_changes(row.number, LIVE)
     {

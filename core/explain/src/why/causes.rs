@@ -198,15 +198,19 @@ impl<'a> Causes<'a> {
         };
         let mut possible = Vec::new();
         if !is_in_line {
+            let is_undisturbed = |since: Timestamp| {
+                let mut changed = self.edit_times().chain(self.task.times.iter().copied());
+                reader.is_recorded(since)
+                    && reader.has_changes_since(since, change)
+                    && self.task.horizon > wait.to
+                    && !changed.any(|time| since < time && time <= wait.to)
+            };
             // Unless the run was edited or paused later, it was outside its line all the time.
-            let mut changed = self.edit_times().chain(self.task.times.iter().copied());
-            let is_outside = wait.next.is_some_and(|row| row.view.ready_at.is_some())
-                && reader.is_recorded(at)
-                && reader.has_changes_since(at, change)
-                && self.task.horizon > wait.to
-                && !changed.any(|time| at < time && time <= wait.to);
+            let is_outside =
+                wait.next.is_some_and(|row| row.view.ready_at.is_some()) && is_undisturbed(at);
             // A trigger cuts the backoff of a one-off task short.
-            let is_timed = at < timer.start && (is_outside || spec.recurrence.is_some());
+            let is_timed =
+                at < timer.start && (spec.recurrence.is_some() || is_undisturbed(wait.from));
             possible = match self.hold_at(wait, &spec, at) {
                 Ok(span) => return Ok(span),
                 Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),
@@ -221,8 +225,18 @@ impl<'a> Causes<'a> {
                 _ => return Err(possible),
             }
         }
-        let mut evidence = self.lines.get(&spec.line).into_iter().flatten();
-        let span = evidence.find_map(shown).filter(|it| spec.has_key || !is_key_limit(it));
+        let span = self.lines.get(&spec.line).and_then(|[queue, line]| {
+            // A sample of a pause outlives it, so it counts only for a pause without an audit row.
+            let is_unaudited = |pauses: &Evidence| pauses.times.iter().all(|time| *time > at);
+            let sampled = shown(line).filter(|span| match span.code {
+                Code::Wait(WaitCode::PausedCluster) => is_unaudited(&self.cluster),
+                Code::Wait(WaitCode::PausedQueue) => is_unaudited(queue),
+                Code::Wait(_) | Code::Running | Code::Unknown => {
+                    spec.has_key || !is_key_limit(span)
+                }
+            });
+            shown(queue).or(sampled)
+        });
         possible.clear();
         possible.extend(spec.has_key.then_some(WaitCode::KeyLimit));
         let Some(mut span) = span else { return Err(possible) };

@@ -230,8 +230,10 @@ impl<'a, S: Source> Reader<'a, S> {
         self.recorded_since <= at
     }
 
-    /// Whether a run's row shows it as unfinished, although a gap may hide its end.
+    /// Whether a run's row lacks an end that the run may have had. A gap can hide it, and the first
+    /// release did not store it for every run.
     pub(super) fn is_stale(&self, run: &Run) -> bool {
-        run.view.finished_at.is_none() && !self.has_changes(run.change, LIVE)
+        run.view.finished_at.is_none()
+            && (run.view.status.is_terminal() || !self.has_changes(run.change, LIVE))
     }
 }

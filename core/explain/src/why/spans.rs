@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::AttemptRow;
-use dtask_core::state::view::{AttemptView, RunCause, TaskStatus};
+use dtask_core::state::view::{AttemptView, RunCause, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
 
 use super::causes::{Causes, Wait};
@@ -16,6 +16,8 @@ use super::{Code, SPANS_MAX, Span};
 
 /// The leader samples waits once a second, so a shorter one has no recorded reason.
 pub(super) const RESOLUTION: Duration = Duration::from_secs(1);
+/// An unexplained wait that is shorter than this is the usual cost of starting an attempt.
+const START_DELAY: Duration = Duration::from_millis(100);
 /// The most runs that are searched for the one that caused an overlap skip.
 const OVERLAP_RUNS: u32 = 500;
 
@@ -56,7 +58,13 @@ impl RunFacts {
             others.retain(|other| other.view.run != view.run && !reader.is_stale(other));
         }
         let opened = attempts.iter().map(|row| row.view.opened_at).max();
-        let end = view.finished_at.unwrap_or(reader.question.now.max(task.updated_at));
+        let is_over = view.status.is_terminal();
+        let last = attempts.last().and_then(|row| row.view.finished_at);
+        let end = match view.finished_at {
+            Some(end) => end,
+            None if is_over => last.unwrap_or(view.scheduled_for),
+            None => reader.question.now.max(task.updated_at),
+        };
         let end = end.max(opened.unwrap_or(end));
         // A trigger starts a one-off task before its time.
         let first = attempts.first().map(|row| row.view.ready_at.unwrap_or(row.view.opened_at));
@@ -64,7 +72,7 @@ impl RunFacts {
             .then_some(task.updated_at);
         let due = due_time(view).map(|due| due.max(task.created_at));
         let start = [due, first, queued].into_iter().flatten().fold(end, Timestamp::min);
-        let is_stale = reader.is_stale(&run);
+        let is_stale = !is_over && reader.is_stale(&run);
         reader.partial |= is_stale || attempts.len() < usize::from(view.attempts);
         Ok(Self { run, attempts, others, start, end, is_stale })
     }
@@ -156,14 +164,23 @@ pub(super) fn push(spans: &mut Vec<Span>, span: Span) {
     }
 }
 
-/// Adds each unknown span that is below the resolution to the next span, or else the previous one.
+/// Adds each unknown span that is below the resolution to a wait next to it, but never to a pause
+/// that has ended, because its end is exact. Drops it if it is the only span.
 fn absorb_short_unknowns(spans: &mut Vec<Span>) {
+    let is_extensible = |span: &Span| match span.code {
+        Code::Wait(WaitCode::PausedTask | WaitCode::PausedQueue | WaitCode::PausedCluster) => false,
+        Code::Wait(_) | Code::Unknown => true,
+        Code::Running => false,
+    };
     let mut rest = core::mem::take(spans).into_iter().peekable();
     while let Some(span) = rest.next() {
-        let is_short = span.code == Code::Unknown && span.to.since(span.from) < RESOLUTION;
+        let length = span.to.since(span.from);
         match (rest.peek_mut(), spans.last_mut()) {
-            (Some(next), _) if is_short => next.from = span.from,
-            (None, Some(last)) if is_short => last.to = span.to,
+            _ if span.code != Code::Unknown || length >= RESOLUTION => push(spans, span),
+            (Some(next), _) if next.code != Code::Running => next.from = span.from,
+            (_, Some(last)) if is_extensible(last) => last.to = span.to,
+            (Some(next), _) if length < START_DELAY => next.from = span.from,
+            (None, None) => {}
             _ => push(spans, span),
         }
     }

@@ -102,9 +102,9 @@ impl Edits {
         };
         // No edit may be missing between `at` and the row that gave the spec.
         let after = earlier.and_then(|row| row.entry.after.as_deref());
-        let is_audited = reader.is_recorded(at) || earlier.is_some();
+
         let is_proven = spec.revision == after.map_or(1, |fields| fields.revision)
-            || is_audited && reader.has_changes_since(at, change);
+            || reader.is_recorded(at) && reader.has_changes_since(at, change);
         is_proven.then_some(spec)
     }
 }

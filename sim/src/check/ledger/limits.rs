@@ -30,6 +30,11 @@ impl LimitModel {
     pub(super) fn rate_allows(&self, at: Timestamp) -> bool {
         self.rate.is_none() || self.next_start <= at.plus_micros(AHEAD_MICROS as i64)
     }
+
+    /// Whether the queue has started runs as fast as its rate allows.
+    pub(super) fn is_rate_reached(&self, at: Timestamp) -> bool {
+        self.rate.is_some() && self.next_start > at
+    }
 }
 
 /// The time between two starts, in microseconds.

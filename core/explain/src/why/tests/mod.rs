@@ -1,1 +1,336 @@
-//! Tests of each kind of answer.
+//! Tests of each kind of answer, on hand-made rows.
+
+mod times;
+mod waits;
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::convert::Infallible;
+use core::ops::RangeInclusive;
+use core::sync::atomic::{AtomicUsize, Ordering};
+use core::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use dtask_core::id::{NodeId, RunNumber, Token};
+use dtask_core::spec::text::parse_time;
+use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, Schedule, TaskDraft, TraceContext};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
+use dtask_core::state::{
+    AuditAction, AuditEntry, LineReason, OwnPayload, ScheduleFields, WaitEntry, WaitEvent,
+};
+use dtask_core::time::Timestamp;
+
+use super::specs::Spec;
+use super::{Answer, Question, Select, Source, WhyError, Window, explain};
+
+const DAY: i64 = 86_400;
+
+/// The time `seconds` after 02:30 on Tuesday, 22 December 2026, in Paris.
+fn at(seconds: i64) -> Timestamp {
+    paris("2026-12-22T02:30").plus_micros(seconds * 1_000_000)
+}
+
+fn paris(local: &str) -> Timestamp {
+    parse_time("at", local, Some("Europe/Paris")).expect("a valid time")
+}
+
+fn one_off() -> TaskDraft<'static> {
+    TaskDraft { id: "report", kind: "exec", queue: "reports", ..TaskDraft::default() }
+}
+
+fn cron(expr: &'static str) -> TaskDraft<'static> {
+    TaskDraft { cron: Some(expr), timezone: Some("Europe/Paris"), ..one_off() }
+}
+
+fn every(seconds: i64) -> TaskDraft<'static> {
+    TaskDraft { every_ms: Some(seconds * 1_000), ..one_off() }
+}
+
+fn task(draft: TaskDraft<'_>) -> TaskView {
+    let new = draft.check().expect("a valid task");
+    let recurrence = match new.schedule {
+        Schedule::Recurring(recurrence) => Some(*recurrence),
+        Schedule::Now | Schedule::At(_) => None,
+    };
+    TaskView {
+        id: new.id,
+        serial: 7,
+        name: new.name,
+        profile: Arc::new(new.profile),
+        payload: Bytes::new(),
+        priority: new.priority,
+        created_at: if recurrence.is_some() { at(-10 * DAY) } else { at(0) },
+        recurrence,
+        at: None,
+        status: TaskStatus::Waiting,
+        wait: None,
+        last_run: None,
+        runs_count: 0,
+        last_success_at: None,
+        last_failure_at: None,
+        consecutive_failures: 0,
+        streak_start: None,
+        revision: 1,
+        edited_at: None,
+        updated_at: at(0),
+        next_run_at: None,
+        finished_at: None,
+        paused: None,
+        backfill: None,
+        trace: TraceContext::default(),
+    }
+}
+
+/// A task and its rows, which get change numbers in the order in which they are added.
+struct History {
+    task: TaskView,
+    runs: Vec<RunRow>,
+    attempts: Vec<AttemptRow>,
+    waits: Vec<WaitRow>,
+    audit: Vec<AuditRow>,
+    gaps: Vec<RangeInclusive<u64>>,
+    upstreams: Vec<TaskView>,
+    changes: u64,
+    rows_read: AtomicUsize,
+}
+
+impl History {
+    /// The history of a cluster at feature level 1.
+    fn at_level_1(draft: TaskDraft<'_>) -> Self {
+        Self {
+            task: task(draft),
+            runs: Vec::new(),
+            attempts: Vec::new(),
+            waits: Vec::new(),
+            audit: Vec::new(),
+            gaps: Vec::new(),
+            upstreams: Vec::new(),
+            changes: 0,
+            rows_read: AtomicUsize::new(0),
+        }
+    }
+
+    fn new(draft: TaskDraft<'_>) -> Self {
+        let mut history = Self::at_level_1(draft);
+        history.leader(-20 * DAY, None, -20 * DAY);
+        history
+    }
+
+    fn change(&mut self) -> u64 {
+        self.changes += 1;
+        self.changes
+    }
+
+    fn gap(&mut self) {
+        let lost = self.change();
+        self.gaps.push(lost..=lost);
+    }
+
+    fn wait(&mut self, second: i64, event: WaitEvent) {
+        let number = self.change();
+        self.waits.push(WaitRow { number, entry: WaitEntry { at: at(second), event } });
+    }
+
+    fn leader(&mut self, second: i64, overdue: Option<i64>, active: i64) {
+        let (node, overdue_since, last_active_at) = (NodeId(2), overdue.map(at), at(active));
+        self.wait(
+            second,
+            WaitEvent::Leader { node, overdue_since, last_active_at, is_stall: false },
+        );
+    }
+
+    fn line(&mut self, second: i64, reason: impl Into<Option<LineReason>>) {
+        let line = Spec::current(&self.task).line;
+        self.wait(second, WaitEvent::Line { line, reason: reason.into() });
+    }
+
+    fn act(&mut self, second: i64, action: AuditAction, target: &str, detail: &str) {
+        let (at, by, target, detail) = (at(second), "ops".into(), target.into(), detail.into());
+        let entry = AuditEntry { at, by, action, target, detail, before: None, after: None };
+        let number = self.change();
+        self.audit.push(AuditRow { number, entry });
+    }
+
+    fn fields(&self) -> Option<Box<ScheduleFields>> {
+        let Profile { kind, queue, key, .. } = (*self.task.profile).clone();
+        let recurrence: Recurrence = self.task.recurrence.clone()?;
+        let (incarnation, revision) = (self.task.serial, self.task.revision);
+        let (priority, needs) = (self.task.priority, self.task.profile.conditions().needs.clone());
+        let fields =
+            ScheduleFields { incarnation, revision, kind, queue, key, priority, needs, recurrence };
+        Some(Box::new(fields))
+    }
+
+    fn edit(&mut self, second: i64, draft: TaskDraft<'_>) {
+        let (before, new) = (self.fields(), task(draft));
+        (self.task.profile, self.task.recurrence) = (new.profile, new.recurrence);
+        (self.task.revision, self.task.edited_at) = (self.task.revision + 1, Some(at(second)));
+        self.act(second, AuditAction::Update, "report", "revision");
+        let after = self.fields();
+        let row = self.audit.last_mut().expect("it was just added");
+        (row.entry.before, row.entry.after) = (before, after);
+    }
+
+    /// Adds an attempt of the next run, with the times at which it was queued, opened and ended.
+    fn attempt(&mut self, ready: Option<i64>, opened: i64, end: i64, outcome: AttemptOutcome) {
+        let (number, run) = (self.change(), RunNumber(self.task.runs_count + 1));
+        let view = AttemptView {
+            token: Token(number),
+            run,
+            attempt: 1 + self.attempts.iter().filter(|row| row.run == run).count() as u16,
+            worker: "w2".into(),
+            outcome: Some(outcome),
+            stop_requested: false,
+            output: Bytes::new(),
+            tail: Bytes::new(),
+            error: Box::default(),
+            exit_code: None,
+            scheduled_for: at(0),
+            ready_at: ready.map(at),
+            opened_at: at(opened),
+            started_at: Some(at(opened)),
+            finished_at: Some(at(end)),
+        };
+        let (task_id, incarnation, queue) = (self.task.id.clone(), 7, "reports".into());
+        self.attempts.push(AttemptRow { number, task_id, incarnation, run, queue, view });
+    }
+
+    /// Adds a run with the attempts that were added for it.
+    fn run(
+        &mut self,
+        due: i64,
+        end: Option<i64>,
+        status: TaskStatus,
+        reason: &str,
+    ) -> &mut RunView {
+        self.task.runs_count += 1;
+        let (number, run) = (self.change(), RunNumber(self.task.runs_count));
+        let last = self.attempts.last().map(|row| &row.view).filter(|view| view.run == run);
+        let view = RunView {
+            run,
+            cause: if self.task.recurrence.is_some() {
+                RunCause::Schedule
+            } else {
+                RunCause::Submit
+            },
+            scheduled_for: at(due),
+            status,
+            reason: reason.into(),
+            attempts: last.map_or(0, |view| view.attempt),
+            retry_of: None,
+            token: last.map(|view| view.token),
+            started_at: last.map(|view| view.opened_at),
+            finished_at: end.map(at),
+        };
+        let (task_id, queue, payload) = (self.task.id.clone(), "".into(), OwnPayload::Unrecorded);
+        self.runs.push(RunRow { number, task_id, incarnation: 7, queue, view, payload });
+        &mut self.runs.last_mut().expect("it was just added").view
+    }
+
+    /// Adds a run that succeeds with its next attempt.
+    fn success(&mut self, due: i64, ready: Option<i64>, opened: i64, end: i64) -> &mut RunView {
+        self.attempt(ready, opened, end, AttemptOutcome::Succeeded);
+        self.run(due, Some(end), TaskStatus::Succeeded, "")
+    }
+
+    fn question(&self, select: Select) -> Question<'_> {
+        Question {
+            task: &self.task,
+            select,
+            now: at(200 * DAY),
+            retained_since: None,
+            incomplete: false,
+            confined: false,
+            namespace: "",
+        }
+    }
+
+    fn try_ask(&self, question: &Question<'_>) -> Result<Answer, WhyError<Infallible>> {
+        let answer = core::pin::pin!(explain(self, question));
+        match answer.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(answer) => answer,
+            Poll::Pending => panic!("this source never waits"),
+        }
+    }
+
+    fn ask(&self, select: Select) -> Answer {
+        self.try_ask(&self.question(select)).expect("a valid question")
+    }
+
+    fn count<T>(&self, rows: Vec<T>) -> Result<Vec<T>, Infallible> {
+        self.rows_read.fetch_add(rows.len(), Ordering::Relaxed);
+        Ok(rows)
+    }
+}
+
+/// Each span as `FROM..TO CODE: MESSAGE`, in seconds.
+fn spans(answer: &Answer) -> Vec<String> {
+    let second = |time: Timestamp| (time.as_micros() - at(0).as_micros()) / 1_000_000;
+    let spans = answer.spans.iter();
+    spans
+        .map(|it| {
+            format!("{}..{} {}: {}", second(it.from), second(it.to), it.code.name(), it.message)
+        })
+        .collect()
+}
+
+fn reason(code: WaitCode) -> LineReason {
+    LineReason::new(code)
+}
+
+/// The rows that a window selects from rows of one kind.
+fn select<T: Clone>(rows: &[&T], window: Window, time: fn(&T) -> Timestamp) -> Vec<T> {
+    let before = rows.iter().rfind(|row| time(row) < window.from);
+    let inside = rows.iter().filter(|row| (window.from..=window.to).contains(&time(row)));
+    let after = rows.iter().find(|row| time(row) > window.to);
+    let rows = before.into_iter().chain(inside.take(window.limit as usize)).chain(after);
+    rows.map(|row| (*row).clone()).collect()
+}
+
+impl Source for History {
+    type Error = Infallible;
+
+    async fn runs(&self, through: RunNumber, limit: u32) -> Result<Vec<RunRow>, Infallible> {
+        let runs = &self.runs[..self.runs.partition_point(|row| row.view.run <= through)];
+        self.count(runs.iter().rev().take(limit as usize).cloned().collect())
+    }
+
+    async fn attempts(&self, run: &RunView, limit: u32) -> Result<Vec<AttemptRow>, Infallible> {
+        let attempts = self.attempts.iter().filter(|row| row.run == run.run);
+        self.count(attempts.take(limit as usize).cloned().collect())
+    }
+
+    async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {
+        let rows = self.waits.iter().filter(|row| match &row.entry.event {
+            WaitEvent::Line { line: own, .. } => **own == *line,
+            WaitEvent::Leader { .. } => line.is_empty(),
+        });
+        self.count(select(&Vec::from_iter(rows), window, |row| row.entry.at))
+    }
+
+    async fn audit(
+        &self,
+        target: &str,
+        actions: &[AuditAction],
+        window: Window,
+    ) -> Result<Vec<AuditRow>, Infallible> {
+        let rows = actions.iter().flat_map(|action| {
+            let rows = self.audit.iter().filter(|row| row.entry.action == *action);
+            let rows: Vec<_> = rows.filter(|row| *row.entry.target == *target).collect();
+            select(&rows, window, |row| row.entry.at)
+        });
+        self.count(rows.collect())
+    }
+
+    async fn gaps(&self) -> Result<Vec<RangeInclusive<u64>>, Infallible> {
+        self.count(self.gaps.clone())
+    }
+
+    async fn upstream(&self, id: &str) -> Result<Option<TaskView>, Infallible> {
+        Ok(self.upstreams.iter().find(|task| *task.id == *id).cloned())
+    }
+}

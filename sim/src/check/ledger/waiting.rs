@@ -1,0 +1,112 @@
+//! The reasons for which a run waits according to the log, as the reference for S82.
+
+use std::ops::{BitOr, BitOrAssign};
+
+use dtask_core::spec::Profile;
+use dtask_core::state::view::{RunView, WaitCode};
+use dtask_core::time::Timestamp;
+use dtask_explain::why::Code;
+
+use super::{Ledger, LedgerRecord, RecordKind};
+
+/// A set of span codes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Causes(u32);
+
+impl Causes {
+    /// The set that has `code` if the condition holds.
+    pub const fn when(condition: bool, code: Code) -> Self {
+        let bit = match code {
+            Code::Wait(code) => code as u32,
+            Code::Running => 30,
+            Code::Unknown => 31,
+        };
+        Self((condition as u32) << bit)
+    }
+
+    /// The set of the wait codes whose condition holds.
+    pub fn of<const N: usize>(codes: [(WaitCode, bool); N]) -> Self {
+        let sets = codes.into_iter().map(|(code, holds)| Self::when(holds, Code::Wait(code)));
+        sets.fold(Self::default(), BitOr::bitor)
+    }
+
+    pub const fn contains(self, code: Code) -> bool {
+        self.0 & Self::when(true, code).0 != 0
+    }
+}
+
+impl BitOr for Causes {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+impl BitOrAssign for Causes {
+    fn bitor_assign(&mut self, other: Self) {
+        self.0 |= other.0;
+    }
+}
+
+impl Ledger {
+    /// What keeps an unfinished run out of its line now, or whether it runs.
+    pub fn run_causes(&self, run: &LedgerRecord) -> Causes {
+        if run.open.is_some() {
+            return Causes::when(true, Code::Running);
+        }
+        let task = match run.kind {
+            RecordKind::Run { parent } => self.record(parent).unwrap_or(run),
+            RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => run,
+        };
+        let has_timer = run.due_by > self.at;
+        let is_behind = self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1;
+        Causes::of([
+            (WaitCode::NotDue, has_timer && run.began.is_none()),
+            (WaitCode::Backoff, has_timer && run.began.is_some()),
+            (WaitCode::PausedTask, task.paused.is_some() && !run.is_manual),
+            (WaitCode::Dependency, run.awaits_upstream()),
+            (WaitCode::PreviousRun, is_behind),
+            (WaitCode::KeyLimit, self.is_key_full(run) || self.key_peers(run).next().is_some()),
+        ])
+    }
+
+    /// The pauses and limits that keep runs with this profile from starting now.
+    pub fn queue_causes(&self, profile: &Profile) -> Causes {
+        let queue = &profile.queue;
+        let (limits, open) = (self.limits.get(queue), self.open_in.get(queue).copied());
+        let is_full = limits.and_then(|it| it.concurrency).is_some_and(|most| open >= Some(most));
+        Causes::of([
+            (WaitCode::PausedCluster, self.queue_pauses.contains_key("")),
+            (WaitCode::PausedQueue, self.queue_pauses.contains_key(queue)),
+            (WaitCode::QueueLimit, is_full),
+            (WaitCode::RateLimit, limits.is_some_and(|it| it.is_rate_reached(self.at))),
+        ])
+    }
+
+    /// The unfinished schedules, with their serials.
+    pub fn live_schedules(&self) -> impl Iterator<Item = (u64, &LedgerRecord)> {
+        let all = self.schedules.iter().filter_map(|serial| Some((*serial, self.record(*serial)?)));
+        all.filter(|(_, task)| task.done.is_none())
+    }
+
+    /// The view of a task's run, and the serial under which the run was tracked while it was
+    /// unfinished. A fire time that was skipped at once has only its task's serial.
+    pub fn run_and_serial(&self, task: u64, number: u32) -> Option<(RunView, u64)> {
+        let record = self.record(task)?;
+        let own = record.runs.get((number as usize).checked_sub(1)?).copied().flatten();
+        Some((self.numbered_run(record, number)?, own.unwrap_or(task)))
+    }
+
+    /// The serial of a run's task, and the run's number.
+    pub fn task_and_number(&self, run: u64) -> (u64, u32) {
+        let task = self.task_of(run);
+        (task, self.record(run).filter(|_| task != run).map_or(1, LedgerRecord::run_number))
+    }
+}
+
+impl LedgerRecord {
+    pub const fn created_at(&self) -> Timestamp {
+        self.visible.created_at
+    }
+}

@@ -1,0 +1,159 @@
+//! Serves the rows for `dtask why` from the simulated history database and the reference state, as
+//! the server does from its database and memory.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::RangeInclusive;
+use std::task::{Context, Poll, Waker};
+
+use dtask_core::id::RunNumber;
+use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::view::{AttemptView, RunView, TaskView};
+use dtask_core::state::{AuditAction, OwnPayload, WaitEvent};
+use dtask_core::time::Timestamp;
+use dtask_explain::why::{Answer, GAPS_MAX, Question, Select, Source, Window, explain};
+
+use crate::check::chain::CommittedLog;
+use crate::world::history::HistoryDb;
+
+/// The rows of one task.
+pub(super) struct TaskRows<'a> {
+    history: &'a HistoryDb,
+    pub(super) task: TaskView,
+    runs: Vec<RunView>,
+    attempts: Vec<AttemptView>,
+    upstreams: Vec<TaskView>,
+    now: Timestamp,
+    /// The database has every committed change.
+    pub(super) is_complete: bool,
+    is_behind: bool,
+}
+
+impl<'a> TaskRows<'a> {
+    /// Returns `None` for a task that neither memory nor history has in its current state.
+    pub(super) fn of(log: &CommittedLog, history: &'a HistoryDb, serial: u64) -> Option<Self> {
+        let (state, ledger) = (log.state(), log.ledger());
+        let view = |id: &str| {
+            let live = state.find(id).and_then(|task| state.task_brief(task));
+            let stored = || history.task(id).map(|row| row.view.clone());
+            live.or_else(|| stored().filter(|it| ledger.s66_task_matches(it, true).is_ok()))
+        };
+        let task = view(&ledger.record(serial)?.id).filter(|task| task.serial == serial)?;
+        let live = state.find(&task.id);
+        let is_behind = history.through() < state.changes();
+        Some(Self {
+            history,
+            runs: live.map(|it| state.run_views(it)).unwrap_or_default(),
+            attempts: live.map(|it| state.attempt_briefs(it, |_| false)).unwrap_or_default(),
+            upstreams: task.profile.conditions().after.iter().filter_map(|id| view(id)).collect(),
+            task,
+            now: state.at(),
+            is_complete: !is_behind && history.gaps().next().is_none(),
+            is_behind,
+        })
+    }
+
+    /// Asks a question. Returns `None` if it is refused.
+    pub(super) fn ask(&self, select: Select) -> Option<Answer> {
+        let question = Question {
+            task: &self.task,
+            select,
+            now: self.now,
+            retained_since: None,
+            incomplete: self.is_behind,
+            confined: false,
+            namespace: "",
+        };
+        let answer = std::pin::pin!(explain(self, &question));
+        match answer.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(answer) => answer.ok(),
+            Poll::Pending => None,
+        }
+    }
+}
+
+/// The indexes of the rows that a window selects, among rows with these times and kinds.
+fn select<K: Ord>(mut rows: Vec<(Timestamp, usize, K)>, window: Window) -> Vec<usize> {
+    rows.sort();
+    let (mut before, mut inside, mut after) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+    for (at, index, kind) in rows {
+        if at < window.from {
+            before.insert(kind, index);
+        } else if at > window.to {
+            after.entry(kind).or_insert(index);
+        } else if inside.len() < window.limit as usize {
+            inside.push(index);
+        }
+    }
+    before.into_values().chain(inside).chain(after.into_values()).collect()
+}
+
+impl Source for TaskRows<'_> {
+    type Error = Infallible;
+
+    async fn runs(&self, through: RunNumber, limit: u32) -> Result<Vec<RunRow>, Infallible> {
+        let stored = self.history.runs_of(&self.task.id, self.task.serial);
+        let live = self.runs.iter().map(|view| (view.run, (u64::MAX, view)));
+        let all = stored.map(|row| (row.view.run, (row.number, &row.view))).chain(live);
+        let all: BTreeMap<_, _> = all.filter(|(run, _)| *run <= through).collect();
+        let rows = all.into_values().rev().take(limit as usize).map(|(number, view)| RunRow {
+            number,
+            task_id: self.task.id.clone(),
+            incarnation: self.task.serial,
+            queue: Box::default(),
+            view: view.clone(),
+            payload: OwnPayload::Unrecorded,
+        });
+        Ok(rows.collect())
+    }
+
+    async fn attempts(&self, run: &RunView, limit: u32) -> Result<Vec<AttemptRow>, Infallible> {
+        let stored = self.history.attempts().filter(|row| row.incarnation == self.task.serial);
+        let live = self.attempts.iter().map(|view| (view.token, (u64::MAX, view)));
+        let all = stored.map(|row| (row.view.token, (row.number, &row.view))).chain(live);
+        let all: BTreeMap<_, _> = all.filter(|(_, (_, view))| view.run == run.run).collect();
+        let rows = all.into_values().take(limit as usize).map(|(number, view)| AttemptRow {
+            number,
+            task_id: self.task.id.clone(),
+            incarnation: self.task.serial,
+            run: run.run,
+            queue: Box::default(),
+            view: view.clone(),
+        });
+        Ok(rows.collect())
+    }
+
+    async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {
+        let rows = self.history.waits().filter(|(_, entry)| match &entry.event {
+            WaitEvent::Line { line: own, .. } => **own == *line,
+            WaitEvent::Leader { .. } => line.is_empty(),
+        });
+        let rows: Vec<_> = rows.collect();
+        let keys = rows.iter().enumerate().map(|(index, (_, entry))| (entry.at, index, ()));
+        let row = |index: usize| WaitRow { number: rows[index].0, entry: rows[index].1.clone() };
+        Ok(select(keys.collect(), window).into_iter().map(row).collect())
+    }
+
+    async fn audit(
+        &self,
+        target: &str,
+        actions: &[AuditAction],
+        window: Window,
+    ) -> Result<Vec<AuditRow>, Infallible> {
+        let rows = self.history.audit_entries();
+        let rows = rows.filter(|(_, it)| actions.contains(&it.action) && *it.target == *target);
+        let rows: Vec<_> = rows.collect();
+        let keys = rows.iter().enumerate().map(|(index, (_, it))| (it.at, index, it.action as u8));
+        let row = |index: usize| AuditRow { number: rows[index].0, entry: rows[index].1.clone() };
+        Ok(select(keys.collect(), window).into_iter().map(row).collect())
+    }
+
+    async fn gaps(&self) -> Result<Vec<RangeInclusive<u64>>, Infallible> {
+        let gaps: Vec<_> = self.history.gaps().map(|gap| gap.from..=gap.to).collect();
+        Ok(gaps.into_iter().rev().take(GAPS_MAX as usize).collect())
+    }
+
+    async fn upstream(&self, id: &str) -> Result<Option<TaskView>, Infallible> {
+        Ok(self.upstreams.iter().find(|task| *task.id == *id).cloned())
+    }
+}
