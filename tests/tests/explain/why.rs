@@ -242,6 +242,7 @@ fn wrong_questions_are_refused_and_no_database_is_partial() -> Result<()> {
         ("photo/why?at=2999-01-01T00:00", 400, "dtask fires"),
         ("photo/why?at=%2B1h", 400, "in the future"),
         ("photo/why?at=yesterday", 400, "\"yesterday\" is not a time"),
+        ("photo/why?at=9999-12-31T23:59", 400, "outside the supported date range"),
         ("photo/why?at=2h", 400, "use -2h"),
         ("photo/why?at=2020-01-01T00:00%5BMars/Olympus%5D", 400, "Mars/Olympus"),
         ("photo/why?at=now&run=1", 400, "cannot be combined"),

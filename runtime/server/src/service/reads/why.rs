@@ -120,8 +120,11 @@ fn select(
     };
     let time = match at.trim().strip_suffix(']').and_then(|rest| rest.split_once('[')) {
         Some((local, zone)) => parse_time("at", local, Some(zone)),
-        None => parse_time("at", at, Some(why::timezone(task)))
-            .or_else(|_| when::parse_query_time("at", at, now)),
+        // A date contains hyphens, and a relative time can only start with one.
+        None if at.trim_start_matches('-').contains('-') => {
+            parse_time("at", at, Some(why::timezone(task)))
+        }
+        None => when::parse_query_time("at", at, now),
     };
     time.map(Select::At).map_err(|wrong| invalid_fields(&[wrong]))
 }
