@@ -108,14 +108,15 @@ impl<'a> Engine<'a> {
         })
     }
 
-    /// Handles all events of the window, and then those of the overtime while a run still waits.
+    /// Handles all events of the window, and then those of the overtime while a run is unfinished.
     pub(super) fn run(&mut self) -> Result<(), ForecastError> {
         let until = self.window.until;
         for events in 1_u64.. {
             let due = self.leader.next_wall_time(&self.state);
             let arrival = self.arrivals.peek().map(|(at, _)| at);
             let times = [due, arrival, self.stubs.next_end(), self.tally.next_sample()];
-            let end = if self.tally.has_waiting() { until + self.options.overtime } else { until };
+            let end =
+                if self.tally.has_unfinished() { until + self.options.overtime } else { until };
             let now = times.into_iter().flatten().fold(end, Timestamp::min).max(self.now.wall);
             if now > self.now.wall {
                 self.gauges.pass(self.now.wall..now, &self.state);

@@ -114,7 +114,7 @@ pub struct Options {
     pub seed: u64,
     /// The length of the window in which runs are counted.
     pub span: Duration,
-    /// How long the simulation may continue after the window, so that counted runs can start.
+    /// How long the simulation may continue after the window, so that counted runs can end.
     pub overtime: Duration,
     /// The number of values in each [`Series`](super::Series).
     pub buckets: usize,

@@ -9,6 +9,7 @@ use core::time::Duration;
 use dtask_core::frame::Assignment;
 use dtask_core::rng::{Rng, mix};
 use dtask_core::spec::steps;
+use dtask_core::time::Timestamp;
 
 use super::{Model, Outcome, Sample, TaskFigures, arrivals};
 
@@ -23,6 +24,10 @@ pub(super) struct Row<'m> {
     pub(super) figures: TaskFigures,
     /// The longest wait so far, including those that have not ended.
     pub(super) longest: Duration,
+    /// The fire time of the first run that was replaced since a run last started.
+    pub(super) replaced_since: Option<Timestamp>,
+    /// The due time of the run that started last.
+    pub(super) last_started: Option<Timestamp>,
     samples: &'m [Sample],
 }
 
@@ -51,8 +56,15 @@ impl<'m> Rows<'m> {
         }
         let own = self.model.durations.get(key).filter(|samples| !samples.is_empty());
         let samples = own.map_or(inherited, Vec::as_slice);
-        let (figures, longest) = Default::default();
-        self.all.push(Row { key: key.into(), figures, longest, samples });
+        let (figures, longest, replaced_since, last_started) = Default::default();
+        self.all.push(Row {
+            key: key.into(),
+            figures,
+            longest,
+            replaced_since,
+            last_started,
+            samples,
+        });
         self.by_key.insert(key.into(), self.all.len() - 1);
         self.all.len() - 1
     }

@@ -13,7 +13,7 @@ use dtask_core::state::view::{RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::state::{Applied, Changes, State};
 use dtask_core::time::Timestamp;
 
-use super::rows::Rows;
+use super::rows::{Row, Rows};
 use super::{Event, Lateness, TaskFigures};
 
 /// The shortest time between two samples of a run's wait reason.
@@ -36,6 +36,17 @@ impl Waiting {
             *self.spent.entry(code).or_default() += now.since(at);
         }
     }
+
+    /// Records the time from `due` to `now` if it is the longest wait of `row`.
+    fn count_lateness(mut self, row: &mut Row<'_>, due: Timestamp, now: Timestamp) {
+        let wait = now.since(due);
+        if wait > row.figures.latest.map_or(Duration::ZERO, |latest| latest.wait) {
+            self.charge(now);
+            let cause = self.spent.iter().max_by_key(|(_, spent)| **spent).map(|it| *it.0);
+            row.figures.latest = Some(Lateness { wait, due, cause });
+            row.longest = wait.max(row.longest);
+        }
+    }
 }
 
 /// The figures of all tasks, and the runs whose wait has not ended.
@@ -46,11 +57,14 @@ pub(super) struct Tally<'m> {
     until: Timestamp,
     waiting: BTreeMap<RecordRef, Waiting>,
     samples: BTreeSet<(Timestamp, RecordRef)>,
+    /// The counted runs that have started and not finished.
+    started: BTreeSet<RecordRef>,
 }
 
 impl<'m> Tally<'m> {
-    pub(super) const fn new(rows: Rows<'m>, until: Timestamp) -> Self {
-        Self { rows, simulated: 0, until, waiting: BTreeMap::new(), samples: BTreeSet::new() }
+    pub(super) fn new(rows: Rows<'m>, until: Timestamp) -> Self {
+        let (samples, started) = (BTreeSet::new(), BTreeSet::new());
+        Self { rows, simulated: 0, until, waiting: BTreeMap::new(), samples, started }
     }
 
     /// Takes over the schedules and the unfinished runs of a backup.
@@ -67,8 +81,8 @@ impl<'m> Tally<'m> {
             for view in state.run_views(task).iter().filter(|run| !run.status.is_terminal()) {
                 let Some(run) = state.live_run(task, view.run) else { continue };
                 self.add(run, created_at, state);
-                if view.attempts > 0 {
-                    self.remove(run);
+                if view.attempts > 0 && self.remove(run).is_some() {
+                    self.started.insert(run);
                 }
             }
             true
@@ -96,6 +110,7 @@ impl<'m> Tally<'m> {
         }
         for &(_, run, _) in &changes.opened {
             if let Some(waiting) = self.remove(run) {
+                self.started.insert(run);
                 self.count_wait(waiting, now).started += 1;
             }
         }
@@ -106,8 +121,8 @@ impl<'m> Tally<'m> {
         }
     }
 
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    pub(super) fn has_unfinished(&self) -> bool {
+        !self.waiting.is_empty() || !self.started.is_empty()
     }
 
     pub(super) fn next_sample(&self) -> Option<Timestamp> {
@@ -174,21 +189,28 @@ impl<'m> Tally<'m> {
         Some(waiting)
     }
 
-    fn count_wait(&mut self, mut waiting: Waiting, now: Timestamp) -> &mut TaskFigures {
-        let (row, wait) = (&mut self.rows.all[waiting.row], now.since(waiting.due));
-        row.figures.total_wait += wait;
-        if wait > row.figures.latest.map_or(Duration::ZERO, |latest| latest.wait) {
-            waiting.charge(now);
-            let cause = waiting.spent.iter().max_by_key(|(_, spent)| **spent).map(|it| *it.0);
-            row.figures.latest = Some(Lateness { wait, due: waiting.due, cause });
-            row.longest = wait.max(row.longest);
-        }
+    fn count_wait(&mut self, waiting: Waiting, now: Timestamp) -> &mut TaskFigures {
+        let row = &mut self.rows.all[waiting.row];
+        row.figures.total_wait += now.since(waiting.due);
+        row.last_started = Some(waiting.due);
+        let due = row.replaced_since.take().map_or(waiting.due, |since| since.min(waiting.due));
+        waiting.count_lateness(row, due, now);
         &mut row.figures
+    }
+
+    /// A schedule whose runs keep being replaced is late from the first of their fire times.
+    fn count_replaced(&mut self, waiting: Waiting, now: Timestamp) {
+        let row = &mut self.rows.all[waiting.row];
+        if row.last_started < Some(waiting.due) {
+            let due = *row.replaced_since.get_or_insert(waiting.due);
+            waiting.count_lateness(row, due, now);
+        }
     }
 
     fn count_finish(&mut self, target: RecordRef, task: &str, run: &RunView, state: &State) {
         let waiting = self.remove(target);
-        let is_counted = waiting.is_some() || state.at() < self.until;
+        let is_counted =
+            self.started.remove(&target) || waiting.is_some() || state.at() < self.until;
         let Some(row) = self.row_of(target, task, state).filter(|_| is_counted) else { return };
         let figures = &mut self.rows.all[row].figures;
         match run.status {
@@ -197,6 +219,10 @@ impl<'m> Tally<'m> {
                 // A reason is a code, optionally followed by `;` and a count of further fire times.
                 let code = run.reason.split(';').next().unwrap_or_default();
                 *figures.skipped.entry(code.into()).or_default() += 1;
+                let is_replaced = code == "replaced" && run.cause == RunCause::Schedule;
+                if let Some(waiting) = waiting.filter(|_| is_replaced) {
+                    self.count_replaced(waiting, state.at());
+                }
                 return;
             }
             TaskStatus::Succeeded => figures.succeeded += 1,

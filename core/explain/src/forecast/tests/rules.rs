@@ -244,3 +244,18 @@ fn refusals_and_limits_are_errors() {
     twice.arrivals.push(Arrival::default());
     assert_eq!(error(&twice, &few), ForecastError::UnknownTemplate { index: 0, templates: 0 });
 }
+
+#[test]
+fn failure_in_the_overtime_counts_for_a_run_of_the_window() {
+    let task = TaskDraft { max_retries: Some(0), ..every("a", 1_000) };
+    let longer = Options { overtime: secs(HOUR), ..options(100) };
+    let trial = finished_runs(&model(1, [(task, &[fails(500)])]), Start::Idle(FROM), &longer).0;
+    assert_eq!((trial.tasks["a"].runs, trial.tasks["a"].failed), (1, 1));
+}
+
+#[test]
+fn schedule_whose_runs_are_all_replaced_is_late_from_its_first_fire_time() {
+    let task = TaskDraft { overlap: Some(Overlap::BufferLatest), ..every("a", 300) };
+    let latest = trial(&model(0, [(task, &[])]), 1_000).tasks["a"].latest.expect("it is late");
+    assert_eq!((latest.wait, latest.due), (secs(1_000), FROM));
+}
