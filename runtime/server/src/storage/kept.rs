@@ -113,10 +113,15 @@ impl Pruner {
             );
         }
         let excess = log.excess(self.limit.min(space));
+        // A file that cannot be deleted must not prevent the deletion of the others.
+        let mut result = Ok(excess.len() < count);
         for file in &excess {
-            fs::remove_file(kept.join(file.name()))?;
+            match fs::remove_file(kept.join(file.name())) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => result = Err(error),
+                Ok(()) | Err(_) => {}
+            }
         }
-        Ok(excess.len() < count)
+        result
     }
 
     /// The free bytes on the disk. A file system that does not report them counts as unlimited.
@@ -148,6 +153,11 @@ pub(super) fn remove_log_files(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+fn is_out_of_descriptors(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}
+
 /// Calls `each` with every segment and snapshot in `directory`, its size and a segment's header.
 fn visit(directory: &Path, mut each: impl FnMut(DataFile, u64, &[u8])) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
@@ -158,17 +168,21 @@ fn visit(directory: &Path, mut each: impl FnMut(DataFile, u64, &[u8])) -> io::Re
             Some(DataFile::SegmentTemp(_) | DataFile::SnapshotTemp(_)) | None => continue,
         };
         let mut head = Vec::new();
-        let read = fs::metadata(entry.path()).and_then(|metadata| {
-            if wanted > 0 && metadata.is_file() {
-                fs::File::open(entry.path())?.take(wanted).read_to_end(&mut head)?;
+        let Some(metadata) = fs::metadata(entry.path()).ok().filter(fs::Metadata::is_file) else {
+            continue;
+        };
+        if wanted > 0 {
+            let opened = fs::File::open(entry.path());
+            match opened.and_then(|opened| opened.take(wanted).read_to_end(&mut head)) {
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                // A lack of file descriptors passes, and is no reason to delete more files.
+                Err(error) if is_out_of_descriptors(&error) => return Err(error),
+                // An unreadable header counts as a damaged one, so that the size limit still holds.
+                Err(_) => head.clear(),
             }
-            Ok(metadata)
-        });
-        match read {
-            Ok(metadata) if metadata.is_file() => each(file, metadata.len(), &head),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(_) | Err(_) => {}
         }
+        each(file, metadata.len(), &head);
     }
     Ok(())
 }

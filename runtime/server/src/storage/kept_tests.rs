@@ -226,3 +226,13 @@ fn kept_files_of_another_log_are_deleted_at_the_start() {
     drop(TestLog::open(new.path(), &options(UNLIMITED)));
     assert_eq!(kept(new.path()), []);
 }
+
+#[test]
+fn unreadable_entry_does_not_stop_pruning() {
+    let dir = tempfile::tempdir().expect("a directory");
+    write_log(dir.path(), &options(UNLIMITED));
+    let looping = dir.path().join(KEPT_DIRECTORY).join(Segment(99).name());
+    std::os::unix::fs::symlink(&looping, &looping).expect("linked");
+    Pruner::new(dir.path(), &options(1)).prune();
+    assert_eq!(kept(dir.path()), [Segment(99)]);
+}

@@ -55,6 +55,10 @@ pub(super) fn run(
     while let Some(job) = next_job(jobs, &mut pruner) {
         let result = match job {
             SnapshotJob::Write { index, data } => {
+                // A snapshot may be larger than the reserve, and its jobs leave no idle period.
+                if pruner.period().is_some() {
+                    pruner.check_space();
+                }
                 write(path, &mut partial, index, &data).map(|()| {
                     bytes += data.len() as u64;
                     notify(Input::SnapshotWritten { bytes });
