@@ -34,9 +34,11 @@ pub(super) async fn slice<D: SweepBackend>(
 ) -> Result<bool, String> {
     // The oldest go first, so that no wait row outlives the later row that ends it.
     let expired = D::time_literal(now.plus_micros(-(WAITS_KEPT.as_micros() as i64)));
+    // The last expired leader row stays, because it proves that later times were recorded.
     let waits = format!(
         "DELETE FROM dtask_waits WHERE at < {expired} AND (at, change) IN (SELECT at, change \
-         FROM dtask_waits WHERE at < {expired} ORDER BY at, change LIMIT {SLICE})"
+         FROM dtask_waits WHERE at < {expired} AND (line <> '' OR at < (SELECT max(at) \
+         FROM dtask_waits WHERE line = '' AND at < {expired})) ORDER BY at, change LIMIT {SLICE})"
     );
     if database.delete(waits).await? >= SLICE {
         return Ok(true);

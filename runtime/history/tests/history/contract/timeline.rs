@@ -213,6 +213,10 @@ pub(crate) async fn wait_rows_expire_after_90_days<B: Backend>() {
         assert_eq!(db.writer.sweep(at(90 * DAY + now)).await.expect("swept"), has_more);
         assert_eq!(db.backend.numbers(left).await, expected);
     }
+    // The newest leader row stays, because it shows that later times were recorded.
+    db.backend.execute("UPDATE dtask_waits SET line = '' WHERE change IN (2410, 2420)").await;
+    db.writer.sweep(at(100 * DAY)).await.expect("swept");
+    assert_eq!(db.backend.numbers(left).await, [1, 2_420, 1]);
 }
 
 pub(crate) async fn rejected_wait_row_is_a_gap_but_a_rejected_task_is_not<B: Backend>() {
