@@ -65,6 +65,7 @@ pub mod transfer;
 mod validate;
 pub mod verify;
 pub mod watchdog;
+mod why;
 pub mod worker;
 
 use dtask_core::api::Reply;
@@ -94,6 +95,7 @@ use self::response_times::PendingReplies;
 use self::steering::Steering;
 use self::trace::{Probes, RunTrace, TraceLine};
 use self::transfer::Transfers;
+use self::why::TrueReasons;
 use self::worker::WorkerHost;
 use crate::check::Violation;
 use crate::check::chain::CommittedLog;
@@ -175,6 +177,7 @@ pub struct World {
     idle: IdleSlots,
     idle_period: IdlePeriod,
     response_times: PendingReplies,
+    reasons: TrueReasons,
     /// The reply that the quota phase is waiting for.
     quota_reply: Option<Reply>,
     /// The size of the largest submit so far, in bytes.
@@ -273,6 +276,7 @@ impl World {
             idle: IdleSlots::default(),
             idle_period: IdlePeriod::default(),
             response_times: PendingReplies::default(),
+            reasons: TrueReasons::default(),
             quota_reply: None,
             largest_submit: 0,
             script: None,
@@ -307,6 +311,7 @@ impl World {
         if self.failure.is_none()
             && let Err(violation) = self
                 .check_final_state()
+                .and_then(|()| self.s82_answers_are_true())
                 .and_then(|()| self.s80_replay_matches_the_log())
                 .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())
@@ -331,6 +336,7 @@ impl World {
             let Some((at, event)) = self.agenda.pop() else { break };
             self.at = at;
             self.dispatch(event);
+            self.watch_waits();
         }
     }
 

@@ -267,6 +267,18 @@ probes! {
     OwnQuotaRefused = "submit refused at a namespace's own quota",
     QuotaRefusedAllWork = "full namespace refused every kind of new work",
     FollowUp = "request aimed at a recent event",
+    WhyNoLeader = "why named a missing leader",
+    WhyNoFreeSlot = "why named a lack of slots",
+    WhyPausedTask = "why named a paused task",
+    WhyPreviousRun = "why named a previous run",
+    WhyBackoff = "why named a backoff",
+    WhyFoundRun = "why found the run of a time",
+    WhyFoundNoRun = "why explained a time without a run",
+    WhyAtLevel1 = "why explained a run at level 1",
+    WhyAcrossRaise = "why explained a run across the first wait entry",
+    WhyInGap = "why was partial because of a gap",
+    WhyWaitedSecond = "why explained a second of a long wait",
+    WhyUnknownSecond = "why left a second of a long wait unknown",
 }
 
 /// How often each probe was hit, and how often each kind of input was generated.
