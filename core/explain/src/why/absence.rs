@@ -59,8 +59,12 @@ pub(super) async fn explain<S: Source>(
     let (question, at) = (reader.question, nearby.at);
     let task = question.task;
     if at < task.created_at {
-        let why = format!("the task was created at {}", question.zoned(task.created_at));
-        return Ok(no_run(Finding::NotCreated, &why));
+        let summary = format!(
+            "the task was created later, at {}; this answer does not cover deleted tasks with \
+             the same id",
+            question.zoned(task.created_at)
+        );
+        return Ok(Found::Nothing(Finding::NotCreated, summary));
     }
     if let Some(end) = task.finished_at.filter(|end| *end <= at) {
         return Ok(no_run(Finding::Ended, &ended(question, end)));

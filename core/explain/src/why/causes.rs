@@ -129,7 +129,9 @@ impl<'a> Causes<'a> {
         let others = self.facts.others.iter().map(|it| &it.view);
         let mut edges: Vec<Timestamp> = self.all_evidence().flat_map(Evidence::edges).collect();
         edges.extend(self.edit_times().chain(self.upstreams.iter().map(|(_, end)| *end)));
-        edges.extend(others.flat_map(|it| [Some(it.scheduled_for), it.finished_at]).flatten());
+        edges.extend(
+            others.flat_map(|it| [Some(it.scheduled_for), it.started_at, it.finished_at]).flatten(),
+        );
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
@@ -211,7 +213,8 @@ impl<'a> Causes<'a> {
             // A trigger cuts the backoff of a one-off task short.
             let is_timed =
                 at < timer.start && (spec.recurrence.is_some() || is_undisturbed(wait.from));
-            possible = match self.hold_at(wait, &spec, at) {
+            let knows_pauses = reader.is_recorded(at) && reader.has_changes_since(at, change);
+            possible = match self.hold_at(wait, &spec, at, knows_pauses) {
                 Ok(span) => return Ok(span),
                 Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),
                 Err(possible) => possible,
@@ -290,6 +293,7 @@ impl<'a> Causes<'a> {
         wait: &Wait<'_>,
         spec: &Spec<'_>,
         at: Timestamp,
+        knows_pauses: bool,
     ) -> Result<Span, Vec<WaitCode>> {
         let (question, run) = (self.question, &self.facts.run.view);
         let mut possible = Vec::new();
@@ -317,11 +321,12 @@ impl<'a> Causes<'a> {
             let jitter = Duration::from_millis(recurrence.details.jitter_ms);
             let others = self.facts.others.iter().map(|other| &other.view);
             let mut others = others.filter(|other| may_block(other, at));
-            // A manual run may have been exempt from the overlap policy, which no row records.
+            // A manual run may have been exempt from the overlap policy, which no row records. A run
+            // that has not started blocks no other while the task is paused.
             let blocks = |other: &&RunView| {
                 other.run < run.run
                     && [other.cause, run.cause] == [RunCause::Schedule; 2]
-                    && (other.scheduled_for + jitter <= at
+                    && (knows_pauses && other.scheduled_for + jitter <= at
                         || other.started_at.is_some_and(|it| it <= at))
                     && wait.next.is_none_or(|next| {
                         other.finished_at.is_some_and(|end| end <= next.view.opened_at)

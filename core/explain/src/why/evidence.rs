@@ -45,10 +45,10 @@ impl Evidence {
         at: Timestamp,
         before: u64,
     ) -> Option<&Span> {
-        let period = self.periods.iter().rfind(|it| (it.span.from..it.span.to).contains(&at))?;
-        let (opened, closed) = period.changes;
-        (at < self.horizon && reader.has_changes(opened, closed.min(before)))
-            .then_some(&period.span)
+        let period = self.periods.iter().rfind(|Period { span, changes: (opened, closed) }| {
+            (span.from..span.to).contains(&at) && reader.has_changes(*opened, before.min(*closed))
+        });
+        period.filter(|_| at < self.horizon).map(|period| &period.span)
     }
 
     /// The times at which the result of [`Self::at`] can change.
@@ -158,7 +158,13 @@ impl Evidence {
             let end =
                 found.rows.get(index + 1).into_iter().chain(leader).min_by_key(|it| it.number);
             let (to, closed) = end.map_or((Timestamp::MAX, LIVE), |it| (it.entry.at, it.number));
-            let span = Span { from: row.entry.at, to, ..describe(reader.question, spec, reason) };
+            let mut span =
+                Span { from: row.entry.at, to, ..describe(reader.question, spec, reason) };
+            // The leader renews holders only every few minutes, so they may have finished since.
+            if !span.tasks.is_empty() && window.from.since(span.from).as_secs() > 0 {
+                span.message += &format!(" (as of {})", reader.question.time(span.from));
+                span.tasks.clear();
+            }
             let changes = (row.number, closed);
             periods.push(Period { span: span.clone(), changes });
             // An idle leader writes nothing, so the time at which it failed is unknown.

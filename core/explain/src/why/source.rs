@@ -92,7 +92,7 @@ pub(super) struct Reader<'a, S> {
     pub(super) partial: bool,
     rows_left: u32,
     gaps: Vec<RangeInclusive<u64>>,
-    /// The times and change numbers of the rows read so far. Gaps have no times, so these date them.
+    /// The times and change numbers of the rows read so far, which date the gaps.
     marks: Vec<(Timestamp, u64)>,
     /// The time of the oldest leader row read. Only feature level 2 writes such rows.
     recorded_since: Timestamp,
@@ -225,7 +225,7 @@ impl<'a, S: Source> Reader<'a, S> {
         self.has_changes(earlier.map(|(_, change)| *change).max().unwrap_or(0), before)
     }
 
-    /// Whether the cluster recorded waits, pauses and edits at `at`, by the leader rows read so far.
+    /// Whether the cluster recorded waits, pauses and edits at `at`. Call [`Self::leaders`] first.
     pub(super) fn is_recorded(&self, at: Timestamp) -> bool {
         self.recorded_since <= at
     }

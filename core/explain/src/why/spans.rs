@@ -68,8 +68,10 @@ impl RunFacts {
         let end = end.max(opened.unwrap_or(end));
         // A trigger starts a one-off task before its time.
         let first = attempts.first().map(|row| row.view.ready_at.unwrap_or(row.view.opened_at));
-        let queued = (view.cause == RunCause::Submit && view.status == TaskStatus::Ready)
-            .then_some(task.updated_at);
+        // A manual retry or a backfill has no due time.
+        let may_precede_due = view.cause == RunCause::Submit || due_time(view).is_none();
+        let queued =
+            (may_precede_due && view.status == TaskStatus::Ready).then_some(task.updated_at);
         let due = due_time(view).map(|due| due.max(task.created_at));
         let start = [due, first, queued].into_iter().flatten().fold(end, Timestamp::min);
         let is_stale = !is_over && reader.is_stale(&run);

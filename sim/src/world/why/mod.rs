@@ -134,7 +134,7 @@ impl World {
             "{id}: the spans do not cover {due} to {end}: {answer:?}"
         );
         let named = spans.iter().filter(|span| span.code != Code::Unknown);
-        for span in named.filter(|span| !self.may_end_unaudited(span.code, span.from)) {
+        for span in named.filter(|span| !self.may_end_unaudited(span.code, span.to)) {
             let untrue = self.first_untrue(serial, span);
             hold!(
                 "S82",

@@ -96,6 +96,8 @@ pub(in crate::world) struct TrueReasons {
     /// The log's length and replicated time after the latest event, and at the latest sample.
     seen: (u64, Timestamp),
     sampled: (u64, Timestamp),
+    /// When replicated time last advanced.
+    grown_at: u64,
     /// The first entry that the leader has written but not committed, and since when.
     pending: Option<(u64, u64)>,
     unsteady_until: u64,
@@ -126,9 +128,13 @@ impl World {
     /// Takes a sample if one is due, and returns whether it did. Call it after every event.
     pub(super) fn sample_reasons(&mut self) -> bool {
         let (truth, log) = (&mut self.reasons, (self.chain.len(), self.chain.ledger().at()));
-        if log.1 > truth.seen.1.plus_micros(STEP_MICROS)
-            && (truth.sampled.0 != truth.seen.0 || log.0 > truth.seen.0 + 1)
-        {
+        let is_unsampled = truth.sampled.0 != truth.seen.0 || log.0 > truth.seen.0 + 1;
+        // A clock that steps forward uses up the tolerance before the leader can take a sample.
+        let passed = if is_unsampled { 0 } else { (self.at - truth.grown_at) as i64 };
+        if log.1 != truth.seen.1 {
+            truth.grown_at = self.at;
+        }
+        if log.1 > truth.seen.1.plus_micros(passed + STEP_MICROS) {
             truth.blind.push(truth.sampled.1..log.1);
         }
         truth.seen = log;

@@ -73,6 +73,7 @@ fn time_outside_the_life_of_a_schedule_has_no_run() {
     let mut history = History::new(TaskDraft { starts_at, ends_at, ..cron(NIGHTLY) });
     let findings = [-11, -6, 1].map(|days| absence(&history, at(days * DAY)).0);
     assert_eq!(findings, [Finding::NotCreated, Finding::NotStarted, Finding::Ended]);
+    assert!(absence(&history, at(-11 * DAY)).1.ends_with("deleted tasks with the same id"));
     (history.task.finished_at, history.task.status) = (Some(at(-DAY)), TaskStatus::Cancelled);
     let summary = "no run then: the task was cancelled at 2026-12-21 02:30:00 Europe/Paris";
     assert_eq!(absence(&history, at(0)), (Finding::Ended, summary.into()));

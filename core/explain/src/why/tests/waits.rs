@@ -282,3 +282,31 @@ fn finished_run_without_an_end_time_ends_with_its_attempt() {
     assert_eq!(codes(&history), ["0..10 running"]);
     assert_eq!(history.ask(Select::At(at(600))).run, None);
 }
+
+#[test]
+fn unstarted_run_is_not_blamed_where_a_pause_may_be_unrecorded() {
+    let draft = TaskDraft { overlap: Some(Overlap::BufferAll), ..cron(NIGHTLY) };
+    let mut history = History::at_level_1(draft);
+    history.success(-DAY, None, 100, 300);
+    history.success(0, None, 300, 310);
+    assert_eq!(codes(&history), ["0..100 unknown", "100..300 previous_run", "300..310 running"]);
+}
+
+#[test]
+fn holders_from_before_the_run_are_dated_and_not_blamed() {
+    let mut history = History::new(one_off());
+    let holders = [SlotHolder { task: "reindex".into(), slots: 1 }].into();
+    history.line(-60, LineReason { used: 1, limit: 1, holders, ..reason(WaitCode::NoFreeSlot) });
+    history.success(0, Some(0), 20, 30);
+    let answer = history.ask(Select::Latest);
+    let message = "1 of 1 slots taken: reindex 1 (as of 2026-12-22 01:29:00)";
+    assert_eq!((&*answer.spans[0].message, answer.spans[0].tasks.len()), (message, 0));
+}
+
+#[test]
+fn queued_backfill_has_spans() {
+    let mut history = History::new(cron(NIGHTLY));
+    history.line(0, reason(WaitCode::NoFreeSlot));
+    history.run(-DAY, None, TaskStatus::Ready, "").cause = RunCause::Backfill;
+    assert_eq!(codes(&history), ["0..17280000 no_free_slot"]);
+}
