@@ -95,8 +95,14 @@ fn model_is_learned_from_a_cluster_without_its_free_text() -> Result<()> {
         run(&cluster, gate, code)?;
     }
 
+    // A namespace shows all workers, but not all of their load.
+    for (namespace, code) in [("", 0), ("--namespace shop", 2)] {
+        run(&cluster, &format!("forecast --for 1m --fail-on late>1h {namespace}"), code)?;
+    }
+
     // Only a backup has the runs that are waiting now.
     run(&cluster, "submit --id held --queue idle -- true", 0)?;
+    run(&cluster, "cluster pause", 0)?;
     run(&cluster, "cluster backup now.dtask", 0)?;
     let depth = |options: &str| -> Result<Value> {
         let report = run_json(&cluster, &format!("forecast --for 1h --trials 1 {options}"))?;

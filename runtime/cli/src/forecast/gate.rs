@@ -6,7 +6,7 @@ use dtask_core::spec::text::{format_duration_ms, parse_duration_ms};
 use serde::Serialize;
 
 use super::model::owner_of;
-use super::summary::Summary;
+use super::summary::{Summary, TaskSummary};
 use super::what_if::check_name;
 use crate::failure::Failure;
 
@@ -64,7 +64,7 @@ pub(super) struct Violation {
     pub limit: u64,
     pub value: u64,
     pub baseline: Option<u64>,
-    /// False if the baseline is at least as bad.
+    /// False if the baseline is at least as bad, and the runs start so that the two can be compared.
     pub fails: bool,
 }
 
@@ -132,6 +132,7 @@ pub(super) fn check(
         })?;
     }
     let mut violations = Vec::new();
+    let is_any_stuck = forecast.tasks.values().any(TaskSummary::is_stuck);
     for (_, metric) in METRICS {
         let before = baseline.map(|it| metric.values(it));
         for (row, value) in metric.values(forecast) {
@@ -145,7 +146,11 @@ pub(super) fn check(
             let baseline = before.as_ref().map(|before| {
                 before.binary_search_by_key(&row, |(name, _)| name).map_or(0, |at| before[at].1)
             });
-            let fails = baseline.is_none_or(|baseline| value > baseline);
+            let is_stuck = match metric {
+                Metric::Depth => forecast.queues[row].peak_slots.median == 0 && is_any_stuck,
+                Metric::Late | Metric::Skipped | Metric::Failed => forecast.tasks[row].is_stuck(),
+            };
+            let fails = is_stuck || baseline.is_none_or(|baseline| value > baseline);
             violations.push(Violation {
                 subject: row.to_owned(),
                 metric,

@@ -21,11 +21,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use dtask_client::Services;
 use dtask_client::api::when::parse_query_time;
+use dtask_core::client::ResendPolicy::Read;
 use dtask_core::spec::FieldError;
 use dtask_core::spec::draft::check_time;
 use dtask_core::spec::text::{format_duration_ms, parse_duration_ms};
 use dtask_core::time::Timestamp;
+use dtask_proto::v1;
 use dtask_server::convert::edit::spec_of;
 use dtask_server::convert::views;
 use dtask_server::serve::backup;
@@ -91,6 +94,8 @@ pub(crate) struct ForecastArgs {
     backup: Option<PathBuf>,
     #[command(flatten)]
     what_ifs: WhatIfs,
+    #[arg(from_global)]
+    namespace: Option<String>,
 }
 
 impl ForecastArgs {
@@ -103,6 +108,7 @@ impl ForecastArgs {
             let span = span("--backtest", text)?;
             let plan = self.plan(crate::now().plus_micros(-(span.as_micros() as i64)), span)?;
             let repeat = self::span("--history", &self.history)?;
+            self.check_view(client).await?;
             return backtest::run(client, (plan, self.trials.into()), repeat, out).await;
         }
         let report = self.report(client).await?;
@@ -154,7 +160,13 @@ impl ForecastArgs {
         let changes = self.what_ifs.apply_files(&mut model, wanted, client).await?;
         self.what_ifs.apply_options(&mut model)?;
         if model.workers.iter().all(|worker| worker.slots == 0) {
-            out::note("warning: the model has no workers, so no run can start");
+            let why = "the model has no workers, so no run can start";
+            if !self.fail_on.is_empty() && baseline.as_ref().is_none_or(|it| it.workers.is_empty())
+            {
+                let hint = "connect the workers, or list them in a file and pass --model";
+                return Err(Failure::usage(format!("--fail-on: {why}")).hint(hint));
+            }
+            out::note(&format!("warning: {why}"));
         }
         let mut changed = model.to_engine()?;
         changed.slowdown_permille = self.what_ifs.slower;
@@ -194,6 +206,7 @@ impl ForecastArgs {
         };
         let (now, repeat) = (crate::now(), span("--history", &self.history)?);
         let since = now.plus_micros(-(repeat.as_micros() as i64));
+        self.check_view(client).await?;
         let history = History::read(client, since, now).await?;
         let delayed = history.one_offs.values().filter(|it| it.due > now && it.finished.is_none());
         let omitted = history.backlog + delayed.count() as u64;
@@ -215,6 +228,33 @@ impl ForecastArgs {
             ));
         }
         Ok(Model { repeat: Some(repeat), ..model })
+    }
+
+    /// Warns if the cluster is paused, or if the client sees only a part of the load on the workers.
+    async fn check_view(&self, client: &Client) -> Result<(), Failure> {
+        let send = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
+        if client.call(Read, send).await?.paused.is_some() {
+            out::note("note: the cluster is paused, and the forecast resumes it");
+        }
+        // Only a token that is not limited to queues or types may read the settings.
+        let send =
+            async |mut to: Services| to.cluster.get_settings(v1::GetSettingsRequest {}).await;
+        let is_limited = match client.call(Read, send).await {
+            Err(failure) if failure.code == code::REFUSED => true,
+            settings => {
+                settings.map(|_| self.namespace.as_ref().is_some_and(|it| !it.is_empty()))?
+            }
+        };
+        let why = "with a namespace or a limited access token, the model has only a part of the \
+                   tasks that use its workers";
+        if is_limited && !self.fail_on.is_empty() {
+            let hint =
+                "use an unlimited token, or check a model from --save-model and pass --model";
+            return Err(Failure::usage(format!("--fail-on: {why}")).hint(hint));
+        } else if is_limited {
+            out::note(&format!("warning: {why}"));
+        }
+        Ok(())
     }
 
     /// Names the tasks without known durations. A limit cannot be checked with a guess.
@@ -250,6 +290,11 @@ fn start_from_backup(model: &mut Model, path: &Path) -> Result<Timestamp, Failur
         }));
     }
     model.queues = state.queues().into_iter().map(|queue| views::queue(queue).into()).collect();
+    // The empty name is the whole cluster. A learned model does not have its pause either.
+    if let Some(cluster) = model.queues.iter_mut().find(|it| it.name.is_empty() && it.paused) {
+        out::note("note: the cluster is paused in the backup, and the forecast resumes it");
+        cluster.paused = false;
+    }
     Ok(state.at())
 }
 

@@ -141,7 +141,10 @@ impl Model {
         }
         for queue in &self.queues {
             let (name, paused) = (queue.name.as_str().into(), queue.paused);
-            model.queues.push(engine::ModelQueue { name, paused, limits: queue.limits()? });
+            // The empty name is the whole cluster, which has no limits.
+            let limits =
+                if queue.name.is_empty() { LimitsPatch::default() } else { queue.limits()? };
+            model.queues.push(engine::ModelQueue { name, paused, limits });
         }
         let boxed = |names: &[String]| names.iter().map(|name| name.as_str().into()).collect();
         for worker in self.workers.iter().filter(|worker| worker.slots > 0) {
@@ -160,7 +163,8 @@ impl Model {
 
 /// A hashed key stays as it is, so the keys of task files still match those of a saved model.
 fn hash(key: &str) -> String {
-    match key.is_empty() || key.starts_with(HASHED) {
+    let is_hash = |rest: &str| rest.len() == 12 && rest.bytes().all(|it| it.is_ascii_hexdigit());
+    match key.is_empty() || key.strip_prefix(HASHED).is_some_and(is_hash) {
         true => key.to_owned(),
         false => format!("{HASHED}{:012x}", xxh3_64(key.as_bytes()) >> 16),
     }

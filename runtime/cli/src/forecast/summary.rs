@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dtask_core::state::view::WaitCode;
 use dtask_explain::forecast::{QueueFigures, Series, TaskFigures, Trial};
 use dtask_server::convert::views::wait_code_name;
 use serde::Serialize;
@@ -57,6 +58,19 @@ pub(super) struct QueueSummary {
     /// For each of the equal intervals of the period, the median of the trials' maximums.
     pub slots: Vec<u64>,
     pub depth: Vec<u64>,
+}
+
+impl TaskSummary {
+    /// Whether its runs have no worker or never start, other than because of a pause. Its figures
+    /// then depend only on the length of the simulation, and hide the effect of any change.
+    pub(super) fn is_stuck(&self) -> bool {
+        use WaitCode::{NoWorkerForLabels, NoWorkerForType, PausedQueue, PausedTask};
+        let is_any = |codes: [WaitCode; 2]| {
+            self.late_cause.is_some_and(|it| codes.map(wait_code_name).contains(&it))
+        };
+        is_any([NoWorkerForType, NoWorkerForLabels])
+            || self.unstarted.median > 0 && !is_any([PausedQueue, PausedTask])
+    }
 }
 
 impl Summary {

@@ -27,6 +27,8 @@ const MINUTE: u64 = 60_000;
 struct Line {
     #[command(flatten)]
     args: ForecastArgs,
+    #[arg(long, global = true)]
+    namespace: Option<String>,
 }
 
 struct Folder(TempDir);
@@ -180,6 +182,17 @@ fn gate_sees_waiting_steps_and_runs_that_never_start() {
 }
 
 #[test]
+fn task_without_a_worker_does_not_hide_behind_the_baseline() {
+    let folder = Folder::with(&MODEL.replace("type: exec\n", "type: other\n"));
+    let report = folder.day("--slower 2 --fail-on late>10m,depth>0");
+    assert_eq!(violations(&report)[0], ["report late>10m", "reports depth>0"]);
+    let none = Folder::with(&MODEL.replace("slots: 1", "slots: 0"));
+    none.assert_refused("--slower 2 --fail-on failed>0", "--fail-on: the model has no workers");
+    let paused = Folder::with(&format!("{MODEL}queues: [{{name: reports, paused: true}}]"));
+    assert_eq!(violations(&paused.day("--slower 2 --fail-on late>10m"))[1], ["report late>10m"]);
+}
+
+#[test]
 fn gate_refuses_to_pass_without_evidence() {
     let folder = Folder::with(&MODEL.replace("  report: [10m]\n", ""));
     folder.assert_refused(&format!("{DAY} --fail-on late>1h"), "--duration 'report=5m'");
@@ -265,7 +278,7 @@ fn saved_model_has_no_free_text_and_gives_the_same_forecast() {
          - {id: b, every: 1h, paused: true,\n   \
             steps: [{name: s, type: http, key: MARKER, payload: {url: 'http://MARKER/'}}]}\n\
          one_offs:\n- task: {type: exec, name: MARKER, payload: {argv: [MARKER]}}\n  \
-           arrivals: [[2027-03-22T01:00:00.5Z, key=MARKER, 1s500ms]]",
+           arrivals: [[2027-03-22T01:00:00.5Z, key=hash-MARKER, 1s500ms]]",
     );
     let first = folder.day("--save-model @saved.yaml").text();
     let saved = folder.read("saved.yaml");
