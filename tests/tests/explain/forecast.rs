@@ -99,6 +99,7 @@ fn model_is_learned_from_a_cluster_without_its_free_text() -> Result<()> {
     for (namespace, code) in [("", 0), ("--namespace shop", 2)] {
         run(&cluster, &format!("forecast --for 1m --fail-on late>1h {namespace}"), code)?;
     }
+    run(&cluster, "forecast --for 1m --namespace shop", 0)?;
 
     // Only a backup has the runs that are waiting now.
     run(&cluster, "submit --id held --queue idle -- true", 0)?;

@@ -239,12 +239,12 @@ impl ForecastArgs {
         // Only a token that is not limited to queues or types may read the settings.
         let send =
             async |mut to: Services| to.cluster.get_settings(v1::GetSettingsRequest {}).await;
-        let is_limited = match client.call(Read, send).await {
-            Err(failure) if failure.code == code::REFUSED => true,
-            settings => {
-                settings.map(|_| self.namespace.as_ref().is_some_and(|it| !it.is_empty()))?
-            }
-        };
+        let is_limited = self.namespace.as_ref().is_some_and(|name| !name.is_empty())
+            || match client.call(Read, send).await {
+                Ok(_) => false,
+                Err(failure) if failure.code == code::REFUSED => true,
+                Err(failure) => return Err(failure),
+            };
         let why = "with a namespace or a limited access token, the model has only a part of the \
                    tasks that use its workers";
         if is_limited && !self.fail_on.is_empty() {
