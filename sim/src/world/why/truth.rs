@@ -237,7 +237,10 @@ impl World {
         use WaitCode::{NoFreeSlot, NoLeader, NoWorkerForLabels, NoWorkerForType};
         let Some(offers) = leader.map(|leader| &self.nodes[leader].offers) else {
             let codes = [NoLeader, NoWorkerForType, NoWorkerForLabels, NoFreeSlot];
-            return Causes::of(codes.map(|code| (code, true)));
+            // A failing leader cannot record that a limit has stopped applying either.
+            let limits = [WaitCode::RateLimit, WaitCode::QueueLimit];
+            return Causes::of(codes.map(|code| (code, true)))
+                | Causes::of(limits.map(|code| (code, true)));
         };
         let (ledger, slots) = (self.chain.ledger(), profile.conditions().needs.slots());
         let (queue, kind) = (&profile.queue, &profile.kind);
