@@ -12,7 +12,8 @@ use rustix::fs::OFlags;
 
 use super::kept::Keeper;
 
-static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
+/// The bytes that one write preallocates.
+const ZEROS_LEN: usize = 1 << 18;
 
 /// The bytes of each segment by number, and the log's other files in ascending order.
 type LogFiles = (BTreeMap<u64, Vec<u8>>, Vec<DataFile>);
@@ -206,10 +207,10 @@ impl DiskError {
 /// Fills a file with synced zeros, so that later writes change no metadata.
 fn preallocate(path: &Path, len: u64) -> io::Result<fs::File> {
     let mut file = fs::OpenOptions::new().create(true).truncate(true).write(true).open(path)?;
-    let mut left = len;
+    let (zeros, mut left) = (vec![0; ZEROS_LEN], len);
     while left > 0 {
-        let some = left.min(ZEROS.len() as u64);
-        file.write_all(&ZEROS[..some as usize])?;
+        let some = left.min(ZEROS_LEN as u64);
+        file.write_all(&zeros[..some as usize])?;
         left -= some;
     }
     file.sync_data()?;
