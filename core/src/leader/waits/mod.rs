@@ -81,6 +81,8 @@ impl Leader {
         if is_stall && overdue_since.is_none_or(|due| at.since(due) < STALL) {
             return;
         }
+        // A leader that committed other entries in the meantime was busy, not absent.
+        let overdue_since = overdue_since.map(|due| due.max(state.at())).filter(|due| *due < at);
         self.waits.lines.clear();
         let node = self.config.node;
         self.draft_wait(

@@ -19,8 +19,9 @@ const CLASSES_MAX: usize = 100;
 pub(super) const ATTEMPTS_MAX: usize = 10_000;
 
 impl Leader {
-    /// Why the ready runs of a class do not start, without the holders. `None` if it has none, or
-    /// if they are about to start. Call it after a plan, which reserves the slots that it can use.
+    /// Why the ready runs of a class do not start, without the holders. `None` if it has none, if
+    /// they are about to start, or if the reason is uncertain. Call it after a plan, which reserves
+    /// the slots that it can use.
     pub fn line_reason(&self, now: Now, class: ClassId, state: &State) -> Option<LineReason> {
         let (queue, kind, needs) = state.names_of(class)?;
         let runs = Some(state.ready_count(class)).filter(|runs| *runs > 0)?;
@@ -52,10 +53,12 @@ impl Leader {
         for worker in sessions.serving(queue, kind).filter(|it| it.meets(needs)) {
             let free = sessions.free_slots(now.mono, worker);
             if free >= needs.slots() {
-                // The plan may have used up the rest of the queue's capacity.
+                // The plan has used up the rest of the queue's capacity, unless the slots are kept.
                 let restriction = state.restriction(queue, runs, at);
-                if restriction.is_some() || !may_be_kept(worker) {
+                if !may_be_kept(worker) {
                     return restriction;
+                } else if restriction.is_some() {
+                    return None;
                 }
             }
             reason.used = reason.used.saturating_add(worker.hello.slots - free);
