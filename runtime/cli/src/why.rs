@@ -8,7 +8,7 @@ use dtask_proto::v1;
 use tonic::{Code, Status};
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer, table};
 use crate::show::{tables, times};
 
@@ -17,7 +17,8 @@ use crate::show::{tables, times};
 #[command(after_help = "Examples:\n  dtask why nightly-report\n  \
     dtask why nightly-report --at 2026-03-17T02:30\n  dtask why sync --run 880\n\n\
     Each row is a period in which the run was running, or waiting for one cause. The cause is \
-    `unknown` if the stored history does not show it.")]
+    `unknown` if the stored history does not show it. For a workflow, find the ids of its \
+    steps with `dtask task steps ID`, and ask about those.")]
 pub(crate) struct WhyArgs {
     /// Task id
     #[arg(value_name = "ID")]
@@ -43,7 +44,12 @@ impl WhyArgs {
             .call(ResendPolicy::Read, async |mut to| {
                 to.tasks.explain_task(request.clone()).await.map_err(name_old_server)
             })
-            .await?;
+            .await
+            .map_err(|failure| match failure.code {
+                code::NOT_FOUND if failure.hint.is_empty() && self.run.is_none() => failure
+                    .hint("for a deleted task, use `dtask audit ID` and `dtask task runs ID`"),
+                _ => failure,
+            })?;
         out.show(&answer, explanation)?;
         if out.is_table() && answer.partial {
             out::note(

@@ -184,17 +184,26 @@ impl World {
         let one_offs =
             one_offs.filter_map(|row| Some((&*row.view.id, row.view.last_run.as_ref()?)));
         let (mut runs, mut all) = (Vec::new(), BTreeMap::<String, Figures>::new());
-        for (id, run) in self.history.runs().map(|row| (&*row.task_id, &row.view)).chain(one_offs) {
+        let rows = self.history.runs().map(|row| (&*row.task_id, &row.view)).chain(one_offs);
+        let mut rows: Vec<_> = rows.collect();
+        rows.sort_by_key(|(id, run)| (*id, run.run));
+        // A schedule is late from the first fire time whose run was replaced.
+        let mut replaced_since = BTreeMap::new();
+        for (id, run) in rows {
             runs.push(FinishedRun::new(key_of(id), run));
             let figures = all.entry(key_of(id)).or_default();
             figures.runs += 1;
             figures.failed += u64::from(run.status == TaskStatus::Failed);
             if run.status == TaskStatus::Skipped {
                 figures.skipped += 1;
+                if let Some(end) = run.finished_at.filter(|_| &*run.reason == "replaced") {
+                    let since = *replaced_since.entry(id).or_insert(run.scheduled_for);
+                    figures.longest_wait = (tick(end) - tick(since)).max(figures.longest_wait);
+                }
             } else if let Some(end) = starts.get(&(id, run.run)).copied().or(run.finished_at) {
-                let wait = tick(end) - tick(run.scheduled_for);
-                figures.total_wait += wait;
-                figures.longest_wait = wait.max(figures.longest_wait);
+                figures.total_wait += tick(end) - tick(run.scheduled_for);
+                let since = replaced_since.remove(id).unwrap_or(run.scheduled_for);
+                figures.longest_wait = (tick(end) - tick(since)).max(figures.longest_wait);
             }
         }
         runs.sort();

@@ -38,6 +38,20 @@ pub(super) fn no_runs(question: &Question<'_>) -> Found {
     Found::Nothing(finding, format!("no run yet: {why}"))
 }
 
+/// What follows the summary of a schedule's latest run, if no further run is going to start.
+pub(super) fn since_latest_run(question: &Question<'_>) -> String {
+    let task = question.task;
+    match (task.finished_at, &task.paused) {
+        _ if task.recurrence.is_none() => String::new(),
+        (Some(end), _) => format!("; {}", ended(question, end)),
+        (None, Some(pause)) => {
+            let (since, note) = (question.zoned(pause.since), words::note(&pause.note));
+            format!("; the task has been paused since {since}{note}")
+        }
+        (None, None) => String::new(),
+    }
+}
+
 fn ended(question: &Question<'_>, end: Timestamp) -> String {
     let how = if question.task.status == TaskStatus::Cancelled { "was cancelled" } else { "ended" };
     format!("the task {how} at {}", question.zoned(end))
@@ -154,6 +168,7 @@ async fn missing_fire<S: Source>(
         && run.view.status == TaskStatus::Skipped
         && run.view.reason.contains(';')
         && run.view.finished_at >= Some(at)
+        && nearby.fires()[1].is_none_or(|next| at < next.view.scheduled_for)
         && is_complete
     {
         let note = format!("the fire time {time} was skipped with earlier ones: ");

@@ -126,6 +126,9 @@ impl<'a> Causes<'a> {
         spans: &mut Vec<Span>,
     ) {
         let timer = self.spec_at(reader, wait.from).map(|spec| self.timer(wait, &spec));
+        // The first wait of a one-off task has no timer, whatever its spec was before an edit.
+        let is_untimed = wait.previous.is_none() && self.question.task.recurrence.is_none();
+        let timer = timer.or(is_untimed.then_some(wait.from..wait.from));
         let others = self.facts.others.iter().map(|it| &it.view);
         let mut edges: Vec<Timestamp> = self.all_evidence().flat_map(Evidence::edges).collect();
         edges.extend(self.edit_times().chain(self.upstreams.iter().map(|(_, end)| *end)));
@@ -223,6 +226,10 @@ impl<'a> Causes<'a> {
             possible.extend((at < timer.end).then_some(timed));
             possible.extend(spec.has_key.then_some(WaitCode::KeyLimit));
             match possible[..] {
+                // A late report of the previous attempt also delays the backoff.
+                [WaitCode::KeyLimit] if is_outside && wait.previous.is_some() => {
+                    return Err(alloc::vec![WaitCode::Backoff, WaitCode::KeyLimit]);
+                }
                 [only] if is_outside => return Ok(self.held(only, wait)),
                 [] | [WaitCode::KeyLimit] if !is_outside => {}
                 _ => return Err(possible),

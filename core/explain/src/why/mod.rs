@@ -185,7 +185,10 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
         Found::Run(run, note) => {
             let facts = spans::RunFacts::read(&mut reader, run).await?;
             let spans = spans::of_run(&mut reader, &facts).await?;
-            let summary = note + &summary::of_run(question, &facts);
+            let mut summary = note + &summary::of_run(question, &facts);
+            if matches!(question.select, Select::Latest) {
+                summary += &absence::since_latest_run(question);
+            }
             (Finding::Run, summary, Some(facts.run.view), spans)
         }
         Found::Nothing(finding, summary) => (finding, summary, None, Vec::new()),

@@ -107,6 +107,13 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
     let through = low.saturating_add(RUNS_AFTER).min(count);
     let nearby = Nearby { at, runs: reader.runs(through, RUNS_BEFORE + RUNS_AFTER).await? };
     if let Some(run) = nearby.due_in_minute() {
+        // An earlier fire time of the minute may have been skipped with a run of the past.
+        if run.view.scheduled_for > at
+            && nearby.fires()[0].is_some_and(|it| it.view.reason.contains(';'))
+            && let skipped @ Found::Run(..) = absence::explain(reader, &nearby).await?
+        {
+            return Ok(skipped);
+        }
         return Ok(Found::Run(run.clone(), String::new()));
     }
     let absent = absence::explain(reader, &nearby).await?;

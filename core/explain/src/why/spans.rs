@@ -12,12 +12,14 @@ use dtask_core::time::Timestamp;
 use super::causes::{Causes, Wait};
 use super::search::{RUNS_AFTER, RUNS_BEFORE, due_time};
 use super::source::{Reader, Run, Source};
-use super::{Code, SPANS_MAX, Span};
+use super::{Code, SPANS_MAX, Span, words};
 
 /// The leader samples waits once a second, so a shorter one has no recorded reason.
 pub(super) const RESOLUTION: Duration = Duration::from_secs(1);
 /// An unexplained wait that is shorter than this is the usual cost of starting an attempt.
 const START_DELAY: Duration = Duration::from_millis(100);
+/// An attempt that is open this much longer than its handler runs is pointed out.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// The most runs that are searched for the one that caused an overlap skip.
 const OVERLAP_RUNS: u32 = 500;
 
@@ -126,7 +128,7 @@ pub(super) async fn of_run<S: Source>(
         let limit = following.map_or(facts.end, |it| it.ready_at.unwrap_or(it.opened_at)).max(to);
         let end = facts.end_of(attempt, limit);
         (from, previous, is_dated) = (end.unwrap_or(to), Some(attempt), end.is_some());
-        push(&mut spans, Span { from: to, to: from, ..running(attempt) });
+        push(&mut spans, Span { from: to, to: from, ..running(attempt, from.since(to)) });
     }
     absorb_short_unknowns(&mut spans);
     if spans.len() > SPANS_MAX {
@@ -139,7 +141,8 @@ pub(super) async fn of_run<S: Source>(
     Ok(spans)
 }
 
-fn running(attempt: &AttemptView) -> Span {
+/// Describes an attempt that was open for `open`.
+fn running(attempt: &AttemptView, open: Duration) -> Span {
     let place = match &*attempt.worker {
         "" => "".into(),
         worker => format!(" on {worker}"),
@@ -152,7 +155,15 @@ fn running(attempt: &AttemptView) -> Span {
         Some(AttemptOutcome::Cancelled) => " was cancelled",
         Some(AttemptOutcome::Interrupted) => " was interrupted",
     };
-    Span::new(Code::Running, format!("attempt {}{place}{outcome}", attempt.attempt))
+    let mut message = format!("attempt {}{place}{outcome}", attempt.attempt);
+    if let Some((started, finished)) = attempt.started_at.zip(attempt.finished_at)
+        && attempt.outcome != Some(AttemptOutcome::Lost)
+        && finished.since(started) + REPORT_DELAY < open
+    {
+        let took = words::between(started, finished);
+        message += &format!("; the handler took only {took}, and its start or result was delayed");
+    }
+    Span::new(Code::Running, message)
 }
 
 /// Appends a span that is not empty, or extends the last one if only their times differ.

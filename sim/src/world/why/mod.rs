@@ -139,9 +139,10 @@ impl World {
             hold!(
                 "S82",
                 untrue.is_none(),
-                "{id}: {} was not true at {untrue:?}: {answer:?}; the truth is {:?}",
+                "{id}: {} was not true at {untrue:?}: {answer:?}; the truth is {:?}; {}",
                 span.code.name(),
-                self.reasons.records.get(&serial)
+                self.reasons.records.get(&serial),
+                rows.evidence()
             );
             tally.probes.extend(probe_of(span.code));
         }
@@ -262,7 +263,12 @@ impl World {
             Finding::Unknown => answer.partial,
             Finding::NotCreated | Finding::Expired => false,
         };
-        hold!("S82", is_true, "{id} at {at}: {answer:?}; the schedule was {rule:?}");
+        hold!(
+            "S82",
+            is_true,
+            "{id} at {at}: {answer:?}; the schedule was {rule:?}; {}",
+            rows.evidence()
+        );
         tally.probes.push(match answer.finding {
             Finding::Run => Probe::WhyFoundRun,
             _ => Probe::WhyFoundNoRun,

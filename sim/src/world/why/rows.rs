@@ -53,6 +53,23 @@ impl<'a> TaskRows<'a> {
         })
     }
 
+    /// The audit rows about the task and the latest wait rows of its queue, for a violation.
+    pub(super) fn evidence(&self) -> String {
+        let audit = self.history.audit_entries().filter(|(_, it)| *it.target == *self.task.id);
+        let audit: Vec<_> =
+            audit.map(|(n, it)| (n, it.at, it.action, &it.by, &it.detail)).collect();
+        let waits = self.history.waits().filter(|(_, entry)| match &entry.event {
+            WaitEvent::Line { line, .. } => line.contains(&*self.task.profile.queue),
+            WaitEvent::Leader { .. } => true,
+        });
+        let waits: Vec<_> = waits.collect();
+        let gaps: Vec<_> = self.history.gaps().map(|gap| gap.from..=gap.to).collect();
+        format!(
+            "audit {audit:?}, waits {:?}, gaps {gaps:?}",
+            &waits[waits.len().saturating_sub(12)..]
+        )
+    }
+
     /// Asks a question. Returns `None` if it is refused.
     pub(super) fn ask(&self, select: Select) -> Option<Answer> {
         let question = Question {

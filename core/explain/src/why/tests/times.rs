@@ -238,3 +238,33 @@ fn rule_counts_from_its_creation_in_the_middle_of_a_minute() {
     history.act(41, AuditAction::Pause, "report", "");
     assert_eq!(absence(&history, at(50)).0, Finding::Paused);
 }
+
+#[test]
+fn fire_time_that_was_skipped_with_earlier_ones_precedes_a_later_run_of_its_minute() {
+    let mut history = History::new(cron("*/10 * * * * *"));
+    history.run(30, Some(72), TaskStatus::Skipped, "misfire; 3 further fire times were missed");
+    history.success(70, None, 72, 73);
+    let run = |second| history.ask(Select::At(at(second))).run.map(|it| it.run.0);
+    assert_eq!([run(60), run(70)], [Some(1), Some(2)]);
+}
+
+#[test]
+fn latest_run_of_a_cancelled_schedule_says_that_none_follows() {
+    let mut history = History::new(every(300));
+    history.success(0, None, 0, 1);
+    (history.task.status, history.task.finished_at) = (TaskStatus::Cancelled, Some(at(60)));
+    let summary = history.ask(Select::Latest).summary;
+    assert!(summary.ends_with("; the task was cancelled at 2026-12-22 01:31:00 UTC"), "{summary}");
+}
+
+#[test]
+fn edited_one_off_task_is_explained_from_its_edit_on() {
+    let mut history = History::new(one_off());
+    history.act(-5, AuditAction::PauseQueue, "reports", "");
+    history.act(30, AuditAction::ResumeQueue, "reports", "");
+    (history.task.revision, history.task.edited_at) = (2, Some(at(10)));
+    history.success(0, Some(10), 30, 31);
+    let spans = spans(&history.ask(Select::Latest));
+    assert!(spans[0].starts_with("0..10 unknown"), "{spans:?}");
+    assert!(spans[1].starts_with("10..30 paused_queue"), "{spans:?}");
+}

@@ -118,6 +118,16 @@ fn select(
             return Err(ApiError::invalid("at", "cannot be combined with `run`", "pass only one"));
         }
     };
+    // A date alone would mean midnight, and the answer would read as one about the whole day.
+    if at
+        .trim()
+        .split('[')
+        .next()
+        .is_some_and(|local| local.parse::<jiff::civil::Date>().is_ok() && local.len() <= 10)
+    {
+        let (why, hint) = ("has no time of day", "add the time, as in 2026-03-17T02:30");
+        return Err(ApiError::invalid("at", why, hint));
+    }
     let time = match at.trim().strip_suffix(']').and_then(|rest| rest.split_once('[')) {
         Some((local, zone)) => parse_time("at", local, Some(zone)),
         // A date contains hyphens, and a relative time can only start with one.
