@@ -21,6 +21,7 @@ use super::{Finding, Question, words};
 const DAY_MICROS: i64 = 86_400_000_000;
 /// How far back to look for the edit that removed a fire time. It covers a monthly schedule.
 const EDITED_WITHIN_MICROS: i64 = 35 * DAY_MICROS;
+const FIRES_PER_MINUTE_MAX: usize = 60;
 
 /// The answer for the latest run of a schedule that has had none.
 pub(super) fn no_runs(question: &Question<'_>) -> Found {
@@ -126,6 +127,12 @@ pub(super) async fn explain<S: Source>(
         Ok(fire) => fire,
         Err(why) => return Ok(unknown(why)),
     };
+    // Like a run, the fire time is the minute's last one up to `at`, or else its first.
+    let next = |fire: &Timestamp| {
+        let rest = fire.plus_micros(1)..period.end.min(at.plus_micros(1));
+        fire_in(recurrence, details, anchor, &rest).ok().flatten()
+    };
+    let fire = core::iter::successors(fire, next).take(FIRES_PER_MINUTE_MAX).last();
     if fire.is_none() && !details.from_finish {
         return no_fire_time(reader, nearby, recurrence).await;
     }

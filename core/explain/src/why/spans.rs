@@ -191,6 +191,8 @@ fn absorb_short_unknowns(spans: &mut Vec<Span>) {
         match (rest.peek_mut(), spans.last_mut()) {
             _ if span.code != Code::Unknown || length >= RESOLUTION => push(spans, span),
             (Some(next), _) if next.code != Code::Running => next.from = span.from,
+            // No start follows that would show that the last reason lasted.
+            (None, Some(_)) if length >= START_DELAY => push(spans, span),
             (_, Some(last)) if is_extensible(last) => last.to = span.to,
             (Some(next), _) if length < START_DELAY => next.from = span.from,
             (None, None) => {}

@@ -98,7 +98,7 @@ pub(in crate::world) struct TrueReasons {
     sampled: (u64, Timestamp),
     /// When replicated time last advanced.
     grown_at: u64,
-    /// The first entry that the leader has written but not committed, and since when.
+    /// The first entry that the leader has written but not applied, and since when.
     pending: Option<(u64, u64)>,
     unsteady_until: u64,
 }
@@ -157,7 +157,7 @@ impl World {
     fn steady_leader(&self, truth: &mut TrueReasons) -> Option<usize> {
         let mut leaders = (0..self.nodes.len()).filter(|it| self.nodes[*it].leads_since.is_some());
         let leader = leaders.next().filter(|_| leaders.next().is_none());
-        let next = self.chain.len() + 1;
+        let next = leader.map_or(0, |it| self.nodes[it].applied + 1);
         let is_pending = leader.is_some_and(|it| self.nodes[it].written.term(next).is_some());
         let pending = truth.pending.filter(|(index, _)| *index == next);
         truth.pending = is_pending.then(|| pending.unwrap_or((next, self.at)));
