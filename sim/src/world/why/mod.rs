@@ -10,6 +10,7 @@ use dtask_core::spec::RecurrenceRule;
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::state::AuditAction;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
+use dtask_core::stored_text::AUDIT_REVIVED;
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{Answer, Code, Finding, SPANS_MAX, Select, Span};
 
@@ -247,6 +248,9 @@ impl World {
                     })
                 })
         };
+        let was_revived = self.chain.audit_entries().any(|(_, it)| {
+            it.target == *id && *it.detail == *AUDIT_REVIVED && (start..=at).contains(&it.at)
+        });
         let is_true = match answer.finding {
             Finding::Run => answer.run.as_ref().is_some_and(|run| {
                 is_due(run)
@@ -255,8 +259,8 @@ impl World {
             Finding::Paused => {
                 was_paused(WaitCode::PausedTask) || was_paused(WaitCode::PausedCluster)
             }
-            // A cancel later in the minute can have removed its fire time.
-            Finding::Ended => rule.is_closing || !had_fire_time,
+            // A cancel elsewhere in the minute can have removed its fire time.
+            Finding::Ended => rule.is_closing || was_revived || !had_fire_time,
             Finding::NotStarted | Finding::DstGap | Finding::Edited => !had_fire_time,
             Finding::ExcludedDate => !had_fire_time && !rule.recurrence.details.except.is_empty(),
             Finding::NoFireTime => !had_fire_time && names_rule,
