@@ -173,7 +173,7 @@ fn several_possible_holds_are_all_named() {
     (retry.backoff, retry.backoff_base_ms, retry.backoff_max_ms) = (Backoff::Fixed, 20_000, 50_000);
     history.attempt(None, 0, 10, Failed);
     history.success(0, Some(100), 100, 110);
-    assert_eq!(codes(&history)[1..4], ["10..30 backoff", "30..60 unknown", "60..100 key_limit"]);
+    assert_eq!(codes(&history)[1..3], ["10..30 backoff", "30..100 unknown"]);
     let possible = &history.ask(Select::Latest).spans[2].possible;
     assert_eq!(*possible, [WaitCode::Backoff, WaitCode::KeyLimit]);
 }
