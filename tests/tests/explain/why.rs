@@ -204,6 +204,8 @@ fn missing_run_is_explained_by_the_edit_that_removed_its_fire_time() -> Result<(
     };
     let cli = Cli { servers: grpc, options: Vec::new() };
     advance_to("2026-01-05T00:00:00Z")?;
+    // The clock does not wait for a run that has no worker.
+    cli.until("worker list", |list| list["workers"][0].is_object())?;
     cli.ok("submit --id report --cron 30+2+*+*+* --timezone Europe/Paris -- true")?;
     advance_to("2026-01-06T15:00:00Z")?;
     cli.ok("task update report --cron 0+4+*+*+*")?;
