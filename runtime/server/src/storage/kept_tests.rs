@@ -199,11 +199,12 @@ fn file_that_cannot_be_kept_is_deleted_and_the_node_continues() {
 #[test]
 fn new_and_restored_logs_start_with_an_empty_kept_log() {
     for (is_deleted, is_restored) in [(true, false), (true, true), (false, true)] {
-        let dir = tempfile::tempdir().expect("a directory");
-        write_log(dir.path(), &options(UNLIMITED));
-        if is_deleted {
-            super::kept::remove_log_files(dir.path()).expect("deleted");
-        }
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        write_log(old.path(), &options(UNLIMITED));
+        // Deleting the files would race with the thread that preallocates the next segment.
+        let dir = if is_deleted { &new } else { &old };
+        fs::rename(old.path().join(KEPT_DIRECTORY), dir.path().join(KEPT_DIRECTORY))
+            .expect("moved");
         assert_eq!(is_empty(dir.path()), is_deleted);
         if is_restored {
             let pieces = [Bytes::from_static(b"state")].into_iter();
