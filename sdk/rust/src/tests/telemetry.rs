@@ -11,6 +11,7 @@ use opentelemetry::trace::{
 use opentelemetry::{SpanId, TraceFlags, TraceId};
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 use tracing::Instrument as _;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::middleware::TRACEPARENT;
@@ -171,7 +172,10 @@ async fn spans_of_the_tracing_crate_join_the_trace() -> Result<(), Error> {
     .await?;
     // The test's runtime has one thread, so this subscriber also applies to the handler.
     let layer = tracing_opentelemetry::layer().with_tracer(traced.provider.tracer("app"));
-    let _default = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    // The connection runs on that thread too, and h2 has spans of its own.
+    let own_spans = Targets::new().with_target(module_path!(), tracing::Level::INFO);
+    let subscriber = tracing_subscriber::registry().with(layer).with(own_spans);
+    let _default = tracing::subscriber::set_default(subscriber);
     traced.client.submit(QUERY.with(())).instrument(tracing::info_span!("a")).await?;
     let [request, process, query, send] = traced.spans().await?;
     assert!(is_child(&send, &request) && is_child(&process, &send) && is_child(&query, &process));
