@@ -17,6 +17,7 @@ const CRATES: &[&str] = &[
     "dtask-cli",
     "dtask-client",
     "dtask-core",
+    "dtask-explain",
     "dtask-history",
     "dtask-proto",
     "dtask-server",
