@@ -1,7 +1,7 @@
 //! Draws the workload on which a forecast is compared with the simulator, and scripts its handlers.
 //!
 //! The order of two simultaneous events depends on latency, which a forecast does not model. All
-//! events therefore lie on a grid of [`TICK`], and no two independent ones share a tick. Fire times
+//! events therefore lie on a grid of `TICK`, and no two independent ones share a tick. Fire times
 //! and arrivals have whole seconds of their own, deadlines have half seconds, and each handler
 //! chooses an unused tick for its end and for the retry after it.
 
