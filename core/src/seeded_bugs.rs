@@ -35,6 +35,7 @@ pub enum Bug {
     PruningDropsNeededSegment,
     QueueTimeoutCountsPause,
     RateLimitDrifts,
+    ReadyTimeStoredAtLevel1,
     RecoveryDropsLogTail,
     RenewedLeaseEndsEarly,
     ReplayAppliesUncommitted,

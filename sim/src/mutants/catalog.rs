@@ -75,6 +75,7 @@ catalog! {
     SupersededClusterRuns: "A cluster keeps running after a restore claims its database.",
     // Replay, why and forecast
     ReplayAppliesUncommitted: "A replay applies entries that were never committed.",
+    ReadyTimeStoredAtLevel1: "An attempt records when its run was queued, even at level 1.",
     WaitRowSurvivesElection: "A line's recorded reason is still used after an election.",
     WhyUsesRuleAfterEdit: "A past time is judged by the schedule's rule after a later edit.",
     ForecastIgnoresTimeout: "A forecast lets an attempt run past its timeout.",

@@ -5,6 +5,7 @@
 
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
 use crate::member::LEVEL_2;
+use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::apply::{Changes, Finished};
 use crate::state::index::queues::ClassId;
@@ -108,7 +109,8 @@ impl State {
             record.phase = Phase::Running;
             let late = self.meta.at.plus_micros(-LATE_MICROS);
             let is_late = |ready_at: &Timestamp| record.scheduled_for.min(*ready_at) <= late;
-            ready_at = ready_at.filter(|at| self.meta.level >= LEVEL_2 && is_late(at));
+            let is_recorded = self.meta.level >= LEVEL_2 || Bug::ReadyTimeStoredAtLevel1.is_on();
+            ready_at = ready_at.filter(|at| is_recorded && is_late(at));
         }
         let attempt = Attempt {
             slot,
