@@ -78,6 +78,15 @@ fn cluster_without_a_key_shows_what_changed() -> Result<()> {
     ensure!(submit["before"].is_null() && !page.to_string().contains("SECRET"), "{page:#}");
     ensure!(http::get(&cluster, 1, "/v1/audit?target=report")?.body == page);
 
+    let (is_ok, error) = run(&cluster, "audit --action edit")?;
+    ensure!(!is_ok && error.contains(r#"--action: "edit" is not an action"#), "{error}");
+    for list in ["audit", "executions", "runs", "task runs broken"] {
+        let reversed = ["--server", &cluster.servers(), "--from", "-1h", "--to", "-2h"];
+        let notes = dtask().args(list.split(' ')).args(reversed).output()?.stderr;
+        let notes = String::from_utf8(notes)?;
+        ensure!(notes.contains("--from is later than --to"), "{list}: {notes}");
+    }
+
     let pause = cluster.until("the automatic pause", PATIENCE, |cluster| {
         Ok(json(cluster, "audit broken --action pause")?["entries"].get(0).cloned())
     })?;

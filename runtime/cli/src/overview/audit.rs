@@ -54,9 +54,10 @@ pub(crate) struct AuditArgs {
 
 impl AuditArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        let (from, to) = runs::time_range(self.from.as_ref(), self.to.as_ref())?;
         let request = v1::ListAuditRequest {
-            from: runs::time_option("from", self.from.as_ref())?,
-            to: runs::time_option("to", self.to.as_ref())?,
+            from,
+            to,
             actor: self.actor.clone(),
             act: self.action.clone(),
             target: self.target.clone(),
@@ -66,7 +67,11 @@ impl AuditArgs {
         };
         let list = client
             .call(ResendPolicy::Read, async |mut to| to.overview.list_audit(request.clone()).await)
-            .await?;
+            .await
+            .map_err(|failure| match failure.message.strip_prefix("act: ") {
+                Some(detail) => Failure { message: format!("--action: {detail}"), ..failure },
+                None => failure,
+            })?;
         out.show(&list, |list| {
             let rows = list.entries.iter().map(|entry| {
                 let v1::AuditEntry { at, actor, act: entry, target, detail, .. } = entry.clone();

@@ -41,9 +41,10 @@ pub(crate) struct ErrorsArgs {
 
 impl ErrorsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        let (from, to) = runs::time_range(Some(&self.from), self.to.as_ref())?;
         let request = v1::ListErrorsRequest {
-            from: runs::time_option("from", Some(&self.from))?,
-            to: runs::time_option("to", self.to.as_ref())?,
+            from,
+            to,
             r#type: self.r#type.clone(),
             queue: self.queue.clone(),
             worker: self.worker.clone(),

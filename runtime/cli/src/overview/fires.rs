@@ -53,10 +53,7 @@ pub(crate) struct FiresArgs {
 
 impl FiresArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
-        let (from, to) = (
-            runs::time_option("from", self.from.as_ref())?,
-            runs::time_option("to", self.to.as_ref())?,
-        );
+        let (from, to) = runs::time_range(self.from.as_ref(), self.to.as_ref())?;
         if let Some(step) = &self.step {
             let step = Some(i64::try_from(parse_duration_ms("step", step)?).unwrap_or(i64::MAX));
             let request = v1::CountFiresRequest { from, to, step, stale: self.stale };

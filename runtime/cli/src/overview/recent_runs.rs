@@ -56,10 +56,11 @@ impl RunsArgs {
         }
         let status = self.status.iter();
         let status = status.map(|word| parse::enum_value::<TaskStatus>("status", Some(word)));
+        let (from, to) = runs::time_range(self.from.as_ref(), self.to.as_ref())?;
         let request = v1::ListBadRunsRequest {
             status: status.collect::<Result<_, _>>()?,
-            from: runs::time_option("from", self.from.as_ref())?,
-            to: runs::time_option("to", self.to.as_ref())?,
+            from,
+            to,
             page_size: Some(self.page_size),
             page_token: self.page_token.clone(),
             stale: self.stale,

@@ -47,9 +47,10 @@ impl StatsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let by = self.by.iter().map(|word| parse::enum_value::<v1::StatsBy>("by", Some(word)));
         let step = i64::try_from(parse_duration_ms("step", &self.step)?).unwrap_or(i64::MAX);
+        let (from, to) = runs::time_range(Some(&self.from), self.to.as_ref())?;
         let request = v1::GetStatsRequest {
-            from: runs::time_option("from", Some(&self.from))?,
-            to: runs::time_option("to", self.to.as_ref())?,
+            from,
+            to,
             step: Some(step),
             queue: self.queue.clone(),
             by: by.collect::<Result<_, _>>()?,

@@ -19,6 +19,13 @@ impl DataDirectory {
     pub(super) fn open(path: &Path) -> Result<Self, ReplayError> {
         let is_dev = path.join("dev.json").is_file();
         let node = if is_dev { path.join("node1") } else { path.to_owned() };
+        if node.is_file() {
+            return Err(ReplayError::Io(format!(
+                "{} is a file; give the --data directory of a node, or the --dir of `dtask dev`. A \
+                 backup has no log to replay",
+                node.display()
+            )));
+        }
         fs::read_dir(&node).map_err(|error| cannot_read(&node, &error))?;
         let directory = Self { folders: [node.clone(), node.join(KEPT_DIRECTORY)] };
         if directory.list()?.iter().any(|file| matches!(file, DataFile::Segment(_))) {

@@ -120,6 +120,18 @@ pub(crate) fn time_option(field: &str, text: Option<&String>) -> Result<Option<i
     Ok(text.map(read).transpose()?)
 }
 
+/// Parses `--from` and `--to`, and warns if nothing can be between them.
+pub(crate) fn time_range(
+    from: Option<&String>,
+    to: Option<&String>,
+) -> Result<(Option<i64>, Option<i64>), Failure> {
+    let (from, to) = (time_option("from", from)?, time_option("to", to)?);
+    if from.zip(to).is_some_and(|(from, to)| from > to) {
+        out::note("warning: --from is later than --to, so nothing can match");
+    }
+    Ok((from, to))
+}
+
 impl ExecutionsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let status = self
@@ -127,13 +139,14 @@ impl ExecutionsArgs {
             .iter()
             .map(|word| parse::enum_value::<ExecutionStatus>("status", Some(word)))
             .collect::<Result<_, _>>()?;
+        let (from, to) = time_range(self.from.as_ref(), self.to.as_ref())?;
         let request = v1::ListExecutionsRequest {
             status,
             worker: self.worker.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),
             r#type: self.r#type.clone().unwrap_or_default(),
-            from: time_option("from", self.from.as_ref())?,
-            to: time_option("to", self.to.as_ref())?,
+            from,
+            to,
             ..v1::ListExecutionsRequest::default()
         };
         list(client, out, request, &self.page).await
@@ -202,14 +215,15 @@ pub(crate) async fn runs(
     due: &DueArgs,
     page: &PageArgs,
 ) -> Result<(), Failure> {
+    let (from, to) = time_range(due.from.as_ref(), due.to.as_ref())?;
     let request = v1::ListRunsRequest {
         task_id: id.to_owned(),
         order_by: page.order("run"),
         page_size: Some(page.page_size),
         page_token: page.page_token.clone(),
         stale: page.stale,
-        from: time_option("from", due.from.as_ref())?,
-        to: time_option("to", due.to.as_ref())?,
+        from,
+        to,
     };
     let list = client
         .call(ResendPolicy::Read, async |mut to| to.tasks.list_runs(request.clone()).await)
