@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::{Cluster, ProcessOptions, binary, dtask};
 use dtask_tests::http;
+use dtask_tests::postgres::Postgres;
 use dtask_tests::process::{free_port, run_cli};
 use dtask_tests::releases::fixture::committed;
 use dtask_tests::releases::{Layout, RELEASES, verify};
@@ -93,7 +94,37 @@ fn check_coverage(answer: &Value) -> Result<()> {
 
 #[test]
 fn wait_for_slots_names_the_tasks_that_held_them() -> Result<()> {
-    let mut cluster = start(3, None)?;
+    check_wait_for_slots(start(3, None)?)
+}
+
+#[test]
+fn waits_pauses_and_edits_are_explained_from_postgres() -> Result<()> {
+    let server = Postgres::start()?;
+    check_wait_for_slots(start(3, Some(&server.url()))?)?;
+
+    let mut cluster = start(1, Some(&server.create_database("edits")?))?;
+    cluster.start_worker("w1", 1)?;
+    let cli = Cli::new(&cluster, &[]);
+    cli.until("cluster status", |status| status["level"] == 2)?;
+    cli.ok("queue pause reports --note db+upgrade")?;
+    cli.ok("submit --id report --queue reports --every 2s --max-runs 1 -- true")?;
+    cli.until("task get report", |task| task["runs_count"] == 1)?;
+    std::thread::sleep(Duration::from_millis(1_500));
+    cli.ok("queue resume reports")?;
+    cli.ok("task wait report")?;
+    let answer = cli.json("why report")?;
+    check_coverage(&answer)?;
+    ensure!(text(&span(&answer, "paused_queue")["message"]).contains("db upgrade"), "{answer:#}");
+
+    cli.ok("submit --id digest --cron 0+0+29+2+* -- true")?;
+    let before = jiff::Timestamp::now();
+    cli.ok("task update digest --every 100d")?;
+    let summary = cli.ok(&format!("why digest --at {before}"))?;
+    ensure!(summary.contains("0 0 29 2 *"), "{summary}");
+    Ok(())
+}
+
+fn check_wait_for_slots(mut cluster: Cluster) -> Result<()> {
     cluster.start_worker("w1", 3)?;
     let mut cli = Cli::new(&cluster, &[]);
     cli.servers = cluster.address(cluster.follower()?);
@@ -204,8 +235,7 @@ fn missing_run_is_explained_by_the_edit_that_removed_its_fire_time() -> Result<(
     };
     let cli = Cli { servers: grpc, options: Vec::new() };
     advance_to("2026-01-05T00:00:00Z")?;
-    // The clock does not wait for a run that has no worker.
-    cli.until("worker list", |list| list["workers"][0].is_object())?;
+    ensure!(cli.json("worker list")?["workers"][0].is_object(), "the clock moved without a worker");
     cli.ok("submit --id report --cron 30+2+*+*+* --timezone Europe/Paris -- true")?;
     advance_to("2026-01-06T15:00:00Z")?;
     cli.ok("task update report --cron 0+4+*+*+*")?;

@@ -2,13 +2,39 @@
 
 use std::time::Duration;
 
+use dtask_client::net::ClientConfig;
 use dtask_core::spec::FieldError;
 use dtask_core::spec::text::{parse_duration_ms, parse_time};
 use dtask_core::time::Timestamp;
+use dtask_proto::v1::ListWorkersRequest;
+use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use tokio::sync::mpsc;
 
 use super::print_line;
+use super::welcome::{RETRY, TIMEOUT};
 use crate::serve::manual_clock::ManualClock;
+
+/// Waits until `count` workers have connected. Until then, the clock would pass their tasks.
+pub(super) async fn wait_for_workers(server: &str, count: u32) {
+    let connected = async || {
+        let channel = ClientConfig::default().connect(server).await.ok()?;
+        let list = WorkerAdminServiceClient::new(channel)
+            .list_workers(ListWorkersRequest {})
+            .await
+            .ok()?;
+        Some(list.into_inner().workers.iter().filter(|worker| worker.connected).count())
+    };
+    let all = async {
+        while count > 0 && connected().await < Some(count as usize) {
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    if tokio::time::timeout(TIMEOUT, all).await.is_err() {
+        tracing::warn!(
+            "the workers have not connected, and the clock does not wait for their tasks"
+        );
+    }
+}
 
 /// Runs clock commands until stdin closes, which means that the parent test is over.
 pub(super) async fn run_commands(clock: &ManualClock) {

@@ -89,7 +89,10 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
     let ended = {
         let life = async {
             match &clock {
-                Some(clock) => clock::run_commands(clock).await,
+                Some(clock) => {
+                    clock::wait_for_workers(&servers[0], config.workers).await;
+                    clock::run_commands(clock).await;
+                }
                 None => match welcome_and_wait(&config, &servers, new).await {},
             }
         };

@@ -8,9 +8,9 @@ use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tonic::Status;
 
 /// Far longer than the first election and the first attempt take.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay between retries while there is no leader.
-const RETRY: Duration = Duration::from_millis(20);
+pub(super) const RETRY: Duration = Duration::from_millis(20);
 const ID: &str = "welcome";
 const PAYLOAD: &str = r#"{"argv":["sh","-c","echo Welcome to DTask: this ran on a worker"]}"#;
 
