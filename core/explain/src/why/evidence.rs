@@ -196,7 +196,7 @@ fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Sp
             format!("queue {queue} was at its rate limit of {rate}")
         }
         (WaitCode::NoWorkerForType, _) => {
-            format!("no connected worker handled type {kind} in queue {queue}")
+            format!("no worker was accepting type {kind} in queue {queue}")
         }
         (WaitCode::NoWorkerForLabels, _) => {
             format!("no worker for type {kind} in queue {queue} had the required labels or slots")

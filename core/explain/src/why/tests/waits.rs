@@ -157,7 +157,7 @@ fn retry_waits_for_its_backoff_and_then_in_its_line() {
     let expected = [
         "0..10 running: attempt 1 on w2 failed",
         "10..40 backoff: it waited to retry after attempt 1",
-        "40..60 no_worker_for_type: no connected worker handled type exec in queue reports",
+        "40..60 no_worker_for_type: no worker was accepting type exec in queue reports",
         "60..70 running: attempt 2 on w2",
     ];
     assert_eq!(spans(&answer), expected);
