@@ -114,6 +114,48 @@ fn model_is_learned_from_a_cluster_without_its_free_text() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn unchanged_tasks_outside_the_model_are_not_changes() -> Result<()> {
+    let cluster = start(1)?;
+    let task = |id: &str| json!({"id": id, "type": "exec", "key": "k", "payload": shell("true")});
+    let (mut ended, mut later) = (task("ended"), task("later"));
+    (ended["every"], ended["max_runs"]) = ("1s".into(), 1.into());
+    later["at"] = "2047-01-01T00:00:00Z".into();
+    apply(&cluster, &json!([ended, later]))?;
+    cluster.until("the schedule ends", PATIENCE, |cluster| {
+        Ok(run_json(cluster, "task get ended")?["finished_at"].is_string().then_some(()))
+    })?;
+    let forecast = "forecast --for 1h --trials 1 -f tasks.json";
+    let report = run_json(&cluster, forecast)?;
+    ensure!(report["changes"] == json!([]), "{report:#}");
+
+    // `apply` refuses to change a schedule that has ended, even if only its payload differs.
+    ended["payload"] = shell("false");
+    fs::write(cluster.folder().join("tasks.json"), ended.to_string())?;
+    run(&cluster, forecast, 2).map(drop)
+}
+
+#[test]
+fn backtest_warns_of_an_outage() -> Result<()> {
+    let mut cluster = start(1)?;
+    let from = Timestamp::now();
+    run(&cluster, "submit --id report --in 3s -- true", 0)?;
+    cluster.kill(1)?;
+    std::thread::sleep(Duration::from_secs(5));
+    cluster.start(1)?;
+    cluster.leader()?;
+    run(&cluster, "task wait report", 0)?;
+    let to = Timestamp::now();
+    let span = format!("{}ms", to.duration_since(from).as_millis());
+    let output = dtask()
+        .args(["--server", &cluster.servers(), "forecast", "--backtest", &span])
+        .args(["--from", &from.to_string()])
+        .output()?;
+    let notes = String::from_utf8(output.stderr)?;
+    ensure!(output.status.success() && notes.contains("had no leader"), "{notes}");
+    Ok(())
+}
+
 /// Back-tests the period from `from` to `to`, after the runs in it have started.
 fn backtest(cluster: &Cluster, from: Timestamp, to: Timestamp) -> Result<Value> {
     let span = to.duration_since(from).as_millis();

@@ -46,6 +46,8 @@ pub struct TaskFigures {
     pub skipped: BTreeMap<Box<str>, u64>,
     /// The runs that had not started when the overtime ended. They are late by an unknown amount.
     pub unstarted: u64,
+    /// The runs that had started and not finished when the overtime ended.
+    pub unfinished: u64,
     /// The attempts that had no samples, and were assumed to take a minute.
     pub assumed: u64,
     pub total_wait: Duration,

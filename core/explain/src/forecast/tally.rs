@@ -154,6 +154,13 @@ impl<'m> Tally<'m> {
         for waiting in core::mem::take(&mut self.waiting).into_values() {
             self.count_wait(waiting, now).unstarted += 1;
         }
+        for run in core::mem::take(&mut self.started) {
+            if let Some(row) =
+                state.run_of(run).and_then(|(task, _)| self.row_of(run, &task, state))
+            {
+                self.rows.all[row].figures.unfinished += 1;
+            }
+        }
         let rows = self.rows.all.into_iter().map(|row| {
             let pause = state.find(&row.key).and_then(|task| state.task_brief(task)?.paused);
             let paused_at = pause.map(|pause| pause.since).filter(|since| *since < self.until);

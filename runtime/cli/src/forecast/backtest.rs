@@ -8,6 +8,7 @@ use std::time::Duration;
 use dtask_client::Services;
 use dtask_core::client::ResendPolicy::Read;
 use dtask_core::spec::steps;
+use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{self as engine, Trial};
 use dtask_proto::v1;
@@ -26,6 +27,9 @@ use crate::show::out::{self, Printer, table};
 /// The actions after which the current queues and limits may not be those of the period.
 const CAPACITY_ACTIONS: [&str; 5] =
     ["pause_queue", "resume_queue", "limit_queue", "pause_cluster", "resume_cluster"];
+
+/// The number of late runs that are searched for an outage. Each costs a request.
+const EXPLAINED_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Score {
@@ -82,6 +86,7 @@ pub(super) async fn run(
     }
     actual.total = total(actual.tasks.values());
     warn_of_differences(&history, &period);
+    warn_of_outage(client, &history, &period).await;
 
     let mut replayed = history.model(now, plan.from..now, Some(&not_scored)).to_engine()?;
     add_actual_durations(&history, &mut replayed);
@@ -110,6 +115,33 @@ fn warn_of_differences(history: &History, period: &Range<Timestamp>) {
     if carried > 0 {
         let count = out::counted(carried, "attempt");
         out::note(&format!("note: the back-test starts idle, without {count} of earlier runs"));
+    }
+}
+
+/// Asks why the runs that started latest were late, and warns if the cluster had no leader.
+async fn warn_of_outage(client: &Client, history: &History, period: &Range<Timestamp>) {
+    let attempts =
+        history.attempts.iter().flat_map(|(id, all)| all.values().map(move |it| (id, it)));
+    let mut late: Vec<_> = attempts
+        .filter(|(_, it)| it.number == 1 && period.contains(&it.due))
+        .map(|(id, it)| (Reverse(it.opened.since(it.due)), id, it.run))
+        .filter(|(Reverse(wait), ..)| wait.as_secs() >= 1)
+        .collect();
+    late.sort_unstable();
+    let no_leader = WaitCode::NoLeader.name();
+    for (_, id, run) in late.into_iter().take(EXPLAINED_MAX) {
+        let request =
+            v1::ExplainTaskRequest { id: id.clone(), run: Some(run), ..Default::default() };
+        let send = async |mut to: Services| to.tasks.explain_task(request.clone()).await;
+        // The task may have been deleted, and an older server does not have this call.
+        let Ok(answer) = client.call(Read, send).await else { continue };
+        if let Some(span) = answer.spans.iter().find(|span| span.code == no_leader) {
+            let (from, to) = (Timestamp::from_micros(span.from), Timestamp::from_micros(span.to));
+            out::note(&format!(
+                "warning: the cluster had no leader from {from} to {to}, and a forecast has no outages"
+            ));
+            break;
+        }
     }
 }
 

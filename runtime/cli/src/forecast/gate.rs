@@ -111,7 +111,18 @@ impl Rule {
 /// How long the simulation must continue after the period to see that a run exceeds a limit.
 pub(super) fn overtime(rules: &[Rule]) -> Duration {
     let limits = rules.iter().filter(|rule| rule.metric == Metric::Late).map(|rule| rule.max);
-    Duration::from_millis(limits.max().unwrap_or(0)) + Duration::from_secs(3_600)
+    let hours = if rules.iter().any(|rule| rule.metric == Metric::Failed) { 48 } else { 1 };
+    Duration::from_millis(limits.max().unwrap_or(0)) + Duration::from_hours(hours)
+}
+
+/// The tasks with a `failed` limit whose runs were still running when the simulation ended.
+pub(super) fn undecided(rules: &[Rule], forecast: &Summary) -> Vec<String> {
+    let is_limited = |row: &str| {
+        rules.iter().any(|rule| rule.metric == Metric::Failed && rule.precision(row).is_some())
+    };
+    let rows =
+        forecast.tasks.iter().filter(|(row, it)| it.unfinished.median > 0 && is_limited(row));
+    rows.map(|(row, _)| row.clone()).collect()
 }
 
 /// Lists the values that exceed their limits. Fails if a rule names something that never runs,

@@ -135,7 +135,7 @@ impl ForecastArgs {
 
     async fn report(&self, client: Option<&Client>) -> Result<Report, Failure> {
         let mut plan = self.plan(crate::now(), span("--for", &self.span)?)?;
-        let mut wanted = self.what_ifs.read_files()?;
+        let wanted = self.what_ifs.read_files()?;
         let mut model = self.read_model(client).await?;
         if let Some(path) = &self.save_model {
             save(path, &file::text(&model)?, files::MAX_BYTES)?;
@@ -148,16 +148,15 @@ impl ForecastArgs {
         warn_if_partial(model.partial);
         match plan.backup {
             Some(path) => plan.from = start_from_backup(&mut model, path)?,
-            None => {
-                model.hash_keys();
-                wanted.iter_mut().for_each(|task| model::hash_keys(&mut task.spec));
-            }
+            None => model.hash_keys(),
         }
         let has_changes = self.what_ifs.complete_baseline(&mut model);
         let baseline = has_changes.then(|| model.to_engine()).transpose()?;
         // The backup, and not the cluster, says which tasks exist.
         let client = client.filter(|_| plan.backup.is_none());
-        let changes = self.what_ifs.apply_files(&mut model, wanted, client).await?;
+        let has_hashed_keys = plan.backup.is_none();
+        let changes =
+            self.what_ifs.apply_files(&mut model, has_hashed_keys, wanted, client).await?;
         self.what_ifs.apply_options(&mut model)?;
         if model.workers.iter().all(|worker| worker.slots == 0) {
             let why = "the model has no workers, so no run can start";
@@ -175,6 +174,13 @@ impl ForecastArgs {
         let [after, before] = plan.run([(&changed, trials), before])?;
         let (forecast, baseline) = (Summary::of(&after), baseline.map(|_| Summary::of(&before)));
         self.check_durations(&forecast)?;
+        let undecided = gate::undecided(&self.fail_on, &forecast);
+        if !undecided.is_empty() {
+            out::note(&format!(
+                "warning: runs of {} outlast the simulation, so they do not count as failed",
+                list(&undecided)
+            ));
+        }
         let period = plan.from..plan.from + plan.span;
         let has_arrivals = forecast.tasks.keys().any(|row| row.starts_with('*'));
         if !has_arrivals && !model.arrivals.is_empty() && model.repeat.is_none() {

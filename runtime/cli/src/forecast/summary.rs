@@ -42,6 +42,8 @@ pub(super) struct TaskSummary {
     pub skipped: Figure,
     pub failed: Figure,
     pub unstarted: Figure,
+    /// The runs that had started and not finished when the simulation ended.
+    pub unfinished: Figure,
     /// The due time of the latest run in the median trial, and its main wait reason.
     pub late_run_due: Option<String>,
     pub late_cause: Option<&'static str>,
@@ -109,6 +111,7 @@ fn task(mut trials: Vec<&TaskFigures>) -> TaskSummary {
         skipped: figure(&|it| it.skipped.values().sum()),
         failed: figure(&|it| it.failed),
         unstarted: figure(&|it| it.unstarted),
+        unfinished: figure(&|it| it.unfinished),
         late_run_due: latest.map(|latest| latest.due.to_string()),
         late_cause: latest.map(|latest| latest.cause.map_or("unknown", wait_code_name)),
         skip_cause: skips.into_iter().max_by_key(|(_, count)| *count).map(|(reason, _)| reason),

@@ -127,8 +127,29 @@ fn files_are_applied_with_the_rules_of_apply() {
     let pruned = folder.day("-f @report.yaml --owner ops --prune");
     assert_eq!(pruned.changes.last().map(String::as_str), Some("- reindex"));
     assert_eq!((pruned.schedules, late(&pruned.forecast, "report")), (1, 0));
+    folder.write("typed.yaml", report.replace("exec", "resize").replace("50 2", "30 2"));
+    assert_eq!(folder.day("-f @typed.yaml").changes, [r#"~ report: type "exec" -> "resize""#]);
     folder.write("other.yaml", report.replace("report,", "reindex,"));
     folder.assert_refused("-f @other.yaml", "the task is owned by ops");
+}
+
+#[test]
+fn failure_long_after_the_period_fails_the_gate() {
+    let model = |duration| {
+        Folder::with(&format!(
+            "workers: [{{name: w, slots: 1, types: [x]}}]\ndurations: {{a: {duration}/fatal}}\n\
+             schedules: [{{id: a, type: x, cron_expr: 0 23 * * *, timeout: 7d}}]"
+        ))
+    };
+    let report = model("9h").day("--fail-on failed>0");
+    assert_eq!(violations(&report)[0], ["a failed>0"]);
+    assert_eq!(report.forecast.tasks["a"].unfinished.median, 0);
+
+    let report = model("3d").day("--fail-on failed>0");
+    let undecided =
+        |rule| gate::undecided(&[gate::Rule::parse(rule).expect("a rule")], &report.forecast);
+    assert_eq!(undecided("failed>0"), ["a"]);
+    assert!(undecided("b:failed>0").is_empty() && undecided("late>1m").is_empty());
 }
 
 #[test]

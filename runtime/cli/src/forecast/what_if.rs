@@ -112,38 +112,48 @@ impl WhatIfs {
     pub(super) async fn apply_files(
         &self,
         model: &mut Model,
+        has_hashed_keys: bool,
         wanted: Vec<Declared>,
         client: Option<&Client>,
     ) -> Result<Vec<String>, Failure> {
         let ids = model.tasks.iter().map(|task| task.spec.id.clone());
         let indexes: BTreeMap<String, usize> = ids.zip(0..).collect();
         let (mut rows, mut named) = (Vec::new(), BTreeSet::new());
-        for Declared { spec, paused, .. } in wanted {
-            let (mut spec, mut index) = (model::strip(spec), None);
+        for Declared { spec: mut written, paused, .. } in wanted {
             // A task that is not in the model may still exist: it has ended, or runs only once.
-            let mut current = match client.filter(|_| !indexes.contains_key(&spec.id)) {
-                Some(client) => fetch_task(client, &spec.id).await?,
+            let mut current = match client.filter(|_| !indexes.contains_key(&written.id)) {
+                Some(client) => fetch_task(client, &written.id).await?,
                 None => None,
             };
             // Within a namespace, the cluster returns local names for qualified ones.
-            if let Some(local) = current.as_ref().map(|it| &it.id).filter(|id| **id != spec.id) {
-                spec.queue = namespace::local_name(namespace::of(&spec.id), &spec.queue).into();
-                spec.id.clone_from(local);
+            if let Some(local) = current.as_ref().map(|it| &it.id).filter(|id| **id != written.id) {
+                written.queue =
+                    namespace::local_name(namespace::of(&written.id), &written.queue).into();
+                written.id.clone_from(local);
             }
-            if let Some(&at) = indexes.get(&spec.id) {
+            let mut spec = model::strip(written.clone());
+            if has_hashed_keys {
+                model::hash_keys(&mut spec);
+            }
+            let index = indexes.get(&spec.id).copied();
+            if let Some(at) = index {
                 let task = &model.tasks[at];
                 // An unchanged interval keeps its fire times, which the model has as `starts_at`.
                 if spec.every.is_some() && spec.every == task.spec.every && !task.in_backup {
                     spec.starts_at = spec.starts_at.or(task.spec.starts_at);
                 }
-                (index, current) = (Some(at), Some(as_stored(task)?));
+                current = Some(as_stored(task)?);
             }
             let is_paused =
                 paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
-            let row = match apply::refusal(current.as_ref(), &spec, self.owner.as_deref()) {
+            // A task from the cluster has its payload and key, and one from the model does not.
+            let compared = if index.is_some() { &spec } else { &written };
+            let mut row = match apply::refusal(current.as_ref(), compared, self.owner.as_deref()) {
                 Some(row) => row,
-                None => apply::plan(current, &spec, paused)?,
+                None => apply::plan(current, compared, paused)?,
             };
+            // The model's payloads are placeholders, which differ between types.
+            row.changes.retain(|change| index.is_none() || !change.field.starts_with("payload"));
             named.insert(spec.id.clone());
             let task = Task { spec, paused: is_paused, in_backup: false };
             match (row.result, index) {

@@ -22,7 +22,7 @@ pub(crate) enum ApplyResult {
 pub(crate) struct ApplyRow {
     pub(super) id: String,
     pub(crate) result: ApplyResult,
-    pub(super) changes: Vec<Difference>,
+    pub(crate) changes: Vec<Difference>,
     /// The reason for a `Left` or `Failed` result.
     pub(crate) note: String,
     /// Lines for standard error: a new schedule in words, and warnings.
