@@ -235,6 +235,9 @@ impl<'a> Causes<'a> {
                 _ => return Err(possible),
             }
         }
+        // A line's key limit is about its own runs, which a retry joins only after the report of
+        // the previous attempt arrives.
+        let shares_key_limit = spec.has_key && (is_in_line || wait.previous.is_none());
         let span = self.lines.get(&spec.line).and_then(|[queue, line]| {
             // A sample of a pause outlives it, so it counts only for a pause without an audit row.
             let is_unaudited = |pauses: &Evidence| pauses.times.iter().all(|time| *time > at);
@@ -242,7 +245,7 @@ impl<'a> Causes<'a> {
                 Code::Wait(WaitCode::PausedCluster) => is_unaudited(&self.cluster),
                 Code::Wait(WaitCode::PausedQueue) => is_unaudited(queue),
                 Code::Wait(_) | Code::Running | Code::Unknown => {
-                    spec.has_key || !is_key_limit(span)
+                    shares_key_limit || !is_key_limit(span)
                 }
             });
             shown(queue).or(sampled)

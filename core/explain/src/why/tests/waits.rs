@@ -179,6 +179,22 @@ fn several_possible_holds_are_all_named() {
 }
 
 #[test]
+fn key_limit_of_a_line_applies_to_a_retry_only_once_it_is_in_the_line() {
+    let mut history = History::new(TaskDraft { key: "customer", ..one_off() });
+    let retry = &mut Arc::make_mut(&mut history.task.profile).retry;
+    (retry.backoff_base_ms, retry.backoff_max_ms) = (0, 0);
+    history.line(5, reason(WaitCode::KeyLimit));
+    history.attempt(None, 0, 10, Failed);
+    history.act(50, AuditAction::Pause, &history.task.id.clone(), "");
+    history.act(60, AuditAction::Resume, &history.task.id.clone(), "");
+    history.success(0, Some(60), 100, 110);
+    assert_eq!(
+        codes(&history)[1..4],
+        ["10..50 unknown", "50..60 paused_task", "60..100 key_limit"]
+    );
+}
+
+#[test]
 fn schedule_waits_for_its_jitter_or_its_previous_run() {
     let draft = TaskDraft { overlap: Some(Overlap::BufferAll), ..cron(NIGHTLY) };
     let mut history = History::new(TaskDraft { jitter_ms: Some(60_000), ..draft });
