@@ -78,22 +78,21 @@ impl World {
         live.iter().for_each(|(file, bytes)| listing.add_live(*file, bytes));
         kept.iter().for_each(|(file, bytes)| listing.add_kept(*file, bytes.len() as u64, bytes));
         let limit = rng.below(listing.bytes() + 1);
-        for file in listing.excess(limit) {
-            kept.remove(&file);
-        }
+        let deleted = listing.excess(limit);
+        kept.retain(|file, _| !deleted.contains(file));
         let bytes: u64 = kept.values().map(|bytes| bytes.len() as u64).sum();
         hold!("S80", bytes <= limit, "node {node} keeps {bytes} bytes of {limit}");
         probes.extend(has_segment(&kept).then_some(Probe::ReplayedPrunedLog));
 
-        // Pruning removes a prefix of the states, up to the oldest remaining snapshot at most.
+        // Pruning keeps every state from the oldest remaining snapshot on. Earlier states can also
+        // remain, with gaps, if that snapshot needs the first segment.
         let pruned = self.replay(who, &live, &kept)?;
         let oldest = kept.keys().find_map(|file| match file {
             DataFile::Snapshot(index) => Some(*index),
             DataFile::Segment(_) | DataFile::SegmentTemp(_) | DataFile::SnapshotTemp(_) => None,
         });
-        let is_whole = pruned.first().is_some_and(|range| range.first.index == 0);
         let current = log.meta.as_ref().map_or(0, |meta| meta.index);
-        let start = if is_whole { 0 } else { oldest.unwrap_or(current) };
+        let start = if deleted.is_empty() { 0 } else { oldest.unwrap_or(current) };
         let from_start = |ranges: &[Range]| -> Vec<(u64, u64)> {
             let rest = ranges.iter().filter(|range| range.last.index >= start);
             rest.map(|range| (range.first.index.max(start), range.last.index)).collect()
