@@ -88,18 +88,20 @@ impl RunFacts {
         let Some(outcome) = attempt.outcome else {
             return (is_last && run.status == TaskStatus::Running).then_some(limit);
         };
+        // Only the worker's clock dates the end of an attempt that is retried, and it may be wrong.
+        let reported = attempt.finished_at.map(|finished| {
+            let took = attempt.started_at.map_or(Duration::ZERO, |started| finished.since(started));
+            let earliest = (attempt.opened_at + took).min(limit);
+            if (earliest..=limit).contains(&finished) { finished } else { earliest }
+        });
+        // A timeout also requests a stop, and the cancel may have come in the wait for the retry.
+        let may_have_waited = matches!(outcome, AttemptOutcome::TimedOut | AttemptOutcome::Lost)
+            && reported.is_some_and(|end| limit.since(end) >= RESOLUTION);
         let ends_run = matches!(outcome, AttemptOutcome::Succeeded | AttemptOutcome::Cancelled)
-            || attempt.stop_requested && run.status == TaskStatus::Cancelled
+            || attempt.stop_requested && run.status == TaskStatus::Cancelled && !may_have_waited
             || run.status == TaskStatus::Failed
                 && !matches!(&*run.reason, "queue_timeout" | "deadline");
-        if is_last && ends_run && run.finished_at.is_some() {
-            return Some(limit);
-        }
-        // Only the worker's clock dates the end of an attempt that is retried, and it may be wrong.
-        let finished = attempt.finished_at?;
-        let took = attempt.started_at.map_or(Duration::ZERO, |started| finished.since(started));
-        let earliest = (attempt.opened_at + took).min(limit);
-        Some(if (earliest..=limit).contains(&finished) { finished } else { earliest })
+        if is_last && ends_run && run.finished_at.is_some() { Some(limit) } else { reported }
     }
 }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::Ordering;
 
 use dtask_core::id::RunNumber;
-use dtask_core::spec::AttemptOutcome::Failed;
+use dtask_core::spec::AttemptOutcome::{Failed, Lost, TimedOut};
 use dtask_core::spec::{Backoff, Conditions, Overlap, TaskDraft};
 use dtask_core::state::view::{RunCause, TaskStatus, WaitCode, WaitView};
 use dtask_core::state::{AuditAction, LineReason, SlotHolder};
@@ -192,6 +192,20 @@ fn key_limit_of_a_line_applies_to_a_retry_only_once_it_is_in_the_line() {
         codes(&history)[1..4],
         ["10..50 unknown", "50..60 paused_task", "60..100 key_limit"]
     );
+}
+
+#[test]
+fn attempt_that_was_stopped_for_its_timeout_does_not_last_until_a_later_cancel() {
+    for outcome in [TimedOut, Lost] {
+        for (cancelled, expected) in [(10, 1), (50, 2)] {
+            let mut history = History::new(one_off());
+            history.attempt(None, 0, 10, outcome);
+            history.attempts[0].view.stop_requested = true;
+            history.run(0, Some(cancelled), TaskStatus::Cancelled, "");
+            let codes = codes(&history);
+            assert_eq!((&*codes[0], codes.len().min(2)), ("0..10 running", expected));
+        }
+    }
 }
 
 #[test]
