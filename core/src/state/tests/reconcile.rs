@@ -100,6 +100,30 @@ fn task_that_reuses_an_upstream_id_is_not_awaited() {
 }
 
 #[test]
+fn rerun_whose_upstream_was_deleted_does_not_start_to_wait() {
+    for status in ["ready", "running"] {
+        let mut backup = StateFixture::new();
+        let first = backup.submit("first");
+        let after = with(Conditions { after: vec!["first".into()], ..Conditions::default() });
+        backup.run_with(&after, &[Command::Create(create("later"))]);
+        backup.one(Command::Delete { target: first, cancel: false });
+        let later = backup.state.find("later").expect("it is not stored yet");
+        let Applied::Fired { run: Some(run), .. } = backup.one(trigger(later, None)) else {
+            panic!("it runs again");
+        };
+        if status == "running" {
+            backup.start(run, 1);
+        }
+        assert_eq!(backup.status("later"), status);
+        let found = HistoryPosition { epoch: 5, through: 0, token: 9 };
+        let recall = Reconciler::begin(backup.state, found, backup.at).expect("valid position");
+        let (state, report) = recall.finish("").expect("valid state");
+        assert_eq!(report.warnings, [""; 0]);
+        assert_eq!(StateFixture { state, ..backup }.status("later"), status);
+    }
+}
+
+#[test]
 fn run_finished_in_history_stays_finished_at_any_change_number() {
     let [mut deposed, mut successor] = [(); 2].map(|()| {
         let mut rig = StateFixture::new();

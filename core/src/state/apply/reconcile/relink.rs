@@ -33,7 +33,18 @@ impl DependencyLinks {
             .run_conditions
             .all()
             .filter_map(|(slot, it)| Some((state.run_identity(slot)?, it.clone())));
-        Self { conditions: courses.collect(), ..Self::default() }
+        let mut conditions: BTreeMap<_, _> = courses.collect();
+        // A rerun leaves out the upstream tasks that no longer exist. If that is all of them, it
+        // has no conditions, and must not start to wait now.
+        for slot in 0..state.slab.end() {
+            let profile = state.profile_of(state.reference(slot));
+            if profile.is_some_and(|it| !it.conditions().after.is_empty())
+                && let Some(run) = state.run_identity(slot).filter(|run| run.1 > RunNumber(1))
+            {
+                conditions.entry(run).or_default();
+            }
+        }
+        Self { conditions, ..Self::default() }
     }
 
     pub(super) fn note(&mut self, task: &TaskView) {
