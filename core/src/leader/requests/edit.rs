@@ -193,8 +193,10 @@ impl Leader {
         }
         let own = state.due_time(target, Timestamp::MAX);
         let end = range.to.min(own.unwrap_or(range.to)).min(at.plus_micros(1));
-        // Any fire time gives the phase of an interval.
-        let known = own.or_else(|| state.last_fire_time(target)).unwrap_or(at);
+        // Any fire time gives the phase of an interval. A schedule that was read back from history
+        // has none, and its interval began when it was created.
+        let created_at = || state.task_view(target).map(|view| view.created_at);
+        let known = own.or_else(|| state.last_fire_time(target)).or_else(created_at).unwrap_or(at);
         match self.firing.first_from(recurrence, known, range.from).filter(|next| *next < end) {
             Some(next) => Ok(BackfillView { next, end, parallel: range.parallel }),
             None => Err(invalid("from", "the schedule has no past fire time in this range")),

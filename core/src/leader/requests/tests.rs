@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::admission::PendingMutation;
-use crate::api::{ExpectedVersion, Mutation, Rejection, Reply};
+use crate::api::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation, Rejection, Reply};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
 use crate::id::{IndexKey, InstanceId, SessionId, Ticket};
@@ -19,7 +19,7 @@ use crate::spec::{
     ScheduleDetails,
 };
 use crate::state::view::{TaskStatus, TaskView};
-use crate::state::{Changes, MissedFires, State};
+use crate::state::{Changes, MissedFires, RerunKind, State};
 use crate::time::{Now, Timestamp};
 
 struct MutationFixture {
@@ -339,6 +339,33 @@ fn changing_the_end_time_keeps_the_phase_of_an_interval() {
         let view = rig.view("r");
         assert_eq!((view.revision, view.next_run_at), (2, Some(second(60))));
     }
+}
+
+#[test]
+fn backfill_of_a_schedule_from_history_keeps_the_phase_of_its_interval() {
+    let mut original = MutationFixture::new();
+    original.submit(every(60));
+    original.turn(at(0));
+    let (status, finished_at) = (TaskStatus::Succeeded, Some(second(200)));
+    let view = TaskView { serial: 0, status, finished_at, next_run_at: None, ..original.view("r") };
+
+    let mut rig = MutationFixture::new();
+    rig.mutate(Mutation::Trigger {
+        id: "r".into(),
+        kind: RerunKind::Trigger,
+        ignore_overlap: false,
+        payload: None,
+        upstreams: Vec::new(),
+        request: None,
+        retry: false,
+        past: Some(Box::new(ArchivedTask { view, as_of: 0, before_gap: false })),
+        stored_run: None,
+    });
+    rig.turn(at(207));
+    let range = BackfillRange { from: second(1), to: second(200), parallel: 1, dry_run: false };
+    let target = rig.state.find("r").expect("the trigger has loaded it");
+    let cursor = rig.leader.backfill_cursor(range, target, second(207), &rig.state);
+    assert_eq!(cursor.map(|cursor| cursor.next), Ok(second(60)));
 }
 
 #[test]
