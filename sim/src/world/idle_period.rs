@@ -169,7 +169,14 @@ impl World {
             let is_due = run.open.is_none() && run.not_before <= ledger.at();
             is_due && short.serves(&run.profile.queue, &run.profile.kind)
         });
-        if awaits_slots && self.at - since > FILLED_MICROS {
+        // The worker can also be busy with a backlog of short runs that were queued earlier.
+        let has_backlog = || {
+            let newest = ledger.attempt(ledger.newest_of(short.config.instance));
+            let is_fill = |id: &str| id.starts_with("fill-");
+            newest.is_some_and(|it| ledger.at().since(it.opened_at).as_secs() == 0)
+                && ledger.records().all(|(_, run)| !is_fill(&run.id) || run.began.is_none())
+        };
+        if self.at - since > FILLED_MICROS && (awaits_slots || has_backlog()) {
             return Ok(IdlePeriod::Over);
         }
         hold!(

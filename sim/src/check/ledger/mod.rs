@@ -325,7 +325,7 @@ impl Ledger {
         self.newest_of.get(&instance).copied().unwrap_or_default()
     }
 
-    pub fn attempts(&self) -> impl Iterator<Item = (Token, &LedgerAttempt)> {
+    pub fn attempts(&self) -> impl DoubleEndedIterator<Item = (Token, &LedgerAttempt)> {
         self.attempts.iter().map(|(&token, attempt)| (token, attempt))
     }
 

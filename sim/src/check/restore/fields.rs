@@ -88,7 +88,11 @@ impl Comparison<'_> {
         // conditions. It also stops a run that it cannot continue, and then warns.
         let (runs, now) = (restored.run_views(task), Some(restored.at()));
         let has_finished = runs.iter().any(|run| run.finished_at == now)
-            || [view.last_success_at, view.last_failure_at].contains(&now);
+            || [view.last_success_at, view.last_failure_at].contains(&now)
+            || self
+                .unfinished_runs(known, last_run.as_ref(), source)
+                .filter(|run| runs.iter().all(|it| it.run != run.run))
+                .any(|run| self.is_finished_by_restore(*serial, run.run));
         let is_warned = self.warnings.iter().any(|line| line.starts_with(&format!("task {id}:")));
         // A schedule without a next fire time ends if history lacks the rows of its unfinished runs.
         let has_no_work = source == Source::History

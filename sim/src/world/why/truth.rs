@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use dtask_core::id::{InstanceId, Token};
 use dtask_core::member::LEVEL_1;
 use dtask_core::spec::{Profile, Recurrence, WorkerRequirements};
 use dtask_core::state::view::WaitCode;
@@ -93,6 +94,8 @@ pub(in crate::world) struct TrueReasons {
     /// The revision of each schedule, and when it was first sampled.
     revisions: BTreeMap<u64, (u32, Timestamp)>,
     next_sample: u64,
+    /// The newest attempt at the latest sample.
+    newest_token: Token,
     /// The log's length and replicated time after the latest event, and at the latest sample.
     seen: (u64, Timestamp),
     sampled: (u64, Timestamp),
@@ -188,9 +191,13 @@ impl World {
                 truth.lines.insert(line.clone(), (run.profile.clone(), Timeline::default()));
             }
         }
+        let new = ledger.attempts().rev().take_while(|(token, _)| *token > truth.newest_token);
+        let started: Vec<_> = new.map(|(token, attempt)| (token, attempt.instance)).collect();
+        truth.newest_token = started.first().map_or(truth.newest_token, |(token, _)| *token);
         let mut causes_of = BTreeMap::new();
         for (line, (profile, timeline)) in &mut truth.lines {
-            let causes = ledger.queue_causes(profile) | self.worker_causes(leader, profile);
+            let causes =
+                ledger.queue_causes(profile) | self.worker_causes(leader, profile, &started);
             timeline.push(at, causes, is_repeat);
             causes_of.insert(line, causes);
         }
@@ -233,7 +240,13 @@ impl World {
     }
 
     /// The reasons that depend on workers. Without a steady leader, nobody can know them.
-    fn worker_causes(&self, leader: Option<usize>, profile: &Profile) -> Causes {
+    /// `started` has the attempts that are new since the previous sample.
+    fn worker_causes(
+        &self,
+        leader: Option<usize>,
+        profile: &Profile,
+        started: &[(Token, InstanceId)],
+    ) -> Causes {
         use WaitCode::{NoFreeSlot, NoLeader, NoWorkerForLabels, NoWorkerForType};
         let Some(offers) = leader.map(|leader| &self.nodes[leader].offers) else {
             let codes = [NoLeader, NoWorkerForType, NoWorkerForLabels, NoFreeSlot];
@@ -249,8 +262,11 @@ impl World {
             is_served = true;
             if offer.can_run(profile) {
                 is_met = true;
+                // A slot is also taken while the start of its attempt is being committed.
+                let instance = offer.hello.instance;
+                let reserved = started.iter().filter(|it| it.1 == instance).count() as u32;
                 // A worker keeps its free slots for a run that needs more of them.
-                is_free |= ledger.slots_of(offer.hello.instance) + slots <= offer.hello.slots
+                is_free |= ledger.slots_of(instance) + reserved + slots <= offer.hello.slots
                     && !ledger.multi_slot_runs().any(|run| offer.fits(&run.profile));
             }
         }
