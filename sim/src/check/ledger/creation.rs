@@ -93,7 +93,7 @@ impl Ledger {
         self.by_id.insert(create.id.into(), serial);
         if let Some(record) = self.records.get_mut(&serial) {
             (record.spec_hash, record.payload_hash) = (said, xxh3_64(create.payload));
-            record.priority = create.priority;
+            (record.priority, record.is_from_resend) = (create.priority, create.is_resend);
             record.trace = create.trace.into();
             record.visible.name = create.name.into();
             if let Start::At(at) = create.start {
@@ -153,6 +153,7 @@ impl Ledger {
             deleted: false,
             spec_hash: 0,
             payload_hash: 0,
+            is_from_resend: false,
             trace: Box::default(),
             revision: 1,
             original_spec: None,

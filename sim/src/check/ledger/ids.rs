@@ -49,9 +49,15 @@ impl Ledger {
         let long_ago = |record: &LedgerRecord| {
             record.done.is_some() && entry.at.since(record.done_at) >= limits::DEDUP_WINDOW
         };
-        let free = record.deleted || long_ago(record);
+        // A delayed first try is an unmarked repeat of the resend that overtook it.
+        let is_late_original = record.is_from_resend
+            && record.done.is_some()
+            && !create.is_resend
+            && !self.is_strict(create.id)
+            && self.ids_kept > self.ids_max;
+        let free = record.deleted || long_ago(record) || is_late_original;
         hold!("S9", free, "entry {} creates {} a second time", entry.index, create.id);
-        if long_ago(record) {
+        if long_ago(record) || !record.deleted {
             return Ok(PriorTask::NotDeleted);
         }
         let own = |held: &LedgerRecord| {

@@ -105,6 +105,8 @@ pub struct LedgerRecord {
     pub spec_hash: u64,
     /// A hash of a task's payload.
     pub payload_hash: u64,
+    /// Whether a marked resend created the task.
+    pub(super) is_from_resend: bool,
     /// The stored form of a task's trace context.
     pub trace: Box<str>,
     pub revision: u32,
