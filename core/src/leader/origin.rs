@@ -29,6 +29,8 @@ pub enum Origin {
     TaskMutation {
         ticket: Ticket,
         id: Box<str>,
+        /// The task's serial. The same entry can delete the task and give its id to another.
+        serial: Serial,
         /// The task as read from the history database, if it was not in memory.
         was: Option<Box<TaskView>>,
         open: Option<InstanceId>,

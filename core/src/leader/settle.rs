@@ -94,8 +94,14 @@ impl Leader {
                     None => self.settle_mutation(ticket, &id, None, answer, state, out),
                 }
             }
-            Origin::TaskMutation { ticket, id, was, .. } => {
-                self.settle_mutation(ticket, &id, was, answer, state, out);
+            Origin::TaskMutation { ticket, id, serial, was, .. } => {
+                let is_replaced = state.find(&id).is_some_and(|task| task.serial != serial);
+                if is_replaced && !matches!(answer, Applied::Refused(_)) {
+                    // The task was changed and then deleted. The new one would be a wrong answer.
+                    out.push(Effect::reject(ticket, Rejection::NotFound { id }));
+                } else {
+                    self.settle_mutation(ticket, &id, was, answer, state, out);
+                }
             }
             Origin::Delete { ticket, was } => {
                 self.firing.unblock(Serial(was.serial));

@@ -14,7 +14,7 @@ use crate::api::{ArchivedTask, Mutation, Rejection, Reply};
 use crate::cursor::Put;
 use crate::effect::Effect;
 use crate::grant::{Role, TokenGrant};
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Serial};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
@@ -158,6 +158,7 @@ impl Leader {
             return;
         };
         let id = core::mem::take(id);
+        let serial = state.task_of(target).unwrap_or(target).serial;
         let key = idempotency_key(&id, &mutation);
         match &mutation {
             Mutation::Pause { note, .. } => {
@@ -167,8 +168,14 @@ impl Leader {
                     ("", Some(pause)) => &pause.note,
                     (_, Some(_) | None) => note,
                 };
-                let origin =
-                    Origin::TaskMutation { ticket, id, was: None, open: None, unreserved: false };
+                let origin = Origin::TaskMutation {
+                    ticket,
+                    id,
+                    serial,
+                    was: None,
+                    open: None,
+                    unreserved: false,
+                };
                 self.drafts.push(at, &Command::Pause { target, note }, origin);
             }
             Mutation::Resume { missed, .. } => {
@@ -181,6 +188,7 @@ impl Leader {
                             let origin = Origin::TaskMutation {
                                 ticket,
                                 id,
+                                serial,
                                 was: None,
                                 open: None,
                                 unreserved: false,
@@ -197,13 +205,25 @@ impl Leader {
                     }
                 }
                 let resume_point = self.resume_point(*missed, target, at, state);
-                let origin =
-                    Origin::TaskMutation { ticket, id, was: None, open: None, unreserved: true };
+                let origin = Origin::TaskMutation {
+                    ticket,
+                    id,
+                    serial,
+                    was: None,
+                    open: None,
+                    unreserved: true,
+                };
                 self.drafts.push(at, &Command::Resume { target, resume_point }, origin);
             }
             Mutation::Cancel { .. } => {
-                let origin =
-                    Origin::TaskMutation { ticket, id, was: None, open: None, unreserved: false };
+                let origin = Origin::TaskMutation {
+                    ticket,
+                    id,
+                    serial,
+                    was: None,
+                    open: None,
+                    unreserved: false,
+                };
                 self.drafts.push(at, &Command::Cancel { target, key }, origin);
             }
             Mutation::Backfill { range, .. } => {
@@ -221,8 +241,14 @@ impl Leader {
                     None => None,
                 };
                 let revision = state.revision_of(target);
-                let origin =
-                    Origin::TaskMutation { ticket, id, was: None, open: None, unreserved: false };
+                let origin = Origin::TaskMutation {
+                    ticket,
+                    id,
+                    serial,
+                    was: None,
+                    open: None,
+                    unreserved: false,
+                };
                 let backfill = Backfill { target, revision, cursor, key };
                 self.drafts.push(at, &Command::Backfill(backfill), origin);
             }
@@ -243,7 +269,8 @@ impl Leader {
                 let profile = state.profile_of(target).filter(|_| starts);
                 let open = profile.and_then(|profile| self.reserve_for_new_run(profile, state));
                 let unreserved = open.is_none();
-                let origin = Origin::TaskMutation { ticket, id, was: None, open, unreserved };
+                let origin =
+                    Origin::TaskMutation { ticket, id, serial, was: None, open, unreserved };
                 let payload = payload.as_deref();
                 let rerun = Rerun {
                     kind: *kind,
@@ -360,6 +387,7 @@ impl Leader {
             Origin::TaskMutation {
                 ticket,
                 id: id.into(),
+                serial: Serial(view.serial),
                 was: Some(was),
                 open,
                 unreserved: open.is_none(),

@@ -369,6 +369,19 @@ fn backfill_of_a_schedule_from_history_keeps_the_phase_of_its_interval() {
 }
 
 #[test]
+fn pause_is_not_answered_with_a_later_task_that_has_the_same_id() {
+    let mut rig = MutationFixture::new();
+    rig.submit(task("a", "mail", 5, Schedule::Now));
+    rig.turn(at(0));
+    rig.mutate(Mutation::Pause { id: "a".into(), note: "".into() });
+    rig.mutate(Mutation::Delete { id: "a".into(), cancel: false, past: None });
+    rig.submit(task("a", "exec", 5, Schedule::Now));
+    rig.turn(at(1));
+    assert_eq!((&*rig.view("a").profile.kind, rig.view("a").paused), ("exec", None));
+    assert_eq!(rig.replies()[0], Reply::Rejected(Rejection::NotFound { id: "a".into() }));
+}
+
+#[test]
 fn level_1_accepts_a_traced_task_without_its_trace_context() {
     let mut rig = MutationFixture::new();
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
