@@ -159,6 +159,14 @@ impl Leader {
         };
         let id = core::mem::take(id);
         let serial = state.task_of(target).unwrap_or(target).serial;
+        let origin_for = |id, open, unreserved| Origin::TaskMutation {
+            ticket,
+            id,
+            serial,
+            was: None,
+            open,
+            unreserved,
+        };
         let key = idempotency_key(&id, &mutation);
         match &mutation {
             Mutation::Pause { note, .. } => {
@@ -168,14 +176,7 @@ impl Leader {
                     ("", Some(pause)) => &pause.note,
                     (_, Some(_) | None) => note,
                 };
-                let origin = Origin::TaskMutation {
-                    ticket,
-                    id,
-                    serial,
-                    was: None,
-                    open: None,
-                    unreserved: false,
-                };
+                let origin = origin_for(id, None, false);
                 self.drafts.push(at, &Command::Pause { target, note }, origin);
             }
             Mutation::Resume { missed, .. } => {
@@ -185,14 +186,7 @@ impl Leader {
                         Ok(Some(next)) => {
                             let archived =
                                 Box::new(ArchivedTaskRef::of(&view, state.next_dedup_number()));
-                            let origin = Origin::TaskMutation {
-                                ticket,
-                                id,
-                                serial,
-                                was: None,
-                                open: None,
-                                unreserved: false,
-                            };
+                            let origin = origin_for(id, None, false);
                             return self.drafts.archived(
                                 at,
                                 &view.profile,
@@ -205,25 +199,11 @@ impl Leader {
                     }
                 }
                 let resume_point = self.resume_point(*missed, target, at, state);
-                let origin = Origin::TaskMutation {
-                    ticket,
-                    id,
-                    serial,
-                    was: None,
-                    open: None,
-                    unreserved: true,
-                };
+                let origin = origin_for(id, None, true);
                 self.drafts.push(at, &Command::Resume { target, resume_point }, origin);
             }
             Mutation::Cancel { .. } => {
-                let origin = Origin::TaskMutation {
-                    ticket,
-                    id,
-                    serial,
-                    was: None,
-                    open: None,
-                    unreserved: false,
-                };
+                let origin = origin_for(id, None, false);
                 self.drafts.push(at, &Command::Cancel { target, key }, origin);
             }
             Mutation::Backfill { range, .. } => {
@@ -241,14 +221,7 @@ impl Leader {
                     None => None,
                 };
                 let revision = state.revision_of(target);
-                let origin = Origin::TaskMutation {
-                    ticket,
-                    id,
-                    serial,
-                    was: None,
-                    open: None,
-                    unreserved: false,
-                };
+                let origin = origin_for(id, None, false);
                 let backfill = Backfill { target, revision, cursor, key };
                 self.drafts.push(at, &Command::Backfill(backfill), origin);
             }
@@ -269,8 +242,7 @@ impl Leader {
                 let profile = state.profile_of(target).filter(|_| starts);
                 let open = profile.and_then(|profile| self.reserve_for_new_run(profile, state));
                 let unreserved = open.is_none();
-                let origin =
-                    Origin::TaskMutation { ticket, id, serial, was: None, open, unreserved };
+                let origin = origin_for(id, open, unreserved);
                 let payload = payload.as_deref();
                 let rerun = Rerun {
                     kind: *kind,
