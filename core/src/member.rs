@@ -21,7 +21,7 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
-    pub const SUPPORTED: Self = Self { min: LEVEL_1, max: LEVEL_2 };
+    pub const SUPPORTED: Self = Self { min: LEVEL_1, max: LEVEL_3 };
 
     pub const fn supports(self, level: u32) -> bool {
         self.min <= level && level <= self.max
@@ -31,9 +31,12 @@ impl FeatureLevels {
 /// The feature level of release 0.1.0.
 pub const LEVEL_1: u32 = 1;
 
-/// The level of release 0.2.0. docs/operations/upgrades.md lists what it changes. Level 1 is frozen: any change to
-/// `apply` or to stored bytes must check for this level.
+/// The feature level of release 0.2.0. docs/operations/upgrades.md lists what each level changes.
 pub const LEVEL_2: u32 = 2;
+
+/// The feature level of release 0.3.0. The earlier levels are frozen, so any change to `apply` or
+/// to stored bytes must check for this level.
+pub const LEVEL_3: u32 = 3;
 
 /// A level that no release has. Tests and simulators raise a cluster to it, to exercise upgrades
 /// before the next real level exists. Its only difference is that the state counts the entries
@@ -45,6 +48,7 @@ pub const fn release(level: u32) -> &'static str {
     match level {
         LEVEL_1 => "0.1.0",
         LEVEL_2 => "0.2.0",
+        LEVEL_3 => "0.3.0",
         _ => "the next release",
     }
 }

@@ -41,7 +41,7 @@ spec:
                   matchLabels: *labels
       containers:
         - name: scheduler
-          image: dtask:0.2.0
+          image: dtask:0.3.0
           args: [serve]
           env:
             - name: POD

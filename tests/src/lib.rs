@@ -41,6 +41,10 @@ pub mod workload;
 
 use std::path::{Path, PathBuf};
 
+/// The feature level that a cluster of the current binaries reaches.
+#[cfg(not(madsim))]
+pub const LEVEL: u32 = dtask_core::member::FeatureLevels::SUPPORTED.max;
+
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the workspace")
 }

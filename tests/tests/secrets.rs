@@ -49,8 +49,8 @@ fn values_reach_handlers_but_not_the_log_history_or_backup() -> Result<()> {
     let run = |line: &str, rest: &[&str]| {
         run_cli(&servers, &[&line.split(' ').collect::<Vec<_>>(), rest].concat())
     };
-    cluster.until("level 2", Duration::from_secs(20), |cluster| {
-        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == 2))
+    cluster.until("the newest level", Duration::from_secs(20), |cluster| {
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == dtask_tests::LEVEL))
     })?;
 
     let submit = "submit --id leak --wait --max-retries 1 --backoff-base 10ms --secret-env A=db \

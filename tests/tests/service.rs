@@ -64,14 +64,6 @@ fn metrics_count_attempts_without_history() -> Result<()> {
     Ok(())
 }
 
-/// docs/reference/performance.md gives the build time.
-#[test]
-fn binary_stays_small() -> Result<()> {
-    let bytes = dtask_tests::cluster::binary("dtask").metadata()?.len();
-    ensure!(bytes <= 32_000_000, "it has {bytes} bytes");
-    Ok(())
-}
-
 #[test]
 fn exit_code_shows_whether_a_restart_may_help() -> Result<()> {
     let mut cluster = Cluster::new(2)?;

@@ -25,9 +25,9 @@ fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
     });
     let mut cluster = Cluster::new(3)?;
     cluster.start_all()?;
-    cluster.until("level 2", PATIENCE, |cluster| {
+    cluster.until("the newest level", PATIENCE, |cluster| {
         let views = cluster.views().unwrap_or_default();
-        Ok(views.iter().any(|view| view["level"] == 2).then_some(()))
+        Ok(views.iter().any(|view| view["level"] == dtask_tests::LEVEL).then_some(()))
     })?;
     let (leader, follower) = (cluster.leader()?, cluster.follower()?);
     let server = cluster.address(follower);
@@ -81,8 +81,8 @@ fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
 fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
-    cluster.until("level 2", PATIENCE, |cluster| {
-        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == 2))
+    cluster.until("the newest level", PATIENCE, |cluster| {
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == dtask_tests::LEVEL))
     })?;
     let server = cluster.address(1);
     let run = |line: &str, succeeds: bool, expected: &str| {

@@ -1,7 +1,7 @@
 //! Rolling upgrades and rollbacks (P15.1 to P15.3). Nodes switch between releases with different
 //! feature levels in any order, under load. The level above the current one exists only in tests.
 
-use dtask_core::member::{FeatureLevels, LEVEL_1, TEST_LEVEL};
+use dtask_core::member::{FeatureLevels, LEVEL_1, LEVEL_2, TEST_LEVEL};
 use dtask_core::rng::Rng;
 
 use super::World;
@@ -12,6 +12,8 @@ use crate::check::levels::raises_above;
 
 /// The feature levels of release 0.1.0.
 const OLD: FeatureLevels = FeatureLevels { min: LEVEL_1, max: LEVEL_1 };
+/// The feature levels of release 0.2.0.
+const PREVIOUS: FeatureLevels = FeatureLevels { min: LEVEL_1, max: LEVEL_2 };
 const CURRENT: FeatureLevels = FeatureLevels::SUPPORTED;
 /// The next release, which opens the state of every earlier one.
 const NEW: FeatureLevels = FeatureLevels { min: LEVEL_1, max: TEST_LEVEL };
@@ -33,9 +35,10 @@ impl Releases {
         if profile == FaultProfile::Calm {
             return Self { now: vec![CURRENT; nodes], change_every: 0 };
         }
-        let all =
-            [Some(OLD), Some(CURRENT), Some(CURRENT), Some(NEW), None, None][rng.below(6) as usize];
-        let mut one = || [OLD, CURRENT, CURRENT, NEW][rng.below(4) as usize];
+        // A quarter of the seeds start with a mixture.
+        let releases = [OLD, PREVIOUS, CURRENT, CURRENT, CURRENT, NEW];
+        let all = releases.get(rng.below(8) as usize).copied();
+        let mut one = || releases[rng.below(6) as usize];
         let now = (0..nodes).map(|_| all.unwrap_or_else(&mut one)).collect();
         Self { now, change_every: maybe(rng, 2_000_000, 30_000_000) }
     }
@@ -44,7 +47,8 @@ impl Releases {
 impl World {
     /// Installs a random release on a node and restarts it.
     pub(super) fn change_release(&mut self, who: usize) {
-        let levels = [OLD, CURRENT, CURRENT, NEW, NEXT][self.rng.operator.below(5) as usize];
+        let levels =
+            [OLD, PREVIOUS, CURRENT, CURRENT, NEW, NEXT][self.rng.operator.below(6) as usize];
         self.install(who, levels);
     }
 

@@ -54,8 +54,8 @@ fn queue_work_is_named_grouped_and_counted() -> Result<()> {
         )?;
     }
     secured.workers(|list| list.contains("mailer") && list.contains("other"))?;
-    secured.cluster.until("level 2", PATIENCE, |_| {
-        Ok((secured.admin("cluster status")?["level"] == 2).then_some(()))
+    secured.cluster.until("the newest level", PATIENCE, |_| {
+        Ok((secured.admin("cluster status")?["level"] == dtask_tests::LEVEL).then_some(()))
     })?;
     secured.cluster.signal_worker(2, Signal::STOP)?;
     for (name, story) in [

@@ -12,8 +12,8 @@ const PRINT: &str = r#"echo "[$TRACEPARENT $TRACESTATE]""#;
 
 fn cluster_at_level_2() -> Result<Cluster> {
     let cluster = cluster(1)?;
-    cluster.until("level 2", PATIENCE, |cluster| {
-        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == 2))
+    cluster.until("the newest level", PATIENCE, |cluster| {
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == dtask_tests::LEVEL))
     })?;
     Ok(cluster)
 }

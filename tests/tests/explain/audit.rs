@@ -28,12 +28,12 @@ fn json(cluster: &Cluster, line: &str) -> Result<Value> {
     Ok(serde_json::from_str(&ok(cluster, &format!("-o json {line}"))?)?)
 }
 
-/// Starts the nodes and waits for feature level 2. `options` authenticate the command line.
+/// Starts the nodes and waits for the newest feature level. `options` authenticate the command line.
 fn start(cluster: &mut Cluster, options: &str) -> Result<()> {
     cluster.start_all()?;
-    cluster.until("level 2", PATIENCE, |cluster| {
+    cluster.until("the newest level", PATIENCE, |cluster| {
         let status = json(cluster, &format!("{options} cluster status"));
-        Ok(status.is_ok_and(|status| status["level"] == 2).then_some(()))
+        Ok(status.is_ok_and(|status| status["level"] == dtask_tests::LEVEL).then_some(()))
     })
 }
 

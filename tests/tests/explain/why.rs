@@ -105,7 +105,7 @@ fn waits_pauses_and_edits_are_explained_from_postgres() -> Result<()> {
     let mut cluster = start(1, Some(&server.create_database("edits")?))?;
     cluster.start_worker("w1", 1)?;
     let cli = Cli::new(&cluster, &[]);
-    cli.until("cluster status", |status| status["level"] == 2)?;
+    cli.until("cluster status", |status| status["level"] == dtask_tests::LEVEL)?;
     cli.ok("queue pause reports --note db+upgrade")?;
     cli.ok("submit --id report --queue reports --every 2s --max-runs 1 -- true")?;
     cli.until("task get report", |task| task["runs_count"] == 1)?;
