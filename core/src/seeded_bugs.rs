@@ -11,6 +11,8 @@ use core::sync::atomic::{AtomicU8, Ordering};
 pub enum Bug {
     BackfillCountsAsOverlap,
     CheckpointLost,
+    DebouncedRetrySurvives,
+    DelayedFirstTryRunsAgain,
     DirectoryNotSynced,
     DivergenceIgnored,
     DrainingWorkerGetsWork,

@@ -117,13 +117,13 @@ impl RecentFailures {
         self.prune(state.at());
         for finished in &changes.finished {
             self.retrying.remove(&finished.target.serial);
-            let Some(run) = state.one_off_run(finished.target) else { continue };
+            let Some(run) = state.one_off_run(finished.record) else { continue };
             if finished.status == TaskStatus::Succeeded {
                 self.update(&run, TYPES_MAX / 2, |results| results.succeed(state.at()));
             } else if finished.status == TaskStatus::Failed
-                && let Some((_, view)) = state.run_of(finished.target)
+                && let Some((_, view)) = state.run_of(finished.record)
                 && let Some(failure) =
-                    FailureSample::new(state, finished.target, Some(&view.reason))
+                    FailureSample::new(state, finished.record, Some(&view.reason))
             {
                 self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries));
             }

@@ -22,6 +22,22 @@ use crate::state::{Applied, Close, Command, Create, Open, Rerun, Start};
 const ERROR: &str = "<!channel> a & b\nsecond line";
 const NONE: [u64; 0] = [];
 
+fn report(token: Token, outcome: AttemptOutcome) -> Command<'static> {
+    Command::Close(Close {
+        slot: Slot(0),
+        token,
+        outcome,
+        started_at: None,
+        finished_at: None,
+        exit_code: None,
+        retryable: true,
+        output: b"",
+        error: if outcome == Failed { ERROR } else { "" },
+        tail: b"",
+        again_after_ms: None,
+    })
+}
+
 impl LeaderFixture {
     fn open(&mut self, target: RecordRef, attempt: u16) -> Token {
         match self.apply(&Command::Open(Open { target, attempt, instance: WORKER })) {
@@ -31,19 +47,7 @@ impl LeaderFixture {
     }
 
     fn close(&mut self, token: Token, outcome: AttemptOutcome) {
-        self.apply(&Command::Close(Close {
-            slot: Slot(0),
-            token,
-            outcome,
-            started_at: None,
-            finished_at: None,
-            exit_code: None,
-            retryable: true,
-            output: b"",
-            error: if outcome == Failed { ERROR } else { "" },
-            tail: b"",
-            again_after_ms: None,
-        }));
+        self.apply(&report(token, outcome));
     }
 
     /// Submits one-off tasks, and ends the first attempt of each with `outcome`.
@@ -337,4 +341,17 @@ fn notification_text_is_escaped_from_level_2_and_the_reason_is_not() {
         );
         assert!(rig.notifications()[0].ends_with(&expected), "{:?}", rig.notifications());
     }
+}
+
+#[test]
+fn failure_is_reported_if_its_task_is_triggered_in_the_same_entry() {
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    rig.profile.retry.max_retries = 0;
+    for id in ["a", "b", "c"] {
+        rig.apply(&Command::Create(create(id, None)));
+        let target = rig.state.find(id).expect("it was just created");
+        let failure = report(rig.open(target, 1), Failed);
+        rig.apply_together(&[&failure, &Command::Trigger { target, rerun: Rerun::default() }]);
+    }
+    assert_eq!(rig.failing(), [3]);
 }

@@ -49,11 +49,18 @@ impl LeaderFixture {
 
     /// Applies one command that the leader did not propose.
     pub(super) fn apply(&mut self, command: &Command<'_>) -> Applied {
+        self.apply_together(&[command]);
+        self.changes.answers[0]
+    }
+
+    /// Applies several commands as one entry.
+    pub(super) fn apply_together(&mut self, commands: &[&Command<'_>]) {
         let mut entry = EntryBuilder::new(self.state.level(), self.now.wall);
         entry.intern(&self.profile);
-        entry.push(command);
+        for command in commands {
+            entry.push(command);
+        }
         self.commit(&entry.finish());
-        self.changes.answers[0]
     }
 
     /// Lets the leader plan at the current time until it has nothing more to propose.

@@ -31,7 +31,7 @@ impl Leader {
             for finished in &changes.finished {
                 self.workers.on_run_finished(finished.target, out);
                 if finished.status == TaskStatus::Failed {
-                    self.failures.log(now.mono, finished.target, state, out);
+                    self.failures.log(now.mono, finished.record, state, out);
                 }
             }
         }

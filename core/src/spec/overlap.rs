@@ -89,11 +89,11 @@ impl Debounce {
         }
     }
 
-    /// The reason recorded for a task that this policy skips.
-    pub const fn reason(self) -> &'static str {
+    /// The reason recorded for a task that this policy skips, before or after its first attempt.
+    pub const fn reason(self, has_started: bool) -> &'static str {
         match self {
-            Self::BufferOne => "overlap",
-            Self::BufferLatest { .. } => "replaced",
+            Self::BufferOne if !has_started => "overlap",
+            Self::BufferOne | Self::BufferLatest { .. } => "replaced",
         }
     }
 

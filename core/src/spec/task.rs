@@ -131,6 +131,12 @@ pub struct Recurrence {
 }
 
 impl Recurrence {
+    /// Whether this is a fixed interval without a start time, whose fire times follow only from one
+    /// that is known.
+    pub const fn needs_phase(&self) -> bool {
+        matches!(self.rule, RecurrenceRule::Every { start: None, .. }) && !self.details.from_finish
+    }
+
     /// Whether both have the same fire times, so that an edit can keep the next fire time.
     pub fn same_fire_times(&self, other: &Self) -> bool {
         self.rule == other.rule && self.details.same_fire_times(&other.details)

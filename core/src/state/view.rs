@@ -111,6 +111,22 @@ pub struct TaskView {
     pub backfill: Option<BackfillView>,
     /// The trace context that was given with the submit.
     pub trace: TraceContext,
+    pub progress: ScheduleProgress,
+}
+
+/// What a schedule needs to continue after it has left memory. It is empty below level 3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScheduleProgress {
+    /// The number of runs that count toward `max_runs`, if the schedule has that limit.
+    pub counted_runs: Option<u32>,
+    /// A fire time of an interval that has neither a start time nor a next fire time.
+    pub phase: Option<Timestamp>,
+}
+
+impl ScheduleProgress {
+    pub const fn is_empty(&self) -> bool {
+        self.counted_runs.is_none() && self.phase.is_none()
+    }
 }
 
 impl TaskView {

@@ -123,6 +123,7 @@ fn task(number: u64, ordered: bool) -> TaskRow {
             last_failure_at: None,
             consecutive_failures: 0,
             streak_start: None,
+            progress: Default::default(),
             edited_at: None,
             revision: 1,
             created_at: at,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use dtask_core::spec::{
     Conditions, Debounce, ExcludedDate, ScheduleDetails, TaskMetadata, TraceContext,
 };
-use dtask_core::state::view::{PauseView, TaskView};
+use dtask_core::state::view::{PauseView, ScheduleProgress, TaskView};
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::{Error, Result};
@@ -38,6 +38,10 @@ pub(super) struct MoreColumn {
     pub(super) failing_since: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) spec_changed_at: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counted_runs: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    phase: Option<i64>,
     #[serde(skip_serializing_if = "str::is_empty")]
     traceparent: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -131,6 +135,8 @@ impl MoreColumn {
             }),
             failing_since: task.streak_start.map(Timestamp::as_micros),
             spec_changed_at: task.edited_at.map(Timestamp::as_micros),
+            counted_runs: task.progress.counted_runs,
+            phase: task.progress.phase.map(Timestamp::as_micros),
             traceparent: task.trace.parent().into(),
             tracestate: task.trace.state().into(),
         }
@@ -168,6 +174,11 @@ impl MoreColumn {
         TraceContext::parse(&self.traceparent, &self.tracestate).unwrap_or_default()
     }
 
+    pub(super) fn progress(&self) -> ScheduleProgress {
+        let phase = self.phase.map(Timestamp::from_micros);
+        ScheduleProgress { counted_runs: self.counted_runs, phase }
+    }
+
     pub(super) fn paused(self) -> Option<PauseView> {
         let StoredPause { since, note } = self.paused?;
         Some(PauseView { since: Timestamp::from_micros(since), note: note.into() })
@@ -185,6 +196,7 @@ impl MoreColumn {
 pub(super) fn is_plain(task: &TaskView) -> bool {
     if task.paused.is_some()
         || !task.trace.is_empty()
+        || !task.progress.is_empty()
         || task.streak_start.or(task.edited_at).is_some()
     {
         return false;

@@ -167,9 +167,7 @@ impl Intents {
     ) -> Verdict {
         let task = ledger.record(backfill.target.serial.0);
         let (Some(task), Some(cursor)) = (task, backfill.cursor) else { return Ok(()) };
-        // A schedule without a next fire time has no known phase.
-        let RecordKind::Recurring { timetable: Some(timetable), next: Some(_), .. } = &task.kind
-        else {
+        let RecordKind::Recurring { timetable: Some(timetable), .. } = &task.kind else {
             return Ok(());
         };
         let is_covered = |range: &BackfillRange| {

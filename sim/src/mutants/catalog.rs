@@ -40,6 +40,7 @@ catalog! {
 
     // Requests
     ResendCreatesSecondTask: "A marked resend of a deleted task creates it again.",
+    DelayedFirstTryRunsAgain: "A first try that its evicted resend overtook runs again.",
     EvictedResendRunsAgain: "A marked resend of an evicted id is accepted without a history check.",
     RequestIdForgotten: "A repeated request with an idempotency key executes again.",
     StaleRevisionAccepted: "An update applies although the task has a newer revision.",
@@ -61,6 +62,7 @@ catalog! {
     RunOverlapsStoppingRun: "A run starts while the previous one is still stopping.",
     BackfillCountsAsOverlap: "A backfilled run holds up the schedule's regular runs.",
     StepWaitsForOneDependency: "A step starts when its first dependency has finished.",
+    DebouncedRetrySurvives: "A debounced task is retried after a newer one has started.",
     CheckpointLost: "A checkpoint does not reach the next attempt.",
     EveryFailureNotifies: "Every failure of a streak creates a notification.",
 

@@ -367,20 +367,24 @@ impl World {
         }
     }
 
-    /// S9: only a marked resend is refused because its id may have been evicted, and only if the
-    /// table has overflowed (P8.2).
+    /// S9: only a marked resend, or a first try that one may have overtaken, is refused because its
+    /// id may have been evicted, and only if the table has overflowed (P8.2).
     fn s9_only_resend_is_forgotten(&self, call: &ClientCall) -> Verdict {
+        let ledger = self.chain.ledger();
         let marked = match &call.request {
             Request::Resubmit(_) => true,
-            Request::Submit(tasks) => tasks.iter().any(|it| self.chain.ledger().is_strict(&it.id)),
+            Request::Submit(tasks) => {
+                ledger.may_forget_resends()
+                    || tasks.iter().any(|it| ledger.is_strict(&it.id) || ledger.was_resent(&it.id))
+            }
             Request::Mutate(
                 Mutation::Trigger { request, retry, .. }
                 | Mutation::Cancel { request, retry, .. }
                 | Mutation::Backfill { request, retry, .. },
-            ) => *retry && request.is_some(),
+            ) => request.as_ref().is_some_and(|key| *retry || ledger.was_resent(key)),
             _ => false,
         };
-        let kept = self.chain.ledger().ids_kept();
+        let kept = ledger.ids_kept();
         hold!(
             "S9",
             marked && kept > self.config.ended_ids_max,

@@ -115,7 +115,7 @@ impl<'m> Tally<'m> {
             }
         }
         for finished in &changes.finished {
-            let Some((task, run)) = state.run_of(finished.target) else { continue };
+            let Some((task, run)) = state.run_of(finished.record) else { continue };
             on_event(Event::Finished { task: &task, run: &run });
             self.count_finish(finished.target, &task, &run, state);
         }

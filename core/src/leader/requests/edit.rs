@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 
 use super::admission::PendingMutation;
 use super::replies::check_level;
+use super::revive::known_fire_time;
 use crate::api::{BackfillRange, ExpectedVersion, Mutation, Rejection, Reply};
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
@@ -119,7 +120,8 @@ impl Leader {
         let (from_finish, ends_at) = (new.details.from_finish, new.details.ends_at);
         let next = state.due_time(target, Timestamp::MAX);
         let stays = new.rule == current.rule && from_finish == current.details.from_finish;
-        match next.or_else(|| state.last_fire_time(target)).filter(|_| stays) {
+        let phase = || known_fire_time(&state.task_brief(target)?, state);
+        match next.or_else(phase).or_else(|| state.last_fire_time(target)).filter(|_| stays) {
             Some(known) if !from_finish => self.firing.first_from(new, known, at.plus_micros(1)),
             Some(known) if known > at => next.filter(|next| ends_at.is_none_or(|end| *next <= end)),
             Some(_) | None => self.firing.first(new, at),
@@ -193,10 +195,17 @@ impl Leader {
         }
         let own = state.due_time(target, Timestamp::MAX);
         let end = range.to.min(own.unwrap_or(range.to)).min(at.plus_micros(1));
-        // Any fire time gives the phase of an interval. A schedule that was read back from history
-        // has none, and its interval began when it was created.
-        let created_at = || state.task_view(target).map(|view| view.created_at);
-        let known = own.or_else(|| state.last_fire_time(target)).or_else(created_at).unwrap_or(at);
+        let known = match own.or_else(|| known_fire_time(&state.task_brief(target)?, state)) {
+            Some(known) => known,
+            None if !recurrence.needs_phase() => at,
+            None => {
+                return Err(invalid(
+                    "id",
+                    "the past fire times of this interval are unknown, because it was edited and \
+                     no longer fires; backfill a new schedule that has a start time instead",
+                ));
+            }
+        };
         match self.firing.first_from(recurrence, known, range.from).filter(|next| *next < end) {
             Some(next) => Ok(BackfillView { next, end, parallel: range.parallel }),
             None => Err(invalid("from", "the schedule has no past fire time in this range")),

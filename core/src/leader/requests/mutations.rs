@@ -18,7 +18,7 @@ use crate::id::{RecordRef, Serial};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::upstream::put_archived_upstreams;
 use crate::spec::{schedule, steps};
 use crate::state::command::codec::put_rerun_kind;
@@ -296,11 +296,13 @@ impl Leader {
             return out.push(Effect::reject(ticket, Rejection::Invalid { field, detail }));
         }
         let &ArchivedTask { ref view, as_of, before_gap } = stored;
-        // After a restore, the database may hold a trace context that the cluster's level cannot store.
+        // After a restore, the database may hold values that the cluster's level cannot store.
         let trace = if state.level() >= LEVEL_2 { view.trace.as_stored() } else { "" };
+        let progress = if state.level() >= LEVEL_3 { view.progress } else { Default::default() };
         // Upholds S13: during the gap the task may have been rerun or deleted. The row is trusted
         // only if it matches what the state remembers of the task's end.
-        let archived = Box::new(ArchivedTaskRef { id, trace, ..ArchivedTaskRef::of(view, as_of) });
+        let archived =
+            Box::new(ArchivedTaskRef { id, trace, progress, ..ArchivedTaskRef::of(view, as_of) });
         if before_gap && !state.has_finished_at(id, view.serial, archived.finished_at) {
             return out.push(Effect::reject(ticket, Rejection::InGap));
         }

@@ -3,8 +3,7 @@
 use super::replies::require_level;
 use crate::api::Rejection;
 use crate::leader::Leader;
-use crate::member::LEVEL_2;
-use crate::spec::RecurrenceRule;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::state::State;
 use crate::state::view::{RunCause, TaskStatus, TaskView};
 use crate::time::Timestamp;
@@ -19,28 +18,43 @@ impl Leader {
         state: &State,
     ) -> Result<Option<Timestamp>, Rejection> {
         let Some(recurrence) = &task.recurrence else { return Ok(None) };
-        if recurrence.details.max_runs.is_some() {
-            if task.status != TaskStatus::Cancelled {
+        if let Some(max) = recurrence.details.max_runs {
+            let counted = task.progress.counted_runs.filter(|_| state.level() >= LEVEL_3);
+            if counted.is_none() && task.status == TaskStatus::Cancelled {
+                let detail = "this schedule has max_runs and was cancelled below feature level 3, \
+                              which does not store its run count; submit it again with a new id";
+                return Err(Rejection::Invalid { field: "id".into(), detail: detail.into() });
+            }
+            if counted.is_none_or(|counted| counted >= max) {
                 return Ok(None);
             }
-            let detail = "a cancelled schedule with max_runs cannot be revived because its run count is \
-                 not stored; submit it again with a new id";
-            return Err(Rejection::Invalid { field: "id".into(), detail: detail.into() });
         }
-        let next = match recurrence.rule {
-            // An interval without a start time keeps its phase.
-            RecurrenceRule::Every { start: None, .. } if !recurrence.details.from_finish => {
-                let fired = task.last_run.as_ref().filter(|run| run.cause == RunCause::Schedule);
-                let known = fired.map_or(task.created_at, |run| run.scheduled_for);
-                self.firing.first_from(recurrence, known, at.plus_micros(1))
-            }
-            RecurrenceRule::Every { .. } | RecurrenceRule::Cron { .. } => {
-                self.firing.first(recurrence, at.plus_micros(1))
-            }
+        let next = if recurrence.needs_phase() {
+            let known = known_fire_time(task, state).or(last_scheduled(task));
+            self.firing.first_from(recurrence, known.unwrap_or(task.created_at), at.plus_micros(1))
+        } else {
+            self.firing.first(recurrence, at.plus_micros(1))
         };
         if next.is_some() {
             require_level("reactivating a cancelled schedule", LEVEL_2, state)?;
         }
         Ok(next)
     }
+}
+
+/// A time on the grid of an interval that has no next fire time. It is unknown only if the schedule
+/// was edited, and stopped firing below level 3.
+pub(super) fn known_fire_time(task: &TaskView, state: &State) -> Option<Timestamp> {
+    let fired =
+        state.find(&task.id).and_then(|it| state.last_fire_time(it)).or(last_scheduled(task));
+    let is_of_this_rule = |time: &Timestamp| task.spec_changed_at().is_some_and(|at| at < *time);
+    let start = (task.revision == 1).then_some(task.created_at);
+    task.progress.phase.or(fired.filter(is_of_this_rule)).or(start)
+}
+
+fn last_scheduled(task: &TaskView) -> Option<Timestamp> {
+    task.last_run
+        .as_ref()
+        .filter(|run| run.cause == RunCause::Schedule)
+        .map(|run| run.scheduled_for)
 }

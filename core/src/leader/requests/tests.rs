@@ -1,5 +1,7 @@
 //! Tests of slot reservation, and of updates and pauses while fire times are due.
 
+mod archived;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 

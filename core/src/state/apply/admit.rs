@@ -103,6 +103,7 @@ impl State {
             && self.instances.accepts(instance)
             && self.class_capacity(class, self.meta.at) > 0
         {
+            self.replace_older_tasks(slot, changes);
             return Some(self.start_attempt(slot, Some(self.meta.at), instance, changes));
         }
         let sequence = self.meta.next_sequence;

@@ -171,7 +171,7 @@ impl State {
             self.classes.closed(class);
         }
         if let Some(member) = self.keyed_run(attempt.slot) {
-            self.classes.keys.closed(member.key, attempt.slot);
+            self.classes.keys.closed(member);
         }
         let row = self.digest.attempt(token, &attempt);
         self.digest.subtract(row);

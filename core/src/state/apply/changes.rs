@@ -65,6 +65,9 @@ impl Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finished {
     pub target: RecordRef,
+    /// Where the run is at the end of the entry. That is `target`, unless a one-off task was run
+    /// again in the same entry, which moves its first run to a child record.
+    pub record: RecordRef,
     /// The record's task: the record itself, or the parent of a child run.
     pub task: RecordRef,
     /// The run's number. If the schedule itself finished, its latest run.

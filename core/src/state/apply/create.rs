@@ -57,6 +57,9 @@ impl State {
             self.release_id(deleted);
         }
         let slot = self.insert_task(create, profile, hash)?;
+        if create.is_resend {
+            self.remember_resend(hash);
+        }
         if let Some(upstreams) = upstreams {
             self.hold_for_upstreams(slot, upstreams);
         }

@@ -1,7 +1,8 @@
 //! Evicts entries from the dedup table, and decides what the absence of an id then proves (P8.2).
 
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::seeded_bugs::Bug;
+use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::{Create, Refusal, State};
 use crate::time::Timestamp;
@@ -30,7 +31,7 @@ impl State {
             let mut named = strict.names().map(PartitionId::of_tasks);
             !partition.has_operations() && (strict.covers_all() || named.any(|it| it == partition))
         };
-        let mut marks = self.ids.table().marks();
+        let mut marks = self.ids.table().marks().filter(|(it, _)| *it != PartitionId::RESENT);
         marks.any(|(partition, mark)| {
             self.is_in_window(mark.early_through) && !is_checked(partition)
         })
@@ -90,16 +91,44 @@ impl State {
             || self.is_in_window(self.ids.table().evictions(partition).early_through)
     }
 
-    /// Refuses a marked resend, or any submit under `strict_dedup`, whose original may have been
-    /// accepted and then evicted. `was_deleted` says that the id's latest task was deleted.
+    /// Records that a marked resend was the first to use the id or key with this hash. Upholds S9:
+    /// the record outlives a flood that evicts the id itself.
+    pub(super) fn remember_resend(&mut self, hash: u64) {
+        if self.meta.level >= LEVEL_3 && !Bug::DelayedFirstTryRunsAgain.is_on() {
+            self.remember_in(PartitionId::RESENT, !hash, 0);
+        }
+    }
+
+    pub(super) fn was_resent(&self, hash: u64) -> bool {
+        self.meta.level >= LEVEL_3 && self.ids.finished(!hash).is_some()
+    }
+
+    /// Whether records of resends were evicted early. Any unmarked submit can then be a delayed
+    /// first try, so it is checked as under `strict_dedup`.
+    pub fn forgets_resends(&self) -> bool {
+        let mark = self.ids.table().mark(PartitionId::RESENT);
+        mark.is_some_and(|mark| self.is_in_window(mark.early_through))
+    }
+
+    /// Whether a resend of this unmarked submit may have overtaken it, and been evicted since.
+    fn may_be_overtaken(&self, id: &str) -> bool {
+        // Most clusters have no such records, and pay only for this test.
+        let has_resends = !self.ids.table().positions(PartitionId::RESENT).is_empty();
+        (self.forgets_resends() || has_resends && self.was_resent(id_hash(self.key, id.as_bytes())))
+            && self.is_in_window(self.evictions_for(id).early_through)
+    }
+
+    /// Refuses a submit of which another try may have been accepted and then evicted: a marked
+    /// resend, a delayed first try, or any submit under `strict_dedup`. `was_deleted` says that the id's latest task was deleted.
     pub(super) fn check_for_evicted_original(
         &self,
         create: &Create<'_>,
         was_deleted: bool,
     ) -> Result<(), Refusal> {
         // An unmarked submit may take a deleted task's id, whatever had the id before.
+        let is_strict = self.quotas().strict_dedup.covers(create.id);
         let is_checked =
-            create.is_resend || (!was_deleted && self.quotas().strict_dedup.covers(create.id));
+            create.is_resend || !was_deleted && (is_strict || self.may_be_overtaken(create.id));
         if !is_checked || !self.may_be_forgotten(self.partition_of(create.id)) {
             return Ok(());
         }

@@ -86,7 +86,9 @@ impl State {
         let at = self.meta.at;
         self.touch(slot);
         self.unlink(slot);
+        self.unindex_debounced(slot);
         self.replace_spec(slot, update, profile);
+        self.index_debounced(slot);
         let extras = self.extras_mut(slot);
         extras.edits = extras.edits.saturating_add(1);
         let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
@@ -121,6 +123,10 @@ impl State {
         // Upholds S34: an edit that keeps the rule keeps the next fire time. A change of the rule
         // is refused while a fire time is due, unless the edit records it as skipped.
         let new_rule = stored.is_rescheduled_by(recurrence);
+        let is_same_interval = stored
+            .recurrence
+            .as_ref()
+            .is_some_and(|it| it.needs_phase() && it.rule == recurrence.rule);
         let skipped = self.due_fire_time(slot).filter(|_| new_rule).map(|_| update.skipped);
         if new_rule {
             self.check_next_fire(slot, next)?;
@@ -147,6 +153,10 @@ impl State {
             Some(skipped) => self.skip_fires(task, skipped, next, "edited", changes)?,
             None if new_rule => self.reset_next_fire(slot, next),
             None => {}
+        }
+        // The phase that was just kept belongs to the old rule.
+        if let Some(schedule) = self.schedules.get_mut(slot).filter(|_| !is_same_interval) {
+            schedule.phase = None;
         }
         self.apply_details(slot);
         self.update_runs(slot, update.priority, profile, changes);

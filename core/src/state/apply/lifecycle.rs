@@ -73,6 +73,7 @@ impl State {
     ) -> Token {
         // A queued run last changed when it entered its queue.
         let ready_at = self.slab.get(slot).map(|run| run.updated_at);
+        self.replace_older_tasks(slot, changes);
         self.touch_run(slot);
         self.unlink(slot);
         self.start_attempt(slot, ready_at, instance, changes)
@@ -100,7 +101,7 @@ impl State {
             self.count_start(class);
         }
         if let Some(member) = self.keyed_run(slot) {
-            self.classes.keys.opened(member.key, slot);
+            self.classes.keys.opened(member);
         }
         if let Some(record) = self.slab.get_mut(slot) {
             record.attempts = record.attempts.saturating_add(1);
@@ -146,6 +147,7 @@ impl State {
         self.backlog.add_record(record.body.bytes().len() as u64);
         let target = record.reference(slot);
         let child = record.has(flag::RUN);
+        self.unindex_debounced(slot);
         if !self.profiles.are_plain() || !self.run_conditions.is_empty() {
             self.notify_dependents(slot, status, changes);
             self.notify_of_finish(slot, status, changes);
@@ -160,12 +162,12 @@ impl State {
             self.live_tasks -= 1;
             let run = self.schedules.get(slot).map_or(1, |schedule| schedule.runs);
             let run = RunNumber(run);
-            changes.finished.push(Finished { target, task: target, run, status });
+            changes.finished.push(Finished { target, record: target, task: target, run, status });
             return;
         }
         let Some(view) = self.run_view(slot) else { return };
         let Some(task) = self.parent_of(slot) else { return };
-        changes.finished.push(Finished { target, task, run: view.run, status });
+        changes.finished.push(Finished { target, record: target, task, run: view.run, status });
         self.record_finished_run(task.slot.0, view, changes);
     }
 

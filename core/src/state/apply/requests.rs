@@ -21,9 +21,11 @@ impl State {
         if request.is_empty() || request.len() > limits::REQUEST_ID_BYTES_MAX {
             return Some(Err(Refusal::Malformed));
         }
-        let Some(known) = self.ids.finished(self.request_hash(request)) else {
-            // Upholds S9: the original request may have been applied and then evicted.
-            let lost = is_resend && self.may_be_forgotten(self.partition_of_operation(request));
+        let hash = self.request_hash(request);
+        let Some(known) = self.ids.finished(hash) else {
+            // Upholds S9: another try of this request may have been applied and then evicted.
+            let lost = self.may_be_forgotten(self.partition_of_operation(request))
+                && (is_resend || self.was_resent(hash));
             return lost.then_some(Err(Refusal::Forgotten));
         };
         let same = known.spec == content;
@@ -52,22 +54,26 @@ impl State {
         if let Some(answer) = self.repeated_request(Some(key)) {
             return answer;
         }
-        self.remember_in(self.partition_of(request), key);
+        self.remember_in(self.partition_of(request), self.request_hash(request), content);
         Ok(Applied::Done)
     }
 
     /// Records the request id of a cancel, rerun or backfill.
     pub(super) fn remember_request(&mut self, key: Option<RequestId<'_>>) {
         if let Some(key) = key {
-            self.remember_in(self.partition_of_operation(key.request), key);
+            let hash = self.request_hash(key.request);
+            self.remember_in(self.partition_of_operation(key.request), hash, key.content);
+            if key.is_resend {
+                self.remember_resend(hash);
+            }
         }
     }
 
-    fn remember_in(&mut self, partition: PartitionId, key: RequestId<'_>) {
+    pub(super) fn remember_in(&mut self, partition: PartitionId, id: u64, spec: u64) {
         let at = self.meta.at;
         let entry = DedupEntry {
-            id: self.request_hash(key.request),
-            spec: key.content,
+            id,
+            spec,
             serial: 0,
             created_at: at,
             finished_at: at,

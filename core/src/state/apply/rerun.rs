@@ -5,7 +5,7 @@ use super::EntryProfiles;
 use super::schedules::recurring::NewRun;
 use crate::id::{RecordRef, RunNumber};
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
@@ -166,6 +166,9 @@ impl State {
         schedule.last_failure_at = archived.last_failure_at;
         schedule.failures = archived.failures;
         schedule.last_run = archived.last_run.clone();
+        if self.meta.level >= LEVEL_3 {
+            schedule.set_progress(archived.progress);
+        }
         self.add_schedule(slot, serial, schedule);
         self.restore_first_spec(slot, hash);
         Ok(slot)
@@ -193,7 +196,7 @@ impl State {
         self.check_live_task_limit()?;
         self.check_own_payload(slot, rerun.own_payload())?;
         self.touch(slot);
-        self.split_first_run(slot)?;
+        self.split_first_run(slot, changes)?;
         let at = self.meta.at;
         let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
         record.phase = Phase::Scheduled;
@@ -247,7 +250,7 @@ impl State {
 
     /// A one-off task's record is also its first run. Before the second run, this moves the first
     /// run and its outcome to a child record.
-    fn split_first_run(&mut self, slot: u32) -> Result<(), Refusal> {
+    fn split_first_run(&mut self, slot: u32, changes: &mut Changes) -> Result<(), Refusal> {
         let Some(record) = self.slab.get(slot) else { return Err(Refusal::NotFound) };
         let (serial, ended_at) = (record.serial, record.updated_at);
         let held = (record.last_token, record.failures);
@@ -256,7 +259,7 @@ impl State {
             let first = self.schedules.get(slot).filter(|schedule| schedule.recurrence.is_none());
             let run = first.and_then(|schedule| schedule.last_run.clone());
             return match run.filter(|run| run.cause == RunCause::Submit) {
-                Some(run) => self.insert_first_run(slot, &run, (0, 0)),
+                Some(run) => self.insert_first_run(slot, &run, (0, 0)).map(drop),
                 None => Ok(()),
             };
         }
@@ -275,7 +278,11 @@ impl State {
             record.flags |= flag::RECURRING;
             (record.attempts, record.failures, record.last_token) = (0, 0, 0);
         }
-        self.insert_first_run(slot, &run, held)
+        let (task, child) = (self.reference(slot), self.insert_first_run(slot, &run, held)?);
+        if let Some(finished) = changes.finished.iter_mut().rfind(|it| it.target == task) {
+            finished.record = child;
+        }
+        Ok(())
     }
 
     /// Stores the finished first run of a one-off task as a child record. `last_token` is its
@@ -285,7 +292,7 @@ impl State {
         parent: u32,
         run: &RunView,
         (last_token, failures): (u64, u16),
-    ) -> Result<(), Refusal> {
+    ) -> Result<RecordRef, Refusal> {
         let Some(task) = self.slab.get(parent) else { return Err(Refusal::NotFound) };
         let body = PackedBody::run(
             task.reference(parent),
@@ -315,7 +322,7 @@ impl State {
         }
         let child = self.reference(child);
         self.move_attempt(last_token, child);
-        Ok(())
+        Ok(child)
     }
 
     /// Reassigns a closed attempt to another record. Only a run's last attempt moves, because it

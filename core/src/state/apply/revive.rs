@@ -12,8 +12,13 @@ impl State {
         next: Timestamp,
         table: &mut EntryProfiles<'_>,
     ) -> Result<Applied, Refusal> {
-        // History does not keep how many of `max_runs` were used.
-        if archived.recurrence.as_ref().is_none_or(|rule| rule.details.max_runs.is_some()) {
+        let counted = archived.progress.counted_runs;
+        let has_runs_left = |max| counted.is_some_and(|counted| counted < max);
+        if !archived
+            .recurrence
+            .as_ref()
+            .is_some_and(|it| it.details.max_runs.is_none_or(has_runs_left))
+        {
             return Err(Refusal::Malformed);
         }
         // A refused command changes nothing, so these checks come before the task returns to memory.
@@ -31,7 +36,8 @@ impl State {
         if !self.has_stopped_firing(task) {
             return Ok(Applied::Done);
         }
-        if self.revision(slot) != archived.revision {
+        let is_used_up = self.schedules.get(slot).is_some_and(|schedule| schedule.is_used_up());
+        if self.revision(slot) != archived.revision || is_used_up {
             return Err(Refusal::Stale);
         }
         self.check_next_fire(slot, Some(next))?;

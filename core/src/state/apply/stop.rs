@@ -123,7 +123,7 @@ impl State {
 
     /// Stops a schedule. `UNFINISHED_RUNS_MAX` keeps the work within the limit of P1.5.
     fn stop_recurring(&mut self, slot: u32, target: RecordRef, changes: &mut Changes) -> Applied {
-        self.schedules.set_next(slot, target.serial.0, None);
+        self.set_next_fire(slot, None);
         self.stop_backfill(target);
         let runs: Vec<u32> = match self.schedules.get(slot) {
             Some(schedule) => schedule.live.values().copied().collect(),

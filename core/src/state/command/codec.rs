@@ -260,8 +260,12 @@ fn put_archived(
     out.put_u32(archived.failures);
     out.put_option(archived.last_run.as_ref(), put_run);
     out.put_u64(archived.as_of);
-    if !archived.trace.is_empty() {
+    if !archived.trace.is_empty() || !archived.progress.is_empty() {
         out.put_text(archived.trace);
+    }
+    if !archived.progress.is_empty() {
+        out.put_option(archived.progress.counted_runs, Vec::put_u32);
+        out.put_option(archived.progress.phase, Vec::put_time);
     }
 }
 

@@ -16,6 +16,7 @@ use crate::state::rows::grants::read_grant;
 use crate::state::rows::settings::ClusterFault;
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::rows::waits::WaitEntry;
+use crate::state::view::ScheduleProgress;
 use crate::state::{
     ArchivedTaskRef, Backfill, Close, Command, Create, Fire, Open, OriginalRun, PrincipalRef,
     RaiseLevel, RequestId, Rerun, RerunKind, ResumePoint, SkippedFires, Start, Update,
@@ -198,7 +199,7 @@ fn read_archived<'a>(
     serial: Serial,
     from: &mut Cursor<'a>,
 ) -> Result<ArchivedTaskRef<'a>, DecodeError> {
-    Ok(ArchivedTaskRef {
+    let mut task = ArchivedTaskRef {
         id,
         serial,
         name: from.text()?,
@@ -217,8 +218,24 @@ fn read_archived<'a>(
         failures: from.u32()?,
         last_run: from.option(read_run)?,
         as_of: from.u64()?,
-        trace: from.trailing(read_trace)?.unwrap_or_default(),
-    })
+        trace: "",
+        progress: ScheduleProgress::default(),
+    };
+    // The trace context is empty only if progress follows it.
+    let Some(trace) = from.trailing(Cursor::text)? else { return Ok(task) };
+    let progress = from.trailing(|from| {
+        Ok(ScheduleProgress {
+            counted_runs: from.option(Cursor::u32)?,
+            phase: from.option(Cursor::time)?,
+        })
+    })?;
+    if trace.len() > TraceContext::BYTES_MAX
+        || progress.map_or(trace.is_empty(), |it| it.is_empty())
+    {
+        return Err(DecodeError::Range("an archived task"));
+    }
+    (task.trace, task.progress) = (trace, progress.unwrap_or_default());
+    Ok(task)
 }
 
 fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {

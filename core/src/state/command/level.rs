@@ -1,11 +1,18 @@
 //! The feature level that each command needs.
 
 use super::{Command, Create, Rerun};
-use crate::member::{LEVEL_1, LEVEL_2};
+use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
     pub const fn level(&self) -> u32 {
+        if let Self::Rerun { archived, .. }
+        | Self::DeleteArchived { archived, .. }
+        | Self::Revive { archived, .. } = self
+            && !archived.progress.is_empty()
+        {
+            return LEVEL_3;
+        }
         if let Self::SetGrant { grant: Some(pass), .. } = self
             && matches!(pass.role, crate::grant::Role::Metrics)
         {

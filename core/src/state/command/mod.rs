@@ -23,7 +23,7 @@ use crate::spec::ArchivedUpstreams;
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
 use crate::state::rows::settings::ClusterFault;
 use crate::state::rows::waits::WaitEntry;
-use crate::state::view::{BackfillView, RunView, TaskStatus, TaskView};
+use crate::state::view::{BackfillView, RunView, ScheduleProgress, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
 pub use limits::{LimitsPatch, Patch};
@@ -322,6 +322,8 @@ pub struct ArchivedTaskRef<'a> {
     pub as_of: u64,
     /// The stored form of the task's trace context, or empty. Level 2.
     pub trace: &'a str,
+    /// Level 3, unless it is empty.
+    pub progress: ScheduleProgress,
 }
 
 impl<'a> ArchivedTaskRef<'a> {
@@ -348,6 +350,7 @@ impl<'a> ArchivedTaskRef<'a> {
             last_run: view.last_run.clone(),
             as_of,
             trace: view.trace.as_stored(),
+            progress: view.progress,
         }
     }
 }

@@ -353,6 +353,10 @@ fn archived_command(m: &CommandParts, profile: u16, open: Option<InstanceId>) ->
         last_run: m.flag.then_some(last_run),
         as_of: m.numbers[3],
         trace: "",
+        progress: crate::state::view::ScheduleProgress {
+            counted_runs: m.which.is_multiple_of(2).then_some(m.small[0]),
+            phase: m.flag.then_some(time),
+        },
     };
     match m.small[1] % 2 {
         0 => Command::Rerun { archived: Box::new(past), rerun: rerun(m, open) },

@@ -144,6 +144,10 @@ impl DedupTable {
         if !self.positions(PartitionId::SHARED).is_empty() {
             return Some(PartitionId::SHARED);
         }
+        // Clients that mark every request must not halve the table.
+        if self.partitions.get(&PartitionId::RESENT).is_some_and(|it| it.len() > capacity / 4) {
+            return Some(PartitionId::RESENT);
+        }
         self.by_len.last().map(|(_, largest)| *largest)
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct ConcurrencyKey {
     pub(crate) name: Box<str>,
     /// The number of open attempts with this key.
     pub(crate) open: u32,
+    /// How many of them belong to debounced tasks.
+    pub(crate) open_debounced: u32,
     /// Whether the key is in the list of touched keys.
     touched: bool,
     refs: u32,
@@ -41,6 +43,7 @@ pub(crate) struct KeyedRun {
     pub(crate) priority: u8,
     pub(crate) serial: u64,
     pub(crate) slot: u32,
+    pub(crate) is_debounced: bool,
 }
 
 /// All concurrency keys, with their queued, waiting and running runs.
@@ -60,6 +63,8 @@ pub(crate) struct KeyIndex {
     running: BTreeSet<(KeyId, u32)>,
     /// The latest debounced task of each key and policy. Callers must check if it is stale.
     newest: BTreeMap<(KeyId, Overlap), RecordRef>,
+    /// The slots of the unfinished debounced tasks, by key and serial.
+    debounced: BTreeMap<(KeyId, u64), u32>,
     /// Keys to re-evaluate, in the order in which they were touched.
     touched: Vec<KeyId>,
 }
@@ -74,7 +79,14 @@ impl KeyIndex {
             }
             return known;
         }
-        let new = ConcurrencyKey { queue, name: name.into(), open: 0, touched: false, refs: 1 };
+        let new = ConcurrencyKey {
+            queue,
+            name: name.into(),
+            open: 0,
+            open_debounced: 0,
+            touched: false,
+            refs: 1,
+        };
         let number = self.free.pop().unwrap_or_else(|| {
             self.keys.push(None);
             (self.keys.len() - 1) as u32
@@ -170,18 +182,41 @@ impl KeyIndex {
         self.newest.insert((key, overlap), task);
     }
 
-    pub(crate) fn opened(&mut self, key: KeyId, slot: u32) {
+    pub(crate) fn add_debounced(&mut self, run: KeyedRun) {
+        self.debounced.insert((run.key, run.serial), run.slot);
+    }
+
+    pub(crate) fn remove_debounced(&mut self, run: KeyedRun) {
+        self.debounced.remove(&(run.key, run.serial));
+    }
+
+    pub(crate) fn has_debounced(&self, run: KeyedRun) -> bool {
+        self.debounced.get(&(run.key, run.serial)) == Some(&run.slot)
+    }
+
+    pub(crate) fn debounced_len(&self) -> usize {
+        self.debounced.len()
+    }
+
+    /// The slots of the unfinished debounced tasks that have this run's key and are older.
+    pub(crate) fn debounced_before(&self, run: KeyedRun) -> impl Iterator<Item = u32> + '_ {
+        self.debounced.range((run.key, 0)..(run.key, run.serial)).map(|(_, slot)| *slot)
+    }
+
+    pub(crate) fn opened(&mut self, KeyedRun { key, slot, is_debounced, .. }: KeyedRun) {
         self.running.insert((key, slot));
         if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
             entry.open += 1;
+            entry.open_debounced += u32::from(is_debounced);
         }
         self.touch(key);
     }
 
-    pub(crate) fn closed(&mut self, key: KeyId, slot: u32) {
+    pub(crate) fn closed(&mut self, KeyedRun { key, slot, is_debounced, .. }: KeyedRun) {
         self.running.remove(&(key, slot));
         if let Some(Some(entry)) = self.keys.get_mut(key.0 as usize) {
             entry.open -= 1;
+            entry.open_debounced -= u32::from(is_debounced);
         }
         if !Bug::KeyNotWokenOnClose.is_on() {
             self.touch(key);

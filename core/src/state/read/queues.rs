@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
+use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::{Rate, WorkerRequirements, steps};
 use crate::state::State;
@@ -111,8 +112,16 @@ impl State {
     /// How many more attempts with this concurrency key may start.
     pub fn key_capacity(&self, key: KeyId) -> u32 {
         let Some(entry) = self.classes.keys.get(key) else { return 0 };
-        let max = self.classes.queues.get(entry.queue).map_or(1, |it| it.gate.limits.per_key);
-        max.saturating_sub(entry.open)
+        self.key_limit(key).saturating_sub(entry.open)
+    }
+
+    /// How many runs of a key may execute now: the queue's limit, or 1 while a debounced task runs.
+    pub fn key_limit(&self, key: KeyId) -> u32 {
+        let Some(entry) = self.classes.keys.get(key) else { return 0 };
+        if entry.open_debounced > 0 && self.meta.level >= LEVEL_3 {
+            return 1;
+        }
+        self.classes.queues.get(entry.queue).map_or(1, |it| it.gate.limits.per_key)
     }
 
     /// Whether the key is at its limit, so that dispatch skips its queued runs.
@@ -142,6 +151,9 @@ impl State {
         });
         let limit = match limits.per_key {
             1 => format!("concurrency key {} allows 1 run at a time", key.name),
+            _ if self.key_limit(member.key) == 1 => {
+                format!("concurrency key {} starts no run while a debounced task runs", key.name)
+            }
             UNLIMITED => {
                 format!("runs of concurrency key {} start round-robin with other keys", key.name)
             }

@@ -170,6 +170,7 @@ impl State {
             last_failure_at: schedule.last_failure_at,
             consecutive_failures: schedule.failures,
             streak_start: schedule.streak_start,
+            progress: schedule.progress(self.meta.level),
             recurrence: schedule.recurrence.clone(),
             at: record.has(flag::HAS_AT).then_some(record.scheduled_for),
             status,
@@ -246,6 +247,7 @@ impl State {
             paused: self.task_pause(slot).cloned(),
             backfill: self.schedules.get(slot).and_then(|schedule| schedule.backfill),
             trace: TraceContext::from_stored(record.body.trace()),
+            progress: Default::default(),
         })
     }
 
@@ -259,7 +261,7 @@ impl State {
         } else {
             // Without a reason in its conditions, a one-off task is skipped only by debounce.
             let skipped = self.debounce_of(slot).filter(|_| status == TaskStatus::Skipped);
-            let why = skipped.map_or("", |(_, debounce)| debounce.reason());
+            let why = skipped.map_or("", |(_, debounce)| debounce.reason(record.attempts > 0));
             (RunNumber(1), RunCause::Submit, None, why)
         };
         let why = self

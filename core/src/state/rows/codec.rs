@@ -182,12 +182,15 @@ const NOTIFIED_MISSED: u8 = 0x40;
 const NOTIFIED_OVERLAP: u8 = 0x80;
 /// The start of the failure streak follows the number of failures. Level 2.
 const STREAK_START: u8 = 0x20;
+/// An interval's phase follows the latest fire time. Level 3.
+const PHASE: u8 = 0x10;
 
 fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
     let Notified { missed, overlap } = schedule.notified;
     let flags = (u8::from(missed) * NOTIFIED_MISSED)
         | (u8::from(overlap) * NOTIFIED_OVERLAP)
-        | (u8::from(schedule.streak_start.is_some()) * STREAK_START);
+        | (u8::from(schedule.streak_start.is_some()) * STREAK_START)
+        | (u8::from(schedule.phase.is_some()) * PHASE);
     out.put_u8(
         flags
             | match (&schedule.recurrence, schedule.backfill) {
@@ -203,6 +206,9 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
     out.put_u32(schedule.revision);
     out.put_option(schedule.next_run_at, Vec::put_time);
     out.put_option(schedule.last_fire_time, Vec::put_time);
+    if let Some(phase) = schedule.phase {
+        out.put_time(phase);
+    }
     out.put_u32(schedule.runs);
     out.put_option(schedule.last_success_at, Vec::put_time);
     out.put_option(schedule.last_failure_at, Vec::put_time);
@@ -265,7 +271,7 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
 
 fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     let first = from.u8()?;
-    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START);
+    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START | PHASE);
     if kind > series::BACKFILLING {
         return Err(DecodeError::Tag("a schedule", kind));
     }
@@ -276,6 +282,7 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     schedule.notified =
         Notified { missed: first & NOTIFIED_MISSED != 0, overlap: first & NOTIFIED_OVERLAP != 0 };
     schedule.last_fire_time = from.option(Cursor::time)?;
+    schedule.phase = if first & PHASE != 0 { Some(from.time()?) } else { None };
     schedule.runs = from.u32()?;
     schedule.last_success_at = from.option(Cursor::time)?;
     schedule.last_failure_at = from.option(Cursor::time)?;

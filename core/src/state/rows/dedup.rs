@@ -22,6 +22,10 @@ impl PartitionId {
     /// The bit that marks a partition of operation keys.
     const OPERATIONS: u16 = 1 << 15;
 
+    /// Holds a second entry for each id or key that a marked resend was the first to use, because
+    /// its unmarked first try may still arrive. No namespace hashes to it. Level 3.
+    pub(crate) const RESENT: Self = Self(Self::OPERATIONS);
+
     /// The partition for a namespace's task ids and the idempotency keys of its submits.
     pub(crate) fn of_tasks(namespace: &str) -> Self {
         Self(1 + (xxh3_64(namespace.as_bytes()) % u64::from(Self::OPERATIONS - 1)) as u16)

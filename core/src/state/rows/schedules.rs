@@ -20,6 +20,8 @@ pub(crate) struct RunSeries {
     pub(crate) next_run_at: Option<Timestamp>,
     /// The latest fire time that has fired or was skipped.
     pub(crate) last_fire_time: Option<Timestamp>,
+    /// The last `next_run_at` of an interval without a start time, while it has none. Level 3.
+    pub(crate) phase: Option<Timestamp>,
     /// The number of runs so far, including skipped ones. This is also the latest run's number.
     pub(crate) runs: u32,
     pub(crate) last_success_at: Option<Timestamp>,
@@ -101,6 +103,7 @@ impl RunSeries {
             revision: 1,
             next_run_at: next,
             last_fire_time: None,
+            phase: None,
             runs: 0,
             last_success_at: None,
             last_failure_at: None,

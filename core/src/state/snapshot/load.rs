@@ -114,12 +114,12 @@ impl SnapshotLoader {
         for (slot, instance) in open {
             let profile =
                 state.slab.get(slot).and_then(|record| state.profiles.get(record.profile));
-            if let Some((class, key)) = profile.map(|held| (held.class, held.key)) {
+            if let Some(class) = profile.map(|held| held.class) {
                 if instance != InstanceId::SCHEDULER && !Bug::SnapshotLosesOpenCount.is_on() {
                     state.classes.opened(class);
                 }
-                if let Some(key) = key {
-                    state.classes.keys.opened(key, slot);
+                if let Some(member) = state.keyed_run(slot) {
+                    state.classes.keys.opened(member);
                 }
             }
         }

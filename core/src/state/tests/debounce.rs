@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 
 use super::{StateFixture, WORKER, create, created, profile, trigger};
 use crate::id::RecordRef;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::{AttemptOutcome, Debounce, Profile};
 use crate::state::snapshot::SnapshotLoader;
 use crate::state::view::TaskStatus;
-use crate::state::{Applied, Command, Create, Open, Start, Update};
+use crate::state::{Applied, Command, Create, LimitsPatch, Open, Patch, Refusal, Start, Update};
 use crate::time::Timestamp;
 
 const LATEST: Option<Debounce> = Some(Debounce::BufferLatest { postpone_max_ms: None });
@@ -197,4 +198,64 @@ fn replaced_task_can_be_rerun() {
     assert!(matches!(rig.one(open), Applied::Opened { .. }));
     let runs: Vec<_> = rig.state.run_views(first).into_iter().map(|run| run.status).collect();
     assert!(runs.contains(&TaskStatus::Running), "{runs:?}");
+}
+
+#[test]
+fn older_task_is_not_retried_after_a_newer_one_has_started() {
+    use AttemptOutcome::{Failed, Interrupted, Lost, TimedOut};
+    for (level, policy) in
+        [(LEVEL_2, LATEST), (LEVEL_3, LATEST), (LEVEL_3, Some(Debounce::BufferOne))]
+    {
+        for outcome in [Failed, TimedOut, Lost, Interrupted] {
+            let mut rig = StateFixture::new().at_level(level);
+            let old = rig.submit_debounced("old", policy);
+            rig.one(trigger(old, None));
+            let token = rig.start(old, 1);
+            // Another priority lets the new task overtake a retry that is already queued.
+            let profile = Profile { key: "customer".into(), debounce: policy, ..profile(3) };
+            let submit = Command::Create(Create { priority: 9, ..create("new") });
+            let new = created(rig.run_with(&profile, &[submit])[0]);
+            rig.end(token, outcome);
+            rig.reload();
+            assert!(!rig.is_replaced(old), "the new task may still be cancelled");
+            rig.start(new, 1);
+            assert_eq!(rig.is_replaced(old), level == LEVEL_3, "{policy:?} {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn start_replaces_overtaken_tasks_but_not_triggered_ones_or_other_policies() {
+    let mut rig = StateFixture::new().at_level(LEVEL_3);
+    let triggered = rig.submit_debounced("triggered", LATEST);
+    rig.one(trigger(triggered, None));
+    let other = rig.submit_debounced("other", Some(Debounce::BufferOne));
+    let overdue = ["a", "b"].map(|id| {
+        let task = rig.submit_debounced(id, WITHIN_A_MINUTE);
+        rig.advance(60);
+        task
+    });
+    let profile = Profile { key: "customer".into(), debounce: LATEST, ..profile(3) };
+    let submit = Command::Create(Create { priority: 9, ..create("new") });
+    let new = created(rig.run_with(&profile, &[submit])[0]);
+    rig.start(new, 1);
+    assert_eq!(overdue.map(|task| rig.is_replaced(task)), [true, true]);
+    assert!([triggered, other].iter().all(|task| !rig.debounce_status(*task).0.is_terminal()));
+}
+
+#[test]
+fn debounced_task_runs_alone_whatever_the_limit_per_key() {
+    let mut rig = StateFixture::new().at_level(LEVEL_3);
+    let new = LimitsPatch { concurrency: Patch::Keep, rate: Patch::Keep, per_key: Patch::Clear };
+    rig.one(Command::Limit { queue: "default", new: new.into() });
+    let old = rig.submit_debounced("old", LATEST);
+    rig.advance(30);
+    let token = rig.start(old, 1);
+    let new = rig.submit_debounced("new", LATEST);
+    rig.advance(30);
+    rig.reload();
+    let open = Command::Open(Open { target: new, attempt: 1, instance: WORKER });
+    assert_eq!(rig.one(open), Applied::Refused(Refusal::Stale));
+    rig.end(token, AttemptOutcome::Succeeded);
+    rig.start(new, 1);
 }

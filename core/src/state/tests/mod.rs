@@ -60,6 +60,17 @@ impl StateFixture {
         Self::on(State::new(KEY))
     }
 
+    /// Raises the state to `level`.
+    fn at_level(mut self, level: u32) -> Self {
+        self.one(levels::announce(1, crate::member::FeatureLevels::SUPPORTED));
+        for to in self.state.level() + 1..=level {
+            let members = [crate::id::NodeId(1)].into();
+            self.one(Command::RaiseLevel(super::RaiseLevel { to, release: "", members }));
+        }
+        assert_eq!(self.state.level(), level);
+        self
+    }
+
     fn on(state: State) -> Self {
         let at = Timestamp::from_seconds(1_000);
         let mut rig = Self { state, index: 0, at, changes: Changes::default() };

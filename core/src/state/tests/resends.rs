@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::levels::{announce, raise};
 use super::{KEY, StateFixture, create, created, profile};
 use crate::api::{Rejection, ResendVerdict, StoredId};
-use crate::member::FeatureLevels;
+use crate::member::{FeatureLevels, LEVEL_3};
 use crate::spec::{NewTask, QuotasDraft, Schedule, SettingsDraft};
 use crate::state::outbox::TaskRow;
 use crate::state::snapshot::SnapshotLoader;
@@ -272,4 +272,42 @@ fn operation_keys_are_evicted_only_by_other_operation_keys() {
     }
     assert_eq!(cancel(&mut rig, "shop/also-lost", true), FORGOTTEN);
     assert!(rig.state.forgets_ids_early());
+}
+
+#[test]
+fn delayed_first_try_is_checked_after_its_resend_was_evicted() {
+    // With 1 resend its own record decides. With 3, that record is evicted too.
+    for resends in [1, 3] {
+        let mut rig = at_level_1(8).at_level(LEVEL_3);
+        for id in &["late", "b", "c"][..resends] {
+            created(resend(&mut rig, id, None));
+            archive(&mut rig, id);
+        }
+        let mut flood = (0..20).map(|number| format!("flood-{number}"));
+        while rig.state.finished_task("late").is_some() {
+            let id = flood.next().expect("the table overflows");
+            let absent_as_of = Some(rig.state.dedup_position().as_of);
+            created(rig.one(Command::Create(Create { absent_as_of, ..create(&id) })));
+            archive(&mut rig, &id);
+        }
+        rig.restart();
+        assert_eq!(rig.one(Command::Create(create("late"))), EVICTED);
+        assert_eq!(rig.state.forgets_resends(), resends == 3);
+        assert_eq!(rig.one(Command::Create(create("new"))) == EVICTED, resends == 3);
+        rig.submit("quiet/new");
+    }
+}
+
+#[test]
+fn delayed_first_try_of_an_operation_does_not_execute_again() {
+    let mut rig = at_level_1(8).at_level(LEVEL_3);
+    let mut cancel = |id: &str, request: &str, is_resend| {
+        let target = rig.submit(id);
+        rig.one(Command::Cancel { target, key: Some(RequestId { request, content: 1, is_resend }) })
+    };
+    assert_eq!(cancel("a", "late", true), Applied::Done);
+    for number in 0..20 {
+        assert_eq!(cancel(&format!("t{number}"), &format!("k{number}"), false), Applied::Done);
+    }
+    assert_eq!(cancel("b", "late", false), FORGOTTEN);
 }

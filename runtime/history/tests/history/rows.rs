@@ -71,6 +71,7 @@ pub(crate) fn one_shot(number: u64) -> TaskRow {
             last_failure_at: None,
             consecutive_failures: 0,
             streak_start: None,
+            progress: Default::default(),
             edited_at: None,
             revision: 1,
             created_at,
@@ -149,6 +150,7 @@ pub(crate) fn recurring(number: u64) -> TaskRow {
         tags: vec![("a \"b\"".into(), "}".into()), ("team".into(), "mail".into())],
     };
     row.view.last_failure_at = Some(at(5));
+    (row.view.progress.counted_runs, row.view.progress.phase) = (Some(2), Some(at(5)));
     (row.view.streak_start, row.view.edited_at) = (Some(at(3)), Some(at(4)));
     row.view.next_run_at = Some(at(86_400));
     row.view.finished_at = None;

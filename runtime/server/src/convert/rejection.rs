@@ -87,8 +87,8 @@ pub fn rejected(rejection: Rejection) -> ApiError {
         Rejection::Evicted(_) => ApiError::new(
             Code::Unknown,
             Reason::OutcomeUnknown,
-            "this id may have been evicted early from the deduplication window, and the history \
-             database is unavailable or behind; retry with the same id",
+            "this id may have been evicted early from the deduplication window, and could not \
+             be checked in the history database; retry with the same id",
         )
         .retry_after_ms(1_000),
         Rejection::Deleted { id } => ApiError::new(

@@ -60,6 +60,7 @@ pub(super) fn task(status: TaskStatus) -> TaskView {
         last_failure_at: None,
         consecutive_failures: 0,
         streak_start: None,
+        progress: Default::default(),
         edited_at: None,
         revision: 1,
         created_at: at,

@@ -2,13 +2,11 @@
 //! regular fire times.
 
 use dtask_core::limits::UNFINISHED_RUNS_MAX;
-use dtask_core::spec::RecurrenceRule;
 use dtask_core::state::view::{BackfillView, RunCause};
 use dtask_core::state::{Applied, Backfill, Fire};
 use dtask_core::time::Timestamp;
 
 use super::{EntryContext, Ledger, LedgerEvent, LedgerRecord, RecordKind, RequestContent};
-use crate::check::timetable::Timetable;
 use crate::check::{Violation, hold};
 
 impl Ledger {
@@ -20,7 +18,7 @@ impl Ledger {
     ) -> Result<LedgerEvent, Violation> {
         if let Some(key) = backfill.key {
             let said = RequestContent::Backfill(self.id_of(backfill.target.serial.0), key.content);
-            let meaning = self.request(entry.at, key.request, said, answer)?;
+            let meaning = self.request(entry.at, (key.request, key.is_resend), said, answer)?;
             if meaning != LedgerEvent::Nothing {
                 return Ok(meaning);
             }
@@ -32,8 +30,7 @@ impl Ledger {
         let Some(LedgerRecord {
             id,
             done,
-            kind:
-                RecordKind::Recurring { recurrence, timetable, next, consumed, backfill: hand, .. },
+            kind: RecordKind::Recurring { timetable, next, backfill: hand, .. },
             ..
         }) = self.records.get_mut(&serial)
         else {
@@ -48,16 +45,6 @@ impl Ledger {
             let own = next.is_none_or(|next| new.end <= next);
             let past = new.end <= entry.at.plus_micros(1);
             hold!("S39", own && past, "{id} backfills up to {}, and fires at {next:?}", new.end);
-            let is_named = timetable.as_ref().is_some_and(|it| it.is_fire_time(new.next));
-            if !is_named
-                && next.is_none()
-                && matches!(recurrence.rule, RecurrenceRule::Every { start: None, .. })
-            {
-                // The schedule no longer fires, so the period's phase comes from its latest fire
-                // time, or else from the backfill.
-                let known = consumed.last().copied().unwrap_or(new.next);
-                *timetable = Timetable::of(recurrence, known);
-            }
             let named = timetable.as_ref().is_none_or(|it| it.is_fire_time(new.next));
             hold!("S39", named, "{id} backfills {}, which {timetable:?} does not name", new.next);
         }

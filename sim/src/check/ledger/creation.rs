@@ -93,12 +93,16 @@ impl Ledger {
         self.by_id.insert(create.id.into(), serial);
         if let Some(record) = self.records.get_mut(&serial) {
             (record.spec_hash, record.payload_hash) = (said, xxh3_64(create.payload));
-            (record.priority, record.is_from_resend) = (create.priority, create.is_resend);
+            record.priority = create.priority;
+            record.resent_at_level = create.is_resend.then_some(self.level);
             record.trace = create.trace.into();
             record.visible.name = create.name.into();
             if let Start::At(at) = create.start {
                 (record.visible.at, record.visible.scheduled_for) = (Some(at), at);
             }
+        }
+        if create.is_resend {
+            self.count_resend(create.id);
         }
         self.distrust_recalled(serial, &create.archived_upstreams);
         self.close_if_over(serial, entry.at);
@@ -153,10 +157,11 @@ impl Ledger {
             deleted: false,
             spec_hash: 0,
             payload_hash: 0,
-            is_from_resend: false,
+            resent_at_level: None,
+            keeps_phase: false,
             trace: Box::default(),
             revision: 1,
-            original_spec: None,
+            former_specs: Vec::new(),
             former_profiles: Vec::new(),
             began: None,
             is_manual: false,

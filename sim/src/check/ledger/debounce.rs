@@ -1,10 +1,12 @@
-//! Models debounce (S35): which task of a burst with one concurrency key runs, and by when. It
-//! scans all unfinished tasks instead of keeping an index.
+//! Models debounce (S35): which task of a burst with one concurrency key runs, and by when, and
+//! that none runs after a newer one (S49). It scans all unfinished tasks instead of keeping an index.
 
-use dtask_core::spec::Debounce;
+use dtask_core::member::LEVEL_3;
+use dtask_core::spec::{Debounce, Overlap};
 use dtask_core::time::Timestamp;
 
 use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
+use crate::check::{Verdict, hold};
 
 /// The debounce state of a one-off task.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,6 +57,39 @@ impl Ledger {
         }
     }
 
+    /// S49: a debounced task starts only while no other one of its key runs. The older ones with
+    /// its policy are skipped, unless a client has asked for their first attempt.
+    pub(super) fn s49_newest_task_runs_last(&mut self, serial: u64) -> Verdict {
+        let Some(new) = self.record(serial).filter(|_| self.level >= LEVEL_3) else {
+            return Ok(());
+        };
+        hold!(
+            "S49",
+            !self.is_key_taken_by_debounce(new),
+            "{} starts beside a debounced task",
+            new.id
+        );
+        let Some(burst) = new.burst_name() else { return Ok(()) };
+        let older = self.unfinished().filter(|(other, task)| {
+            let is_wanted = task.is_pinned() && task.began.is_none();
+            *other < serial && task.burst_name() == Some(burst) && !is_wanted
+        });
+        for other in older.map(|(other, _)| other).collect::<Vec<_>>() {
+            self.skip(other, self.at);
+            self.records.entry(other).and_modify(|task| task.visible.reason = "replaced".into());
+        }
+        Ok(())
+    }
+
+    /// Whether a debounced task with the run's concurrency key is running, at level 3.
+    pub(super) fn is_key_taken_by_debounce(&self, run: &LedgerRecord) -> bool {
+        let (queue, key) = (&*run.profile.queue, &*run.profile.key);
+        let holds = |(_, task): (u64, &LedgerRecord)| {
+            task.open.is_some() && task.burst_name().is_some_and(|it| (it.0, it.1) == (queue, key))
+        };
+        self.level >= LEVEL_3 && self.open_with_key(run) > 0 && self.unfinished().any(holds)
+    }
+
     fn skip(&mut self, serial: u64, at: Timestamp) {
         self.touched.skipped.insert(serial);
         if let Some(task) = self.records.get_mut(&serial) {
@@ -68,14 +103,19 @@ impl Ledger {
 impl LedgerRecord {
     /// Whether `new` is debounced against this task.
     fn is_debounced_by(&self, new: &Self, at: Timestamp) -> bool {
-        let burst_of = |task: &Self| {
-            let overlap = task.profile.debounce.map(Debounce::overlap);
-            (task.profile.queue.clone(), task.profile.key.clone(), overlap)
-        };
-        // A task that was edited or triggered is no longer replaced.
-        let is_pinned = self.revision > 1 || self.burst.is_triggered;
-        let waits = matches!(self.kind, RecordKind::OneOff) && self.began.is_none();
-        waits && !is_pinned && burst_of(self) == burst_of(new) && self.postpone_limit() > at
+        let waits = self.began.is_none() && !self.is_pinned();
+        waits && self.burst_name() == new.burst_name() && self.postpone_limit() > at
+    }
+
+    /// Whether the task was edited or triggered, so that it is not replaced before it starts.
+    const fn is_pinned(&self) -> bool {
+        self.revision > 1 || self.burst.is_triggered
+    }
+
+    /// The queue, key and policy of a debounced task.
+    fn burst_name(&self) -> Option<(&str, &str, Overlap)> {
+        let debounce = self.profile.debounce.filter(|_| matches!(self.kind, RecordKind::OneOff))?;
+        Some((&self.profile.queue, &self.profile.key, debounce.overlap()))
     }
 
     fn postpone_limit(&self) -> Timestamp {

@@ -1,12 +1,15 @@
 //! Models the optional settings of a schedule: `max_runs`, `every_from: finish`, jitter and
 //! `pause_after_failures` (S15, S34).
 
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::NotifyEvent;
 use dtask_core::spec::{Recurrence, RecurrenceRule};
+use dtask_core::state::view::ScheduleProgress;
 use dtask_core::stored_text::failures_note;
 use dtask_core::time::Timestamp;
 
 use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
+use crate::check::{Verdict, hold};
 
 impl Ledger {
     /// Advances a schedule past a fire time. `after` is the following one, and `ran` says whether
@@ -32,10 +35,12 @@ impl Ledger {
             return self.set_closing(serial, FinalStatus::Exhausted, at);
         }
         *awaits_finish = details.from_finish;
-        *next = after.filter(|_| !details.from_finish);
         if details.from_finish {
+            *next = None;
             self.restart_period(serial, at);
-        } else if after.is_none() {
+        } else if after.is_some() {
+            *next = after;
+        } else {
             self.set_closing(serial, FinalStatus::Exhausted, at);
         }
     }
@@ -77,6 +82,30 @@ impl Ledger {
             *awaits_finish = false;
             self.set_closing(serial, FinalStatus::Exhausted, at);
         }
+    }
+
+    /// S66: from level 3 on, a schedule shows its count toward `max_runs`, and an interval that has
+    /// stopped firing shows a time on its grid.
+    pub(super) fn s66_progress_matches(
+        &self,
+        task: &LedgerRecord,
+        shown: ScheduleProgress,
+    ) -> Verdict {
+        let is_right = match &task.kind {
+            RecordKind::Recurring { recurrence, timetable, next, counted, .. } => {
+                let counts = self.level >= LEVEL_3 && recurrence.details.max_runs.is_some();
+                let has_phase = task.keeps_phase && next.is_none() && recurrence.needs_phase();
+                shown.counted_runs == counts.then_some(*counted)
+                    && timetable.as_ref().is_none_or(|grid| {
+                        shown.phase.map_or(!has_phase, |time| has_phase && grid.is_fire_time(time))
+                    })
+            }
+            RecordKind::OneOff | RecordKind::Rerun { .. } | RecordKind::Run { .. } => {
+                shown.is_empty()
+            }
+        };
+        hold!("S66", is_right, "{} has {shown:?}, but the log gives {:?}", task.id, task.kind);
+        Ok(())
     }
 
     /// Counts a finished run in its task's failure streak, which can cause a notification or a

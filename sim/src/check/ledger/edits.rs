@@ -99,8 +99,9 @@ impl Ledger {
         passed: Option<SkippedFires>,
     ) -> Verdict {
         let Some(task) = self.records.get_mut(&serial) else { return Ok(()) };
-        let (id, due) = (task.id.clone(), task.due(entry.at));
-        let RecordKind::Recurring { recurrence, next, counted, .. } = &mut task.kind else {
+        let (id, due, keeps_phase) = (task.id.clone(), task.due(entry.at), task.keeps_phase);
+        let RecordKind::Recurring { recurrence, timetable, next, counted, .. } = &mut task.kind
+        else {
             return Err(Violation::new("S34", format!("{id} runs once, and is made to recur")));
         };
         let (known, counted) = (*next, *counted);
@@ -115,7 +116,9 @@ impl Ledger {
         let stays = recurrence.rule == new.rule
             && !recurrence.details.from_finish
             && !new.details.from_finish;
-        let clock = known.filter(|_| stays).and_then(|known| Timetable::of(new, known));
+        let stopped = timetable.as_ref().filter(|_| keeps_phase);
+        let on_grid = known.or_else(|| stopped?.next_after(entry.at));
+        let clock = on_grid.filter(|_| stays).and_then(|known| Timetable::of(new, known));
         if let (Some(clock), Some(first)) = (clock, first) {
             hold!("S34", clock.is_fire_time(first), "{id} continues with {first}; {clock:?} stays");
         }
@@ -182,7 +185,7 @@ impl Ledger {
         let runs = self.unfinished_runs(serial);
         if let Some(task) = self.records.get_mut(&serial) {
             let before = (task.spec_hash, task.profile.clone());
-            task.original_spec.get_or_insert(before);
+            task.former_specs.push(before);
             (task.spec_hash, task.payload_hash) = (spec_hash, xxh3_64(update.payload));
             task.revision += 1;
             task.visible.name = update.name.into();

@@ -2,6 +2,7 @@
 
 use dtask_core::id::RecordRef;
 use dtask_core::limits;
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Profile;
 use dtask_core::spec::schedule::SKIPPED_MOVED;
 use dtask_core::state::view::RunCause;
@@ -153,13 +154,16 @@ impl Ledger {
     pub(super) fn set_closing(&mut self, serial: u64, end: FinalStatus, at: Timestamp) {
         if let Some(LedgerRecord {
             kind: RecordKind::Recurring { closing, next, backfill, .. },
+            keeps_phase,
             ..
         }) = self.records.get_mut(&serial)
         {
             if end == FinalStatus::Cancelled {
                 *backfill = None;
             }
-            *next = None;
+            if next.take().is_some() {
+                *keeps_phase = self.level >= LEVEL_3;
+            }
             *closing = Some(end);
         }
         self.close_if_over(serial, at);

@@ -2,6 +2,7 @@
 //! as a repeat.
 
 use dtask_core::limits;
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Profile;
 use dtask_core::state::{Create, Start};
 use xxhash_rust::xxh3::xxh3_64;
@@ -24,10 +25,16 @@ pub(super) fn hash_spec(id: &str, name: &str, priority: u8, payload: &[u8], star
 impl LedgerRecord {
     /// Whether the task was submitted with this spec.
     pub(super) fn had_original_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
-        match &self.original_spec {
+        match self.former_specs.first() {
             Some(first) => first.0 == spec_hash && first.1 == *profile,
             None => self.has_spec(spec_hash, profile),
         }
+    }
+
+    /// Whether any revision of the task had this spec.
+    pub(super) fn ever_had_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
+        let mut former = self.former_specs.iter();
+        self.has_spec(spec_hash, profile) || former.any(|it| it.0 == spec_hash && it.1 == *profile)
     }
 
     /// Whether the task currently has this spec.
@@ -49,12 +56,15 @@ impl Ledger {
         let long_ago = |record: &LedgerRecord| {
             record.done.is_some() && entry.at.since(record.done_at) >= limits::DEDUP_WINDOW
         };
-        // A delayed first try is an unmarked repeat of the resend that overtook it.
-        let is_late_original = record.is_from_resend
+        // A first try that its resend overtook is recognized from level 3 on, and for 1 hour.
+        let is_recognized = record.resent_at_level.is_none_or(|level| {
+            level >= LEVEL_3 && entry.at.since(record.created_at()) < limits::DEDUP_WINDOW
+        });
+        let is_late_original = !is_recognized
             && record.done.is_some()
             && !create.is_resend
             && !self.is_strict(create.id)
-            && self.ids_kept > self.ids_max;
+            && self.s9_evicted_namespace_exceeded_its_part(create.id).is_ok();
         let free = record.deleted || long_ago(record) || is_late_original;
         hold!("S9", free, "entry {} creates {} a second time", entry.index, create.id);
         if long_ago(record) || !record.deleted {
@@ -83,7 +93,13 @@ impl Ledger {
         hold!("S7", !record.deleted, "entry {index}: {id} is told as accepted, and was deleted");
         let (first, present) =
             (record.had_original_spec(spec_hash, profile), record.has_spec(spec_hash, profile));
-        hold!("S9", first || present, "entry {index} takes another spec for a repeat of {id}");
+        // A task that returns from history after its id has expired starts with its latest spec.
+        let reloaded = record.rerun_index > 0 && record.ever_had_spec(spec_hash, profile);
+        hold!(
+            "S9",
+            first || present || reloaded,
+            "entry {index} takes another spec for a repeat of {id}"
+        );
         Ok(if present { LedgerEvent::Repeated } else { LedgerEvent::RepeatedAfterEdit })
     }
 

@@ -165,8 +165,14 @@ impl Ledger {
     /// Whether the run's concurrency key is at its limit.
     pub fn is_key_full(&self, run: &LedgerRecord) -> bool {
         let Profile { queue, key, .. } = &run.profile;
-        let open = self.open_of_key.get(&(queue.clone(), key.clone())).copied().unwrap_or(0);
-        !key.is_empty() && open >= self.limits.get(queue).map_or(1, |limited| limited.per_key)
+        let most = self.limits.get(queue).map_or(1, |limited| limited.per_key);
+        !key.is_empty() && (self.open_with_key(run) >= most || self.is_key_taken_by_debounce(run))
+    }
+
+    /// The number of open attempts with the run's queue and concurrency key.
+    pub(super) fn open_with_key(&self, run: &LedgerRecord) -> u32 {
+        let Profile { queue, key, .. } = &run.profile;
+        self.open_of_key.get(&(queue.clone(), key.clone())).copied().unwrap_or(0)
     }
 
     /// The other unfinished runs with the same queue, key, type, needs and priority.

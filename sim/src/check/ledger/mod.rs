@@ -78,6 +78,8 @@ pub struct Ledger {
     /// The log continues from a backup, so any id may have been lost.
     is_restored: bool,
     ids_kept_by_partition: BTreeMap<(Box<str>, resends::IdKind), u64>,
+    /// The ids and keys that a marked resend was the first to use, from level 3 on.
+    resent: BTreeSet<Box<str>>,
     /// The capacity of the deduplication table.
     ids_max: u64,
     newest_token: Token,
@@ -198,7 +200,7 @@ impl Ledger {
             Command::Backfill(backfill) => self.backfill(entry, backfill, answer),
             Command::Cancel { target, key } => self.cancel(entry, *target, *key, answer),
             Command::Claim { request, content } => {
-                self.request(entry.at, request, RequestContent::Tasks(*content), answer)
+                self.request(entry.at, (request, false), RequestContent::Tasks(*content), answer)
             }
             Command::Trigger { target, rerun } => {
                 self.rerun(entry, target.serial.0, *rerun, answer)

@@ -105,13 +105,15 @@ pub struct LedgerRecord {
     pub spec_hash: u64,
     /// A hash of a task's payload.
     pub payload_hash: u64,
-    /// Whether a marked resend created the task.
-    pub(super) is_from_resend: bool,
+    /// The feature level at which a marked resend created the task, if one did.
+    pub(super) resent_at_level: Option<u32>,
+    /// Whether a schedule stopped firing at a feature level that keeps an interval's phase.
+    pub(super) keeps_phase: bool,
     /// The stored form of a task's trace context.
     pub trace: Box<str>,
     pub revision: u32,
-    /// The spec hash and profile with which an edited task was submitted.
-    pub original_spec: Option<(u64, Profile)>,
+    /// The spec hash and profile of each earlier revision, oldest first.
+    pub(super) former_specs: Vec<(u64, Profile)>,
     /// Its earlier profiles, on which a leader may still have planned.
     pub former_profiles: Vec<Profile>,
     /// The task's revision and the payload's hash when the run's first attempt opened.

@@ -33,7 +33,7 @@ impl Ledger {
     pub(super) fn request(
         &mut self,
         at: Timestamp,
-        request: &str,
+        (request, is_resend): (&str, bool),
         content: RequestContent,
         answer: Applied,
     ) -> Result<LedgerEvent, Violation> {
@@ -70,6 +70,9 @@ impl Ledger {
         let is_submit = matches!(content, RequestContent::Tasks(_));
         self.requests.insert(request.into(), (content, at));
         self.count_kept_id(request, if is_submit { IdKind::Task } else { IdKind::Operation });
+        if is_resend {
+            self.count_resend(request);
+        }
         Ok(LedgerEvent::Nothing)
     }
 

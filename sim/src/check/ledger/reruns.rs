@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{RecordRef, RunNumber};
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::steps;
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind};
@@ -28,14 +28,18 @@ impl Ledger {
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
             let newest = self.by_id.get(past.id) == Some(&serial);
             hold!("S9", newest, "{} comes back as serial {serial}, an older task", past.id);
-            // History keeps neither the count toward `max_runs` nor the notification streaks.
             if let Some(LedgerRecord {
-                kind: RecordKind::Recurring { counted, .. },
+                kind: RecordKind::Recurring { counted, recurrence, .. },
                 done: Some(_),
                 ..
             }) = self.records.get_mut(&serial)
             {
-                *counted = 0;
+                // S66 requires the count in every row of level 3. An older row has none.
+                if self.level < LEVEL_3 {
+                    *counted = 0;
+                } else if past.progress.counted_runs.is_none() {
+                    *counted = recurrence.details.max_runs.map_or(0, |max| max.min(past.runs));
+                }
                 self.end_streaks(serial);
             }
         }
@@ -60,7 +64,7 @@ impl Ledger {
             // The steps that a retry takes over are not part of the request.
             let own = rerun.payload.filter(|payload| !steps::is_table(payload)).map(xxh3_64);
             let said = RequestContent::Run(self.id_of(serial), rerun.kind, rerun.concurrent, own);
-            let meaning = self.request(entry.at, key.request, said, answer)?;
+            let meaning = self.request(entry.at, (key.request, key.is_resend), said, answer)?;
             if meaning != LedgerEvent::Nothing {
                 return Ok(meaning);
             }

@@ -1,7 +1,7 @@
 //! Checks the replies to resent submits whose ids may have been evicted early (S9).
 
 use dtask_core::api::{Accepted, Rejection};
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::namespace;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::state::Start;
@@ -17,6 +17,8 @@ pub(super) enum IdKind {
     Task,
     /// The request id of a cancel, rerun or backfill.
     Operation,
+    /// The record of a marked resend. All namespaces share this partition.
+    Resent,
 }
 
 impl Ledger {
@@ -25,6 +27,26 @@ impl Ledger {
         self.ids_kept += 1;
         self.ids_kept_at_level_1 += u64::from(self.level < LEVEL_2);
         *self.ids_kept_by_partition.entry((namespace::of(id).into(), kind)).or_default() += 1;
+    }
+
+    /// Counts the record that a marked resend leaves if it is the first to use an id or key.
+    pub(super) fn count_resend(&mut self, id: &str) {
+        if self.level >= LEVEL_3 {
+            self.resent.insert(id.into());
+            self.count_kept_id("", IdKind::Resent);
+        }
+    }
+
+    /// Whether a marked resend was the first to use this id or key.
+    pub fn was_resent(&self, id: &str) -> bool {
+        self.resent.contains(id)
+    }
+
+    /// Whether the records of resends have exceeded a quarter or an equal part of the table.
+    pub fn may_forget_resends(&self) -> bool {
+        let kept = &self.ids_kept_by_partition;
+        let own = kept.get(&("".into(), IdKind::Resent)).copied().unwrap_or(0);
+        own * (kept.len() as u64).max(4) > self.ids_max
     }
 
     pub const fn note_restore(&mut self) {
@@ -84,8 +106,7 @@ impl Ledger {
         };
         let spec = hash_spec(&task.id, &task.name, task.priority, &task.payload, &start);
         let is_original = record.had_original_spec(spec, &task.profile);
-        // The ledger does not keep the revisions between the first and the current one.
-        let may_match = is_original || record.has_spec(spec, &task.profile) || record.revision > 2;
+        let may_match = record.ever_had_spec(spec, &task.profile);
         let is_true = match answer {
             Ok(accepted) => may_match && !accepted.new && accepted.serial == serial,
             Err(Rejection::Deleted { .. }) => may_match && record.deleted,

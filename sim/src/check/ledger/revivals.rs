@@ -30,8 +30,15 @@ impl Ledger {
         };
         let id = &task.id;
         hold!("S61", !task.deleted, "{id} is revived after it was deleted");
-        let RecordKind::Recurring { recurrence, timetable, next, closing, awaits_finish, .. } =
-            &mut task.kind
+        let RecordKind::Recurring {
+            recurrence,
+            timetable,
+            next,
+            closing,
+            awaits_finish,
+            counted,
+            ..
+        } = &mut task.kind
         else {
             return Err(Violation::new("S61", format!("{id} is revived and has no schedule")));
         };
@@ -47,6 +54,17 @@ impl Ledger {
                 .is_none_or(|it| it.is_fire_time(first));
             hold!("S61", keeps_phase, "{id} continues with {first} after {}", run.scheduled_for);
         }
+        if let Some(before) =
+            timetable.as_ref().filter(|_| task.keeps_phase && recurrence.needs_phase())
+        {
+            hold!(
+                "S61",
+                before.is_fire_time(first),
+                "{id} continues with {first}; {before:?} stays"
+            );
+        }
+        let has_runs_left = recurrence.details.max_runs.is_none_or(|max| *counted < max);
+        hold!("S61", has_runs_left, "{id} is revived after {counted} runs");
         *timetable = Timetable::of(recurrence, first);
         hold!("S61", first > entry.at, "{id} is revived at {} with fire time {first}", entry.at);
         if let Some(timetable) = timetable {

@@ -81,7 +81,7 @@ impl Ledger {
                 run.map(LedgerRecord::run_number),
                 key.content,
             );
-            let meaning = self.request(entry.at, key.request, said, answer)?;
+            let meaning = self.request(entry.at, (key.request, key.is_resend), said, answer)?;
             if meaning != LedgerEvent::Nothing {
                 return Ok(meaning);
             }

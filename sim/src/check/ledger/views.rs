@@ -195,6 +195,7 @@ impl Ledger {
             paused,
             backfill,
             trace,
+            progress,
             // S27 checks the wait reason, and S64 the two times.
             wait: _,
             streak_start: _,
@@ -231,6 +232,7 @@ impl Ledger {
             backfill == &cursor,
             trace == &*task.trace,
         );
+        self.s66_progress_matches(task, *progress)?;
         let is_next = match (&task.kind, *next_run_at) {
             (RecordKind::OneOff, Some(next)) => {
                 status == TaskStatus::Waiting && (task.not_before..=task.due_by).contains(&next)
@@ -273,8 +275,8 @@ impl Ledger {
         // The first run of a one-off task that returns from history has lost its attempts.
         let is_restored = *cause == RunCause::Submit && task.rerun_index > 0 && token.is_none();
         // A run that finishes between attempts may have let its last attempt go.
-        let may_lack_start =
-            is_restored || matches!(status, TaskStatus::Cancelled | TaskStatus::Failed);
+        let may_lack_start = is_restored
+            || matches!(status, TaskStatus::Cancelled | TaskStatus::Failed | TaskStatus::Skipped);
         hold_fields!(
             "S66",
             format_args!("run {run} of {}", task.id),

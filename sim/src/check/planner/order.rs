@@ -147,7 +147,7 @@ impl<'a> DispatchOrder<'a> {
             self.skip(next.line, &next.run);
         }
         if let Some(key) = next.run.key {
-            self.charge_key(next.line, key, next.run.priority);
+            self.charge_key(next.line, key, &next.run);
         }
     }
 
@@ -161,10 +161,10 @@ impl<'a> DispatchOrder<'a> {
     }
 
     /// Charges a start to `key`. If the key allows more, its next run joins the ready queue.
-    fn charge_key(&mut self, line: usize, key: KeyId, priority: u8) {
-        let state = self.state;
+    fn charge_key(&mut self, line: usize, key: KeyId, run: &ReadyRun) {
+        let (state, priority) = (self.state, run.priority);
         let left = self.keys.entry(key).or_insert_with(|| state.key_capacity(key));
-        *left = left.saturating_sub(1);
+        *left = if state.runs_alone(run.target) { 0 } else { left.saturating_sub(1) };
         if *left == 0 {
             return;
         }

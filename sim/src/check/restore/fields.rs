@@ -75,6 +75,7 @@ impl Comparison<'_> {
             paused,
             backfill,
             trace,
+            progress: _,
         } = known;
         same!(id, view, serial, name, profile, payload, priority, recurrence, at);
         same!(id, view, runs_count, revision, created_at);

@@ -74,6 +74,7 @@ fn task(draft: TaskDraft<'_>) -> TaskView {
         last_failure_at: None,
         consecutive_failures: 0,
         streak_start: None,
+        progress: Default::default(),
         revision: 1,
         edited_at: None,
         updated_at: at(0),

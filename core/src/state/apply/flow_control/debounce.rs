@@ -4,15 +4,21 @@
 //! another's task. Each key and policy has at most one candidate, so a command touches at most one
 //! other task. A task stops being a candidate once it has started, was edited or triggered, or has
 //! reached its maximum delay. The next task then starts a new burst.
+//!
+//! From level 3, no task runs after a newer one either: a debounced task runs alone in its key, and
+//! its start replaces the older tasks that still wait.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::RecordRef;
+use crate::member::LEVEL_3;
+use crate::seeded_bugs::Bug;
 use crate::spec::Debounce;
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::index::keys::KeyId;
-use crate::state::rows::record::flag;
+use crate::state::rows::record::{Phase, flag};
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
@@ -33,13 +39,73 @@ impl State {
                 return None;
             }
             let since = self.burst_start(waiting);
-            self.touch(waiting);
-            self.unlink(waiting);
-            self.finish(waiting, TaskStatus::Skipped, changes);
+            self.replace_task(waiting, changes);
             self.extras_mut(slot).burst_start = Some(since);
         }
         self.classes.keys.set_newest(key, overlap, own);
+        self.index_debounced(slot);
         Some(self.debounce_deadline(slot, debounce))
+    }
+
+    /// Skips the older tasks with the key and policy of a task that is about to start. Upholds S49:
+    /// a retry, or a task that was overtaken in its queue, would overwrite the newer task's effect.
+    ///
+    /// Several are skipped at once only if tasks that reached `postpone_max` have piled up, and a
+    /// newer one overtakes them with another type or priority.
+    pub(in crate::state::apply) fn replace_older_tasks(
+        &mut self,
+        slot: u32,
+        changes: &mut Changes,
+    ) {
+        if self.classes.keys.debounced_len() < 2 || self.meta.level < LEVEL_3 {
+            return;
+        }
+        let policy = |slot| self.debounce_of(slot).map(|(_, debounce)| debounce.overlap());
+        let Some(own) = self.keyed_run(slot).filter(|run| run.is_debounced) else { return };
+        let is_outdated = |older: &u32| {
+            self.slab.get(*older).is_some_and(|task| match (task.phase, task.attempts) {
+                (Phase::Running, _) => false,
+                (_, 0) => !self.is_exempt(*older),
+                (_, _) => !Bug::DebouncedRetrySurvives.is_on(),
+            })
+        };
+        let older =
+            self.classes.keys.debounced_before(own).filter(|it| policy(*it) == policy(slot));
+        for older in older.filter(is_outdated).collect::<Vec<_>>() {
+            self.replace_task(older, changes);
+        }
+    }
+
+    fn replace_task(&mut self, slot: u32, changes: &mut Changes) {
+        self.touch(slot);
+        self.unlink(slot);
+        self.finish(slot, TaskStatus::Skipped, changes);
+    }
+
+    /// Whether no other run of a run's concurrency key can start while this one is running.
+    pub fn runs_alone(&self, run: RecordRef) -> bool {
+        self.meta.level >= LEVEL_3 && self.debounce_of(run.slot.0).is_some()
+    }
+
+    /// A client that edits or triggers a task wants that specific task to start.
+    fn is_exempt(&self, slot: u32) -> bool {
+        self.extras.get(&slot).is_some_and(|own| own.debounce_exempt || own.edits > 0)
+    }
+
+    /// Adds a task to the index of unfinished debounced tasks, if it is one.
+    pub(in crate::state::apply) fn index_debounced(&mut self, slot: u32) {
+        let is_unfinished = self.slab.get(slot).is_some_and(|task| !task.is_done());
+        if let Some(run) = self.keyed_run(slot).filter(|run| run.is_debounced && is_unfinished) {
+            self.classes.keys.add_debounced(run);
+        }
+    }
+
+    pub(in crate::state::apply) fn unindex_debounced(&mut self, slot: u32) {
+        if self.classes.keys.debounced_len() > 0
+            && let Some(run) = self.keyed_run(slot)
+        {
+            self.classes.keys.remove_debounced(run);
+        }
     }
 
     pub(in crate::state) fn debounce_of(&self, slot: u32) -> Option<(KeyId, Debounce)> {
@@ -56,11 +122,8 @@ impl State {
         else {
             return false;
         };
-        // A client that edits or triggers a task wants that specific task to run.
-        let is_exempt =
-            self.extras.get(&slot).is_some_and(|own| own.debounce_exempt || own.edits > 0);
         let waits = record.attempts == 0 && !record.is_done();
-        waits && !is_exempt && self.debounce_deadline(slot, debounce) > self.meta.at
+        waits && !self.is_exempt(slot) && self.debounce_deadline(slot, debounce) > self.meta.at
     }
 
     /// The latest time at which a task is due, however many tasks follow it (P6.5).
@@ -82,11 +145,13 @@ impl State {
         if self.debounce_of(slot).is_some() {
             self.touch(slot);
             self.extras_mut(slot).debounce_exempt = true;
+            self.index_debounced(slot);
         }
     }
 
-    /// Registers a task from a snapshot as the debounce candidate of its key.
+    /// Adds a task from a snapshot to the indexes of its key.
     pub(in crate::state) fn index_debounce_candidate(&mut self, slot: u32) {
+        self.index_debounced(slot);
         let task = self.reference(slot);
         if let Some((key, debounce)) = self.debounce_of(slot)
             && self.is_debounce_candidate(task)
@@ -95,12 +160,15 @@ impl State {
         }
     }
 
-    /// For the consistency check: whether a debounce candidate is in the key index.
+    /// For the consistency check: whether a debounced task is in the indexes of its key.
     pub(in crate::state) fn is_debounce_indexed(&self, slot: u32) -> bool {
         let task = self.reference(slot);
-        self.debounce_of(slot).is_none_or(|(key, debounce)| {
-            !self.is_debounce_candidate(task)
-                || self.classes.keys.newest(key, debounce.overlap()) == Some(task)
-        })
+        let Some(((key, debounce), run)) = self.debounce_of(slot).zip(self.keyed_run(slot)) else {
+            return true;
+        };
+        let keys = &self.classes.keys;
+        let is_newest = keys.newest(key, debounce.overlap()) == Some(task);
+        keys.has_debounced(run) == self.record(task).is_some_and(|it| !it.is_done())
+            && (is_newest || !self.is_debounce_candidate(task))
     }
 }

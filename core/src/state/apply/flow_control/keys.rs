@@ -16,7 +16,8 @@ impl State {
         let record = self.slab.get(slot)?;
         let interned = self.profiles.get(record.profile)?;
         let (key, class, priority) = (interned.key?, interned.class, record.priority);
-        Some(KeyedRun { key, class, priority, serial: record.serial, slot })
+        let is_debounced = self.debounce_of(slot).is_some();
+        Some(KeyedRun { key, class, priority, serial: record.serial, slot, is_debounced })
     }
 
     /// Whether a run that is being admitted must wait for others with its concurrency key.

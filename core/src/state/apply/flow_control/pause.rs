@@ -166,7 +166,7 @@ impl State {
         let SkippedFires { due, also_missed } = passed;
         let reason = skip_reason(why, also_missed);
         let new = NewRun::scheduled(due, Some(&reason));
-        self.schedules.set_next(task.slot.0, task.serial.0, next);
+        self.set_next_fire(task.slot.0, next);
         if let Some(schedule) = self.schedules.get_mut(task.slot.0) {
             schedule.last_fire_time = Some(due);
         }

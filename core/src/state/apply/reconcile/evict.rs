@@ -46,6 +46,7 @@ impl State {
         for slot in [task].into_iter().chain(owned.runs.remove(&task).unwrap_or_default()) {
             self.touch(slot);
             self.unlink(slot);
+            self.unindex_debounced(slot);
             for token in owned.tokens.remove(&slot).unwrap_or_default() {
                 self.drop_open(token);
                 self.drop_attempt(token);
@@ -71,7 +72,7 @@ impl State {
             self.classes.closed(class);
         }
         if let Some(member) = self.keyed_run(attempt.slot) {
-            self.classes.keys.closed(member.key, attempt.slot);
+            self.classes.keys.closed(member);
         }
         let row = self.digest.attempt(token, &attempt);
         self.digest.subtract(row);

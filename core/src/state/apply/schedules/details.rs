@@ -2,11 +2,13 @@
 //! pausing after failures, and jitter.
 
 use crate::id::RecordRef;
+use crate::member::LEVEL_3;
 use crate::rng::mix;
 use crate::spec::{Recurrence, RecurrenceRule, ScheduleDetails};
 use crate::state::apply::Changes;
 use crate::state::rows::record::flag;
 use crate::state::rows::schedules::RunSeries;
+use crate::state::view::ScheduleProgress;
 use crate::state::{State, digest};
 use crate::stored_text;
 use crate::time::Timestamp;
@@ -24,13 +26,40 @@ impl RunSeries {
         !same || more && self.is_used_up()
     }
 
-    fn is_used_up(&self) -> bool {
+    pub(in crate::state) fn progress(&self, level: u32) -> ScheduleProgress {
+        let counts = level >= LEVEL_3 && self.details().is_some_and(|it| it.max_runs.is_some());
+        ScheduleProgress { counted_runs: counts.then_some(self.counted), phase: self.phase }
+    }
+
+    /// Takes over the progress from a history row. If the row is too old to have a count, every run
+    /// counts, so that the schedule never exceeds `max_runs`.
+    pub(in crate::state) fn set_progress(&mut self, progress: ScheduleProgress) {
+        let max = self.details().and_then(|details| details.max_runs);
+        self.counted = max.map_or(0, |max| progress.counted_runs.unwrap_or(self.runs.min(max)));
+        self.phase = progress.phase.filter(|_| self.needs_phase() && self.next_run_at.is_none());
+    }
+
+    fn needs_phase(&self) -> bool {
+        self.recurrence.as_ref().is_some_and(Recurrence::needs_phase)
+    }
+
+    pub(in crate::state::apply) fn is_used_up(&self) -> bool {
         let max = self.details().and_then(|details| details.max_runs);
         max.is_some_and(|max| self.counted >= max)
     }
 }
 
 impl State {
+    /// Sets the next fire time of a touched schedule. Upholds S39: an interval that stops firing
+    /// keeps its phase.
+    pub(in crate::state::apply) fn set_next_fire(&mut self, slot: u32, next: Option<Timestamp>) {
+        let serial = self.slab.get(slot).map_or(0, |task| task.serial);
+        let Some(schedule) = self.schedules.get_mut(slot) else { return };
+        let keeps = next.is_none() && self.meta.level >= LEVEL_3 && schedule.needs_phase();
+        schedule.phase = schedule.next_run_at.or(schedule.phase).filter(|_| keeps);
+        self.schedules.set_next(slot, serial, next);
+    }
+
     /// Counts a fire time of a touched schedule, and returns the next fire time to store. `next` is
     /// the rule's next occurrence, and `runs` is false if the fire time was skipped.
     pub(super) fn advance_schedule(
@@ -52,7 +81,6 @@ impl State {
     /// once no such run is unfinished.
     pub(in crate::state::apply) fn start_period_after_run(&mut self, slot: u32) {
         let stops = self.slab.get(slot).is_none_or(|task| task.has(flag::CANCEL));
-        let (at, serial) = (self.meta.at, self.slab.get(slot).map_or(0, |task| task.serial));
         if !self
             .schedules
             .get(slot)
@@ -65,15 +93,14 @@ impl State {
         let Some(recurrence) = &schedule.recurrence else { return };
         let RecurrenceRule::Every { period_ms, .. } = recurrence.rule else { return };
         let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
-        let next = at.plus_micros(period);
+        let next = self.meta.at.plus_micros(period);
         let over = stops || recurrence.details.ends_at.is_some_and(|end| next > end);
-        self.schedules.set_next(slot, serial, (!over).then_some(next));
+        self.set_next_fire(slot, (!over).then_some(next));
     }
 
     /// Sets the next fire time of a touched schedule after an edit or revival. If the period counts
     /// from the end of a run that is in progress, it is set only when that run finishes.
     pub(in crate::state::apply) fn reset_next_fire(&mut self, slot: u32, next: Option<Timestamp>) {
-        let serial = self.slab.get(slot).map_or(0, |task| task.serial);
         let Some(schedule) = self.schedules.get(slot) else { return };
         let from_finish = schedule.details().is_some_and(|details| details.from_finish);
         let rests =
@@ -81,13 +108,12 @@ impl State {
         if let Some(schedule) = self.schedules.get_mut(slot) {
             schedule.awaits_run_end = rests;
         }
-        self.schedules.set_next(slot, serial, next.filter(|_| !rests));
+        self.set_next_fire(slot, next.filter(|_| !rests));
     }
 
     /// Updates a touched schedule after an edit of its details, which may reset its run count or
     /// lower `max_runs` to it.
     pub(in crate::state::apply) fn apply_details(&mut self, slot: u32) {
-        let serial = self.slab.get(slot).map_or(0, |task| task.serial);
         let Some(schedule) = self.schedules.get_mut(slot) else { return };
         let details = schedule.details().map(|it| (it.max_runs.is_some(), it.from_finish));
         let (counts, from_finish) = details.unwrap_or_default();
@@ -97,7 +123,7 @@ impl State {
         schedule.awaits_run_end &= from_finish && schedule.next_run_at.is_none();
         if schedule.is_used_up() {
             schedule.awaits_run_end = false;
-            self.schedules.set_next(slot, serial, None);
+            self.set_next_fire(slot, None);
         }
     }
 

@@ -101,7 +101,7 @@ impl State {
         let skip = self.classify_skip(fire);
         self.touch(slot);
         let next = self.advance_schedule(slot, fire.next, reason.is_none());
-        self.schedules.set_next(slot, fire.target.serial.0, next);
+        self.set_next_fire(slot, next);
         if let Some(schedule) = self.schedules.get_mut(slot) {
             schedule.last_fire_time = Some(fire.fire_time);
         }
@@ -131,7 +131,7 @@ impl State {
             return Err(Refusal::Stale);
         }
         self.touch(slot);
-        self.schedules.set_next(slot, target.serial.0, Some(to));
+        self.set_next_fire(slot, Some(to));
         Ok(Applied::Done)
     }
 
