@@ -12,6 +12,7 @@ mod packages;
 mod schedule;
 mod stages;
 mod suites;
+mod sweep;
 
 use std::process::ExitCode;
 
@@ -34,6 +35,9 @@ Commands:
   mutants [NAME…]           Check that the simulator catches all or the named seeded bugs
       --list                  List the bugs
       --record                Save newly found seeds in sim/seeds/mutants.txt
+  sweep                     Run consecutive simulator seeds, and list those that fail
+      --seeds N               Number of seeds [default: 3000]
+      --first N               First seed [default: one that no earlier sweep has used]
   matrix [CASE…]            Inject real faults into the release binaries and print a summary
       --list                  List the cases
       --short                 Run only the cases that `test real` runs
@@ -80,6 +84,7 @@ fn run() -> Result<()> {
         ["rehearse", extra, ..] => anyhow::bail!("unexpected argument `{extra}` for `rehearse`"),
         ["matrix", words @ ..] => stages::matrix(words),
         ["mutants", which @ ..] => stages::mutants(which),
+        ["sweep", words @ ..] => sweep::run(words),
         ["screens", words @ ..] => stages::screens(words),
         ["compat", words @ ..] => compat::run(words),
         ["fuzz", words @ ..] => fuzz::run(words),

@@ -191,7 +191,7 @@ fn doc(lane: Lane) -> Result<()> {
 
 /// Builds every release binary that a stage starts. One command builds them all, because each
 /// package alone would enable different features and rebuild shared dependencies.
-fn build() -> Result<()> {
+pub(crate) fn build() -> Result<()> {
     let mut command = cargo(&["build", "--release", "--bins"]);
     command.args(["--package=dtask-bin", "--package=dtask-sim", "--package=dtask-tests"]);
     check(command)
