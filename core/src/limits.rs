@@ -118,6 +118,9 @@ pub const SNAPSHOT_AHEAD_BYTES_MAX: usize = 16 << 20;
 pub const DEDUP_IDS_MAX: usize = 1_000_000;
 /// The highest `dedup_ids_max`: 6 GB per node, and a full window at 27,000 tasks per second.
 pub const DEDUP_IDS_CEILING: u64 = 100_000_000;
+/// The records of resends that are kept in addition, for first tries that are still in flight: about
+/// 15 MB per node, and 4 failovers that each interrupt 64 batches of 1,000 tasks (P8.2).
+pub const RESENT_IDS_MAX: u64 = 256_000;
 /// How long the id of a finished task stays reserved (P8.2).
 pub const DEDUP_WINDOW: Duration = Duration::from_secs(3_600);
 /// A client's request id (P8.3). It can be as long as a task id.

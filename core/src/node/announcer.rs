@@ -95,10 +95,9 @@ impl Announcer {
         self.grants_published = true;
     }
 
-    /// Tells the host in which namespaces unmarked submits may need history, if that has changed.
+    /// Sends the setting `strict_dedup` to the host if it has changed.
     pub(super) fn publish_strict_dedup(&mut self, state: &State, out: &mut Outbox<Effect>) {
-        let all = state.forgets_resends().then(StrictDedup::all);
-        let current = all.as_ref().unwrap_or(&state.quotas().strict_dedup);
+        let current = &state.quotas().strict_dedup;
         if self.strict_dedup != *current {
             self.strict_dedup = current.clone();
             out.push(Effect::Note(LogEvent::StrictDedup(current.clone())));

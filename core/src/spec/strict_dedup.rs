@@ -23,10 +23,6 @@ pub struct StrictDedup(BTreeSet<Box<str>>);
 impl StrictDedup {
     pub const NONE: Self = Self(BTreeSet::new());
 
-    pub fn all() -> Self {
-        Self(BTreeSet::from([WILDCARD.into()]))
-    }
-
     /// Validates the names that a client sent.
     pub fn new(names: &[&str]) -> Result<Self, FieldError> {
         if names.len() > NAMESPACES_MAX {

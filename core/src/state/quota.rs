@@ -37,7 +37,7 @@ impl State {
 
     /// The number of entries in the dedup table.
     pub fn remembered_ids(&self) -> usize {
-        self.ids.dedup_len()
+        self.ids.dedup_len() - self.ids.table().resent_len() as usize
     }
 
     /// Whether the cluster has reached `live_tasks_max`, and so accepts no new tasks.

@@ -374,8 +374,7 @@ impl World {
         let marked = match &call.request {
             Request::Resubmit(_) => true,
             Request::Submit(tasks) => {
-                ledger.may_forget_resends()
-                    || tasks.iter().any(|it| ledger.is_strict(&it.id) || ledger.was_resent(&it.id))
+                tasks.iter().any(|it| ledger.is_strict(&it.id) || ledger.was_resent(&it.id))
             }
             Request::Mutate(
                 Mutation::Trigger { request, retry, .. }

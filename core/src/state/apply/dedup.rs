@@ -103,19 +103,12 @@ impl State {
         self.meta.level >= LEVEL_3 && self.ids.finished(!hash).is_some()
     }
 
-    /// Whether records of resends were evicted early. Any unmarked submit can then be a delayed
-    /// first try, so it is checked as under `strict_dedup`.
-    pub fn forgets_resends(&self) -> bool {
-        let mark = self.ids.table().mark(PartitionId::RESENT);
-        mark.is_some_and(|mark| self.is_in_window(mark.early_through))
-    }
-
-    /// Whether a resend of this unmarked submit may have overtaken it, and been evicted since.
+    /// Whether a resend of this unmarked submit has overtaken it, and may have been evicted since.
     fn may_be_overtaken(&self, id: &str) -> bool {
-        // Most clusters have no such records, and pay only for this test.
-        let has_resends = !self.ids.table().positions(PartitionId::RESENT).is_empty();
-        (self.forgets_resends() || has_resends && self.was_resent(id_hash(self.key, id.as_bytes())))
+        // Most clusters have no such records, and pay only for the first test.
+        self.ids.table().resent_len() > 0
             && self.is_in_window(self.evictions_for(id).early_through)
+            && self.was_resent(id_hash(self.key, id.as_bytes()))
     }
 
     /// Refuses a submit of which another try may have been accepted and then evicted: a marked

@@ -8,6 +8,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::limits;
 use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 use crate::time::Timestamp;
 
@@ -137,18 +138,23 @@ impl DedupTable {
         if self.get(oldest, self.positions(oldest).start)?.1.is_out_of_window(at) {
             return Some(oldest);
         }
-        if self.len as u64 <= capacity {
+        let resent = self.resent_len();
+        if resent > limits::RESENT_IDS_MAX {
+            return Some(PartitionId::RESENT);
+        }
+        if self.len as u64 - resent <= capacity {
             return None;
         }
         // An id can have entries from both levels, and its newest entry must be evicted last.
         if !self.positions(PartitionId::SHARED).is_empty() {
             return Some(PartitionId::SHARED);
         }
-        // Clients that mark every request must not halve the table.
-        if self.partitions.get(&PartitionId::RESENT).is_some_and(|it| it.len() > capacity / 4) {
-            return Some(PartitionId::RESENT);
-        }
-        self.by_len.last().map(|(_, largest)| *largest)
+        self.by_len.iter().rev().map(|(_, id)| *id).find(|id| *id != PartitionId::RESENT)
+    }
+
+    /// The number of records of resends, which have a limit of their own.
+    pub(crate) fn resent_len(&self) -> u64 {
+        self.partitions.get(&PartitionId::RESENT).map_or(0, Partition::len)
     }
 
     /// Removes the oldest entry of a partition. Returns its place, its number and the entry.

@@ -276,26 +276,19 @@ fn operation_keys_are_evicted_only_by_other_operation_keys() {
 
 #[test]
 fn delayed_first_try_is_checked_after_its_resend_was_evicted() {
-    // With 1 resend its own record decides. With 3, that record is evicted too.
-    for resends in [1, 3] {
-        let mut rig = at_level_1(8).at_level(LEVEL_3);
-        for id in &["late", "b", "c"][..resends] {
-            created(resend(&mut rig, id, None));
-            archive(&mut rig, id);
-        }
-        let mut flood = (0..20).map(|number| format!("flood-{number}"));
-        while rig.state.finished_task("late").is_some() {
-            let id = flood.next().expect("the table overflows");
-            let absent_as_of = Some(rig.state.dedup_position().as_of);
-            created(rig.one(Command::Create(Create { absent_as_of, ..create(&id) })));
-            archive(&mut rig, &id);
-        }
-        rig.restart();
-        assert_eq!(rig.one(Command::Create(create("late"))), EVICTED);
-        assert_eq!(rig.state.forgets_resends(), resends == 3);
-        assert_eq!(rig.one(Command::Create(create("new"))) == EVICTED, resends == 3);
-        rig.submit("quiet/new");
+    let mut rig = at_level_1(2).at_level(LEVEL_3);
+    // The records of resends do not count toward the table's capacity.
+    for id in ["late", "b", "c", "d", "e"] {
+        let as_of = rig.state.dedup_position().as_of;
+        created(resend(&mut rig, id, Some(as_of)));
+        archive(&mut rig, id);
     }
+    rig.restart();
+    assert_eq!(rig.state.finished_task("late"), None);
+    assert_eq!(rig.one(Command::Create(create("late"))), EVICTED);
+    rig.submit("new");
+    rig.advance(3_600);
+    assert_eq!(rig.state.ids.dedup_len(), 0);
 }
 
 #[test]

@@ -102,7 +102,7 @@ impl Ledger {
             }
         }
         if create.is_resend {
-            self.count_resend(create.id);
+            self.note_resend(create.id);
         }
         self.distrust_recalled(serial, &create.archived_upstreams);
         self.close_if_over(serial, entry.at);

@@ -4,7 +4,7 @@
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::NotifyEvent;
 use dtask_core::spec::{Recurrence, RecurrenceRule};
-use dtask_core::state::view::ScheduleProgress;
+use dtask_core::state::view::TaskView;
 use dtask_core::stored_text::failures_note;
 use dtask_core::time::Timestamp;
 
@@ -86,11 +86,10 @@ impl Ledger {
 
     /// S66: from level 3 on, a schedule shows its count toward `max_runs`, and an interval that has
     /// stopped firing shows a time on its grid.
-    pub(super) fn s66_progress_matches(
-        &self,
-        task: &LedgerRecord,
-        shown: ScheduleProgress,
-    ) -> Verdict {
+    pub(super) fn s66_progress_matches(&self, task: &LedgerRecord, view: &TaskView) -> Verdict {
+        let shown = view.progress;
+        // A history row stays as it was written.
+        let is_old_row = shown.is_empty() && Some(view.updated_at) <= self.level_3_since;
         let is_right = match &task.kind {
             RecordKind::Recurring { recurrence, timetable, next, counted, .. } => {
                 let counts = self.level >= LEVEL_3 && recurrence.details.max_runs.is_some();
@@ -104,7 +103,13 @@ impl Ledger {
                 shown.is_empty()
             }
         };
-        hold!("S66", is_right, "{} has {shown:?}, but the log gives {:?}", task.id, task.kind);
+        hold!(
+            "S66",
+            is_right || is_old_row,
+            "{} has {shown:?}, but the log gives {:?}",
+            task.id,
+            task.kind
+        );
         Ok(())
     }
 

@@ -43,7 +43,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::member::LEVEL_1;
+use dtask_core::member::{LEVEL_1, LEVEL_3};
 use dtask_core::spec::StopReason;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::view::PauseView;
@@ -118,6 +118,8 @@ pub struct Ledger {
     defaults: settings::SettingsModel,
     /// The feature level, which only `RaiseLevel` changes.
     level: u32,
+    /// When the level rose to 3.
+    level_3_since: Option<Timestamp>,
     /// The time of the first entry.
     first_at: Timestamp,
     instances: BTreeMap<InstanceId, workers::RegisteredWorker>,
@@ -264,6 +266,9 @@ impl Ledger {
             }
             Command::RaiseLevel(raise) if answer == Applied::Done => {
                 self.level = raise.to;
+                if raise.to == LEVEL_3 {
+                    self.level_3_since = Some(entry.at);
+                }
                 Ok(LedgerEvent::Nothing)
             }
             Command::SetGrant { .. }

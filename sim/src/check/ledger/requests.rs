@@ -71,7 +71,7 @@ impl Ledger {
         self.requests.insert(request.into(), (content, at));
         self.count_kept_id(request, if is_submit { IdKind::Task } else { IdKind::Operation });
         if is_resend {
-            self.count_resend(request);
+            self.note_resend(request);
         }
         Ok(LedgerEvent::Nothing)
     }

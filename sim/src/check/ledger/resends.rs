@@ -17,8 +17,6 @@ pub(super) enum IdKind {
     Task,
     /// The request id of a cancel, rerun or backfill.
     Operation,
-    /// The record of a marked resend. All namespaces share this partition.
-    Resent,
 }
 
 impl Ledger {
@@ -29,24 +27,16 @@ impl Ledger {
         *self.ids_kept_by_partition.entry((namespace::of(id).into(), kind)).or_default() += 1;
     }
 
-    /// Counts the record that a marked resend leaves if it is the first to use an id or key.
-    pub(super) fn count_resend(&mut self, id: &str) {
+    /// Notes that a marked resend is the first to use an id or key.
+    pub(super) fn note_resend(&mut self, id: &str) {
         if self.level >= LEVEL_3 {
             self.resent.insert(id.into());
-            self.count_kept_id("", IdKind::Resent);
         }
     }
 
     /// Whether a marked resend was the first to use this id or key.
     pub fn was_resent(&self, id: &str) -> bool {
         self.resent.contains(id)
-    }
-
-    /// Whether the records of resends have exceeded a quarter or an equal part of the table.
-    pub fn may_forget_resends(&self) -> bool {
-        let kept = &self.ids_kept_by_partition;
-        let own = kept.get(&("".into(), IdKind::Resent)).copied().unwrap_or(0);
-        own * (kept.len() as u64).max(4) > self.ids_max
     }
 
     pub const fn note_restore(&mut self) {

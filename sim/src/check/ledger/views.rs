@@ -195,7 +195,7 @@ impl Ledger {
             paused,
             backfill,
             trace,
-            progress,
+            progress: _,
             // S27 checks the wait reason, and S64 the two times.
             wait: _,
             streak_start: _,
@@ -232,7 +232,7 @@ impl Ledger {
             backfill == &cursor,
             trace == &*task.trace,
         );
-        self.s66_progress_matches(task, *progress)?;
+        self.s66_progress_matches(task, view)?;
         let is_next = match (&task.kind, *next_run_at) {
             (RecordKind::OneOff, Some(next)) => {
                 status == TaskStatus::Waiting && (task.not_before..=task.due_by).contains(&next)
