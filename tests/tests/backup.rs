@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
 use dtask_tests::effects::{self, never_two_at_once};
-use dtask_tests::postgres::Postgres;
-use dtask_tests::process::run_cli;
+use dtask_tests::postgres::{Postgres, ShutdownMode};
+use dtask_tests::process::{dtask, run_cli};
+use serde_json::{Value, json};
 
 /// Waits until `runs` runs of a task have finished.
 fn until_ran(cluster: &Cluster, task: &str, runs: usize) -> Result<()> {
@@ -65,7 +66,8 @@ fn cluster_is_restored_from_a_backup() -> Result<()> {
     for id in cluster.ids() {
         std::fs::remove_dir_all(cluster.data(id))?;
     }
-    ok(&cluster, &restore)?;
+    let text = ok(&cluster, &restore)?;
+    ensure!(text.contains("the recovery point is"), "{text}");
     cluster.set_history_url(format!("sqlite:{}", cluster.folder().join("new.db").display()));
     cluster.start_all()?;
     cluster.until("three nodes vote", Duration::from_secs(30), |cluster| {
@@ -132,7 +134,7 @@ fn restore_recovers_changes_after_the_backup_from_history() -> Result<()> {
                 (SELECT count(*) - count(DISTINCT scheduled_for) FROM runs) || ' ' || \
                 (SELECT count(*) FROM dtask_gaps)";
     new.until("history goes on", Duration::from_secs(30), |_| {
-        Ok((postgres.psql("survivor", reported)?.trim() == "succeeded succeeded 1 0 0")
+        Ok((postgres.psql("survivor", reported)?.trim() == "succeeded succeeded 1 0 1")
             .then_some(()))
     })?;
 
@@ -143,6 +145,72 @@ fn restore_recovers_changes_after_the_backup_from_history() -> Result<()> {
     })?;
     ensure!(new.http(1, "/v1/cluster")?["paused"].is_null(), "the new one has paused");
     Ok(())
+}
+
+/// The database stops before the cluster is lost, so the restore cannot have the last changes.
+#[test]
+fn restore_from_a_lagging_database_reports_and_records_its_recovery_point() -> Result<()> {
+    let mut postgres = Postgres::start()?;
+    let url = postgres.create_database("lagging")?;
+    let mut cluster = Cluster::new(1)?;
+    let folder = cluster.folder().display().to_string();
+    line(&cluster, &format!("cluster key {folder}/key"))?;
+    cluster.options(1).args = vec!["--cluster-key".into(), format!("{folder}/key")];
+    cluster.set_history_url(url.clone());
+    cluster.start_all()?;
+    let admin = |cluster: &Cluster, words: &str| {
+        line(cluster, &format!("--cluster-key {folder}/key {words}"))
+    };
+    for name in ["early", "late"] {
+        admin(&cluster, &format!("token create {name} --role read --out {folder}/{name}"))?;
+    }
+    for id in ["swept", "old", "tick --every 1d"] {
+        admin(&cluster, &format!("submit effect --id {id}"))?;
+    }
+    admin(&cluster, &format!("cluster backup {folder}/backup"))?;
+    for change in ["task cancel swept", "task cancel old", "token revoke early"] {
+        admin(&cluster, change)?;
+    }
+    let revoked = "SELECT extract(epoch FROM at) FROM dtask_audit WHERE act = 'revoke_token'";
+    let last_stored = cluster.until("history has the changes", Duration::from_secs(30), |_| {
+        Ok(postgres.psql("lagging", revoked).ok().filter(|at| !at.trim().is_empty()))
+    })?;
+    // As a retention would that was added after the backup.
+    postgres.psql("lagging", "DELETE FROM tasks WHERE id = 'swept'")?;
+    postgres.stop(ShutdownMode::Fast)?;
+    for change in ["submit effect --id lost", "task delete tick", "token revoke late"] {
+        admin(&cluster, change)?;
+    }
+    cluster.kill_all();
+    std::fs::remove_dir_all(cluster.data(1))?;
+    postgres.start_again()?;
+
+    let mut restore = dtask();
+    restore.args(["--server", &cluster.servers(), "-o", "json", "cluster", "restore"]);
+    restore.args([&format!("{folder}/backup"), "--history", &url, "--data"]).arg(cluster.data(1));
+    let output = restore.output()?;
+    let text = String::from_utf8(output.stderr)?;
+    ensure!(output.status.success(), "{text}");
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let point = report["recovery_point"].as_str().context("a recovery point")?;
+    let as_epoch = format!("SELECT extract(epoch FROM '{point}'::timestamptz)");
+    ensure!(postgres.psql("lagging", &as_epoch)? == last_stored, "{point} for {last_stored}");
+    ensure!(report["valid_tokens"] == json!(["late"]), "{report}");
+    for part in [point, "are gone", "runs again", "are back", "dtask token revoke late"] {
+        ensure!(text.contains(part), "{part}: {text}");
+    }
+    ensure!(text.contains("task swept: paused by a restore"), "{text}");
+    let saved = std::fs::read(cluster.data(1).join("restore.json"))?;
+    ensure!(serde_json::from_slice::<Value>(&saved)? == report, "the saved report differs");
+    let gaps = "SELECT detail FROM dtask_gaps JOIN dtask_audit ON change = first";
+    ensure!(postgres.psql("lagging", gaps)?.contains(point), "the gap is not recorded");
+
+    cluster.start(1)?;
+    ensure!(admin(&cluster, "audit --action restore")?.contains(point), "it is not audited");
+    ensure!(admin(&cluster, "task get swept")?.contains("paused by a restore"), "it would run");
+    // The restore's gap does not prevent the retry of a task that only history remembers.
+    postgres.psql("lagging", "UPDATE tasks SET id = 'forgotten' WHERE id = 'old'")?;
+    admin(&cluster, "task retry forgotten").map(drop)
 }
 
 /// The number of idle tasks: more than a restore reads in one query.
@@ -166,12 +234,8 @@ fn back_up_and_change_tasks(cluster: &mut Cluster, file: &str) -> Result<()> {
     line(cluster, "submit effect --id passing --payload 3")?;
     cluster.start_worker("w1", 8)?;
     for _ in 0..MANY / 500 {
-        let tasks = vec![serde_json::json!({"type": "other"}); 500];
-        dtask_tests::sample_data::post(
-            cluster,
-            "/v1/tasks/batch",
-            &serde_json::json!({"tasks": tasks}),
-        )?;
+        let tasks = vec![json!({"type": "other"}); 500];
+        dtask_tests::sample_data::post(cluster, "/v1/tasks/batch", &json!({"tasks": tasks}))?;
     }
     until_ran(cluster, "tick", 2)?;
     line(cluster, "cluster pause")?;
@@ -210,10 +274,13 @@ fn cluster_is_recovered_from_its_last_node() -> Result<()> {
     refused(&cluster, &recover, "cannot identify the process")?;
     drop(silent);
     refused(&cluster, &recover[..6], "--lost 2,3")?;
-    ok(&cluster, &recover)?;
+    let text = ok(&cluster, &recover)?;
+    ensure!(text.contains("the recovery point is"), "{text}");
     refused(&cluster, &recover, "left by an earlier recovery")?;
     cluster.start(1)?;
     cluster.start_worker("w1", 8)?;
+    let text = line(&cluster, "audit --action restore")?;
+    ensure!(text.contains("to the recovery point"), "{text}");
     line(&cluster, "cluster resume")?;
     until_ran(&cluster, "known", 1)?;
     until_ran(&cluster, "missed", 1)

@@ -11,7 +11,7 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::keywords::{OUTCOMES, STATUSES, word};
-use super::rejected::IS_REJECTED_ROW;
+use super::rejected::{IS_REJECTED_ROW, IS_RESTORE};
 use super::spans::{FilterStrategy, SpanFilter, SpanIndex};
 use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::{more, spans};
@@ -42,7 +42,8 @@ pub(super) fn task(id: &str) -> Sql {
 }
 
 /// Finds a gap after the row of [`task`]. Gaps for rejected rows do not count, because
-/// `dtask_rejected` says which task each of them affects.
+/// `dtask_rejected` says which task each of them affects. Nor does that of a restore, because the
+/// restored cluster continues from these rows.
 pub(super) fn gap_after(id: &str, has_rejected: bool) -> Sql {
     let mut sql = Sql::new(
         "SELECT gaps.first FROM tasks JOIN dtask_gaps gaps ON gaps.last > tasks.change \
@@ -50,7 +51,7 @@ pub(super) fn gap_after(id: &str, has_rejected: bool) -> Sql {
     );
     sql.text(id);
     if has_rejected {
-        sql.push(" AND NOT ").push(IS_REJECTED_ROW);
+        sql.push(format_args!(" AND NOT {IS_REJECTED_ROW} AND NOT {IS_RESTORE}"));
     }
     sql.push(" LIMIT 1");
     sql

@@ -196,6 +196,9 @@ pub struct AuditRow {
 pub const WAITS_KEPT: Duration = Duration::from_secs(90 * 86_400);
 /// The line of the leader rows in `dtask_waits`. No line of queued runs has this name.
 pub const LEADER_LINE: &str = "";
+
+/// The action of the audit entry that a restore writes. No command has it.
+pub const RESTORE_ACT: &str = "restore";
 /// How many attempts of a task [`HistoryRead::run_attempts`] examines.
 pub const RUN_ATTEMPTS_SCAN: u32 = 2_000;
 

@@ -28,6 +28,10 @@ pub(super) const LATEST: &str =
 pub(super) const IS_REJECTED_ROW: &str =
     "(first = last AND first IN (SELECT change FROM dtask_rejected))";
 
+/// True for a row of `dtask_gaps` that stands for the changes that a restore of the cluster lost.
+pub(super) const IS_RESTORE: &str = "(first = last AND first IN \
+    (SELECT change FROM dtask_audit WHERE target = '' AND act = 'restore'))";
+
 /// An open transaction of the writer.
 pub(super) trait BisectTransaction {
     /// An error that is not caused by the data of a row.

@@ -1,30 +1,33 @@
 //! Uses a history database that outlived its cluster during a restore. The backup is reconciled
 //! with the database's newer rows (P14.4), and the restored cluster then takes it over (P14.7).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use dtask_core::id::{ClusterId, RunNumber};
 use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
-use dtask_core::state::{self, AuditAction, Reconciler, State, UncommittedTail};
+use dtask_core::state::{self, AuditAction, NO_ACTOR, Reconciler, State, UncommittedTail};
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
+use super::rejected::IS_RESTORE;
 use super::rows::{self, Columns};
 use super::sql::{Sql, SqlValue, signed};
 use super::tables::{ATTEMPTS, RUNS, TASKS, WAITS};
 use super::writer::{CursorPosition, HistoryWriter as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
 use super::{queries, waits};
-use crate::read::{AuditQuery, AuditRow, HistoryRead, LEADER_LINE};
+use crate::read::{AuditQuery, AuditRow, HistoryRead, LEADER_LINE, RESTORE_ACT};
 
 /// Rows per query. Each can be a megabyte.
 const PAGE: usize = 256;
 /// Rows of `tasks` that one query scans. Change numbers have no index, and a query must finish
 /// within seconds even if few rows are new.
 const WINDOW: usize = 4_096;
+/// Selects the columns that [`rows::label`] decodes.
+const LABELS: &str = "SELECT id, incarnation, name, type, queue FROM tasks";
 
 /// How far back token revocations are reapplied. It bounds how long a deposed leader may have been
 /// frozen before it wrote its last entries.
@@ -96,7 +99,8 @@ impl SurvivingHistory {
         let is_older = through < state.stored();
         let mut recall =
             Reconciler::begin(state, state::HistoryPosition { epoch, through, token }, now)?;
-        if self.highest("last", "dtask_gaps").await? > recall.after() {
+        let gaps = format!("dtask_gaps WHERE NOT {IS_RESTORE}");
+        if self.highest("last", &gaps).await? > recall.after() {
             let gap = "the history database has a gap after the backup (see table dtask_gaps): \
                        tasks that finished during the gap will run again, and access tokens \
                        revoked during it are valid again";
@@ -115,16 +119,41 @@ impl SurvivingHistory {
             (tasks, cursor_id) = self.tasks(&id, recall.after()).await?;
             for row in tasks {
                 let (runs, attempts) = match recall.first_run(&row.view) {
-                    Some(first) => self.runs_and_attempts(&row.view, first).await?,
+                    Some(first) => self.runs_and_attempts(&recall, &row.view, first).await?,
                     None => Default::default(),
                 };
                 recall.add_task(row, &runs, &attempts)?;
             }
         }
         for id in recall.wanted() {
-            recall.add_lookup(&id, self.task(&id).await?.as_ref());
+            if let Some(row) = self.task(&id).await? {
+                recall.add_lookup(&row);
+            }
         }
+        self.find_missing(&mut recall).await?;
         Ok(recall)
+    }
+
+    /// Finds the unfinished tasks of the backup that have lost their rows.
+    async fn find_missing(&self, recall: &mut Reconciler) -> Result<()> {
+        loop {
+            let expected = recall.take_expected(PAGE);
+            if expected.is_empty() {
+                return Ok(());
+            }
+            let mut sql = Sql::new(format!("{LABELS} WHERE id IN (NULL"));
+            for id in expected.keys() {
+                sql.push(", ").text(id.clone());
+            }
+            sql.push(")");
+            let rows = self.query(sql, rows::label).await?.into_iter();
+            let found: BTreeMap<_, _> = rows.map(|row| (row.id, row.incarnation)).collect();
+            for (id, serial) in expected {
+                if found.get(&id).is_none_or(|found| *found < serial) {
+                    recall.add_missing(&id);
+                }
+            }
+        }
     }
 
     /// Whether the database shows that the cluster committed something other than this log tail.
@@ -175,20 +204,48 @@ impl SurvivingHistory {
             cluster_text(successor),
             cluster_text(seen.cluster),
         );
-        let changed = match &self.0 {
-            RestoreBackend::Sqlite(_, writer) => writer.execute(&sql)?,
-            RestoreBackend::Postgres(_, writer) => writer.execute(sql).await?,
-        };
-        if changed {
+        if self.execute(sql).await? {
             Ok(())
         } else {
             Err("the old cluster is still writing to this database; stop that cluster first".into())
         }
     }
 
+    /// Records a restore at time `at`: the change number `gap` stands for the changes that it lost,
+    /// and an audit entry with that number has its `note`.
+    pub async fn record_restore(&self, gap: u64, at: Timestamp, note: &str) -> Result<()> {
+        let at = match &self.0 {
+            RestoreBackend::Sqlite(..) => at.as_micros().to_string(),
+            RestoreBackend::Postgres(..) => format!("'{at}'"),
+        };
+        let note = note.replace('\'', "''");
+        // The audit entry comes first, because the gap is an ordinary one without it.
+        let rows = [
+            format!(
+                "dtask_audit (at, change, actor, act, target, detail) \
+                 VALUES ({at}, {gap}, '{NO_ACTOR}', '{RESTORE_ACT}', '', '{note}')"
+            ),
+            format!(
+                "dtask_gaps (first, last, tasks, runs, executions) VALUES ({gap}, {gap}, 0, 0, 0)"
+            ),
+        ];
+        for row in rows {
+            self.execute(format!("INSERT INTO {row} ON CONFLICT DO NOTHING")).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs a statement, and returns whether it changed a row.
+    async fn execute(&self, sql: String) -> Result<bool> {
+        Ok(match &self.0 {
+            RestoreBackend::Sqlite(_, writer) => writer.execute(&sql)?,
+            RestoreBackend::Postgres(_, writer) => writer.execute(sql).await?,
+        })
+    }
+
     /// Reads a page of the tasks after `id` that changed since `after`, and the id to resume at.
     async fn tasks(&self, id: &str, after: u64) -> Result<(Vec<TaskRow>, Option<Box<str>>)> {
-        let mut end = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id > ");
+        let mut end = Sql::new(format!("{LABELS} WHERE id > "));
         end.text(id).push(format_args!(" ORDER BY id LIMIT 1 OFFSET {WINDOW}"));
         let end = self.query(end, rows::label).await?.pop().map(|label| label.id);
         let mut page = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE id > "));
@@ -209,6 +266,7 @@ impl SurvivingHistory {
     /// A task's runs from `first` on, and the attempts of those that may be unfinished.
     async fn runs_and_attempts(
         &self,
+        recall: &Reconciler,
         task: &TaskView,
         first: RunNumber,
     ) -> Result<(Vec<RunRow>, Vec<AttemptRow>)> {
@@ -225,16 +283,17 @@ impl SurvivingHistory {
             from = page.get(WINDOW - 1).map(|last| u64::from(last.view.run.0) + 1);
             runs.extend(page);
         }
-        let all = runs.iter().map(|row| &row.view).chain(&task.last_run);
-        let begun = all.filter(|run| run.attempts > 0 && !run.status.is_terminal());
-        let begun: std::collections::BTreeMap<_, _> =
-            begun.map(|it| (it.run, it.attempts)).collect();
         let mut attempts = Vec::new();
-        for (run, count) in begun {
-            // Read the newest first, because a schedule can have years of older attempts.
-            let rest = format!(" AND run = {run} ORDER BY id DESC LIMIT {count}");
-            let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
-            attempts.extend(self.query(sql, rows::timed_attempt).await?);
+        for (run, count) in recall.unfinished_runs(task, &runs) {
+            // Both queries avoid the years of older attempts that a schedule can have.
+            let since = recall.first_token().0;
+            let known = (count > 0).then(|| format!("<= {count} ORDER BY id DESC LIMIT {count}"));
+            let newer = (run.0 < task.runs_count).then(|| format!("> {count} AND id >= {since}"));
+            for range in known.into_iter().chain(newer) {
+                let rest = format!(" AND run = {run} AND attempt {range}");
+                let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
+                attempts.extend(self.query(sql, rows::timed_attempt).await?);
+            }
         }
         Ok((runs, attempts))
     }
@@ -256,26 +315,29 @@ impl SurvivingHistory {
                 .filter(|it| matches!(it, AuditAction::CreateToken | AuditAction::RevokeToken));
             if verb.is_some() && named.insert(&act.target) && verb == Some(AuditAction::RevokeToken)
             {
-                recall.add_audit_entry(AuditAction::RevokeToken, &act.target, &act.detail);
+                recall.add_audit_entry(act.at, AuditAction::RevokeToken, &act.target, &act.detail);
             }
         }
         for act in news.into_iter().rev() {
             if let Some(verb) = verb(act) {
-                recall.add_audit_entry(verb, &act.target, &act.detail);
+                recall.add_audit_entry(act.at, verb, &act.target, &act.detail);
             }
         }
         Ok(())
     }
 
-    /// Reads audit entries, newest first, for as long as `is_new` holds.
+    /// Reads the audit entries of commands, newest first, for as long as `is_new` holds.
     async fn recent_audit(&self, is_new: impl Fn(&AuditRow) -> bool) -> Result<Vec<AuditRow>> {
         let mut query = AuditQuery { limit: WINDOW as u32, ..AuditQuery::default() };
+        let is_command = |act: &AuditRow| *act.action != *RESTORE_ACT;
         let mut acts = Vec::new();
         loop {
             let page = self.read().audit(query.clone()).await?;
-            query.after =
-                page.last().filter(|last| is_new(last)).map(|last| (last.at, last.change));
-            acts.extend(page.into_iter().filter(&is_new));
+            query.after = page
+                .last()
+                .filter(|last| is_new(last) || !is_command(last))
+                .map(|last| (last.at, last.change));
+            acts.extend(page.into_iter().filter(|act| is_new(act) && is_command(act)));
             if query.after.is_none() {
                 return Ok(acts);
             }

@@ -2,6 +2,7 @@
 //! database knew about. The checks compare those inputs with what it holds, starts and stores.
 
 mod fields;
+mod runs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,11 +118,11 @@ impl RestoreBaseline {
     }
 
     /// S45: every field of every task, run, open attempt, queue and token has its known value.
-    /// `warnings` are those of the restore. With `remembers_all_ids`, no finished id is evicted.
+    /// `lost` is the old cluster's newest state, and `warnings` are those of the restore. With
+    /// `remembers_all_ids`, no finished id is evicted.
     pub fn s45_every_field_is_restored(
         &self,
-        backup: &State,
-        restored: &State,
+        [backup, lost, restored]: [&State; 3],
         warnings: &[String],
         remembers_all_ids: bool,
     ) -> Verdict {
@@ -132,7 +133,9 @@ impl RestoreBaseline {
         }
         let history = &self.history;
         let open_rows = history.attempts().filter(|row| row.view.outcome.is_none()).collect();
-        let comparison = Comparison { backup, history, restored, warnings, open_rows };
+        let attempts = &self.attempts;
+        let comparison =
+            Comparison { backup, lost, history, restored, warnings, attempts, open_rows };
         for (task, source) in self.unfinished.values() {
             comparison.task(task, *source).map_err(|mut violation| {
                 let held = restored.find(&task.id).and_then(|it| restored.task_brief(it));
@@ -140,6 +143,7 @@ impl RestoreBaseline {
                 violation
             })?;
         }
+        comparison.swept_tasks()?;
         comparison.no_unknown_tasks(|id| self.unfinished.contains_key(id))?;
         comparison.finished_tasks(remembers_all_ids)?;
         comparison.open_attempts()?;

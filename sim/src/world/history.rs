@@ -40,6 +40,8 @@ struct Tables {
     gaps: BTreeMap<u64, HistoryGap>,
     audit: BTreeMap<u64, AuditEntry>,
     waits: BTreeMap<u64, WaitEntry>,
+    /// The ids whose rows [`HistoryDb::sweep`] has deleted.
+    swept: Vec<Box<str>>,
 }
 
 /// The history database, with its latest backup.
@@ -119,6 +121,23 @@ impl HistoryDb {
     /// A database with the same rows and no backup.
     pub fn copy(&self) -> Self {
         Self { now: self.now.clone(), ..Self::default() }
+    }
+
+    /// Deletes the rows of the tasks that finished after change `after`, as a retention would.
+    pub fn sweep(&mut self, after: u64) {
+        let stored = after + 1..=self.through();
+        let is_due = |row: &&TaskRow| row.view.status.is_terminal() && stored.contains(&row.number);
+        let ids: Vec<_> = self.newest_tasks().filter(is_due).map(|it| it.view.id.clone()).collect();
+        let is_kept = |id| ids.binary_search(&id).is_err();
+        self.now.tasks.retain(|(id, _), _| is_kept(id.clone()));
+        self.now.runs.retain(|(id, ..), _| is_kept(id.clone()));
+        self.now.attempts.retain(|_, row| is_kept(row.task_id.clone()));
+        self.now.swept = ids;
+    }
+
+    /// The ids whose rows [`Self::sweep`] has deleted.
+    pub fn swept(&self) -> &[Box<str>] {
+        &self.now.swept
     }
 
     /// The owning cluster and the epoch.

@@ -5,12 +5,12 @@
 //! Most restored clusters run for 3 s. In some seeds, one becomes a *shadow*: it stays alive beside
 //! the old cluster and receives a copy of every client request.
 
-use std::collections::BTreeSet;
-
-use dtask_core::id::{NodeId, RunNumber};
+use dtask_core::id::NodeId;
 use dtask_core::log::{BackupHeader, Persist};
 use dtask_core::node::Backup;
 use dtask_core::rng::Rng;
+use dtask_core::state::outbox::HistoryBatch;
+use dtask_core::state::view::AttemptView;
 use dtask_core::state::{HistoryPosition, ReconcileReport, Reconciler, RestoreError, State};
 use dtask_core::time::Timestamp;
 
@@ -156,13 +156,27 @@ impl World {
         let Some((head, file)) = &self.recovery.backup else { return Ok(()) };
         let state = decode_snapshot(file)?;
         let (committed, backup) = (state.changes(), Backup { head: head.clone(), state });
-        let history = self.surviving_history();
+        let mut history = self.surviving_history();
+        // A retention was added after the backup.
+        if let Some(history) = history.as_mut().filter(|_| self.recovery.rng.chance(1, 8)) {
+            history.sweep(committed);
+        }
         self.start_restored_cluster(backup, committed, history)
     }
 
+    /// A copy of the database. It often stops within the backlog, where a task's row is ahead of
+    /// the rows of its runs.
     fn surviving_history(&mut self) -> Option<HistoryDb> {
         let survives = self.history.claim().is_some() && self.recovery.rng.chance(7, 8);
-        survives.then(|| self.history.copy())
+        let mut history = survives.then(|| self.history.copy())?;
+        let (state, (cluster, epoch)) = (self.chain.state(), history.claim()?);
+        let rows = log_uniform(&mut self.recovery.rng, 1, 64) as usize - 1;
+        if let Some(batch) = state.history_batch(history.through(), rows)
+            && batch.epoch == epoch
+        {
+            history.store(&HistoryBatch { cluster, ..batch }).ok()?;
+        }
+        Some(history)
     }
 
     /// Restores `backup` and runs the new cluster. The backup's changes through the number
@@ -197,17 +211,17 @@ impl World {
         }
         baseline.s45_nothing_known_is_lost(&state)?;
         baseline.s45_every_field_is_restored(
-            &original,
-            &state,
+            [&original, self.chain.state(), &state],
             &report.warnings,
             !self.evicts_ids_early(),
         )?;
 
         let ended_ids_max = self.config.ended_ids_max;
-        let log = (is_current && report == ReconcileReport::default())
-            .then(|| ContinuedLog::new(&self.chain, &mut state, ended_ids_max, &self.promises))
-            .transpose()
-            .map_err(after_restore)?;
+        let log = (is_current
+            && report == ReconcileReport { gap: report.gap, ..Default::default() })
+        .then(|| ContinuedLog::new(&self.chain, &mut state, ended_ids_max, &self.promises))
+        .transpose()
+        .map_err(after_restore)?;
         let is_reconciled = wanted == Some(ShadowKind::Reconciled) && report.changed > 0;
         let is_shadow = log.is_some() || is_reconciled;
         let restored = Restored { state, meta: head.meta, baseline, log };
@@ -279,25 +293,33 @@ fn reconcile(
     )?;
     let after = recall.after();
     for entry in history.audit_entries_after(after) {
-        recall.add_audit_entry(entry.action, &entry.target, &entry.detail);
+        recall.add_audit_entry(entry.at, entry.action, &entry.target, &entry.detail);
     }
     for mut row in history.newest_tasks().filter(|row| row.number > after).cloned() {
         let (mut runs, mut attempts) = (Vec::new(), Vec::new());
         if let Some(first) = recall.first_run(&row.view) {
             let own = history.runs_of(&row.view.id, row.view.serial);
             runs.extend(own.filter(|run| run.view.run >= first).cloned());
-            let all = runs.iter().map(|run| &run.view).chain(&row.view.last_run);
-            let open: BTreeSet<RunNumber> =
-                all.filter(|run| !run.status.is_terminal()).map(|run| run.run).collect();
-            let own = history.attempts().filter(|it| it.incarnation == row.view.serial);
-            attempts.extend(own.filter(|it| open.contains(&it.run)).cloned());
+            let own = || history.attempts().filter(|it| it.incarnation == row.view.serial);
+            for (run, count) in recall.unfinished_runs(&row.view, &runs) {
+                let is_earlier = run.0 < row.view.runs_count;
+                let is_read = |it: &AttemptView| {
+                    it.attempt <= count || is_earlier && it.token >= recall.first_token()
+                };
+                attempts.extend(own().filter(|it| it.run == run && is_read(&it.view)).cloned());
+            }
         }
         // The real table has no column for this token.
         row.view.last_run.iter_mut().for_each(|run| run.token = None);
         recall.add_task(row, &runs, &attempts)?;
     }
-    for id in recall.wanted() {
-        recall.add_lookup(&id, history.task(&id).map(|row| &row.view));
+    for row in recall.wanted().iter().filter_map(|id| history.task(id)) {
+        recall.add_lookup(&row.view);
+    }
+    for (id, serial) in recall.take_expected(usize::MAX) {
+        if history.task(&id).is_none_or(|row| row.view.serial < serial) {
+            recall.add_missing(&id);
+        }
     }
     recall.finish("restored")
 }

@@ -23,6 +23,7 @@ mod queues;
 mod quota_settings;
 mod quotas;
 mod reconcile;
+mod reconcile_runs;
 mod recurring;
 mod reruns;
 mod resends;

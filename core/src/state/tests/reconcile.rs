@@ -34,17 +34,20 @@ fn restored(backup: StateFixture, rows: &[TaskRow]) -> StateFixture {
     for row in rows {
         recall.add_task(row.clone(), &[], &[]).expect("valid row");
     }
-    for id in recall.wanted() {
-        recall.add_lookup(&id, rows.iter().map(|row| &row.view).find(|view| view.id == id));
+    let row = |id: &str| rows.iter().map(|row| &row.view).find(|view| *view.id == *id);
+    for view in recall.wanted().iter().filter_map(|id| row(id)) {
+        recall.add_lookup(view);
+    }
+    for id in recall.take_expected(usize::MAX).keys().filter(|id| row(id).is_none()) {
+        recall.add_missing(id);
     }
     StateFixture { state: recall.finish("").expect("valid state").0, ..backup }
 }
 
 #[test]
-fn task_whose_row_expired_is_paused() {
+fn task_whose_row_was_deleted_is_paused_whatever_the_backup_retains() {
     let mut backup = StateFixture::new();
-    let brief = with(Conditions { retain_ms: Some(3_600_000), ..Conditions::default() });
-    backup.run_with(&brief, &["waits", "swept"].map(|id| Command::Create(create(id))));
+    backup.run(&["waits", "swept"].map(|id| Command::Create(create(id))));
     let rows = rows(&backup);
     let rig = restored(backup, &rows[..1]);
     let paused = |id| rig.state.task_view(rig.state.find(id)?)?.paused;

@@ -6,15 +6,17 @@ use std::time::Duration;
 use dtask_client::ClientConfig;
 use dtask_client::api::when::now;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1;
 use dtask_server::serve::HistoryChoice;
 use dtask_server::serve::backup::{self, Backup, BackupWriter};
-use dtask_server::serve::restore::{self, Restored};
+use dtask_server::serve::restore;
+use dtask_server::serve::restore_report::{REPORT_FILE, Restored};
 
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::process::serve;
-use crate::show::out;
+use crate::show::out::{self, Printer};
 
 /// The time limit for a backup. A snapshot of ten million tasks takes minutes.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -94,25 +96,37 @@ pub(crate) struct RestoreArgs {
 
 impl RestoreArgs {
     /// Restores a backup into a data directory for the first node of a new cluster.
-    pub(super) async fn restore(&self, config: &ClientConfig, file: &Path) -> Result<(), Failure> {
+    pub(super) async fn restore(
+        &self,
+        config: &ClientConfig,
+        file: &Path,
+        out: &Printer,
+    ) -> Result<(), Failure> {
         let history = self.history()?;
         crate::process::serve::set_private_umask();
-        self.report(restore::restore(config, read(file)?, &self.data, &history, now()).await)
+        self.report(restore::restore(config, read(file)?, &self.data, &history, now()).await, out)
     }
 
     /// Turns a stopped node's data directory into that of the first node of a new cluster.
-    pub(super) async fn recover(&self, config: &ClientConfig, lost: &[u64]) -> Result<(), Failure> {
+    pub(super) async fn recover(
+        &self,
+        config: &ClientConfig,
+        lost: &[u64],
+        out: &Printer,
+    ) -> Result<(), Failure> {
         crate::process::serve::set_private_umask();
-        self.report(restore::recover(config, &self.data, lost, &self.history()?, now()).await)
+        self.report(restore::recover(config, &self.data, lost, &self.history()?, now()).await, out)
     }
 
     fn history(&self) -> Result<HistoryChoice, Failure> {
         serve::history_option(self.history_file.as_deref(), self.history.as_deref())
     }
 
-    fn report(&self, done: Result<Restored, String>) -> Result<(), Failure> {
-        let Restored { node, reconciled } = done.map_err(|why| Failure::new(code::REFUSED, why))?;
-        let (known, database) = match &reconciled {
+    /// Describes the result on standard error, in every output format.
+    fn report(&self, done: Result<Restored, String>, out: &Printer) -> Result<(), Failure> {
+        let done = done.map_err(|why| Failure::new(code::REFUSED, why))?;
+        let Restored { node, restored_at, history, warnings, .. } = &done;
+        let (known, database) = match history {
             Some(it) => {
                 let known = format!(
                     "Newer changes recovered from the history database: {} finished, {} new and \
@@ -123,30 +137,58 @@ impl RestoreArgs {
                 );
                 (known, "the same")
             }
-            None => {
-                let known = "No history database was read (--history), so newer changes are lost: \
-                             tasks that finished since then run again, and access tokens revoked \
-                             since then are valid again.";
-                (known.to_owned(), "an empty")
-            }
+            None => ("No history database was read (--history).".to_owned(), "an empty"),
         };
         out::note(&format!(
             "{} is now the data directory of node {node}, the only node of a new, paused cluster.\n\
              {known}\n\
-             The cluster's time continues from {}, taken from this machine's clock. If that time \
-             is wrong, correct the clock and restore again.\n\n\
+             The cluster's time continues from {restored_at}, taken from this machine's clock. If \
+             that time is wrong, correct the clock and restore again.\n\n\
+             {}\n\
              Next steps:\n  \
              1. Permanently shut down all nodes of the old cluster, or tasks will run twice.\n  \
              2. Start this node with its usual options and {database} history database.\n  \
              3. Start the other nodes with empty data directories so that they join.\n  \
-             4. Review the tasks with `dtask task list`, then run `dtask cluster resume`.\n  \
-             5. Take a new backup.",
+             4. Repeat the changes that were made after the recovery point: revoke tokens, cancel \
+             tasks that have already run, delete schedules, and submit lost tasks.\n  \
+             5. Review the tasks with `dtask task list`, then run `dtask cluster resume`.\n  \
+             6. Take a new backup.\n\n\
+             This report is saved in {}.",
             self.data.display(),
-            now(),
+            describe_loss(&done),
+            self.data.join(REPORT_FILE).display(),
         ));
-        for warning in reconciled.iter().flat_map(|it| &it.warnings) {
+        for warning in warnings {
             out::note(&format!("check before resuming: {warning}"));
         }
-        Ok(())
+        out.show(&done, |_| String::new())
     }
+}
+
+/// The recovery point, and what it means for later changes.
+fn describe_loss(done: &Restored) -> String {
+    let Restored { backup_at, recovery_point, history, valid_tokens, .. } = done;
+    let source = match history {
+        None => "the time of the restored data",
+        Some(_) if recovery_point == backup_at => {
+            "the time of the restored data, because the history database is not known to be newer"
+        }
+        Some(_) => "the time of the newest change in the history database, which may have lagged",
+    };
+    let mut text = format!(
+        "warning: the recovery point is {recovery_point}, {source}. If the old cluster ran after \
+         that time, its later changes are lost:\n  \
+         - Tasks that it accepted are gone.\n  \
+         - Work that it finished or cancelled runs again.\n  \
+         - Schedules that it deleted are back, and edits and pauses are undone.\n  \
+         - Access tokens that it revoked are valid again, even while the cluster is paused.\n"
+    );
+    if !valid_tokens.is_empty() {
+        text += "These access tokens are valid. Once the node runs, revoke any that must not be:\n";
+    }
+    for name in valid_tokens {
+        let end_of_options = if name.starts_with('-') { "-- " } else { "" };
+        text += &format!("  dtask token revoke {end_of_options}{}\n", shell_quote(name));
+    }
+    text
 }

@@ -200,8 +200,8 @@ impl ClusterCommand {
             Self::Backup { file, data: None } => backup::back_up_cluster(client, file).await,
             Self::Backup { file, data: Some(data) } => backup::back_up_directory(data, file),
             Self::Verify { file } => backup::verify(file),
-            Self::Restore { file, target } => target.restore(client.config(), file).await,
-            Self::Recover { lost, target } => target.recover(client.config(), lost).await,
+            Self::Restore { file, target } => target.restore(client.config(), file, out).await,
+            Self::Recover { lost, target } => target.recover(client.config(), lost, out).await,
             Self::Remove { id } => {
                 let request = v1::RemoveNodeRequest { id: *id };
                 let removed = client.call_with_wait(

@@ -34,6 +34,8 @@ mod probe;
 mod replace;
 #[cfg(not(madsim))]
 pub mod restore;
+#[cfg(not(madsim))]
+pub mod restore_report;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtask_client::ClientConfig;
 use dtask_core::consensus::SnapshotMeta;
 use dtask_core::id::{ClusterId, NodeId};
-use dtask_core::state::{ReconcileReport, State, UncommittedTail};
+use dtask_core::state::{State, UncommittedTail};
 use dtask_core::time::Timestamp;
 use dtask_history::restore_source::SurvivingHistory;
 use dtask_proto::v1;
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::backup::{self, Backup};
 use super::probe::{PROBE_TIMEOUT, probe};
+use super::restore_report::{RecoveryPoint, Restored};
 use super::{HistoryChoice, auth};
 use crate::storage;
 
@@ -24,15 +25,6 @@ use crate::storage;
 const RECOVERY_BACKUP: &str = "before-recovery.dtask";
 /// How long a history database must see no writes before it is taken over.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
-
-/// The result of a restore or recovery.
-#[derive(Debug)]
-pub struct Restored {
-    /// The id of the new cluster's only node.
-    pub node: NodeId,
-    /// The changes that were taken from history, if a database was given.
-    pub reconciled: Option<ReconcileReport>,
-}
 
 /// Turns the empty directory `data` into the only node of a new cluster with a backup's state.
 pub async fn restore(
@@ -117,8 +109,8 @@ pub async fn recover(
 }
 
 /// Writes the new cluster's data directory. The database is taken over last, and no node can start
-/// before that, so a failure leaves the database unchanged. If there is a `tail`, the backup was
-/// taken from `data` itself.
+/// before the restore is recorded there, so a failed restore can be repeated. If there is a `tail`,
+/// the backup was taken from `data` itself.
 async fn create_cluster(
     client: &ClientConfig,
     Backup { head, mut state }: Backup,
@@ -129,7 +121,7 @@ async fn create_cluster(
 ) -> Result<Restored, String> {
     let wrong = |error: Box<dyn std::error::Error>| format!("--history: {error}");
     let was_secured = !state.grants().is_empty();
-    let note = format!("restored from a backup of {}", state.at());
+    let mut point = RecoveryPoint { backup_at: state.at(), at: state.at() };
     let survivor = match history {
         HistoryChoice::Unspecified if state.history_epoch() != 0 => {
             return Err(
@@ -157,12 +149,16 @@ async fn create_cluster(
                 && survivor.contradicts(tail, &state).await.map_err(wrong)?
             {
                 state = backup::read_committed(data)?.1.state;
+                point.backup_at = state.at();
             }
             let recall = survivor.reconcile(seen, state, now).await.map_err(wrong)?;
-            let (whole, told) = recall.finish(&note).map_err(|error| wrong(error.into()))?;
-            (state, reconciled, read) = (whole, Some(told), Some((survivor, seen)));
+            point.at = recall.recovery_point();
+            let (whole, told) =
+                recall.finish(&point.note()).map_err(|error| wrong(error.into()))?;
+            read = Some((survivor, seen, told.gap));
+            (state, reconciled) = (whole, Some(told));
         }
-        None => state.restore(now, &note).map_err(|error| error.to_string())?,
+        None => state.restore(now, &point.note()).map_err(|error| error.to_string())?,
     }
     let node = head.meta.next_node_id();
     let before = SnapshotMeta { index: state.applied_index(), ..head.meta };
@@ -173,12 +169,15 @@ async fn create_cluster(
         let mark = data.join(auth::SECURED_MARKER);
         std::fs::write(&mark, "").map_err(|error| format!("{}: {error}", mark.display()))?;
     }
-    if let Some((mut survivor, seen)) = read {
+    let report = point.report(node, &state, reconciled);
+    report.save(data)?;
+    if let Some((mut survivor, seen, gap)) = read {
         tokio::time::sleep(QUIET_PERIOD).await;
         survivor.transfer(seen, half.cluster).await.map_err(wrong)?;
+        survivor.record_restore(gap, now, &point.note()).await.map_err(wrong)?;
     }
     half.finish().map_err(|error| error.to_string())?;
-    Ok(Restored { node, reconciled })
+    Ok(report)
 }
 
 /// The nodes of `cluster` that still respond at the members' addresses. Fails if a process listens

@@ -7,11 +7,11 @@ use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::member::LEVEL_2;
 use dtask_core::state::outbox::AttemptRow;
-use dtask_core::state::view::{AttemptView, RunView, TaskStatus, TaskView};
+use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, QueueView, State};
 use dtask_core::time::Timestamp;
 
-use super::{Source, tasks};
+use super::{KnownAttempt, Source, tasks};
 use crate::check::{Verdict, hold};
 use crate::world::history::HistoryDb;
 
@@ -29,14 +29,19 @@ macro_rules! same {
         );
     )+};
 }
+pub(super) use same;
 
 /// The inputs and the result of one restore.
 pub(super) struct Comparison<'a> {
     pub(super) backup: &'a State,
+    /// The newest committed state of the old cluster, which the restore does not see.
+    pub(super) lost: &'a State,
     pub(super) history: &'a HistoryDb,
     pub(super) restored: &'a State,
     /// The restore's warnings to the operator.
     pub(super) warnings: &'a [String],
+    /// The attempts in `history`, by task serial and run.
+    pub(super) attempts: &'a BTreeMap<(u64, RunNumber), Vec<KnownAttempt>>,
     /// The attempts that are open according to `history`.
     pub(super) open_rows: Vec<&'a AttemptRow>,
 }
@@ -59,7 +64,8 @@ impl Comparison<'_> {
             at,
             status,
             wait,
-            last_run,
+            // Compared by `runs`.
+            last_run: _,
             runs_count,
             last_success_at,
             last_failure_at,
@@ -85,34 +91,40 @@ impl Comparison<'_> {
             same!(id, view, trace, edited_at);
         }
 
+        self.no_run_is_lost(known, task)?;
         // The restore advances time and resolves dependencies, which can finish a run that has
-        // conditions. It also stops a run that it cannot continue, and then warns.
+        // conditions.
         let (runs, now) = (restored.run_views(task), Some(restored.at()));
-        let has_finished = runs.iter().any(|run| run.finished_at == now)
-            || [view.last_success_at, view.last_failure_at].contains(&now)
-            || self
-                .unfinished_runs(known, last_run.as_ref(), source)
-                .filter(|run| runs.iter().all(|it| it.run != run.run))
-                .any(|run| self.is_finished_by_restore(*serial, run.run));
-        let is_warned = self.warnings.iter().any(|line| line.starts_with(&format!("task {id}:")));
-        // A schedule without a next fire time ends if history lacks the rows of its unfinished runs.
-        let has_no_work = source == Source::History
-            && view.finished_at == now
-            && (recurrence.is_some() && next_run_at.is_none() && paused.is_none())
-            && self.unfinished_runs(known, last_run.as_ref(), source).next().is_none();
-        if is_warned || has_no_work || has_finished && may_have_conditions(known) {
+        let ended: Vec<_> = self
+            .unfinished_runs(known, source)
+            .filter(|run| restored.live_run(task, run.run).is_none())
+            .filter_map(|run| self.end_by_restore(*serial, run.run))
+            .collect();
+        let has_finished = runs.iter().chain(&ended).any(|run| run.finished_at == now)
+            || [view.last_success_at, view.last_failure_at].contains(&now);
+        if has_finished && may_have_conditions(known) {
             return Ok(());
         }
+        self.runs(known, source, task)?;
         same!(id, view, last_success_at, last_failure_at, consecutive_failures);
-        same!(id, view, finished_at, paused);
         if is_stored {
             same!(id, view, streak_start);
         }
-        // The status depends on earlier runs, whose rows may be behind the task's or lost in a gap.
-        if source == Source::Backup || *runs_count <= 1 {
-            let restored = view.status;
-            hold!("S45", is_same_phase(restored, *status), "{id} is {restored:?}, not {status:?}");
+        // A task that has no fire time left ends with the last run that can be continued.
+        if view.finished_at == now && finished_at.is_none() {
+            let would_fire = recurrence.is_some() && next_run_at.is_some();
+            hold!("S45", self.is_warned(id) && !would_fire, "the restore finishes {id}");
+            return Ok(());
         }
+        same!(id, view, finished_at);
+        let is_held = self.is_held(id);
+        if paused.is_some() || !is_held {
+            same!(id, view, paused);
+        }
+        let has_dropped_run = ended.iter().any(|run| self.names_run(id, run.run));
+        let fits = is_same_phase(view.status, *status)
+            || view.status != TaskStatus::Running && (is_held || has_dropped_run);
+        hold!("S45", fits, "{id} is restored as {:?} instead of {status:?}", view.status);
 
         // A view hides the fire time of a paused task or cluster.
         let old = backup.find(id).filter(|old| old.serial == task.serial);
@@ -120,12 +132,17 @@ impl Comparison<'_> {
         let expected = match source {
             Source::Backup => {
                 // History has no column for a backfill's progress.
-                same!(id, view, backfill);
+                if !is_held || view.backfill.is_some() {
+                    same!(id, view, backfill);
+                }
                 old.and_then(|old| backup.due_time(old, Timestamp::MAX))
             }
-            Source::History => next_run_at.filter(|_| recurrence.is_some()).or(next_fire),
+            Source::History => next_run_at.filter(|_| recurrence.is_some()),
         };
-        hold!("S45", next_fire == expected, "{id} fires at {next_fire:?}, not at {expected:?}");
+        // The row of a paused task has no fire time, and a period can count from the end of a run.
+        let is_computed = source == Source::History && view.paused.is_some() || !ended.is_empty();
+        let fits = next_fire == expected || expected.is_none() && is_computed;
+        hold!("S45", fits, "{id} fires at {next_fire:?}, not at {expected:?}");
         let until = wait.as_ref().and_then(|wait| wait.until).filter(|at| *at > restored.at());
         // A ready run's time is that of its queue's rate limit.
         if until.is_some() && recurrence.is_none() && *status == TaskStatus::Waiting {
@@ -133,21 +150,6 @@ impl Comparison<'_> {
             hold!("S45", restored == until, "{id} waits until {restored:?}, not {until:?}");
         }
 
-        let may_expire = may_have_conditions(known);
-        for known in self.unfinished_runs(known, last_run.as_ref(), source) {
-            let run = runs.iter().find(|run| run.run == known.run);
-            if run.is_none() && may_expire && self.is_finished_by_restore(*serial, known.run) {
-                continue;
-            }
-            hold!("S45", run.is_some(), "{id} has lost its unfinished run {known:?}");
-            run.map_or(Ok(()), |run| same_run(id, &known, run))?;
-            let inputs = old.and_then(|old| backup.run_input(old, known.run));
-            // An update may have moved the task to a type or queue that the payload is not for.
-            if inputs.is_some() && old.is_some_and(|old| backup.revision_of(old) == *revision) {
-                let restored = restored.run_input(task, known.run);
-                hold!("S45", restored == inputs, "{id} has inputs {restored:?}, not {inputs:?}");
-            }
-        }
         let attempts = restored.attempt_briefs(task, |_| false);
         let open: Vec<AttemptView> = match (source, old) {
             (Source::Backup, Some(old)) => backup.attempt_briefs(old, |_| false),
@@ -167,40 +169,52 @@ impl Comparison<'_> {
             // A backup from before the upgrade is restored at level 1, which has no such field.
             let ready_at = open.ready_at.filter(|_| restored.level() >= LEVEL_2);
             let open = AttemptView { ready_at, ..open.clone() };
-            attempt.map_or(Ok(()), |it| same_attempt(known, &open, it))?;
+            // A deadline may have expired, and the restore stops a run that it cannot continue.
+            let may_stop = may_have_conditions(known) || self.names_run(id, open.run);
+            attempt.map_or(Ok(()), |it| same_attempt(id, &open, it, may_stop))?;
         }
         Ok(())
     }
 
-    /// Whether the restored history backlog shows that the restore finished this run. The task's
-    /// view does not show the end of a backfill run, unless that is its latest run.
-    fn is_finished_by_restore(&self, serial: u64, run: RunNumber) -> bool {
-        let batch = |after| self.restored.history_batch(after, limits::HISTORY_BATCH_CHANGES_MAX);
-        std::iter::successors(batch(self.restored.stored()), |last| batch(last.through))
-            .flat_map(|batch| batch.runs)
-            .filter(|row| (row.incarnation, row.view.run) == (serial, run))
-            .any(|row| row.view.finished_at == Some(self.restored.at()))
+    fn warnings_of(&self, id: &str) -> impl Iterator<Item = &str> {
+        let prefix = format!("task {id}: ");
+        self.warnings.iter().filter_map(move |line| line.strip_prefix(&prefix))
     }
 
-    fn unfinished_runs(
-        &self,
-        task: &TaskView,
-        last_run: Option<&RunView>,
-        source: Source,
-    ) -> impl Iterator<Item = RunView> {
-        let runs: Vec<RunView> = match source {
-            Source::Backup => {
-                self.backup.find(&task.id).map(|it| self.backup.run_views(it)).unwrap_or_default()
-            }
-            Source::History => {
-                let rows = self.history.runs_of(&task.id, task.serial);
-                let newer = rows.filter(|row| row.number > self.backup.changes());
-                // A task's row is never older than those of its runs, so it comes last and wins.
-                newer.map(|row| &row.view).chain(last_run).cloned().collect()
-            }
-        };
-        let newest: BTreeMap<_, _> = runs.into_iter().map(|run| (run.run, run)).collect();
-        newest.into_values().filter(|run| !run.status.is_terminal())
+    pub(super) fn is_warned(&self, id: &str) -> bool {
+        self.warnings_of(id).next().is_some()
+    }
+
+    /// Whether a warning is about this run alone.
+    pub(super) fn names_run(&self, id: &str, run: RunNumber) -> bool {
+        self.warnings_of(id).any(|what| what.starts_with(&format!("run {run} ")))
+    }
+
+    /// Whether the task is paused, and the restore says that it has to be.
+    pub(super) fn is_held(&self, id: &str) -> bool {
+        let view = self.restored.find(id).and_then(|task| self.restored.task_brief(task));
+        view.is_some_and(|it| it.paused.is_some())
+            && self.warnings_of(id).any(|what| what.starts_with("paused by a restore"))
+    }
+
+    /// A finished task whose row was deleted does not run again: it is paused, or being stopped.
+    pub(super) fn swept_tasks(&self) -> Verdict {
+        for id in self.history.swept() {
+            let Some(task) = self.restored.find(id) else { continue };
+            let runs = self.restored.run_views(task);
+            let open = self.restored.attempt_briefs(task, |_| false);
+            let stops = |run| open.iter().any(|it| it.run == run && it.stop_requested);
+            let has_ended = self.restored.due_time(task, Timestamp::MAX).is_none()
+                && runs.iter().all(|run| run.status.is_terminal() || stops(run.run));
+            // A workflow that the restore advances creates its steps again.
+            let is_new = self.backup.find(id) != Some(task);
+            hold!(
+                "S45",
+                self.is_held(id) || has_ended || is_new,
+                "{id} has no row, and runs again"
+            );
+        }
+        Ok(())
     }
 
     /// S33, S38: an attempt that is still open has the payload and checkpoint of the backup.
@@ -308,36 +322,17 @@ impl Comparison<'_> {
 
 /// Whether a deadline or a dependency can apply to a run of the task: its own, that of an earlier
 /// revision, or that of the workflow of which it is a step.
-fn may_have_conditions(task: &TaskView) -> bool {
+pub(super) fn may_have_conditions(task: &TaskView) -> bool {
     !task.profile.is_plain() || task.revision > 1 || task.id.contains('~')
 }
 
 /// Waiting and ready are one phase here, because time passes and runs are queued again.
-fn is_same_phase(one: TaskStatus, other: TaskStatus) -> bool {
+pub(super) fn is_same_phase(one: TaskStatus, other: TaskStatus) -> bool {
     let is_pending = |status| matches!(status, TaskStatus::Waiting | TaskStatus::Ready);
     one == other || is_pending(one) && is_pending(other)
 }
 
-fn same_run(id: &str, known: &RunView, restored: &RunView) -> Verdict {
-    let RunView {
-        run,
-        cause,
-        scheduled_for,
-        status,
-        reason,
-        attempts,
-        retry_of,
-        // These two belong to the latest attempt, which `same_attempt` compares if it is open.
-        token: _,
-        started_at: _,
-        finished_at,
-    } = known;
-    same!(id, restored, run, cause, scheduled_for, reason, attempts, retry_of, finished_at);
-    hold!("S45", is_same_phase(restored.status, *status), "{id} has {restored:?} for {known:?}");
-    Ok(())
-}
-
-fn same_attempt(task: &TaskView, known: &AttemptView, restored: &AttemptView) -> Verdict {
+fn same_attempt(id: &str, known: &AttemptView, restored: &AttemptView, may_stop: bool) -> Verdict {
     let AttemptView {
         token,
         run,
@@ -356,14 +351,8 @@ fn same_attempt(task: &TaskView, known: &AttemptView, restored: &AttemptView) ->
         started_at: _,
         finished_at: _,
     } = known;
-    let id = &task.id;
-    same!(id, restored, token, run, attempt, outcome, scheduled_for, ready_at, opened_at);
-    // A run is restored with its task's newest spec. If that is a workflow, it has no worker.
-    if !task.profile.has_steps() {
-        same!(id, restored, worker);
-    }
-    // A deadline may have expired during the restore.
-    if *stop_requested || !may_have_conditions(task) {
+    same!(id, restored, token, run, attempt, worker, outcome, scheduled_for, ready_at, opened_at);
+    if *stop_requested || !may_stop {
         same!(id, restored, stop_requested);
     }
     Ok(())

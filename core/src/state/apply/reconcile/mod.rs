@@ -3,9 +3,12 @@
 //!
 //! A task whose row is newer than the backup is removed (`evict`) and, unless the row shows it as
 //! finished, rebuilt from the row (`recreate`). Nothing is replayed, and no finished task is
-//! written to history again.
+//! written to history again. A task is paused with a warning if its rows leave open whether some
+//! work is done (`earlier_runs`, `missing_rows`).
 
+mod earlier_runs;
 mod evict;
+mod missing_rows;
 mod plan;
 mod recreate;
 mod relink;
@@ -18,17 +21,16 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::evict::OwnedRows;
-use self::plan::TaskPlan;
+use self::plan::{TaskPlan, TaskRows};
 use self::relink::DependencyLinks;
 pub use self::tail::UncommittedTail;
-use crate::id::RunNumber;
+use crate::id::{RecordRef, RunNumber, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::KEEP_FOREVER;
 use crate::state::outbox::{AttemptRow, ChangeRef, HistoryOutbox, RunRow, TaskRow};
 use crate::state::view::TaskView;
 use crate::state::{AuditAction, Changes, RestoreError, State};
-use crate::stored_text;
 use crate::time::Timestamp;
 
 /// An upper limit for numbers that users see. Twice this value still fits in a JSON number, and an
@@ -36,6 +38,9 @@ use crate::time::Timestamp;
 const NUMBER_MAX: u64 = 1 << 52;
 /// How far a row's change number may be ahead of the cursor. No history backlog is this long.
 const AHEAD_MAX: u64 = 1 << 26;
+/// How many fencing tokens a deposed leader's uncommitted entries may have used. Its successor
+/// issued the same ones.
+const TAIL_TOKENS_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryPosition {
@@ -58,13 +63,20 @@ pub struct ReconcileReport {
     pub changed: u64,
     /// Cases that the rows cannot settle and that an operator should check, one line each.
     pub warnings: Vec<String>,
+    /// A change number that no row has. It stands for the lost changes in `dtask_gaps`.
+    pub gap: u64,
 }
 
 /// Updates the state of a backup with history rows, one row at a time.
 #[derive(Debug)]
 pub struct Reconciler {
     state: State,
-    backup_at: Timestamp,
+    /// The time of the newest change that is known to be restored.
+    recovery_point: Timestamp,
+    /// The last change number that the database holds.
+    through: u64,
+    /// No attempt that started after the backup has a lower fencing token.
+    first_token: Token,
     /// The newest change number in the backup.
     after: u64,
     /// The newer of the backup's change number and the database's cursor.
@@ -75,8 +87,13 @@ pub struct Reconciler {
     links: DependencyLinks,
     /// Keyed by serial, so that tasks are queued in their original order.
     plans: BTreeMap<u64, TaskPlan>,
-    /// The settings changed after the backup, so its default retention must delete nothing.
-    drops_retention: bool,
+    /// The tasks of the backup whose rows are still to be looked for, and those that have none.
+    expected: Vec<RecordRef>,
+    missing: Vec<RecordRef>,
+    /// The tasks whose backfill was started or stopped after the backup.
+    backfilled: BTreeSet<Box<str>>,
+    /// The settings changed after the backup, so the default retention since then is unknown.
+    settings_changed: bool,
     report: ReconcileReport,
 }
 
@@ -91,7 +108,9 @@ impl Reconciler {
         if (position.epoch / 2).max(position.through).max(position.token) >= NUMBER_MAX {
             return Err(RestoreError::Row("dtask_cursor".into(), "a number is too large".into()));
         }
-        let (after, stored, backup_at) = (state.changes(), state.stored(), state.at());
+        let (after, stored, recovery_point) = (state.changes(), state.stored(), state.at());
+        let first_token = Token(state.meta.next_token.saturating_sub(TAIL_TOKENS_MAX));
+        let expected = state.tasks_stored_by(position.through);
         state.advance_counters(now)?;
         state.meta.next_token = state.meta.next_token.max(position.token + 1);
         state.meta.epoch = position.epoch;
@@ -114,9 +133,14 @@ impl Reconciler {
             (OwnedRows::of(&state), BTreeMap::new(), ReconcileReport::default());
         Ok(Self {
             links: DependencyLinks::of(&state),
-            drops_retention: false,
+            expected,
+            missing: Vec::new(),
+            backfilled: BTreeSet::new(),
+            settings_changed: false,
             state,
-            backup_at,
+            recovery_point,
+            through: position.through,
+            first_token,
             after,
             base_change,
             newest: base_change,
@@ -131,7 +155,18 @@ impl Reconciler {
         self.after
     }
 
-    /// The first run whose run and attempt rows [`Self::add_task`] needs, if any.
+    /// The time after which changes are lost: that of the backup, or of the newest change added so
+    /// far. Rows ahead of the cursor do not count, because changes before them are missing.
+    pub const fn recovery_point(&self) -> Timestamp {
+        self.recovery_point
+    }
+
+    /// No attempt that started after the backup has a lower fencing token.
+    pub const fn first_token(&self) -> Token {
+        self.first_token
+    }
+
+    /// The first run whose row [`Self::add_task`] needs, if any.
     pub fn first_run(&self, view: &TaskView) -> Option<RunNumber> {
         let begun = view.last_run.as_ref().is_some_and(|run| run.attempts > 0);
         if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
@@ -140,6 +175,13 @@ impl Reconciler {
         let schedule = self.state.same_task(view).and_then(|slot| self.state.schedules.get(slot));
         let first = schedule.map(|it| it.live.keys().next().map_or(it.runs, |first| *first));
         Some(RunNumber(first.unwrap_or(1)))
+    }
+
+    /// The runs whose attempts [`Self::add_task`] needs, each with its known number of attempts. A
+    /// run other than the latest can have more, from [`Self::first_token`] on.
+    pub fn unfinished_runs(&self, view: &TaskView, runs: &[RunRow]) -> Vec<(RunNumber, u16)> {
+        let known = self.known_runs(view, runs).into_values();
+        known.filter(|run| !run.status.is_terminal()).map(|run| (run.run, run.attempts)).collect()
     }
 
     /// Adds a row of `tasks` with its runs and attempts. Call it once for each id. Fails if the row
@@ -163,6 +205,12 @@ impl Reconciler {
         self.newest = self.newest.max(row.number);
         self.state.meta.next_serial = self.state.meta.next_serial.max(serial + 1);
         self.links.note(&row.view);
+        let runs_at = runs.iter().map(|it| (it.number, it.view.finished_at.or(it.view.started_at)));
+        for (number, at) in runs_at.chain([(row.number, Some(row.view.updated_at))]) {
+            if number <= self.through {
+                self.recovery_point = self.recovery_point.max(at.unwrap_or_default());
+            }
+        }
         if row.view.status.is_terminal() {
             self.report.finished += 1;
             if Bug::RestoreRerunsFinishedTask.is_on() && held.is_some() {
@@ -174,13 +222,7 @@ impl Reconciler {
                 self.state.record_finished_id(&row).map_err(|reason| invalid_row(&id, reason))?;
             }
         } else {
-            let plan = TaskPlan::of(
-                &self.state,
-                row,
-                (runs, self.after),
-                attempts,
-                &mut self.report.warnings,
-            );
+            let plan = self.plan(TaskRows { row, runs, attempts });
             let plan = plan.map_err(|reason| invalid_row(&id, reason))?;
             self.report.changed += u64::from(known == Some(serial));
             self.report.accepted += u64::from(known != Some(serial));
@@ -193,44 +235,35 @@ impl Reconciler {
     }
 
     /// After all newer rows are added, returns the ids to pass to [`Self::add_lookup`], however old
-    /// their rows are. Unfinished runs depend on them, or retention may have deleted their rows.
+    /// their rows are. Unfinished runs depend on them.
     pub fn wanted(&self) -> BTreeSet<Box<str>> {
         let state = &self.state;
         let held = (0..state.slab.end()).filter_map(|slot| {
             let task = state.slab.get(slot).filter(|it| !it.is_done())?.reference(slot);
             state.profile_of(task).filter(|it| !it.is_plain()).and_then(|_| state.task_brief(task))
         });
-        let mut wanted = BTreeSet::new();
-        for task in held {
-            wanted.extend(self.links.awaited_by(&task));
-            wanted.extend(plan::may_have_expired(state, &task, self.backup_at).then_some(task.id));
-        }
+        let mut wanted: BTreeSet<_> = held.flat_map(|task| self.links.awaited_by(&task)).collect();
         wanted.extend(self.plans.values().flat_map(|plan| self.links.awaited_by(&plan.row.view)));
         wanted
     }
 
-    /// Adds the row of a wanted task with its latest execution id, or `None` if it has no row.
-    pub fn add_lookup(&mut self, id: &str, row: Option<&TaskView>) {
-        match (row, self.state.find(id)) {
-            (Some(row), None) => self.links.note(row),
-            // The row was deleted or never written, so it is unknown whether to run the task.
-            (None, Some(task)) => {
-                let view = self.state.task_brief(task);
-                let note = stored_text::RESTORED_WITHOUT_ROW;
-                if view
-                    .is_some_and(|view| plan::may_have_expired(&self.state, &view, self.backup_at))
-                    && self.state.pause(task, note, &mut Changes::default()).is_ok()
-                {
-                    self.state.promote_touched_keys();
-                    self.warn(format!("task {id}: {}", stored_text::display(note)));
-                }
-            }
-            (Some(_), Some(_)) | (None, None) => {}
+    /// Adds the row of a wanted task, with its latest execution id.
+    pub fn add_lookup(&mut self, row: &TaskView) {
+        if self.state.find(&row.id).is_none() {
+            self.links.note(row);
         }
     }
 
-    /// Replays an audit entry from after the backup. Call it in order, oldest first.
-    pub fn add_audit_entry(&mut self, verb: AuditAction, target: &str, detail: &str) {
+    /// Replays an audit entry from after the backup. Call it in order, oldest first, and before
+    /// [`Self::add_task`].
+    pub fn add_audit_entry(
+        &mut self,
+        at: Timestamp,
+        verb: AuditAction,
+        target: &str,
+        detail: &str,
+    ) {
+        self.recovery_point = self.recovery_point.max(at);
         let done = match verb {
             // Upholds S22: a restore does not revive a revoked token.
             AuditAction::RevokeToken => {
@@ -239,8 +272,12 @@ impl Reconciler {
             AuditAction::PauseQueue => self.state.set_queue_pause(target, Some(detail)).is_ok(),
             AuditAction::ResumeQueue => self.state.set_queue_pause(target, None).is_ok(),
             AuditAction::UpdateSettings => {
-                self.drops_retention = true;
+                self.settings_changed = true;
                 false
+            }
+            AuditAction::Backfill => {
+                self.backfilled.insert(target.into());
+                true
             }
             // The audit log has neither the token's hash nor the queue's limits.
             AuditAction::CreateToken | AuditAction::LimitQueue => false,
@@ -251,7 +288,6 @@ impl Reconciler {
             | AuditAction::Cancel
             | AuditAction::Trigger
             | AuditAction::Retry
-            | AuditAction::Backfill
             | AuditAction::Delete
             | AuditAction::PauseCluster => true,
             // The operator must repeat the choice to skip missed fire times.
@@ -286,12 +322,16 @@ impl Reconciler {
         while state.changes() < self.newest {
             state.outbox.push(ChangeRef::Superseded);
         }
+        self.report.gap = state.outbox.push(ChangeRef::Superseded);
         for plan in self.plans.into_values() {
             state.recreate(&plan).map_err(|reason| invalid_row(&plan.row.view.id, reason))?;
             state.promote_touched_keys();
         }
         state.relink(&self.links, &mut self.report.warnings);
-        if self.drops_retention && state.settings().is_some_and(|row| row.retention().is_some()) {
+        for task in self.missing {
+            state.hold_missing(task, &mut self.report.warnings);
+        }
+        if self.settings_changed && state.settings().is_some_and(|row| row.retention().is_some()) {
             state.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
             let doubt = "the settings changed after the backup, so its default retention is turned \
                          off; set it again with `dtask cluster settings --retain DURATION`";

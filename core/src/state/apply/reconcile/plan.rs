@@ -7,14 +7,28 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::Reconciler;
+use super::earlier_runs::SettledRuns;
+use crate::limits;
 use crate::spec::schedule::{FireTimes, ParsedRule};
 use crate::spec::{AttemptOutcome, Recurrence};
 use crate::state::State;
+use crate::state::apply::admit::is_manual_cause;
 use crate::state::outbox::{AttemptRow, RunRow, TaskRow};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView};
 use crate::stored_text;
 use crate::time::Timestamp;
+
+/// The reason of a run that may have finished, if a pause cannot hold it or it must not repeat.
+const MAY_HAVE_FINISHED: &str = "skipped by a restore because the run may have finished already";
+
+/// A row of `tasks`, with the rows of its runs and attempts.
+pub(super) struct TaskRows<'a> {
+    pub(super) row: TaskRow,
+    pub(super) runs: &'a [RunRow],
+    pub(super) attempts: &'a [AttemptRow],
+}
 
 /// The description of an unfinished task to recreate.
 #[derive(Debug)]
@@ -24,6 +38,8 @@ pub(super) struct TaskPlan {
     pub(super) schedule: Option<Box<RunSeries>>,
     /// The unfinished runs, in the order in which they must be admitted.
     pub(super) runs: Vec<UnfinishedRun>,
+    /// The runs that have finished although their rows do not show it. History gets their end.
+    pub(super) finished: Vec<UnfinishedRun>,
 }
 
 #[derive(Debug)]
@@ -37,8 +53,10 @@ pub(super) struct UnfinishedRun {
     pub(super) concurrent: bool,
     /// The payload that replaces the task's.
     pub(super) payload: Option<Box<[u8]>>,
-    /// The run must not start: its payload is unknown, or was meant for another type or queue.
-    pub(super) is_unrunnable: bool,
+    /// The running attempt is a workflow's, which has no worker.
+    pub(super) has_steps: bool,
+    /// Why the run must not start, if it must not.
+    pub(super) skip: Option<&'static str>,
     /// The payload that a manual run has on record for a later retry.
     pub(super) recorded: Option<Box<[u8]>>,
 }
@@ -48,97 +66,153 @@ pub(super) const fn has_runs(view: &TaskView) -> bool {
     view.recurrence.is_some() || view.runs_count > 1
 }
 
-/// Whether retention may have deleted the task's history from time `then`.
-pub(super) fn may_have_expired(state: &State, task: &TaskView, then: Timestamp) -> bool {
-    let age = state.at().since(then).as_millis();
-    state.retain_ms_of(task.profile.conditions()).is_some_and(|retain| u128::from(retain) <= age)
-}
-
-impl TaskPlan {
-    pub(super) fn of(
-        state: &State,
-        mut row: TaskRow,
-        (rows, after): (&[RunRow], u64),
-        attempts: &[AttemptRow],
-        warnings: &mut Vec<String>,
-    ) -> Result<Self, &'static str> {
-        let view = &row.view;
-        let task = state.same_task(view);
-        let before = task.and_then(|slot| state.schedules.get(slot));
-        // Later sources override earlier ones. A task's row is never older than its runs' rows.
+impl Reconciler {
+    /// The newest version of each run that was unfinished in the backup or has changed since.
+    pub(super) fn known_runs(&self, view: &TaskView, rows: &[RunRow]) -> BTreeMap<u32, RunView> {
+        let before = self.series_in_backup(view);
         let held = before.iter().flat_map(|it| it.live.values());
-        let is_expired = |run: &RunView| {
-            run.run.0 < view.runs_count
-                && may_have_expired(state, view, run.scheduled_for)
-                && rows.iter().all(|row| row.view.run != run.run)
-        };
-        let (expired, held): (Vec<_>, Vec<_>) =
-            held.filter_map(|&slot| state.run_view(slot)).partition(is_expired);
+        let held = held.filter_map(|&slot| self.state.run_view(slot));
         // Upholds S45: a deposed leader's uncommitted entries may have reused a change number. So a
         // row with any number counts if its run has finished or is unknown to the backup.
         let is_newer = |run: &&RunRow| {
-            run.number > after
+            run.number > self.after
                 || run.view.status.is_terminal()
                 || before.is_some_and(|it| run.view.run.0 > it.runs)
         };
-        let newer = rows.iter().filter(is_newer);
-        let all =
-            held.into_iter().chain(newer.map(|run| run.view.clone())).chain(view.last_run.clone());
-        let all: BTreeMap<u32, RunView> = all.map(|run| (run.run.0, run)).collect();
-        let unfinished = all.values().filter(|run| !run.status.is_terminal());
-        let mut runs: Vec<UnfinishedRun> =
-            unfinished.map(|it| UnfinishedRun::of(state, view, it, attempts)).collect();
-        runs.sort_by_key(|it| (it.view.attempts == 0, it.view.status != TaskStatus::Ready));
-        let mut doubt = |what: &str| warnings.push(format!("task {}: {what}", view.id));
-        for run in expired {
-            doubt(&format!(
-                "run {} is no longer in the history database because `retain` expired; it is \
-                 treated as finished",
-                run.run
-            ));
+        let newer = rows.iter().filter(is_newer).map(|run| run.view.clone());
+        // Later sources override earlier ones. A task's row is never older than its runs' rows.
+        held.chain(newer).chain(view.last_run.clone()).map(|run| (run.run.0, run)).collect()
+    }
+
+    fn series_in_backup(&self, view: &TaskView) -> Option<&RunSeries> {
+        self.state.schedules.get(self.state.same_task(view)?)
+    }
+
+    /// Plans an unfinished task, and reports what the operator must check.
+    pub(super) fn plan(&mut self, rows: TaskRows<'_>) -> Result<TaskPlan, &'static str> {
+        let mut warnings = Vec::new();
+        let plan = self.plan_with_warnings(rows, &mut warnings)?;
+        let id = &plan.row.view.id;
+        self.report.warnings.extend(warnings.iter().map(|what| format!("task {id}: {what}")));
+        Ok(plan)
+    }
+
+    fn plan_with_warnings(
+        &self,
+        TaskRows { mut row, runs: rows, attempts }: TaskRows<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<TaskPlan, &'static str> {
+        let (state, view) = (&self.state, &row.view);
+        let (before, all) = (self.series_in_backup(view), self.known_runs(view, rows));
+        let old = rows.iter().filter(|run| run.number <= self.after).map(|run| run.view.run.0);
+        let first_new = before.map(|it| it.runs).or(old.max()).unwrap_or(0).saturating_add(1);
+        let SettledRuns { unfinished, finished, in_doubt, doubts } =
+            SettledRuns::of(view, (&all, first_new), rows, attempts);
+        let plan_run = |run: &RunView| UnfinishedRun::of(state, view, run, attempts);
+        let finished = finished.iter().map(plan_run).collect();
+        let mut runs: Vec<UnfinishedRun> = unfinished.iter().map(plan_run).collect();
+        for run in runs.iter_mut().filter(|run| in_doubt.contains(&run.view.run)) {
+            if is_manual_cause(run.view.cause) || view.profile.conditions().at_most_once {
+                run.skip = Some(MAY_HAVE_FINISHED);
+            }
         }
-        runs.iter().filter_map(|run| run.warning(state, view)).for_each(|what| doubt(&what));
+        runs.sort_by_key(|it| (it.view.attempts == 0, it.view.status != TaskStatus::Ready));
+        warnings.extend(runs.iter().filter_map(|run| self.run_warning(run, view)));
         if !has_runs(view) {
-            let own = runs.len() == 1;
-            return if own {
-                Ok(Self { row, schedule: None, runs })
-            } else {
-                Err("the task has no run")
-            };
+            let plan =
+                (runs.len() == 1).then_some(TaskPlan { row, schedule: None, runs, finished });
+            return plan.ok_or("the task has no run");
         }
         let counts = view.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some());
         if counts && view.revision != before.map_or(1, |it| it.revision) {
-            doubt(
-                "it was updated after the backup, so earlier runs may count against max_runs; \
-                 check how many runs remain",
-            );
+            let what = "it was updated after the backup, so earlier runs may count against \
+                        max_runs; check how many runs remain";
+            warnings.push(what.into());
         }
         if before.is_some_and(|it| it.backfill.is_some())
+            || self.backfilled.contains(&view.id)
             || runs.iter().any(|run| run.view.cause == RunCause::Backfill)
         {
-            doubt("a backfill was in progress; start it again for the fire times that have no run");
+            let what = "a backfill may have been in progress; start it again for the fire times \
+                        that have no run";
+            warnings.push(what.into());
         }
-        let schedule = schedule(view, before, &all)?;
-        // The row of a paused task does not show a fire time that was overdue at the pause.
-        let has_ended = view.recurrence.is_some() && schedule.next_run_at.is_none();
-        if has_ended && view.paused.is_some() && runs.is_empty() && !row.deleted {
-            doubt(
-                "it was paused after its last fire time, so it has finished; fire times that were \
-                 overdue at the pause do not run",
-            );
+        let schedule = schedule(view, before, &all, &runs)?;
+        let has_ended = schedule.next_run_at.is_none() && runs.is_empty();
+        let note = match (row.deleted, has_ended) {
+            (true, _) => None,
+            (false, true) => {
+                warnings.extend(doubts);
+                warnings.push(end_warning(view).into());
+                None
+            }
+            (false, false) if !doubts.is_empty() => Some(format!(
+                "paused by a restore; check its runs, cancel those that must not run, and resume \
+                 it: {}",
+                doubts.join("; ")
+            )),
+            (false, false) => None,
+        };
+        let is_cancelled = !row.deleted && may_be_cancelled(view, &schedule, &runs);
+        let cancelled = is_cancelled.then(|| stored_text::RESTORED_MAYBE_CANCELLED.into());
+        for note in [cancelled, note].into_iter().flatten() {
+            warnings.push(stored_text::display(&note).into());
+            let note = note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)].into();
+            row.view.paused.get_or_insert(PauseView { since: state.at(), note });
         }
-        // The row looks the same whether the schedule was cancelled, or only its runs were
-        // cancelled while it had no next fire time.
-        let stops = |run: &UnfinishedRun| run.open.as_ref().is_some_and(|open| open.stop_requested);
-        let would_fire = view.next_run_at.is_none()
-            && (schedule.next_run_at.is_some() || schedule.awaits_run_end);
-        if would_fire && !row.deleted && !runs.is_empty() && runs.iter().all(stops) {
-            let note = stored_text::RESTORED_MAYBE_CANCELLED;
-            doubt(&stored_text::display(note));
-            row.view.paused = Some(PauseView { since: state.at(), note: note.into() });
-        }
-        Ok(Self { row, schedule: Some(Box::new(schedule)), runs })
+        Ok(TaskPlan { row, schedule: Some(Box::new(schedule)), runs, finished })
     }
+
+    /// A warning about a run, if its rows are ambiguous.
+    fn run_warning(&self, run: &UnfinishedRun, task: &TaskView) -> Option<String> {
+        let overdue = |open: &AttemptView| {
+            task.updated_at.since(open.opened_at).as_millis() >= task.profile.run_timeout_ms.into()
+        };
+        let what = match run.open.as_deref() {
+            _ if run.skip.is_some() => "cannot be continued; trigger or retry it if it must run",
+            Some(open) if open.stop_requested && overdue(open) => {
+                "was being stopped and is now cancelled; retry it if it was stopped by its \
+                 timeout"
+            }
+            Some(open) if run.has_steps && self.may_have_expired(task, open.opened_at) => {
+                "may be older than its `retain` period, so steps that are no longer in the \
+                 history database will run again"
+            }
+            Some(_) | None => return None,
+        };
+        Some(format!("run {} {what}", run.view.run))
+    }
+
+    /// Whether retention may have deleted the task's history from time `then`.
+    fn may_have_expired(&self, task: &TaskView, then: Timestamp) -> bool {
+        let (conditions, age) = (task.profile.conditions(), self.state.at().since(then));
+        let retain = self.state.retain_ms_of(conditions);
+        self.settings_changed && conditions.retain_ms.is_none()
+            || retain.is_some_and(|retain| u128::from(retain) <= age.as_millis())
+    }
+}
+
+/// The warning for an unfinished schedule that has neither a fire time nor a run left, and so
+/// cannot be paused.
+const fn end_warning(view: &TaskView) -> &'static str {
+    if view.paused.is_some() {
+        // The row of a paused task does not show a fire time that was overdue at the pause.
+        "it was paused after its last fire time, so it has finished; fire times that were overdue \
+         at the pause do not run"
+    } else {
+        "it has no fire time left and no run that is known to be unfinished, so it has finished; \
+         check its runs, and backfill the fire times that did not run"
+    }
+}
+
+/// Whether a schedule that would fire again may have been cancelled. Its row shows only that it has
+/// no next fire time, also while its runs stop or when it was triggered after the cancel.
+fn may_be_cancelled(view: &TaskView, schedule: &RunSeries, runs: &[UnfinishedRun]) -> bool {
+    let stops = |run: &UnfinishedRun| run.open.as_ref().is_some_and(|open| open.stop_requested);
+    let is_stopping = !runs.is_empty() && runs.iter().all(stops);
+    view.next_run_at.is_none()
+        && (schedule.next_run_at.is_some() && (view.paused.is_none() || is_stopping)
+            || schedule.awaits_run_end && is_stopping)
 }
 
 impl UnfinishedRun {
@@ -165,6 +239,11 @@ impl UnfinishedRun {
             was.is_some_and(|it| it.kind != task.profile.kind || it.queue != task.profile.queue);
         // A manual run may have had its own payload, which these rows do not contain.
         let unknown = held.is_none() && matches!(view.cause, RunCause::Trigger | RunCause::Retry);
+        // An attempt stays a worker's or a workflow's, whatever an edit has made of its task.
+        let begun_as = was.filter(|_| begun.is_some()).unwrap_or(&task.profile);
+        let has_steps = open.map_or(begun_as.has_steps(), |open| open.worker.is_empty());
+        let is_converted = running && has_steps != task.profile.has_steps();
+        let is_unrunnable = unknown || moved && payload.is_some() || is_converted;
         Self {
             view: view.clone(),
             failures: failures.min(task.profile.retry.max_retries),
@@ -176,32 +255,9 @@ impl UnfinishedRun {
                 .and_then(|run| run.body.run_head().own_payload)
                 .filter(|own| own.is_empty() || !moved)
                 .map(Box::from),
-            is_unrunnable: unknown || moved && payload.is_some(),
+            has_steps,
+            skip: is_unrunnable.then_some(stored_text::RESTORED_WITHOUT_PAYLOAD),
         }
-    }
-
-    /// A warning about this run, if its rows are ambiguous.
-    fn warning(&self, state: &State, task: &TaskView) -> Option<String> {
-        let overdue = |open: &AttemptView| {
-            task.updated_at.since(open.opened_at).as_millis() >= task.profile.run_timeout_ms.into()
-        };
-        let what = match self.open.as_deref() {
-            _ if self.is_unrunnable => {
-                "was unfinished and cannot be continued; trigger or retry it"
-            }
-            Some(open) if open.stop_requested && overdue(open) => {
-                "was being stopped and is now cancelled; retry it if it was stopped by its \
-                 timeout"
-            }
-            Some(open)
-                if task.profile.has_steps() && may_have_expired(state, task, open.opened_at) =>
-            {
-                "is older than its `retain` period, so steps that are no longer in the history \
-                 database will run again"
-            }
-            Some(_) | None => return None,
-        };
-        Some(format!("run {} {what}", self.view.run))
     }
 }
 
@@ -210,6 +266,7 @@ fn schedule(
     view: &TaskView,
     before: Option<&RunSeries>,
     runs: &BTreeMap<u32, RunView>,
+    unfinished: &[UnfinishedRun],
 ) -> Result<RunSeries, &'static str> {
     let fired = || runs.values().filter(|run| run.cause == RunCause::Schedule);
     let ended = runs.values().filter(|run| run.status.is_terminal());
@@ -230,14 +287,14 @@ fn schedule(
         let (known, counted) = before.map_or((0, 0), |it| (it.runs, it.counted));
         let since = fired().filter(|it| it.run.0 > known && it.status != TaskStatus::Skipped);
         // A schedule with a next fire time, or an idle unfinished one, has a run left.
-        let left = view.next_run_at.is_some() || runs.values().all(|it| it.status.is_terminal());
+        let left = view.next_run_at.is_some() || unfinished.is_empty();
         let bound = max_runs.saturating_sub(left.into());
         schedule.counted = counted.saturating_add(since.count() as u32).min(bound);
         if schedule.counted == max_runs {
             return Ok(schedule);
         }
     }
-    let busy = fired().any(|run| !run.status.is_terminal());
+    let busy = unfinished.iter().any(|run| run.view.cause == RunCause::Schedule);
     match view.next_run_at {
         Some(next) => schedule.next_run_at = Some(next),
         None if recurrence.details.from_finish && busy => schedule.awaits_run_end = true,

@@ -5,21 +5,26 @@ use core::mem::replace;
 
 use super::plan::{TaskPlan, UnfinishedRun};
 use crate::id::InstanceId;
+use crate::limits;
 use crate::member::LEVEL_2;
-use crate::spec::{Profile, StopReason};
+use crate::spec::StopReason;
 use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::DedupEntry;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::view::TaskStatus;
 use crate::state::{Changes, State};
-use crate::stored_text;
 
 const FULL: &str = "the cluster's task limit is exceeded";
+/// The worker of an attempt whose row history lacks. Only a workflow's attempt has an empty one.
+const UNKNOWN_WORKER: &str = "unknown";
 
 impl State {
     pub(super) fn recreate(&mut self, plan: &TaskPlan) -> Result<(), &'static str> {
         let changes = &mut Changes::default();
         let task = self.recreate_task(plan)?;
+        for run in &plan.finished {
+            self.record_finished(task, run)?;
+        }
         let mut slots = Vec::new();
         for run in &plan.runs {
             let slot = if plan.schedule.is_some() { self.recreate_run(task, run)? } else { task };
@@ -28,9 +33,10 @@ impl State {
         }
         // Stop runs only after all exist, or the schedule could finish for lack of unfinished runs.
         for (run, slot) in plan.runs.iter().zip(slots) {
-            if run.is_unrunnable && run.view.status != TaskStatus::Running {
+            if run.skip.is_some() && run.view.status != TaskStatus::Running {
                 self.finish(slot, TaskStatus::Skipped, changes);
-            } else if run.is_unrunnable || run.open.as_ref().is_some_and(|open| open.stop_requested)
+            } else if run.skip.is_some()
+                || run.open.as_ref().is_some_and(|open| open.stop_requested)
             {
                 self.stop(slot, self.reference(slot), StopReason::Cancelled, changes);
             }
@@ -102,7 +108,8 @@ impl State {
 
     fn recreate_run(&mut self, task: u32, run: &UnfinishedRun) -> Result<u32, &'static str> {
         let (view, parent) = (&run.view, self.slab.get(task).ok_or(FULL)?);
-        let why = if run.is_unrunnable { stored_text::RESTORED_WITHOUT_PAYLOAD } else { "" };
+        let why = if view.status.is_terminal() { &view.reason } else { run.skip.unwrap_or("") };
+        let why = &why[..why.floor_char_boundary(limits::ERROR_BYTES_MAX)];
         let body =
             PackedBody::run(parent.reference(task), view.run, (view.cause, view.retry_of), why);
         let body = match &run.recorded {
@@ -131,6 +138,22 @@ impl State {
         Ok(slot)
     }
 
+    /// Recreates a finished run, so that history gets its end. The task's row already counts it, so
+    /// this bypasses `finish`, and notifies nobody.
+    fn record_finished(&mut self, task: u32, run: &UnfinishedRun) -> Result<(), &'static str> {
+        let (view, slot) = (&run.view, self.recreate_run(task, run)?);
+        let record = self.slab.get_mut(slot).ok_or(FULL)?;
+        record.phase = Phase::Done(view.status);
+        record.attempts = view.attempts;
+        record.updated_at = view.finished_at.unwrap_or(self.meta.at);
+        self.backlog.add_record(record.body.bytes().len() as u64);
+        if let Some(schedule) = self.schedules.get_mut(task) {
+            schedule.remove_live(view.run.0, view.cause);
+        }
+        self.release_payload(task, view.run.0);
+        Ok(())
+    }
+
     /// Returns a run to the phase that its row shows.
     fn restore_phase(
         &mut self,
@@ -145,7 +168,7 @@ impl State {
         }
         match run.until.filter(|until| *until > self.meta.at) {
             _ if running => return self.reopen(slot, run, changes),
-            _ if run.is_unrunnable => {}
+            _ if run.skip.is_some() => {}
             Some(until) => self.make_wait(slot, until, run.view.attempts > 0),
             None => drop(self.admit(slot, None, changes)),
         }
@@ -160,10 +183,10 @@ impl State {
         run: &UnfinishedRun,
         changes: &mut Changes,
     ) -> Result<(), &'static str> {
-        let worker = run.open.as_ref().map_or("", |open| &open.worker);
+        let worker = run.open.as_ref().map_or(UNKNOWN_WORKER, |open| &open.worker);
         let mut instance = InstanceId::SCHEDULER;
         // A workflow has no worker. It continues with its unfinished steps.
-        if !self.profile_of(self.reference(slot)).is_some_and(Profile::has_steps) {
+        if !run.has_steps {
             instance = InstanceId(id_hash(self.key, worker.as_bytes()).max(1));
             self.register(instance, worker, 0)
                 .map_err(|_| "the cluster's worker limit is exceeded")?;

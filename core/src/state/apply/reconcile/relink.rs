@@ -136,7 +136,8 @@ impl State {
                 continue;
             };
             let before = links.conditions.get(&run);
-            if before.is_none() && profile.is_plain() {
+            // A workflow that is being stopped may have the plain definition of a later edit.
+            if before.is_none() && profile.is_plain() && self.run_conditions.get(slot).is_none() {
                 continue;
             }
             let after = profile.conditions().after.clone();

@@ -68,6 +68,42 @@ impl HistoryTables {
         state.check_consistency().map_err(TestCaseError::fail)?;
         Ok((state, report))
     }
+
+    /// S45: no attempt number is used again, and no unfinished run is lost without a warning.
+    fn check_runs(
+        &self,
+        state: &State,
+        lost: &State,
+        report: &ReconcileReport,
+    ) -> Result<(), TestCaseError> {
+        for (id, row) in &self.tasks {
+            let own = |it: &State| it.find(id).filter(|task| task.serial.0 == row.view.serial);
+            let unfinished = |it: &State| {
+                let runs = own(it).into_iter().flat_map(|task| it.run_views(task));
+                let runs = runs.filter(|run| !run.status.is_terminal());
+                runs.map(|run| (run.run, run.attempts)).collect::<BTreeMap<_, _>>()
+            };
+            let restored = unfinished(state);
+            for known in self.attempts.values().filter(|it| it.incarnation == row.view.serial) {
+                let attempts = restored.get(&known.run);
+                prop_assert!(attempts.is_none_or(|it| *it >= known.view.attempt), "{:?}", known);
+            }
+            let is_known = own(state).is_some_and(|task| {
+                state.task_brief(task).is_some_and(|it| it.runs_count == row.view.runs_count)
+            });
+            for run in
+                unfinished(lost).keys().filter(|run| is_known && run.0 <= row.view.runs_count)
+            {
+                prop_assert!(
+                    restored.contains_key(run) || is_doubted(report, id),
+                    "{} {}",
+                    id,
+                    run
+                );
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Runs the check with a backup taken after `taken` entries of the log.
@@ -91,23 +127,26 @@ pub(super) fn check(log: &[Bytes], taken: usize) -> Result<(), TestCaseError> {
         }
     }
     for cut in cuts {
-        let (state, _) = cut.reconcile(backup(), &lost)?;
+        let (state, report) = cut.reconcile(backup(), &lost)?;
+        cut.check_runs(&state, &lost, &report)?;
         prop_assert!(cut.tasks.values().all(|row| row.number <= state.changes()));
     }
     let (state, report) = tables.reconcile(backup(), &lost)?;
     prop_assert_eq!(state.stored(), tables.through);
-    let doubted =
-        |id: &str| report.warnings.iter().any(|it| it.starts_with(&format!("task {id}:")));
     for (id, row) in &tables.tasks {
         if row.view.status.is_terminal() {
             prop_assert_eq!(state.find(id), None, "{} has ended", id);
             let ended = state.finished_task(id).map(|it| (it.serial, it.status, it.deleted));
             prop_assert_eq!(ended, Some((row.view.serial, row.view.status, row.deleted)));
-        } else if !doubted(id) {
+        } else if !is_doubted(&report, id) {
             compare(id, &state, &lost)?;
         }
     }
     Ok(())
+}
+
+fn is_doubted(report: &ReconcileReport, id: &str) -> bool {
+    report.warnings.iter().any(|it| it.starts_with(&format!("task {id}:")))
 }
 
 fn compare(id: &str, state: &State, lost: &State) -> Result<(), TestCaseError> {

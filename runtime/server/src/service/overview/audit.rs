@@ -5,7 +5,7 @@ use dtask_core::spec::RecurrenceRule;
 use dtask_core::spec::text::{JsonString, format_duration_ms};
 use dtask_core::state::{AuditAction, ScheduleFields};
 use dtask_core::time::Timestamp;
-use dtask_history::read::{AuditQuery, AuditRow};
+use dtask_history::read::{AuditQuery, AuditRow, RESTORE_ACT};
 use dtask_proto::v1;
 
 use crate::convert::views::schedule_fields;
@@ -18,7 +18,7 @@ impl Api {
         mut request: v1::ListAuditRequest,
     ) -> Result<v1::ListAuditResponse, ApiError> {
         let limit = page::size(request.page_size)?;
-        let known = AuditAction::ALL.map(|(name, _)| name);
+        let known = [&AuditAction::ALL.map(|(name, _)| name)[..], &[RESTORE_ACT]].concat();
         if !request.act.is_empty() && !known.contains(&&*request.act) {
             let shown: String = request.act.chars().take(32).collect();
             let hint = format!("use one of {}", known.join(", "));

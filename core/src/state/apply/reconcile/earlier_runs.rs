@@ -1,0 +1,137 @@
+//! Decides what became of the runs before a task's latest one.
+//!
+//! A task's row shows only its latest run, and is written ahead of the rows of its other runs and
+//! attempts (P9.1). Those rows can therefore be missing or outdated, and they can contradict each
+//! other. This module compares them, and does not change the state.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::id::RunNumber;
+use crate::spec::AttemptOutcome;
+use crate::state::outbox::{AttemptRow, RunRow};
+use crate::state::view::{RunView, TaskStatus, TaskView, WaitCode};
+
+/// The reason of a run that has finished, if no row says how.
+const OUTCOME_LOST: &str = "the run finished before a restore, and its outcome is lost";
+
+/// The runs that their own rows, or the backup, show as unfinished.
+#[derive(Debug, Default)]
+pub(super) struct SettledRuns {
+    /// Those that may still be unfinished, updated with their newest attempts.
+    pub(super) unfinished: Vec<RunView>,
+    /// Those that other rows prove to have finished, with their final status.
+    pub(super) finished: Vec<RunView>,
+    /// The runs in `unfinished` that may have finished.
+    pub(super) in_doubt: BTreeSet<RunNumber>,
+    /// What the rows leave open, one phrase each. The task must not run until someone has checked.
+    pub(super) doubts: Vec<String>,
+}
+
+impl SettledRuns {
+    /// `known` has the newest version of each run. Runs from `first_new` on were created after the
+    /// backup.
+    pub(super) fn of(
+        task: &TaskView,
+        (known, first_new): (&BTreeMap<u32, RunView>, u32),
+        rows: &[RunRow],
+        attempts: &[AttemptRow],
+    ) -> Self {
+        let (mut settled, is_over) = (Self::default(), earlier_runs_have_finished(task));
+        for mut run in known.values().filter(|run| !run.status.is_terminal()).cloned() {
+            if run.run.0 >= task.runs_count {
+                settled.unfinished.push(run);
+                continue;
+            }
+            let is_between_attempts = catch_up(&mut run, task, attempts);
+            if is_over && !run.status.is_terminal() {
+                (run.status, run.reason) = (TaskStatus::Skipped, OUTCOME_LOST.into());
+            }
+            if run.status.is_terminal() {
+                settled.finished.push(run);
+                continue;
+            }
+            // A task's status is that of its most advanced run.
+            let is_contradicted = run.status > task.status;
+            if is_contradicted {
+                run.status = TaskStatus::Waiting;
+            }
+            // Retention may have deleted the row of a run that the backup has.
+            let has_row = rows.iter().any(|row| row.view.run == run.run);
+            if is_between_attempts || is_contradicted || !has_row {
+                settled.in_doubt.insert(run.run);
+            }
+            settled.unfinished.push(run);
+        }
+        if task.status != TaskStatus::Waiting
+            && settled.unfinished.iter().all(|run| run.status != task.status)
+        {
+            let earlier = settled.unfinished.iter().filter(|run| run.run.0 < task.runs_count);
+            settled.in_doubt.extend(earlier.map(|run| run.run));
+            let status = task.status.name();
+            settled
+                .doubts
+                .push(format!("the history database does not show which run was {status}"));
+        }
+        settled.doubts.extend(
+            settled.in_doubt.iter().map(|run| format!("run {run} may have finished already")),
+        );
+        let counts = task.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some());
+        let missing = (first_new..task.runs_count).find(|run| !known.contains_key(run));
+        if let Some(first) = missing.filter(|_| !is_over || counts) {
+            let present = known.range(first..task.runs_count).count() as u32;
+            let runs = match task.runs_count - first - present - 1 {
+                0 => format!("run {first}"),
+                more => format!("run {first} and {more} more"),
+            };
+            let effect = if is_over { "may count against max_runs" } else { "may not have run" };
+            settled.doubts.push(format!("the history database lacks {runs}, which {effect}"));
+        }
+        settled
+    }
+}
+
+/// Whether a task's row proves that only its latest run can be unfinished. A one-off task has one
+/// unfinished run at most, and a schedule waits for its next fire time only if it has none.
+fn earlier_runs_have_finished(task: &TaskView) -> bool {
+    let is_idle = task.wait.as_ref().is_some_and(|wait| {
+        wait.code == WaitCode::NotDue && wait.until.is_some() && wait.until == task.next_run_at
+    });
+    task.recurrence.is_none() || task.status == TaskStatus::Waiting && is_idle
+}
+
+/// Updates a run with an attempt that its row does not show yet. Upholds S45: no attempt number is
+/// used twice. Returns whether that attempt has ended, and a retry may or may not have followed.
+fn catch_up(run: &mut RunView, task: &TaskView, attempts: &[AttemptRow]) -> bool {
+    let (number, seen) = (run.run, (run.attempts, run.status != TaskStatus::Running));
+    let own = || attempts.iter().filter(|row| row.run == number).map(|row| &row.view);
+    let newest = own().max_by_key(|attempt| attempt.attempt);
+    let Some(newest) = newest.filter(|it| (it.attempt, it.outcome.is_some()) > seen) else {
+        return false;
+    };
+    let failures =
+        own().filter(|it| it.outcome.is_some_and(|it| it != AttemptOutcome::Interrupted));
+    let is_spent = failures.count() > task.profile.retry.max_retries.into();
+    run.attempts = newest.attempt;
+    run.status = match newest.outcome {
+        None => TaskStatus::Running,
+        Some(AttemptOutcome::Succeeded) => TaskStatus::Succeeded,
+        Some(AttemptOutcome::Cancelled) => TaskStatus::Cancelled,
+        Some(AttemptOutcome::Failed | AttemptOutcome::TimedOut | AttemptOutcome::Lost)
+            if is_spent && !newest.stop_requested =>
+        {
+            run.reason.clone_from(&newest.error);
+            TaskStatus::Failed
+        }
+        Some(
+            AttemptOutcome::Failed
+            | AttemptOutcome::TimedOut
+            | AttemptOutcome::Lost
+            | AttemptOutcome::Interrupted,
+        ) => TaskStatus::Waiting,
+    };
+    run.finished_at = newest.finished_at.filter(|_| run.status.is_terminal());
+    run.status == TaskStatus::Waiting
+}
