@@ -88,6 +88,9 @@ pub const OUTBOX_BYTES_MIN: u64 = 16 << 20;
 pub const FINISHED_KEPT: u64 = 10_000;
 /// Wait entries about lines that a leader writes per second (P9.7). Each is a row in history.
 pub const WAIT_ENTRIES_PER_SECOND_MAX: usize = 100;
+/// How long a line's reason can stay open in the log after its latest sample (P9.7): 2 rounds of
+/// samples and a slow commit.
+pub const WAIT_AGE_MAX: Duration = Duration::from_millis(2_500);
 /// Commands in a log entry. With the byte limit, it keeps an event-loop iteration to 1–2 ms (P1.3).
 pub const ENTRY_COMMANDS_MAX: usize = 1_000;
 /// Bytes in a log entry. A larger command gets an entry of its own (P1.3).

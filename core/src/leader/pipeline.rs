@@ -110,6 +110,11 @@ impl Pipeline {
         !self.in_flight.is_empty()
     }
 
+    /// The time of the oldest entry in flight. The state lacks the changes from that time on.
+    pub(super) fn unapplied_since(&self) -> Option<Timestamp> {
+        self.in_flight.front().map(|entry| entry.at)
+    }
+
     pub(super) const fn has_planning(&self) -> bool {
         self.planning > 0
     }

@@ -60,6 +60,7 @@ impl Leader {
         let cost = self.admission.select(self.pipeline.cost());
         self.dispatcher.begin_plan(now.mono, at, state, self.workers.sessions_mut());
         self.plan_planning_entry(now, at, state, out);
+        self.expire_waits(at, state);
         self.plan_mutations((at, may_edit), state, unknown, out);
         self.plan_creates(at, state, out);
         self.drafts.set_principal(None);

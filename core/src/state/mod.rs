@@ -57,7 +57,9 @@ pub use rows::audit_log::{AuditAction, AuditEntry, NO_ACTOR, ScheduleFields};
 pub use rows::dedup::{DedupPosition, FinishedTask};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
-pub use rows::waits::{LineReason, SlotHolder, WaitEntry, WaitEvent, line_name};
+pub use rows::waits::{
+    LineDetail, LineReason, SlotHolder, WaitEntry, WaitEvent, key_line_name, line_name,
+};
 
 /// The replicated state of a cluster, with its derived indexes.
 #[derive(Debug)]

@@ -11,8 +11,9 @@ use dtask_core::spec::{
     RetryPolicy, ScheduleDetails, TaskMetadata,
 };
 use dtask_core::state::{
-    Close, Command, Create, Fire, LimitsPatch, LineReason, Open, Patch, RequestId, Rerun,
-    RerunKind, ResumePoint, SkippedFires, SlotHolder, Start, State, Update, WaitEntry, WaitEvent,
+    Close, Command, Create, Fire, LimitsPatch, LineDetail, LineReason, Open, Patch, RequestId,
+    Rerun, RerunKind, ResumePoint, SkippedFires, SlotHolder, Start, State, Update, WaitEntry,
+    WaitEvent,
 };
 use dtask_core::time::Timestamp;
 
@@ -126,6 +127,11 @@ fn wait_entry(u: &mut Unstructured<'_>) -> Result<WaitEntry> {
         let holder = SlotHolder { task: word(u)?.into(), slots: u.arbitrary()? };
         let reason = LineReason {
             holders: vec![holder; u.int_in_range(0..=LineReason::HOLDERS_MAX + 1)?],
+            detail: u.ratio(1, 2)?.then_some(LineDetail {
+                silent: vec![word(u)?.into(); u.int_in_range(0..=LineReason::HOLDERS_MAX + 1)?],
+                reserved_for: u.ratio(1, 2)?.then_some(word(u)?.into()),
+                priority: u.arbitrary()?,
+            }),
             ..LineReason::new(*u.choose(&LineReason::CODES)?)
         };
         WaitEvent::Line { line: word(u)?.into(), reason: u.ratio(3, 4)?.then_some(reason) }

@@ -17,8 +17,8 @@ use crate::show::{tables, times};
 #[command(after_help = "Examples:\n  dtask why nightly-report\n  \
     dtask why nightly-report --at 2026-03-17T02:30\n  dtask why sync --run 880\n\n\
     Each row is a period in which the run was running, or waiting for one cause. The cause is \
-    `unknown` if the stored history does not show it. For a workflow, find the ids of its \
-    steps with `dtask task steps ID`, and ask about those.")]
+    `unknown` if the stored history does not show it. The rows of a workflow also show \
+    the waits of its steps.")]
 pub(crate) struct WhyArgs {
     /// Task id
     #[arg(value_name = "ID")]

@@ -4,7 +4,7 @@
 use dtask_core::id::NodeId;
 use dtask_core::spec::Rate;
 use dtask_core::state::outbox::WaitRow;
-use dtask_core::state::{LineReason, SlotHolder, WaitEntry, WaitEvent};
+use dtask_core::state::{LineDetail, LineReason, SlotHolder, WaitEntry, WaitEvent};
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::Result;
@@ -35,6 +35,15 @@ struct Detail {
     /// Task ids, each with its number of slots.
     #[serde(skip_serializing_if = "is_default")]
     holders: Vec<(Box<str>, u32)>,
+    /// The row has a [`LineDetail`], so all of it holds until the line's next row.
+    #[serde(skip_serializing_if = "is_default")]
+    exact: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    silent: Vec<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    reserved_for: Option<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    priority: u8,
     #[serde(skip_serializing_if = "is_default")]
     node: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
@@ -49,7 +58,11 @@ pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, WaitRow { number, entry }: &'
     let mut detail = Detail::default();
     let (line, code) = match &entry.event {
         WaitEvent::Line { line, reason: None } => (&**line, NO_REASON),
-        WaitEvent::Line { line, reason: Some(LineReason { code, used, limit, rate, holders }) } => {
+        WaitEvent::Line { line, reason: Some(reason) } => {
+            let LineReason { code, used, limit, rate, holders, detail: more } = reason;
+            if let Some(LineDetail { silent, reserved_for, priority }) = more.clone() {
+                detail = Detail { exact: true, silent, reserved_for, priority, ..detail };
+            }
             (detail.used, detail.limit) = (*used, *limit);
             detail.rate = rate.map(|rate| (rate.starts, rate.period_ms));
             detail.holders = holders.iter().map(|it| (it.task.clone(), it.slots)).collect();
@@ -88,6 +101,11 @@ pub(super) fn decode(row: &dyn Columns) -> Result<WaitRow> {
                 limit: detail.limit,
                 rate: detail.rate.map(|(starts, period_ms)| Rate { starts, period_ms }),
                 holders: holders.collect(),
+                detail: detail.exact.then_some(LineDetail {
+                    silent: detail.silent,
+                    reserved_for: detail.reserved_for,
+                    priority: detail.priority,
+                }),
             });
             WaitEvent::Line { line, reason }
         }

@@ -157,6 +157,55 @@ fn check_wait_for_slots(mut cluster: Cluster) -> Result<()> {
     Ok(())
 }
 
+/// The waits run side by side, in separate queues.
+#[test]
+fn explanations_name_the_true_holder_priority_key_label_worker_and_step() -> Result<()> {
+    let mut cluster = start(1, None)?;
+    cluster.start_worker("w1", 8)?;
+    let cli = Cli::new(&cluster, &[]);
+    cli.until("cluster status", |status| status["level"] == dtask_tests::LEVEL)?;
+    let says = |id: &str, code: &str, words: &str| {
+        cli.until(&format!("why {id}"), |answer| {
+            let mut spans = answer["spans"].as_array().into_iter().flatten();
+            spans.any(|it| it["code"] == code && text(&it["message"]).contains(words))
+        })
+    };
+    let file = cluster.folder().join("etl.json");
+    let step =
+        json!({"name": "load", "queue": "held", "type": "exec", "payload": {"argv": ["true"]}});
+    std::fs::write(&file, json!({"id": "etl", "steps": [step]}).to_string())?;
+    cli.ok("queue pause held")?;
+    cli.ok(&format!("submit -f {}", file.display()))?;
+    cli.ok("queue limit one --concurrency 1")?;
+    for line in [
+        "--id early --queue one -- sleep 3",
+        "--id long --queue one --priority 9 -- sleep 600",
+        "--id urgent --queue one --priority 9 -- true",
+        "--id holder --key customer -- sleep 600",
+        "--id keyed --key customer -- true",
+        "--id train --require gpu=a100 -- true",
+    ] {
+        cli.ok(&format!("submit {line}"))?;
+    }
+    cli.ok("task wait early")?;
+    cli.ok("submit --id late --queue one -- true")?;
+
+    let answer = says("late", "queue_limit", "limit of 1: long 1; runs with priority 9")?;
+    ensure!(!answer.to_string().contains("early"), "{answer:#}");
+    says("keyed", "key_limit", "key customer was at its limit: holder 1")?;
+    says("train", "no_worker_for_labels", "gpu=a100")?;
+    says("etl", "paused_queue", "step load: queue held was paused")?;
+    cli.ok("queue resume held")?;
+    cli.ok("task wait etl")?;
+    let answer = says("etl", "paused_queue", "step load")?;
+    ensure!(text(&answer["summary"]).contains("step load waited"), "{answer:#}");
+    check_coverage(&answer)?;
+
+    cluster.kill_worker(1)?;
+    cli.ok("submit --id orphan -- true")?;
+    says("orphan", "no_worker_for_type", "worker w1 was not responding").map(drop)
+}
+
 #[test]
 fn scoped_token_sees_causes_but_no_actors_or_other_tasks() -> Result<()> {
     let mut cluster = Cluster::new(1)?;

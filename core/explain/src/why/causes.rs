@@ -5,7 +5,6 @@
 //! 3. In its line: a paused queue, or the reason that the leader recorded for the line.
 //! 4. Unknown.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
@@ -18,9 +17,10 @@ use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCo
 use dtask_core::time::Timestamp;
 
 use super::evidence::{self, Evidence};
+use super::lines::{self, LineRecord};
 use super::source::{Reader, Source, Window};
 use super::spans::{RunFacts, push};
-use super::specs::{Edits, Spec};
+use super::specs::{Edits, Place, Spec};
 use super::{Code, Question, Span, words};
 
 /// The most upstream tasks that are looked up.
@@ -42,10 +42,17 @@ pub(super) struct Causes<'a> {
     outages: Evidence,
     cluster: Evidence,
     task: Evidence,
-    /// For each line that the run may have been in: the pauses of its queue, and its reasons.
-    lines: BTreeMap<Box<str>, [Evidence; 2]>,
+    /// The lines that the run may have been in.
+    lines: BTreeMap<Place, Line>,
     /// The upstream tasks whose end is known, with that time.
     upstreams: Vec<(&'a str, Timestamp)>,
+}
+
+/// The pauses of a line's queue, its reasons, and the holders of the run's concurrency key.
+struct Line {
+    queue: Evidence,
+    reasons: LineRecord,
+    key: LineRecord,
 }
 
 impl<'a> Causes<'a> {
@@ -69,11 +76,12 @@ impl<'a> Causes<'a> {
         let mut lines = BTreeMap::new();
         let edits: Vec<_> = causes.edit_times().filter(|at| *at < facts.end).collect();
         for at in edits.into_iter().filter(|at| *at > facts.start).chain([facts.start, facts.end]) {
-            let spec = causes.spec_at(reader, at).filter(|it| !lines.contains_key(&it.line));
+            let spec = causes.spec_at(reader, at).filter(|it| !lines.contains_key(&it.place()));
             let Some(spec) = spec else { continue };
             let queue = Evidence::queue_pauses(reader, spec.queue, window).await?;
-            let line = Evidence::line(reader, &spec, &leaders, window).await?;
-            lines.insert(spec.line, [queue, line]);
+            let reasons = LineRecord::of_line(reader, &spec, &leaders, window).await?;
+            let key = LineRecord::of_key(reader, &spec, &leaders, window).await?;
+            lines.insert(spec.place(), Line { queue, reasons, key });
         }
         causes.lines = lines;
         let after = &question.task.profile.conditions().after;
@@ -115,7 +123,8 @@ impl<'a> Causes<'a> {
     }
 
     fn all_evidence(&self) -> impl Iterator<Item = &Evidence> {
-        [&self.outages, &self.cluster, &self.task].into_iter().chain(self.lines.values().flatten())
+        let queues = self.lines.values().map(|line| &line.queue);
+        [&self.outages, &self.cluster, &self.task].into_iter().chain(queues)
     }
 
     /// Appends the spans of a wait.
@@ -131,6 +140,7 @@ impl<'a> Causes<'a> {
         let timer = timer.or(is_untimed.then_some(wait.from..wait.from));
         let others = self.facts.others.iter().map(|it| &it.view);
         let mut edges: Vec<Timestamp> = self.all_evidence().flat_map(Evidence::edges).collect();
+        edges.extend(self.lines.values().flat_map(|it| it.reasons.edges().chain(it.key.edges())));
         edges.extend(self.edit_times().chain(self.upstreams.iter().map(|(_, end)| *end)));
         edges.extend(
             others.flat_map(|it| [Some(it.scheduled_for), it.started_at, it.finished_at]).flatten(),
@@ -149,6 +159,12 @@ impl<'a> Causes<'a> {
                 let span = self.unknown(reader, from, change);
                 Span { possible, ..span }
             });
+            if let Some(spec) = self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
+                let key = self.lines.get(&spec.place()).map(|line| &line.key);
+                let held = key.and_then(|key| key.at(reader, from, wait.to, change));
+                let named = held.filter(|it| is_key_limit(it)).cloned();
+                span = Span { possible: span.possible, ..named.unwrap_or(lines::key_wait(&spec)) };
+            }
             let possible: Vec<&str> = span.possible.iter().map(|it| words::cause(*it)).collect();
             if !possible.is_empty() {
                 let also = if span.code == Code::Unknown { "" } else { "also " };
@@ -160,7 +176,8 @@ impl<'a> Causes<'a> {
     }
 
     fn unknown<S: Source>(&self, reader: &mut Reader<'_, S>, at: Timestamp, change: u64) -> Span {
-        let is_cut = self.all_evidence().any(|evidence| evidence.horizon <= at);
+        let is_cut = self.all_evidence().any(|evidence| evidence.horizon <= at)
+            || self.lines.values().any(|line| line.reasons.horizon <= at);
         let has_gap = !reader.has_changes_since(at, change);
         reader.partial |= is_cut || has_gap;
         let message = if is_cut {
@@ -224,7 +241,7 @@ impl<'a> Causes<'a> {
             };
             let timed = if wait.previous.is_some() { WaitCode::Backoff } else { WaitCode::NotDue };
             possible.extend((at < timer.end).then_some(timed));
-            possible.extend(spec.has_key.then_some(WaitCode::KeyLimit));
+            possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));
             match possible[..] {
                 // A late report of the previous attempt also delays the backoff.
                 [WaitCode::KeyLimit] if is_outside && wait.previous.is_some() => {
@@ -237,23 +254,25 @@ impl<'a> Causes<'a> {
         }
         // A line's key limit is about its own runs, which a retry joins only after the report of
         // the previous attempt arrives.
-        let shares_key_limit = spec.has_key && (is_in_line || wait.previous.is_none());
-        let span = self.lines.get(&spec.line).and_then(|[queue, line]| {
+        let shares_key_limit = spec.has_key() && (is_in_line || wait.previous.is_none());
+        let span = self.lines.get(&spec.place()).and_then(|Line { queue, reasons, .. }| {
             // A sample of a pause outlives it, so it counts only for a pause without an audit row.
             let is_unaudited = |pauses: &Evidence| pauses.times.iter().all(|time| *time > at);
-            let sampled = shown(line).filter(|span| match span.code {
-                Code::Wait(WaitCode::PausedCluster) => is_unaudited(&self.cluster),
-                Code::Wait(WaitCode::PausedQueue) => is_unaudited(queue),
-                Code::Wait(_) | Code::Running | Code::Unknown => {
-                    shares_key_limit || !is_key_limit(span)
-                }
-            });
+            let sampled =
+                reasons.at(reader, at, wait.to, change).cloned().filter(|span| match span.code {
+                    Code::Wait(WaitCode::PausedCluster) => is_unaudited(&self.cluster),
+                    Code::Wait(WaitCode::PausedQueue) => is_unaudited(queue),
+                    Code::Wait(_) | Code::Running | Code::Unknown => {
+                        shares_key_limit || !is_key_limit(span)
+                    }
+                });
             shown(queue).or(sampled)
         });
         possible.clear();
-        possible.extend(spec.has_key.then_some(WaitCode::KeyLimit));
+        possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));
         let Some(mut span) = span else { return Err(possible) };
         if !is_key_limit(&span) {
+            possible.retain(|code| !span.possible.contains(code));
             span.possible.extend(possible);
         }
         Ok(span)

@@ -1,25 +1,18 @@
-//! Turns audit rows and wait rows into periods in which a cause applied.
+//! Turns audit rows and leader rows into periods in which a cause applied.
 
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
-use dtask_core::seeded_bugs::Bug;
 use dtask_core::state::outbox::{AuditRow, WaitRow};
 use dtask_core::state::view::WaitCode;
-use dtask_core::state::{AuditAction, LineReason, WaitEvent};
+use dtask_core::state::{AuditAction, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::source::{LIVE, Reader, Rows, Source, Window};
-use super::specs::Spec;
 use super::{Question, Span, words};
 
 /// The most rows that are read about leaders, or about the pauses of one target.
 pub(super) const ROWS: u32 = 100;
-/// The most rows that are read about one line.
-const LINE_ROWS: u32 = 500;
-/// A line's reason gets a caveat if the leader may have been gone for longer than this.
-const SILENCE_MICROS: i64 = 3_000_000;
 
 /// A period in which a cause applied, with the change numbers of the rows that began and ended it.
 struct Period {
@@ -140,69 +133,4 @@ impl Evidence {
         let times = found.rows.iter().map(|row| row.entry.at).collect();
         Self { periods: periods.collect(), times, horizon: found.horizon }
     }
-
-    /// The reasons that the leader recorded for the line of a spec.
-    pub(super) async fn line<S: Source>(
-        reader: &mut Reader<'_, S>,
-        spec: &Spec<'_>,
-        leaders: &Rows<WaitRow>,
-        window: Window,
-    ) -> Result<Self, S::Error> {
-        let found = reader.waits(&spec.line, Window { limit: LINE_ROWS, ..window }).await?;
-        let mut periods = Vec::new();
-        for (index, row) in found.rows.iter().enumerate() {
-            let WaitEvent::Line { reason: Some(reason), .. } = &row.entry.event else { continue };
-            // A new leader does not know which rows are open, so its own row ends them all.
-            let leader = leaders.rows.iter().find(|leader| leader.number > row.number);
-            let leader = leader.filter(|_| !Bug::WaitRowSurvivesElection.is_on());
-            let end =
-                found.rows.get(index + 1).into_iter().chain(leader).min_by_key(|it| it.number);
-            let (to, closed) = end.map_or((Timestamp::MAX, LIVE), |it| (it.entry.at, it.number));
-            let mut span =
-                Span { from: row.entry.at, to, ..describe(reader.question, spec, reason) };
-            // The leader renews holders only every few minutes, so they may have finished since.
-            if !span.tasks.is_empty() && window.from.since(span.from).as_secs() > 0 {
-                span.message += &format!(" (as of {})", reader.question.time(span.from));
-                span.tasks.clear();
-            }
-            let changes = (row.number, closed);
-            periods.push(Period { span: span.clone(), changes });
-            // An idle leader writes nothing, so the time at which it failed is unknown.
-            if let Some(WaitEvent::Leader { last_active_at, .. }) = end.map(|it| &it.entry.event)
-                && last_active_at.plus_micros(SILENCE_MICROS) < to
-            {
-                let from = span.from.max(*last_active_at);
-                let possible = alloc::vec![WaitCode::NoLeader];
-                periods.push(Period { span: Span { from, possible, ..span }, changes });
-            }
-        }
-        Ok(Self { periods, times: Vec::new(), horizon: found.horizon.min(leaders.horizon) })
-    }
-}
-
-fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Span {
-    let LineReason { code, used, limit, rate, holders } = reason;
-    let (queue, kind) = (question.local(spec.queue), spec.kind);
-    let holders = holders.iter().filter_map(|it| Some((question.task_name(&it.task)?, it.slots)));
-    let (tasks, held): (Vec<_>, Vec<String>) =
-        holders.map(|(task, slots)| (task.clone(), format!("{task} {slots}"))).unzip();
-    let held = if held.is_empty() { String::new() } else { format!(": {}", held.join(", ")) };
-    let message = match (code, rate) {
-        (WaitCode::NoFreeSlot, _) => format!("{used} of {limit} slots taken{held}"),
-        (WaitCode::QueueLimit, _) => {
-            format!("queue {queue} was at its concurrency limit of {limit}{held}")
-        }
-        (WaitCode::RateLimit, Some(rate)) => {
-            format!("queue {queue} was at its rate limit of {rate}")
-        }
-        (WaitCode::NoWorkerForType, _) => {
-            format!("no worker was accepting type {kind} in queue {queue}")
-        }
-        (WaitCode::NoWorkerForLabels, _) => {
-            format!("no worker for type {kind} in queue {queue} had the required labels or slots")
-        }
-        (WaitCode::PausedQueue, _) => format!("queue {queue} was paused"),
-        (code, _) => format!("it waited for {}", words::cause(*code)),
-    };
-    Span { tasks, ..Span::wait(*code, message) }
 }

@@ -7,10 +7,12 @@
 mod absence;
 mod causes;
 mod evidence;
+mod lines;
 mod search;
 mod source;
 mod spans;
 mod specs;
+mod steps;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -49,6 +51,8 @@ pub struct Question<'a> {
     pub confined: bool,
     /// The namespace to strip from names, or empty.
     pub namespace: &'a str,
+    /// The time zone of the times in messages, usually the task's [`timezone`].
+    pub timezone: &'a str,
 }
 
 /// Selects the run to explain.
@@ -118,7 +122,7 @@ pub struct Span {
     pub message: String,
     /// The access token that caused the wait.
     pub actor: Option<Box<str>>,
-    /// The tasks that the run waited for.
+    /// The tasks that the run waited for. If a workflow's step waited, the step is the first.
     pub tasks: Vec<Box<str>>,
     /// Other reasons that the rows neither show nor rule out.
     pub possible: Vec<WaitCode>,
@@ -184,8 +188,10 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
     let (finding, summary, run, spans) = match search::find(&mut reader).await? {
         Found::Run(run, note) => {
             let facts = spans::RunFacts::read(&mut reader, run).await?;
-            let spans = spans::of_run(&mut reader, &facts).await?;
-            let mut summary = note + &summary::of_run(question, &facts);
+            let own = spans::of_run(&mut reader, &facts).await?;
+            let steps = steps::StepWaits::read(&mut reader, &facts).await?;
+            let mut summary = note + &summary::of_run(question, &facts, own.last(), &steps);
+            let spans = spans::limited(&mut reader, steps.overlay(own));
             if matches!(question.select, Select::Latest) {
                 summary += &absence::since_latest_run(question);
             }
@@ -194,5 +200,5 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
         Found::Nothing(finding, summary) => (finding, summary, None, Vec::new()),
     };
     let partial = reader.partial || finding == Finding::Unknown;
-    Ok(Answer { summary, finding, run, spans, partial, timezone: timezone(question.task).into() })
+    Ok(Answer { summary, finding, run, spans, partial, timezone: question.timezone.into() })
 }

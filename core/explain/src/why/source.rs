@@ -1,5 +1,6 @@
 //! Reads history rows within the row limit, and tracks which periods they describe completely.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
@@ -29,7 +30,7 @@ pub struct Window {
 
 /// The rows from which a question is answered. Runs and attempts are those of the question's task.
 /// A row from memory replaces the stored one and has the change number `u64::MAX`.
-pub trait Source: Sync {
+pub trait Source: Sized + Send + Sync {
     type Error;
 
     /// The runs numbered `through` or lower, newest first.
@@ -69,6 +70,18 @@ pub trait Source: Sync {
         &self,
         id: &str,
     ) -> impl Future<Output = Result<Option<TaskView>, Self::Error>> + Send;
+
+    /// The qualified ids of the tasks that were created for the steps of a workflow's run.
+    fn steps(
+        &self,
+        run: RunNumber,
+    ) -> impl Future<Output = Result<Vec<Box<str>>, Self::Error>> + Send;
+
+    /// A step's task, and the source of its rows.
+    fn step(
+        &self,
+        id: &str,
+    ) -> impl Future<Output = Result<Option<(TaskView, Self)>, Self::Error>> + Send;
 }
 
 /// A run, with the number of its latest change.
@@ -108,6 +121,17 @@ impl<'a, S: Source> Reader<'a, S> {
         gaps.extend(question.incomplete.then_some(LIVE - 1..=LIVE - 1));
         let (partial, marks, recorded_since) = (question.incomplete, Vec::new(), Timestamp::MAX);
         Ok(Self { source, question, partial, rows_left, gaps, marks, recorded_since })
+    }
+
+    /// A reader for a step, with the rest of the budget. Pass it to [`Self::rejoin`] afterwards.
+    pub(super) fn fork<'s>(&self, source: &'s S, question: &'s Question<'s>) -> Reader<'s, S> {
+        let Self { partial, rows_left, recorded_since, .. } = *self;
+        let (gaps, marks) = (self.gaps.clone(), self.marks.clone());
+        Reader { source, question, partial, rows_left, gaps, marks, recorded_since }
+    }
+
+    pub(super) fn rejoin(&mut self, step: &Reader<'_, S>) {
+        (self.partial, self.rows_left) = (step.partial, step.rows_left);
     }
 
     /// Counts rows against the budget.

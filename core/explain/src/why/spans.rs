@@ -16,6 +16,8 @@ use super::{Code, SPANS_MAX, Span, words};
 
 /// The leader samples waits once a second, so a shorter one has no recorded reason.
 pub(super) const RESOLUTION: Duration = Duration::from_secs(1);
+/// The longest time between two samples of a leader that keeps up. It has no reason if they differ.
+const SAMPLE_GAP: Duration = Duration::from_millis(1_250);
 /// An unexplained wait that is shorter than this is the usual cost of starting an attempt.
 const START_DELAY: Duration = Duration::from_millis(100);
 /// An attempt that is open this much longer than its handler runs is pointed out.
@@ -81,6 +83,17 @@ impl RunFacts {
         Ok(Self { run, attempts, others, start, end, is_stale })
     }
 
+    /// Whether the run certainly went on to wait for a retry after this attempt. Otherwise the time
+    /// from the handler's end to the run's end may be only the delay of the worker's report.
+    fn waited_after(&self, attempt: &AttemptView) -> bool {
+        let run = &self.run.view;
+        attempt.attempt < run.attempts
+            || !run.status.is_terminal()
+            || attempt.outcome == Some(AttemptOutcome::Lost)
+            || run.status == TaskStatus::Cancelled && !attempt.stop_requested
+            || *run.reason == *"queue_timeout"
+    }
+
     /// When an attempt ended, if that is known. `limit` is when the run next changed.
     fn end_of(&self, attempt: &AttemptView, limit: Timestamp) -> Option<Timestamp> {
         let run = &self.run.view;
@@ -92,13 +105,13 @@ impl RunFacts {
         let reported = attempt.finished_at.map(|finished| {
             let took = attempt.started_at.map_or(Duration::ZERO, |started| finished.since(started));
             let earliest = (attempt.opened_at + took).min(limit);
-            if (earliest..=limit).contains(&finished) { finished } else { earliest }
+            let is_plausible = (earliest..=limit + RESOLUTION).contains(&finished);
+            if is_plausible { finished.min(limit) } else { earliest }
         });
-        // A timeout also requests a stop, and the cancel may have come in the wait for the retry.
-        let may_have_waited = matches!(outcome, AttemptOutcome::TimedOut | AttemptOutcome::Lost)
-            && reported.is_some_and(|end| limit.since(end) >= RESOLUTION);
+        // A timeout also requests a stop, so a cancel may have come in the wait for the retry.
+        let is_prompt = reported.is_some_and(|end| limit.since(end) < RESOLUTION);
         let ends_run = matches!(outcome, AttemptOutcome::Succeeded | AttemptOutcome::Cancelled)
-            || attempt.stop_requested && run.status == TaskStatus::Cancelled && !may_have_waited
+            || is_prompt && !self.waited_after(attempt)
             || run.status == TaskStatus::Failed
                 && !matches!(&*run.reason, "queue_timeout" | "deadline");
         if is_last && ends_run && run.finished_at.is_some() { Some(limit) } else { reported }
@@ -119,7 +132,11 @@ pub(super) async fn of_run<S: Source>(
         let to = next.map_or(facts.end, |row| row.view.opened_at).max(from);
         let number = next.map_or(facts.run.view.attempts, |row| row.view.attempt.saturating_sub(1));
         let follows = previous.map_or(0, |attempt| attempt.attempt) == number;
-        if is_dated && follows && (next.is_some() || !facts.is_stale) {
+        if is_dated && previous.is_some_and(|it| !facts.waited_after(it)) {
+            let message = "the attempt's result was delayed, or the run waited to retry";
+            let possible = alloc::vec![WaitCode::Backoff];
+            push(&mut spans, Span { from, to, possible, ..Span::new(Code::Unknown, message) });
+        } else if is_dated && follows && (next.is_some() || !facts.is_stale) {
             causes.explain(reader, &Wait { from, to, previous, next }, &mut spans);
         } else {
             let span = Span::new(Code::Unknown, "history lacks the attempts of this time");
@@ -132,15 +149,35 @@ pub(super) async fn of_run<S: Source>(
         (from, previous, is_dated) = (end.unwrap_or(to), Some(attempt), end.is_some());
         push(&mut spans, Span { from: to, to: from, ..running(attempt, from.since(to)) });
     }
-    absorb_short_unknowns(&mut spans);
+    absorb_short_gaps(&mut spans);
+    Ok(spans)
+}
+
+/// At most [`SPANS_MAX`] spans. If there are more, they lose their details before any is left out.
+pub(super) fn limited<S: Source>(reader: &mut Reader<'_, S>, mut spans: Vec<Span>) -> Vec<Span> {
     if spans.len() > SPANS_MAX {
+        for span in core::mem::take(&mut spans) {
+            match (spans.last_mut(), span.code) {
+                (Some(last), Code::Wait(code)) if last.code == span.code => {
+                    let message = format!("it waited for {}", words::cause(code));
+                    last.possible.extend(span.possible);
+                    last.possible.sort_unstable();
+                    last.possible.dedup();
+                    (last.to, last.message, last.actor) = (span.to, message, None);
+                    last.tasks.clear();
+                }
+                _ => spans.push(span),
+            }
+        }
+    }
+    if let Some(to) = spans.last().map(|span| span.to).filter(|_| spans.len() > SPANS_MAX) {
         let message = format!("an answer has at most {SPANS_MAX} spans");
-        let (from, to) = (spans[SPANS_MAX - 1].from, facts.end);
+        let from = spans[SPANS_MAX - 1].from;
         spans.truncate(SPANS_MAX - 1);
         spans.push(Span { from, to, ..Span::new(Code::Unknown, message) });
         reader.partial = true;
     }
-    Ok(spans)
+    spans
 }
 
 /// Describes an attempt that was open for `open`.
@@ -179,9 +216,10 @@ pub(super) fn push(spans: &mut Vec<Span>, span: Span) {
     }
 }
 
-/// Adds each unknown span that is below the resolution to a wait next to it, but never to a pause
-/// that has ended, because its end is exact. Drops it if it is the only span.
-fn absorb_short_unknowns(spans: &mut Vec<Span>) {
+/// Adds each unknown span that lies between two samples to a wait next to it, but never to a pause
+/// that has ended, because its end is exact. Drops it if it is the only span. The sample in which
+/// the holders changed likewise counts toward the next holders.
+fn absorb_short_gaps(spans: &mut Vec<Span>) {
     let is_extensible = |span: &Span| match span.code {
         Code::Wait(WaitCode::PausedTask | WaitCode::PausedQueue | WaitCode::PausedCluster) => false,
         Code::Wait(_) | Code::Unknown => true,
@@ -191,13 +229,19 @@ fn absorb_short_unknowns(spans: &mut Vec<Span>) {
     while let Some(span) = rest.next() {
         let length = span.to.since(span.from);
         match (rest.peek_mut(), spans.last_mut()) {
-            _ if span.code != Code::Unknown || length >= RESOLUTION => push(spans, span),
+            _ if length >= SAMPLE_GAP => push(spans, span),
+            (Some(next), _)
+                if next.code == span.code && span.tasks.is_empty() && !next.tasks.is_empty() =>
+            {
+                next.from = span.from;
+            }
+            _ if span.code != Code::Unknown => push(spans, span),
             (Some(next), _) if next.code != Code::Running => next.from = span.from,
             // No start follows that would show that the last reason lasted.
             (None, Some(_)) if length >= START_DELAY => push(spans, span),
             (_, Some(last)) if is_extensible(last) => last.to = span.to,
             (Some(next), _) if length < START_DELAY => next.from = span.from,
-            (None, None) => {}
+            (None, None) if length < RESOLUTION => {}
             _ => push(spans, span),
         }
     }

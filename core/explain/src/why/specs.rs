@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use dtask_core::seeded_bugs::Bug;
-use dtask_core::spec::{Recurrence, RetryPolicy};
+use dtask_core::spec::{Recurrence, RetryPolicy, WorkerRequirements};
 use dtask_core::state::outbox::AuditRow;
 use dtask_core::state::view::TaskView;
 use dtask_core::state::{AuditAction, ScheduleFields, line_name};
@@ -14,13 +14,19 @@ use super::source::{LIVE, Reader, Rows, Source, Window};
 /// The most edits that are read for one period.
 const EDITS_MAX: u32 = 100;
 
+/// A line, a concurrency key and a priority.
+pub(super) type Place = (Box<str>, Box<str>, u8);
+
 /// The scheduling fields of one revision of a task.
 pub(super) struct Spec<'a> {
     pub(super) revision: u32,
     pub(super) kind: &'a str,
     pub(super) queue: &'a str,
+    pub(super) needs: &'a WorkerRequirements,
     pub(super) line: Box<str>,
-    pub(super) has_key: bool,
+    /// The concurrency key, or empty.
+    pub(super) key: &'a str,
+    pub(super) priority: u8,
     pub(super) recurrence: Option<&'a Recurrence>,
     /// Known only for the current revision.
     pub(super) retry: Option<&'a RetryPolicy>,
@@ -34,10 +40,21 @@ impl<'a> Spec<'a> {
             kind: &profile.kind,
             queue: &profile.queue,
             line: line_name(&profile.queue, &profile.kind, &profile.conditions().needs),
-            has_key: !profile.key.is_empty(),
+            needs: &profile.conditions().needs,
+            key: &profile.key,
+            priority: task.priority,
             recurrence: task.recurrence.as_ref(),
             retry: Some(&profile.retry),
         }
+    }
+
+    pub(super) const fn has_key(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// The fields on which the description of a wait in the line depends.
+    pub(super) fn place(&self) -> Place {
+        (self.line.clone(), self.key.into(), self.priority)
     }
 
     fn former(fields: &'a ScheduleFields) -> Self {
@@ -46,7 +63,9 @@ impl<'a> Spec<'a> {
             kind: &fields.kind,
             queue: &fields.queue,
             line: line_name(&fields.queue, &fields.kind, &fields.needs),
-            has_key: !fields.key.is_empty(),
+            needs: &fields.needs,
+            key: &fields.key,
+            priority: fields.priority,
             recurrence: Some(&fields.recurrence),
             retry: None,
         }

@@ -6,15 +6,23 @@ use alloc::string::String;
 use dtask_core::spec::RecurrenceRule;
 use dtask_core::spec::schedule::{SKIPPED_MISFIRE, SKIPPED_PAUSED};
 use dtask_core::spec::text::format_duration_ms;
-use dtask_core::state::view::{RunCause, TaskStatus};
+use dtask_core::state::view::{RunCause, TaskStatus, WaitCode};
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
 
 use super::causes::may_block;
 use super::spans::{RESOLUTION, RunFacts};
-use super::{Question, words};
+use super::steps::StepWaits;
+use super::{Code, Question, Span, words};
 
-pub(super) fn of_run(question: &Question<'_>, facts: &RunFacts) -> String {
+/// `last` is the run's last span.
+pub(super) fn of_run(
+    question: &Question<'_>,
+    facts: &RunFacts,
+    last: Option<&Span>,
+    steps: &StepWaits,
+) -> String {
+    let step = steps.summary();
     let run = &facts.run.view;
     let time = question.zoned(run.scheduled_for);
     let origin = match (run.cause, run.retry_of) {
@@ -29,14 +37,15 @@ pub(super) fn of_run(question: &Question<'_>, facts: &RunFacts) -> String {
             format!("started at {} and ", question.zoned(at))
         }
         Some(at) if at < run.scheduled_for => "started early and ".into(),
+        Some(at) if at.since(facts.start) < RESOLUTION && !step.is_empty() => String::new(),
         Some(at) if at.since(facts.start) < RESOLUTION => "started on time and ".into(),
         Some(at) => format!("started {} late and ", words::between(facts.start, at)),
         None => String::new(),
     };
-    format!("run {}, {origin}, {started}{}", run.run, outcome(question, facts))
+    format!("run {}, {origin}, {started}{}{step}", run.run, outcome(question, facts, last))
 }
 
-fn outcome(question: &Question<'_>, facts: &RunFacts) -> String {
+fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> String {
     let run = &facts.run.view;
     let attempts = match run.attempts {
         0 => " before it started".into(),
@@ -63,9 +72,14 @@ fn outcome(question: &Question<'_>, facts: &RunFacts) -> String {
         TaskStatus::Waiting | TaskStatus::Ready => {
             // The task's wait reason is about this run only if it has no other unfinished one.
             let is_only = facts.others.iter().all(|other| other.view.finished_at.is_some());
-            match question.task.wait.as_ref().filter(|_| is_only) {
-                Some(wait) => format!("is waiting for {}", words::cause(wait.code)),
-                None => "is waiting".into(),
+            let reason = question.task.wait.as_ref().filter(|_| is_only).map(|wait| wait.code);
+            // A task has the reason `no_free_slot` whenever a matching worker is connected.
+            let reason = reason.filter(|code| *code != WaitCode::NoFreeSlot);
+            match (reason, last.map(|span| span.code)) {
+                (Some(code), _) | (None, Some(Code::Wait(code))) => {
+                    format!("is waiting for {}", words::cause(code))
+                }
+                (None, Some(Code::Running | Code::Unknown) | None) => "is waiting".into(),
             }
         }
     }

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
+use core::time::Duration;
 
 use dtask_core::namespace;
 use dtask_core::spec::cron::LocalTime;
@@ -13,13 +14,13 @@ use dtask_core::state::view::WaitCode;
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
 
-use super::{Question, timezone};
+use super::Question;
 
 impl Question<'_> {
-    /// A date and time in the task's zone, such as `2026-12-22 02:30:00`.
+    /// A date and time in the answer's zone, such as `2026-12-22 02:30:00`.
     pub(super) fn time(&self, at: Timestamp) -> String {
         let whole = Timestamp::from_seconds(at.as_micros().div_euclid(1_000_000));
-        match zone::find("timezone", timezone(self.task)) {
+        match zone::find("timezone", self.timezone) {
             Ok(zone) => LocalTime::of(whole, &zone).local.replace('T', " "),
             Err(_) => format!("{whole}"),
         }
@@ -27,7 +28,7 @@ impl Question<'_> {
 
     /// Like [`Self::time`], followed by the zone's name.
     pub(super) fn zoned(&self, at: Timestamp) -> String {
-        format!("{} {}", self.time(at), timezone(self.task))
+        format!("{} {}", self.time(at), self.timezone)
     }
 
     pub(super) fn local<'n>(&self, name: &'n str) -> &'n str {
@@ -61,7 +62,11 @@ pub(super) fn note(stored: &str) -> String {
 
 /// The time from `from` to `to`, in whole seconds from 1 second on.
 pub(super) fn between(from: Timestamp, to: Timestamp) -> String {
-    let millis = to.since(from).as_millis() as u64;
+    duration(to.since(from))
+}
+
+pub(super) fn duration(length: Duration) -> String {
+    let millis = length.as_millis() as u64;
     format_duration_ms(if millis < 1_000 { millis } else { millis / 1_000 * 1_000 })
 }
 

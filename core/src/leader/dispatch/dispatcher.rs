@@ -2,10 +2,11 @@
 //! that command is applied or lost (P2.3).
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use super::observer::{DispatchEvent, DispatchObserver};
 use super::{Pairing, Planner, begin};
-use crate::id::InstanceId;
+use crate::id::{InstanceId, RecordRef};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::leader::workers::Workers;
@@ -25,6 +26,8 @@ const WAKING_MAX: usize = 100;
 pub(in crate::leader) struct Dispatcher {
     planner: Planner,
     next_start: Option<Timestamp>,
+    /// The starts of the latest plan.
+    paired: Vec<Pairing>,
     pub(super) observer: Option<Box<dyn DispatchObserver>>,
 }
 
@@ -55,6 +58,8 @@ impl Dispatcher {
     ) {
         if self.planner.is_building() {
             self.next_start = Some(at);
+            self.paired.clear();
+            self.planner.kept.clear();
             return;
         }
         let sessions = workers.sessions();
@@ -73,11 +78,22 @@ impl Dispatcher {
             self.withhold_for_ready(at, state);
         }
         let sessions = workers.sessions_mut();
-        for Pairing { target, attempt, instance, slots, .. } in pairings {
+        for Pairing { target, attempt, instance, slots, .. } in pairings.iter().copied() {
             sessions.reserve(instance, slots);
             let command = Command::Open(Open { target, attempt, instance });
             drafts.push(at, &command, Origin::Open { instance, slots });
         }
+        self.paired = pairings;
+    }
+
+    /// The runs that the latest plan has started, if `state` does not show that yet.
+    pub(in crate::leader) fn starting(&self, state: &State) -> impl Iterator<Item = RecordRef> {
+        self.paired.iter().map(|it| it.target).filter(|run| state.is_ready(*run))
+    }
+
+    /// The large run for which the latest plan kept the free slots of a worker (P17.8).
+    pub(in crate::leader) fn kept_for(&self, worker: InstanceId) -> Option<RecordRef> {
+        self.planner.kept.iter().find(|(instance, _)| *instance == worker).map(|(_, run)| *run)
     }
 
     /// Reserves a slot that no ready run can use, for a run that the next command creates. The

@@ -56,6 +56,8 @@ pub struct Planner {
     withheld: Withheld,
     /// When the latest pairing would keep another worker clear for a large run (P17.8).
     next_clearing: Option<Timestamp>,
+    /// The workers whose free slots the latest pairing kept, each with the large run.
+    kept: Vec<(InstanceId, RecordRef)>,
 }
 
 /// The slots that runs which do not exist yet may not take in this plan (P2.2).

@@ -17,6 +17,7 @@ use super::routes::Routes;
 use super::slots::{GroupId, SlotTable, WorkerId};
 use super::waitlist::Awaited;
 use super::{Pairing, Planner};
+use crate::id::{InstanceId, RecordRef};
 use crate::leader::workers::sessions::Sessions;
 use crate::state::{ClassId, State};
 use crate::time::Timestamp;
@@ -43,6 +44,7 @@ struct Plan<'a> {
     last_reached: Option<(Rank, PoolId)>,
     pairings: Vec<Pairing>,
     next_clearing: &'a mut Option<Timestamp>,
+    kept: &'a mut Vec<(InstanceId, RecordRef)>,
 }
 
 impl Planner {
@@ -55,6 +57,7 @@ impl Planner {
         max: usize,
     ) -> Vec<Pairing> {
         self.next_clearing = None;
+        self.kept.clear();
         if self.is_full() || self.is_building() || state.pause_of("").is_some() {
             return Vec::new();
         }
@@ -70,6 +73,7 @@ impl Planner {
             last_reached: None,
             pairings: Vec::new(),
             next_clearing: &mut self.next_clearing,
+            kept: &mut self.kept,
         };
         plan.start_owed();
         plan.reach_next_pool();
@@ -188,7 +192,7 @@ impl Plan<'_> {
         let cleared = self.pools.workers_of(next.pool).in_turn(turn as usize, source)?;
         let free = self.slots.worker(cleared).free;
         if free > 0 {
-            self.slots.take(cleared, free);
+            self.kept.push((self.slots.take(cleared, free), next.run.target));
         }
         None
     }

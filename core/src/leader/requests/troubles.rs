@@ -1,6 +1,7 @@
 //! Finds troubles: problems with tasks that need an operator, each with a summary and advice.
 
-use alloc::boxed::Box;
+mod waiting;
+
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -9,11 +10,9 @@ use core::time::Duration;
 
 use crate::api::{AffectedTask, FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
-use crate::leader::workers::sessions::WorkerSession;
 use crate::spec::text::shell_quote;
-use crate::spec::{WorkerRequirements, steps};
-use crate::state::view::{PauseView, TaskStatus, WaitCode};
-use crate::state::{ReadyClass, ReadyRun, State};
+use crate::state::State;
+use crate::state::view::{PauseView, TaskStatus};
 use crate::stored_text;
 use crate::time::{Now, Timestamp};
 
@@ -21,10 +20,6 @@ use crate::time::{Now, Timestamp};
 const LISTED_MAX: usize = 20;
 /// The most schedules or paused tasks that one request scans, since it runs on the event loop.
 const SCAN_MAX: usize = 2_000;
-/// The most classes of ready runs that one request scans.
-const CLASSES_MAX: usize = 10_000;
-/// A ready run that has waited longer is reported as late.
-const LATE_AFTER: Duration = Duration::from_secs(10);
 /// A pause that has lasted longer is reported, because it may be forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(86_400);
 /// A missed fire time is reported until the schedule's next run, but no longer than a weekend.
@@ -100,107 +95,6 @@ impl Leader {
         let capped =
             more || state.failing_len().max(state.busy_len()).max(state.missed_len()) > SCAN_MAX;
         Reply::Troubles { troubles, capped }
-    }
-
-    /// One trouble for each class whose runs are late, and one for unknown time zones.
-    fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
-        let late = |since: Timestamp| now.wall.since(since) > LATE_AFTER;
-        let passed = state.blocked_by_key();
-        let mut troubles: Vec<Trouble> = state
-            .ready_classes()
-            .take(CLASSES_MAX)
-            .take_while(|_| self.workers.sessions().may_scan())
-            .filter_map(|class| {
-                let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
-                let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
-                Some(self.waiting_class(&ReadyClass { len, ..class }, since, state))
-            })
-            .collect();
-        let left = self.blocked_schedules();
-        if left > 0 {
-            let text = TroubleText::new(
-                format!("{left} due schedules use time zones that the leader does not know"),
-                "upgrade DTask on the leader so that they fire",
-            );
-            troubles.push(text.trouble(
-                TroubleKind::Late,
-                state.next_fire().unwrap_or(now.wall),
-                left,
-            ));
-        }
-        troubles
-    }
-
-    fn waiting_class(&self, class: &ReadyClass<'_>, since: Timestamp, state: &State) -> Trouble {
-        let (queue, kind) = (class.queue, class.kind);
-        let runs = match class.len {
-            1 => "1 run is waiting".into(),
-            count => format!("{count} runs are waiting"),
-        };
-        let (code, why) = self.wait_reason(queue, kind, class.needs);
-        let (trouble, text) = if code == WaitCode::NoWorkerForLabels {
-            let advice = "start a worker with matching --label and --slots";
-            (TroubleKind::NoWorker, TroubleText::new(format!("{runs} because {why}"), advice))
-        } else if code == WaitCode::NoFreeSlot {
-            let summary = format!(
-                "{runs} in queue {queue} because every worker for type {kind} is busy or not \
-                 responding"
-            );
-            (
-                TroubleKind::Late,
-                TroubleText::new(summary, "start more workers or raise their --slots"),
-            )
-        } else {
-            let start = match kind {
-                "exec" => "--allow-exec".into(),
-                "http" => "--allow-http URL-PREFIX".into(),
-                other => format!("--handler {}=COMMAND", shell_quote(other)),
-            };
-            let advice = format!("start a worker with {start}");
-            (TroubleKind::NoWorker, TroubleText::new(format!("{runs} because {why}"), advice))
-        };
-        let free = |run: &ReadyRun| !state.is_key_full(run.key);
-        let named = state.ready(class.class).filter(free).take(LISTED_MAX);
-        let task =
-            |run: ReadyRun| Some(AffectedTask::find(state, state.id_of(run.target)?, run.since));
-        let mut tasks: Vec<AffectedTask> = named.filter_map(task).collect();
-        tasks.dedup_by(|later, first| later.id == first.id);
-        Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
-    }
-
-    /// Why no worker has started a ready run with this queue, type and requirements.
-    pub(in crate::leader) fn wait_reason(
-        &self,
-        queue: &str,
-        kind: &str,
-        needs: &WorkerRequirements,
-    ) -> (WaitCode, String) {
-        let sessions = self.workers.sessions();
-        let serves = |it: &&WorkerSession| it.accepts_work() && sessions.serves(it, queue, kind);
-        let mut serving = sessions.scan().filter(serves).peekable();
-        let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
-        if met && needs.broadcast {
-            (
-                WaitCode::NoFreeSlot,
-                "the broadcast starts once workers have connected to the new leader".into(),
-            )
-        } else if kind == steps::KIND {
-            (WaitCode::NoFreeSlot, "the workflow is about to start".into())
-        } else if met {
-            (WaitCode::NoFreeSlot, "every matching worker is busy or not responding".into())
-        } else if served {
-            let slots = (needs.extra_slots > 0).then(|| format!("{} slots", needs.slots()).into());
-            let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();
-            (
-                WaitCode::NoWorkerForLabels,
-                format!("no worker for type {kind} in queue {queue} has {}", all.join(" and ")),
-            )
-        } else {
-            (
-                WaitCode::NoWorkerForType,
-                format!("no connected worker handles type {kind} in queue {queue}"),
-            )
-        }
     }
 }
 

@@ -2,10 +2,12 @@
 //! times without a working leader.
 //!
 //! The leader samples the lines once a second, in a turn that Raft's ticks cause anyway. It sets no
-//! deadline, and writes nothing while nothing changes.
+//! deadline, and writes nothing while nothing changes. An entry states only what two samples in a row
+//! have in common, and holds only from the first such sample to the last.
 
+mod holders;
 mod line;
-mod reason;
+pub(super) mod reason;
 #[cfg(test)]
 mod tests;
 
@@ -14,12 +16,13 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::holders::Holders;
 use self::line::WatchedLine;
-use self::reason::{ATTEMPTS_MAX, has_holders};
+use self::reason::Survey;
 use super::Leader;
 use super::origin::Origin;
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::state::{ClassId, Command, State, WaitEntry, WaitEvent, line_name};
 use crate::time::{Instant, Now, Timestamp};
 
@@ -27,45 +30,82 @@ use crate::time::{Instant, Now, Timestamp};
 const PERIOD: Duration = Duration::from_secs(1);
 /// A leader that finds work overdue for this long, and has not planned since, was stalled.
 const STALL: Duration = Duration::from_secs(3);
-/// How long a reason keeps its holders before a new entry may replace them.
-const HOLDERS_PERIOD: Duration = Duration::from_secs(300);
-/// The lines that one round samples. The next round continues after them.
-const SAMPLES_MAX: usize = 1_000;
+/// The most lines of queued runs that a leader follows. History has no reasons for further ones.
+const LINES_MAX: usize = 1_000;
 /// The workers that one round visits for its samples: a few milliseconds.
 const WORKER_VISITS_MAX: usize = 50_000;
-/// The attempts and workers that one round visits to find holders. Further entries name none.
-const HOLDER_VISITS_MAX: usize = 2 * ATTEMPTS_MAX;
-/// The lines that a leader follows at once. History has no reasons for further ones.
-const WATCHED_MAX: usize = 10_000;
 
 /// The samples that one leader has taken.
 #[derive(Debug, Default)]
 pub(super) struct WaitObserver {
     /// The time of this leader's latest plan at level 2.
     planned_at: Option<(Instant, Timestamp)>,
+    /// The drafted entries are right up to this time. `None` until this leader has ended the
+    /// reasons of its predecessor.
+    confirmed_at: Option<Timestamp>,
+    /// The time of the latest round's samples.
+    sampled_at: Timestamp,
     next_round: Instant,
-    /// The id of the class with which the next round begins.
+    /// The id of the class with which the next search for new lines begins.
     next_class: u32,
     /// The lines that have a recorded or sampled reason, by name.
     lines: BTreeMap<Box<str>, WatchedLine>,
 }
 
+impl WaitObserver {
+    /// Forgets all lines, none of which has an open reason from `at` on.
+    fn restart(&mut self, at: Timestamp) {
+        self.lines.clear();
+        (self.confirmed_at, self.sampled_at) = (Some(at), at);
+    }
+}
+
 impl Leader {
     /// Drafts the wait entries that are due. Call it after the dispatcher has planned.
     pub(super) fn plan_waits(&mut self, now: Now, at: Timestamp, state: &State) {
-        if state.level() < LEVEL_2 || self.history.is_disabled() {
+        if !self.records_waits(state) {
             return;
         }
         self.record_takeover(now.mono, at, state);
-        if now.mono < self.waits.next_round {
+        self.expire_waits(at, state);
+        // A sample shows the state before the entries in flight.
+        let sampled_at = self.pipeline.unapplied_since().unwrap_or(at);
+        if now.mono < self.waits.next_round
+            || sampled_at < self.waits.sampled_at
+            || at.since(sampled_at) > PERIOD
+        {
             return;
         }
         self.waits.next_round = now.mono + PERIOD;
         let mut lines = core::mem::take(&mut self.waits.lines);
-        self.sample_lines(now, at, state, &mut lines);
-        self.record_lines(at, state, &mut lines);
-        lines.retain(|_, line| line.recorded.is_some() || !line.is_settled());
-        self.waits.lines = lines;
+        self.add_lines(state, &mut lines);
+        self.sample_lines(now, sampled_at, state, &mut lines);
+        self.record_lines(at, &mut lines);
+        lines.retain(|_, line| !line.is_empty());
+        let outdated = lines.values().filter_map(WatchedLine::outdated_since).min();
+        self.waits.confirmed_at = outdated.or(Some(sampled_at));
+        (self.waits.sampled_at, self.waits.lines) = (sampled_at, lines);
+    }
+
+    /// Ends all reasons if the samples have fallen behind, or the clock has jumped. Call it in every
+    /// plan, so that no log entry is more than [`limits::WAIT_AGE_MAX`] newer than an open reason.
+    pub(super) fn expire_waits(&mut self, at: Timestamp, state: &State) {
+        let confirmed = self.waits.confirmed_at;
+        let is_fresh = confirmed.is_some_and(|it| at.since(it) <= limits::WAIT_AGE_MAX);
+        if is_fresh && at >= self.waits.sampled_at || !self.records_waits(state) {
+            return;
+        }
+        if confirmed.is_none() || self.waits.lines.values().any(WatchedLine::is_recorded) {
+            let last_active_at = confirmed.unwrap_or(state.at()).min(at);
+            let (node, is_stall) = (self.config.node, confirmed.is_some());
+            let event = WaitEvent::Leader { node, overdue_since: None, last_active_at, is_stall };
+            self.draft_wait(at, at, event);
+        }
+        self.waits.restart(at);
+    }
+
+    fn records_waits(&self, state: &State) -> bool {
+        state.level() >= LEVEL_2 && !self.history.is_disabled()
     }
 
     /// Drafts a leader's entry in the first plan of a term, and after a stall.
@@ -83,7 +123,7 @@ impl Leader {
         }
         // A leader that committed other entries in the meantime was busy, not absent.
         let overdue_since = overdue_since.map(|due| due.max(state.at())).filter(|due| *due < at);
-        self.waits.lines.clear();
+        self.waits.restart(at);
         let node = self.config.node;
         self.draft_wait(
             at,
@@ -92,73 +132,70 @@ impl Leader {
         );
     }
 
+    /// The most lines of queued runs that one round can sample.
+    fn lines_max(&self) -> usize {
+        (WORKER_VISITS_MAX / self.workers.sessions().count().max(1)).clamp(1, LINES_MAX)
+    }
+
+    /// Follows further classes with queued runs, as far as there is room.
+    fn add_lines(&mut self, state: &State, lines: &mut BTreeMap<Box<str>, WatchedLine>) {
+        let (first, max) = (ClassId(self.waits.next_class), self.lines_max());
+        let wrapped = state.ready_class_ids().take_while(|class| *class < first);
+        let mut room = max.saturating_sub(lines.values().filter(|it| it.class.is_some()).count());
+        for class in state.ready_class_ids_from(first).chain(wrapped).take(LINES_MAX) {
+            let Some((queue, kind, needs)) = state.names_of(class) else { continue };
+            let name = line_name(queue, kind, needs);
+            if !lines.contains_key(&name) {
+                let Some(left) = room.checked_sub(1) else { continue };
+                (room, self.waits.next_class) = (left, class.0.wrapping_add(1));
+            }
+            lines.entry(name).or_default().class = Some((class, state.class_generation(class)));
+        }
+    }
+
     fn sample_lines(
-        &mut self,
+        &self,
         now: Now,
         at: Timestamp,
         state: &State,
         lines: &mut BTreeMap<Box<str>, WatchedLine>,
     ) {
-        let first = ClassId(self.waits.next_class);
-        let wrapped = state.ready_class_ids().take_while(|class| *class < first);
-        let samples = WORKER_VISITS_MAX / self.workers.sessions().count().max(1);
-        for class in
-            state.ready_class_ids_from(first).chain(wrapped).take(samples.clamp(1, SAMPLES_MAX))
-        {
-            self.waits.next_class = class.0.wrapping_add(1);
-            let Some((queue, kind, needs)) = state.names_of(class) else { continue };
-            let name = line_name(queue, kind, needs);
-            if lines.len() < WATCHED_MAX || lines.contains_key(&name) {
-                let identity = (class, state.class_generation(class));
-                let line = lines.entry(name).or_insert(WatchedLine::new(identity, at));
-                line.class = identity;
-                line.sample(at, self.line_reason(now, class, state));
-            }
+        let is_detailed = state.level() >= LEVEL_3;
+        let mut holders = Holders::new(state, self.waits.sampled_at);
+        let mut keys = if is_detailed { holders.of_keys() } else { BTreeMap::new() };
+        for name in keys.keys() {
+            lines.entry(name.clone()).or_default();
         }
-        for line in lines.values_mut() {
-            let (class, generation) = line.class;
-            if state.ready_count(class) == 0 || state.class_generation(class) != generation {
-                // An empty line needs no second look.
-                line.sample(at, None);
-                line.sample(at, None);
-            }
+        if lines.is_empty() {
+            return;
+        }
+        let (survey, mut left) = (Survey::new(self, now, state), self.lines_max());
+        let rivals = survey.rivals(self.waits.sampled_at);
+        for (name, line) in lines {
+            let reason = match line.class {
+                None => keys.remove(name),
+                Some((class, generation)) if state.class_generation(class) == generation => {
+                    let is_sampled = left.checked_sub(1).map(|rest| left = rest).is_some();
+                    let found = is_sampled.then(|| survey.reason(class)).flatten();
+                    found.map(|found| match is_detailed {
+                        true => survey.detailed(found, &rivals, &mut holders),
+                        false => found.reason,
+                    })
+                }
+                Some(_) => None,
+            };
+            line.sample(at, reason);
         }
     }
 
-    /// Drafts the oldest confirmed changes, and then the reasons whose holders have changed.
-    fn record_lines(
-        &mut self,
-        at: Timestamp,
-        state: &State,
-        lines: &mut BTreeMap<Box<str>, WatchedLine>,
-    ) {
-        let due = lines.iter_mut().filter_map(|(name, line)| {
-            let is_old = line.is_settled() && at.since(line.checked_at) >= HOLDERS_PERIOD;
-            let code =
-                line.recorded.as_ref().map(|it| it.code).filter(|it| is_old && has_holders(*it));
-            let (since, code) = line.due().or(code.map(|code| (at, Some(code))))?;
-            Some((since, code, name, line))
-        });
-        let mut due: Vec<_> = due.collect();
-        due.sort_by_key(|(since, ..)| *since);
-        let attempts = (state.attempts_running() as usize).min(ATTEMPTS_MAX);
-        let mut searches =
-            HOLDER_VISITS_MAX.div_ceil(attempts + self.workers.sessions().count() + 1);
-        for (since, code, name, line) in due.into_iter().take(limits::WAIT_ENTRIES_PER_SECOND_MAX) {
-            let mut reason = code.and(line.current.clone());
-            if let Some(reason) = reason.as_mut().filter(|it| has_holders(it.code)) {
-                if searches > 0 {
-                    searches -= 1;
-                    reason.holders = self.slot_holders(line.class.0, reason.code, state);
-                } else if line.is_settled() {
-                    continue;
-                }
+    /// Drafts the changes: first those that correct an open reason, and the oldest of each kind.
+    fn record_lines(&mut self, at: Timestamp, lines: &mut BTreeMap<Box<str>, WatchedLine>) {
+        let mut due: Vec<_> = lines.iter_mut().filter(|(_, it)| it.due().is_some()).collect();
+        due.sort_by_key(|(_, line)| (!line.is_recorded(), line.class.is_none(), line.due()));
+        for (name, line) in due.into_iter().take(limits::WAIT_ENTRIES_PER_SECOND_MAX) {
+            if let Some((since, reason)) = line.record() {
+                self.draft_wait(at, since, WaitEvent::Line { line: name.clone(), reason });
             }
-            if reason != line.recorded {
-                let event = WaitEvent::Line { line: name.clone(), reason: reason.clone() };
-                self.draft_wait(at, since, event);
-            }
-            line.set_recorded(at, reason);
         }
     }
 

@@ -4,17 +4,17 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::line::WatchedLine;
+use crate::api::Reply;
 use crate::frame::{Hello, WorkerFrame};
-use crate::id::{InstanceId, SessionId};
+use crate::id::{InstanceId, SessionId, Token};
 use crate::leader::fixture::{LeaderFixture, WORKER};
 use crate::leader::tests::{at, create};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::{LEVEL_1, LEVEL_2};
-use crate::state::view::WaitCode;
+use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
+use crate::spec::{AttemptOutcome, Conditions, WorkerRequirements};
 use crate::state::{
-    Applied, ClassId, Command, Create, LimitsPatch, LineReason, Patch, Start, WaitEvent,
+    Applied, Close, Command, Create, LimitsPatch, LineDetail, Patch, Start, WaitEvent,
 };
 use crate::time::Timestamp;
 
@@ -40,7 +40,11 @@ fn entries(rig: &LeaderFixture) -> Vec<String> {
         WaitEvent::Line { line, reason: None } => format!("{line} ends"),
         WaitEvent::Line { line, reason: Some(it) } => {
             let holders = it.holders.iter().map(|it| format!(" {}={}", it.task, it.slots));
-            format!("{line} {:?} {}/{}{}", it.code, it.used, it.limit, holders.collect::<String>())
+            let LineDetail { silent, reserved_for, priority } = it.detail.unwrap_or_default();
+            let more = (holders.chain(silent.iter().map(|name| format!(" silent {name}"))))
+                .chain(reserved_for.map(|task| format!(" for {task}")))
+                .chain((priority > 0).then(|| format!(" behind {priority}")));
+            format!("{line} {:?} {}/{}{}", it.code, it.used, it.limit, more.collect::<String>())
         }
     };
     rows.map(|row| format!("{} {}", second(row.entry.at), text(row.entry.event))).collect()
@@ -62,9 +66,47 @@ fn connect(rig: &mut LeaderFixture, slots: u32) {
     rig.leader.on_confirmed_frame(rig.now, SessionId(2), frame, &rig.state, &mut Outbox::new());
 }
 
+fn limit(rig: &mut LeaderFixture, max: u32) {
+    let new = LimitsPatch { concurrency: Patch::Set(max), ..LimitsPatch::default() };
+    rig.apply(&Command::Limit { queue: "default", new });
+}
+
+/// Creates a task, and returns its attempt if `worker` starts one.
+fn submit(rig: &mut LeaderFixture, id: &str, worker: Option<InstanceId>) -> Option<Token> {
+    rig.apply(&Command::Create(create(id, worker)));
+    rig.state.open_attempts().find(|it| rig.state.id_of(it.target) == Some(id)).map(|it| it.token)
+}
+
+fn finish(rig: &mut LeaderFixture, token: Option<Token>) {
+    let open = token.and_then(|token| rig.state.open_attempt(token)).expect("it runs");
+    rig.apply(&Command::Close(Close {
+        slot: open.target.slot,
+        token: open.token,
+        outcome: AttemptOutcome::Succeeded,
+        started_at: None,
+        finished_at: None,
+        exit_code: None,
+        retryable: false,
+        output: &[],
+        error: "",
+        tail: &[],
+        again_after_ms: None,
+    }));
+}
+
+/// The summary and the advice of the only trouble.
+fn trouble(rig: &LeaderFixture) -> String {
+    match rig.leader.troubles(rig.now, &rig.state, &rig.failures) {
+        Reply::Troubles { troubles, .. } if troubles.len() == 1 => {
+            format!("{}; {}", troubles[0].summary, troubles[0].advice)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
 #[test]
 fn line_is_recorded_when_its_reason_changes_and_when_it_empties() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::at_level(LEVEL_3);
     let answers = ["a", "b", "c"].map(|id| rig.apply(&Command::Create(create(id, None))));
     run_until(&mut rig, 5);
     connect(&mut rig, 2);
@@ -75,28 +117,128 @@ fn line_is_recorded_when_its_reason_changes_and_when_it_empties() {
     let expected = [
         "0 leader None",
         "0 default:exec NoWorkerForType 0/0",
+        "5 default:exec ends",
         "6 default:exec NoFreeSlot 2/2 a=1 b=1",
-        "9 default:exec ends",
+        "8 default:exec ends",
     ];
     assert_eq!(entries(&rig), expected);
 }
 
 #[test]
-fn holders_are_renewed_only_after_they_have_changed() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
-    let limit = |max| {
-        let new = LimitsPatch { concurrency: Patch::Set(max), ..LimitsPatch::default() };
-        Command::Limit { queue: "default", new }
-    };
-    rig.apply(&limit(1));
-    rig.apply(&Command::Create(create("a", Some(WORKER))));
-    rig.apply(&Command::Create(create("waits", None)));
+fn holders_and_limits_are_recorded_only_for_the_time_in_which_they_held() {
+    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    limit(&mut rig, 1);
+    let a = submit(&mut rig, "a", Some(WORKER));
+    submit(&mut rig, "waits", None);
+    run_until(&mut rig, 4);
+    rig.now = at(5);
+    finish(&mut rig, a);
+    submit(&mut rig, "b", Some(WORKER));
+    run_until(&mut rig, 20);
+    rig.now = at(21);
+    limit(&mut rig, 2);
+    submit(&mut rig, "c", Some(WORKER));
     run_until(&mut rig, 400);
-    rig.apply(&limit(2));
-    rig.apply(&Command::Create(create("b", Some(WORKER))));
-    run_until(&mut rig, 1_000);
-    let expected = ["0 default:exec QueueLimit 1/1 a=1", "601 default:exec QueueLimit 2/2 a=1 b=1"];
+    let expected = [
+        "0 default:exec QueueLimit 1/1 a=1",
+        "4 default:exec QueueLimit 1/1",
+        "5 default:exec QueueLimit 1/1 b=1",
+        "20 default:exec QueueLimit 0/0 b=1",
+        "21 default:exec QueueLimit 2/2 b=1 c=1",
+    ];
     assert_eq!(entries(&rig)[1..], expected);
+}
+
+#[test]
+fn holders_that_keep_changing_are_rationed() {
+    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    limit(&mut rig, 1);
+    submit(&mut rig, "waits", None);
+    for number in 1..=200 {
+        let token = submit(&mut rig, &format!("t{number}"), Some(WORKER));
+        run_until(&mut rig, 3 * number - 1);
+        rig.now = at(3 * number);
+        finish(&mut rig, token);
+    }
+    let entries = entries(&rig);
+    assert!(entries.len() < 50, "{entries:?}");
+    assert!(entries.last().is_some_and(|it| it.ends_with("QueueLimit 1/1")), "{entries:?}");
+}
+
+#[test]
+fn silent_and_lost_workers_are_named_and_their_slots_are_not_counted() {
+    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    connect(&mut rig, 2);
+    run_until(&mut rig, 10);
+    submit(&mut rig, "a", None);
+    run_until(&mut rig, 25);
+    assert!(trouble(&rig).contains("worker w2 is not responding"), "{}", trouble(&rig));
+    rig.leader.workers.sessions_mut().disconnect(SessionId(2));
+    run_until(&mut rig, 30);
+    assert_eq!(entries(&rig)[1..], ["11 default:exec NoWorkerForType 0/0 silent w2"]);
+}
+
+#[test]
+fn reserved_slots_and_higher_priorities_are_recorded() {
+    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    connect(&mut rig, 4);
+    submit(&mut rig, "a", None);
+    rig.turn();
+    let needs = WorkerRequirements { extra_slots: 3, ..WorkerRequirements::default() };
+    rig.profile.conditions = Some(Conditions { needs, ..Conditions::default() }.into());
+    rig.apply(&Command::Create(Create { priority: 9, ..create("large", None) }));
+    rig.profile.conditions = None;
+    submit(&mut rig, "small", None);
+    run_until(&mut rig, 4);
+    assert_eq!(entries(&rig)[1], "1 default:exec NoFreeSlot 1/4 a=1 for large behind 9");
+}
+
+#[test]
+fn holder_of_a_concurrency_key_is_recorded_from_level_3() {
+    for (level, expected) in [(LEVEL_2, 0), (LEVEL_3, 1)] {
+        let mut rig = LeaderFixture::at_level(level);
+        rig.profile.key = "customer".into();
+        connect(&mut rig, 2);
+        submit(&mut rig, "a", None);
+        submit(&mut rig, "b", None);
+        run_until(&mut rig, 4);
+        let held = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 a=1"));
+        assert_eq!(held.count(), expected, "{:?}", entries(&rig));
+    }
+}
+
+#[test]
+fn leader_that_has_not_sampled_for_seconds_ends_all_reasons() {
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    submit(&mut rig, "a", None);
+    run_until(&mut rig, 5);
+    rig.now = at(60);
+    run_until(&mut rig, 61);
+    assert_eq!(entries(&rig)[2..], ["60 stall None", "60 default:exec NoWorkerForType 0/0"]);
+}
+
+#[test]
+fn queue_limit_is_the_trouble_also_between_two_attempts() {
+    for slots in [1, 8] {
+        let mut rig = LeaderFixture::at_level(LEVEL_3);
+        limit(&mut rig, 1);
+        for id in ["a", "b", "c"] {
+            submit(&mut rig, id, None);
+        }
+        rig.now = at(20);
+        connect(&mut rig, slots);
+        rig.turn();
+        let mut troubles = Vec::from([trouble(&rig)]);
+        let token = rig.state.open_attempts().next().map(|it| it.token);
+        finish(&mut rig, token);
+        troubles.push(trouble(&rig));
+        // The next start is in flight.
+        rig.leader.plan(rig.now, &rig.state, &mut Vec::new(), &mut Outbox::new());
+        troubles.push(trouble(&rig));
+        for text in troubles {
+            assert!(text.contains("concurrency limit of 1") && !text.contains("workers"), "{text}");
+        }
+    }
 }
 
 #[test]
@@ -137,9 +279,9 @@ fn leader_records_since_when_work_is_overdue() {
 }
 
 #[test]
-fn many_lines_are_recorded_in_rotation_at_100_per_second() {
+fn at_most_1000_lines_are_recorded_at_100_per_second() {
     let mut rig = LeaderFixture::at_level(LEVEL_2);
-    for number in 0..1_250 {
+    for number in 0..1_050 {
         rig.profile.queue = format!("q{number}").into();
         rig.apply(&Command::Create(create(&format!("t{number}"), None)));
     }
@@ -147,20 +289,5 @@ fn many_lines_are_recorded_in_rotation_at_100_per_second() {
         run_until(&mut rig, now);
         entries(&rig).len() - 1
     });
-    assert_eq!(Vec::from_iter(counts), Vec::from_iter((0..16).map(|now| (now * 100).min(1_250))));
-}
-
-#[test]
-fn single_samples_start_no_reason_but_two_of_them_end_one() {
-    use WaitCode::{KeyLimit as C, NoFreeSlot as A, QueueLimit as B};
-    let mut line = WatchedLine::new((ClassId(0), None), at(0).wall);
-    let mut recorded = Vec::new();
-    for (now, code) in (0..).zip([A, B, A, A, B, A, B, C, C]) {
-        line.sample(at(now).wall, Some(LineReason::new(code)));
-        if let Some((since, code)) = line.due() {
-            recorded.push((second(since), code));
-            line.set_recorded(at(now).wall, code.map(LineReason::new));
-        }
-    }
-    assert_eq!(recorded, [(2, Some(A)), (6, None), (7, Some(C))]);
+    assert_eq!(Vec::from_iter(counts), Vec::from_iter((0..16).map(|now| (now * 100).min(1_000))));
 }

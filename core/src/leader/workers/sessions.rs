@@ -2,7 +2,7 @@
 //! the frames to send to it at the end of the turn.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::time::Duration;
@@ -27,6 +27,8 @@ use crate::time::Instant;
 const LIST_BYTES_MAX: usize = 3 << 20;
 /// Sessions that one turn may visit to explain why runs wait: some tens of milliseconds.
 const SCANNED_MAX: usize = 500_000;
+/// The lost workers that are remembered to explain why runs wait.
+const LOST_MAX: usize = 16;
 
 /// A worker that has been silent for 2.5 heartbeat intervals gets no new attempts.
 const SILENCE_MAX: Duration =
@@ -84,6 +86,8 @@ pub struct Sessions {
     loads: BTreeMap<InstanceId, WorkerLoad>,
     /// The `Hello` and last contact of disconnected instances with attempts, for worker lists.
     disconnected: BTreeMap<InstanceId, (Hello, Instant)>,
+    /// The latest workers that disconnected without draining and have not come back, oldest first.
+    lost: VecDeque<(Capabilities, WorkerSession)>,
     /// The extra slots of each open attempt that takes more than 1.
     large: BTreeMap<Token, u32>,
     /// The number of sessions ever opened.
@@ -126,6 +130,7 @@ impl Sessions {
             out.push(Effect::CloseSession { session: older });
         }
         self.disconnected.remove(&hello.instance);
+        self.lost.retain(|(_, lost)| lost.hello.name != hello.name);
         let group = self.groups.join(Capabilities::of(&hello));
         self.arrivals += 1;
         self.changed_sessions.insert(id);
@@ -156,7 +161,11 @@ impl Sessions {
             if self.load(instance).is_idle() {
                 self.loads.remove(&instance);
             } else {
-                self.disconnected.insert(instance, (session.hello, session.last_seen));
+                self.disconnected.insert(instance, (session.hello.clone(), session.last_seen));
+            }
+            if session.accepts_work() {
+                self.lost.drain(..(self.lost.len() + 1).saturating_sub(LOST_MAX));
+                self.lost.push_back((Capabilities::of(&session.hello), session));
             }
         }
     }
@@ -231,6 +240,11 @@ impl Sessions {
     /// The sessions that accept new attempts of this queue and type.
     pub fn serving(&self, queue: &str, kind: &str) -> impl Iterator<Item = &WorkerSession> {
         self.sessions.values().filter(move |it| it.accepts_work() && self.serves(it, queue, kind))
+    }
+
+    /// The last sessions of the lost workers that served this queue and type.
+    pub fn lost(&self, queue: &str, kind: &str) -> impl Iterator<Item = &WorkerSession> {
+        self.lost.iter().filter(move |(offer, _)| offer.serves(queue, kind)).map(|(_, it)| it)
     }
 
     pub fn serves(&self, session: &WorkerSession, queue: &str, kind: &str) -> bool {

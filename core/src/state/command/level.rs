@@ -5,7 +5,7 @@ use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
-    pub const fn level(&self) -> u32 {
+    pub fn level(&self) -> u32 {
         if let Self::Rerun { archived, .. }
         | Self::DeleteArchived { archived, .. }
         | Self::Revive { archived, .. } = self
@@ -17,6 +17,11 @@ impl Command<'_> {
             && matches!(pass.role, crate::grant::Role::Metrics)
         {
             return LEVEL_2;
+        }
+        if let Self::Observe(entry) = self
+            && entry.detail().is_some()
+        {
+            return LEVEL_3;
         }
         let trace = match self {
             Self::Create(create) => create.trace,

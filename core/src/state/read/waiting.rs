@@ -1,8 +1,10 @@
-//! Queries on waiting runs that are cheap enough to repeat after every entry of a forecast.
+//! Queries on waiting runs that are cheap enough to repeat often, as forecasts and the leader's
+//! samples do.
 
 use crate::id::RecordRef;
-use crate::state::State;
+use crate::state::rows::record::NONE;
 use crate::state::view::WaitCode;
+use crate::state::{ClassId, State};
 
 impl State {
     /// Why a run waits, unless the reason depends on workers.
@@ -13,6 +15,21 @@ impl State {
             false => self.wait_of(slot, record, self.task_pause(self.task_of(run)?.slot.0)),
         };
         wait.map(|wait| wait.code)
+    }
+
+    /// The lowest priority among the ready runs of a class.
+    pub(crate) fn lowest_priority(&self, class: ClassId) -> Option<u8> {
+        (0..).zip(self.classes.heads(class)).find(|(_, head)| *head != NONE).map(|it| it.0)
+    }
+
+    /// The queues and names of the full concurrency keys that runs wait for, among the first
+    /// `scanned` keys with an open attempt.
+    pub(crate) fn contended_keys(&self, scanned: usize) -> impl Iterator<Item = (&str, &str)> {
+        let keys = &self.classes.keys;
+        let full = keys.running().take(scanned).filter(|key| self.is_key_full(Some(*key)));
+        full.filter(|key| keys.queued(*key).chain(keys.promotable(*key)).next().is_some())
+            .filter_map(|key| keys.get(key))
+            .filter_map(|key| Some((&*self.classes.queues.get(key.queue)?.name, &*key.name)))
     }
 
     /// Counts of the runs that are ready or wait for their concurrency key. A queue can appear

@@ -1,7 +1,7 @@
 //! Wait entries, which record why queued runs did not start and when there was no leader (P9.7).
 //!
 //! A *line* is the ready queue of one match class: a queue, a type and worker requirements. Entries
-//! describe lines, never single tasks.
+//! describe lines, never single tasks. The runs that wait for one concurrency key also form a line.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -24,11 +24,14 @@ const LINE_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 18;
 /// The first byte of an event.
 const LINE: u8 = 1;
 const LEADER: u8 = 2;
+/// A line whose reason has a [`LineDetail`].
+const DETAILED_LINE: u8 = 3;
 
 /// One observation of the leader. Entries are ordered by `at`, and then by change number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitEntry {
-    /// For a line, when the leader first saw the reason. For a leader, the time of its log entry.
+    /// For a line, the time of the sample from which the entry holds. For a leader, the time of its
+    /// log entry.
     pub at: Timestamp,
     pub event: WaitEvent,
 }
@@ -60,15 +63,29 @@ pub enum WaitEvent {
 pub struct LineReason {
     /// One of [`Self::CODES`].
     pub code: WaitCode,
-    /// The taken slots of all matching workers for `NoFreeSlot`, and the queue's open attempts for
-    /// `QueueLimit`. Otherwise 0.
+    /// The taken slots of the matching workers that respond for `NoFreeSlot`, and the queue's open
+    /// attempts for `QueueLimit`. Otherwise 0.
     pub used: u32,
-    /// The total number of those slots, or the queue's concurrency limit.
+    /// The total number of those slots, or the queue's concurrency limit. 0 if the numbers varied.
     pub limit: u32,
     /// The queue's rate limit, for `RateLimit`.
     pub rate: Option<Rate>,
     /// The tasks that hold the largest parts of `used`, largest first.
     pub holders: Vec<SlotHolder>,
+    /// Present from feature level 3. Without it, only `code` holds until the line's next entry, and
+    /// the other fields may be wrong.
+    pub detail: Option<LineDetail>,
+}
+
+/// Further causes of a line's wait.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LineDetail {
+    /// The names of matching workers that do not respond or have disconnected, sorted.
+    pub silent: Vec<Box<str>>,
+    /// The task for which a matching worker keeps its free slots (P17.8).
+    pub reserved_for: Option<Box<str>>,
+    /// The priority of a queued run that goes before those of the line with a lower one, or 0.
+    pub priority: u8,
 }
 
 /// A task whose open attempts keep a line waiting.
@@ -93,6 +110,11 @@ pub fn line_name(queue: &str, kind: &str, needs: &WorkerRequirements) -> Box<str
     format!("{queue}:{kind}#{:016x}", xxh3_64(&bytes)).into()
 }
 
+/// The name of a concurrency key's line. It is stored too, and no other line has an empty type.
+pub fn key_line_name(queue: &str, key: &str) -> Box<str> {
+    format!("{queue}:#{:016x}", xxh3_64(key.as_bytes())).into()
+}
+
 impl LineReason {
     /// The possible reasons. The position of a code is stored, so add new ones only at the end.
     pub const CODES: [WaitCode; 8] = [
@@ -105,11 +127,12 @@ impl LineReason {
         WaitCode::NoWorkerForLabels,
         WaitCode::NoFreeSlot,
     ];
+    /// The most holders, and the most silent workers.
     pub const HOLDERS_MAX: usize = 3;
 
     /// A reason without details.
     pub const fn new(code: WaitCode) -> Self {
-        Self { code, used: 0, limit: 0, rate: None, holders: Vec::new() }
+        Self { code, used: 0, limit: 0, rate: None, holders: Vec::new(), detail: None }
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -125,6 +148,11 @@ impl LineReason {
             out.put_text(&holder.task);
             out.put_u32(holder.slots);
         });
+        if let Some(LineDetail { silent, reserved_for, priority }) = &self.detail {
+            out.put_list(silent, |out, name| out.put_text(name));
+            out.put_option(reserved_for.as_deref(), |out, task| out.put_text(task));
+            out.put_u8(*priority);
+        }
     }
 
     fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
@@ -136,7 +164,18 @@ impl LineReason {
             holders: from.list(Self::HOLDERS_MAX, |from| {
                 Ok(SlotHolder { task: read_name(from, NAME_BYTES_MAX)?, slots: from.u32()? })
             })?,
+            detail: None,
         })
+    }
+
+    fn read_detailed(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let reason = Self::read(from)?;
+        let detail = LineDetail {
+            silent: from.list(Self::HOLDERS_MAX, |from| read_name(from, NAME_BYTES_MAX))?,
+            reserved_for: from.option(|from| read_name(from, NAME_BYTES_MAX))?,
+            priority: from.u8()?,
+        };
+        Ok(Self { detail: Some(detail), ..reason })
     }
 }
 
@@ -145,16 +184,30 @@ impl WaitEntry {
     pub(crate) fn bytes(&self) -> usize {
         let WaitEvent::Line { line, reason } = &self.event else { return 0 };
         let holders = reason.iter().flat_map(|reason| &reason.holders);
-        line.len() + holders.map(|holder| holder.task.len()).sum::<usize>()
+        let names =
+            self.detail().into_iter().flat_map(|it| it.silent.iter().chain(&it.reserved_for));
+        line.len() + holders.map(|it| &it.task).chain(names).map(|it| it.len()).sum::<usize>()
+    }
+
+    /// The part of the entry that needs feature level 3.
+    pub const fn detail(&self) -> Option<&LineDetail> {
+        match &self.event {
+            WaitEvent::Line { reason: Some(reason), .. } => reason.detail.as_ref(),
+            WaitEvent::Line { reason: None, .. } | WaitEvent::Leader { .. } => None,
+        }
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_time(self.at);
         match &self.event {
             WaitEvent::Line { line, reason } => {
-                out.put_u8(LINE);
+                let detailed = reason.as_ref().filter(|it| it.detail.is_some());
+                out.put_u8(if detailed.is_some() { DETAILED_LINE } else { LINE });
                 out.put_text(line);
-                out.put_option(reason.as_ref(), |out, reason| reason.put(out));
+                match detailed {
+                    Some(reason) => reason.put(out),
+                    None => out.put_option(reason.as_ref(), |out, reason| reason.put(out)),
+                }
             }
             WaitEvent::Leader { node, overdue_since, last_active_at, is_stall } => {
                 out.put_u8(LEADER);
@@ -172,6 +225,10 @@ impl WaitEntry {
             LINE => WaitEvent::Line {
                 line: read_name(from, LINE_BYTES_MAX)?,
                 reason: from.option(LineReason::read)?,
+            },
+            DETAILED_LINE => WaitEvent::Line {
+                line: read_name(from, LINE_BYTES_MAX)?,
+                reason: Some(LineReason::read_detailed(from)?),
             },
             LEADER => WaitEvent::Leader {
                 node: NodeId(from.u64()?),

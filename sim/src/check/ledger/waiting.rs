@@ -2,7 +2,8 @@
 
 use std::ops::{BitOr, BitOrAssign};
 
-use dtask_core::spec::Profile;
+use dtask_core::id::Token;
+use dtask_core::spec::{Profile, Rate};
 use dtask_core::state::view::{RunView, WaitCode};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
@@ -50,11 +51,8 @@ impl BitOrAssign for Causes {
 }
 
 impl Ledger {
-    /// What keeps an unfinished run out of its line now, or whether it runs.
+    /// What keeps an unfinished run out of its line now, or would if its attempt had ended.
     pub fn run_causes(&self, run: &LedgerRecord) -> Causes {
-        if run.open.is_some() {
-            return Causes::when(true, Code::Running);
-        }
         let task = match run.kind {
             RecordKind::Run { parent } => self.record(parent).unwrap_or(run),
             RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => run,
@@ -71,17 +69,30 @@ impl Ledger {
         ])
     }
 
-    /// The pauses and limits that keep runs with this profile from starting now.
-    pub fn queue_causes(&self, profile: &Profile) -> Causes {
+    /// The pauses and limits that keep runs with this profile from starting now. `starting`
+    /// attempts count toward the concurrency limit because their start was being committed.
+    pub fn queue_causes(&self, profile: &Profile, starting: u32) -> Causes {
         let queue = &profile.queue;
-        let (limits, open) = (self.limits.get(queue), self.open_in.get(queue).copied());
-        let is_full = limits.and_then(|it| it.concurrency).is_some_and(|most| open >= Some(most));
+        let (limits, open) = (self.limits.get(queue), self.open_in.get(queue).unwrap_or(&0));
+        let is_full =
+            limits.and_then(|it| it.concurrency).is_some_and(|most| open + starting >= most);
         Causes::of([
             (WaitCode::PausedCluster, self.queue_pauses.contains_key("")),
             (WaitCode::PausedQueue, self.queue_pauses.contains_key(queue)),
             (WaitCode::QueueLimit, is_full),
             (WaitCode::RateLimit, limits.is_some_and(|it| it.is_rate_reached(self.at))),
         ])
+    }
+
+    /// The concurrency limit and the rate limit of each queue that has limits.
+    pub fn queue_limits(&self) -> impl Iterator<Item = (&str, Option<u32>, Option<Rate>)> {
+        self.limits.iter().map(|(queue, it)| (&**queue, it.concurrency, it.rate))
+    }
+
+    /// An attempt's number, and the name of its worker unless the scheduler runs it.
+    pub fn number_and_worker(&self, token: Token) -> Option<(u16, Option<&str>)> {
+        let attempt = self.attempt(token)?;
+        Some((attempt.number, self.instances.get(&attempt.instance).map(|it| &*it.name)))
     }
 
     /// The unfinished schedules, with their serials.

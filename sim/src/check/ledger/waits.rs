@@ -1,12 +1,12 @@
-//! S81: checks that wait entries are bounded, are written only at level 2, and become rows.
+//! S81: checks that wait entries are bounded, are written only from level 2, and become rows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::state::outbox::WaitRow;
-use dtask_core::state::view::{AttemptView, WaitCode};
-use dtask_core::state::{Applied, WaitEntry, WaitEvent};
+use dtask_core::state::view::AttemptView;
+use dtask_core::state::{Applied, LineReason, WaitEntry, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::Ledger;
@@ -14,8 +14,6 @@ use crate::check::{Verdict, hold};
 
 /// The most entries about lines in one log entry.
 const LINE_ENTRIES_MAX: usize = 100;
-/// How long a line's reason must have held before it is repeated.
-const REPEAT_AFTER: Duration = Duration::from_secs(300);
 /// An attempt that starts this late records when its run was queued.
 const LATE: Duration = Duration::from_secs(1);
 
@@ -26,16 +24,17 @@ pub(super) struct WaitModel {
     expected: Vec<WaitEntry>,
     /// All rows, by change number.
     rows: BTreeMap<u64, WaitEntry>,
-    /// The time and code of each line's latest entry since that of the leader.
-    lines: BTreeMap<Box<str>, (Timestamp, Option<WaitCode>)>,
+    /// The time and reason of each line's latest entry since that of the leader.
+    lines: BTreeMap<Box<str>, (Timestamp, Option<LineReason>)>,
     /// The time of the latest leader's entry.
     leader_at: Timestamp,
 }
 
 impl Ledger {
-    /// S81: the leader writes a wait entry only at level 2, and only if it reports a change.
+    /// S81: the leader writes a wait entry only at a level that has it, and only if it reports a change.
     pub(super) fn s81_wait_entry_is_news(&mut self, entry: &WaitEntry, answer: Applied) -> Verdict {
-        let is_allowed = self.level >= LEVEL_2 && answer == Applied::Done;
+        let level = if entry.detail().is_some() { LEVEL_3 } else { LEVEL_2 };
+        let is_allowed = self.level >= level && answer == Applied::Done;
         hold!("S81", is_allowed, "{entry:?} is answered {answer:?} at level {}", self.level);
         let (waits, mut row) = (&mut self.waits, entry.clone());
         row.at = row.at.min(self.at);
@@ -48,13 +47,11 @@ impl Ledger {
                 waits.lines.clear();
             }
             WaitEvent::Line { line, reason } => {
-                let code = reason.as_ref().map(|reason| reason.code);
-                let last = waits.lines.insert(line.clone(), (row.at, code));
+                let last = waits.lines.insert(line.clone(), (row.at, reason.clone()));
                 let (since, before) = last.unwrap_or((waits.leader_at, None));
-                let is_repeat = code.is_some() && row.at.since(since) >= REPEAT_AFTER;
                 hold!(
                     "S81",
-                    row.at >= since && (code != before || is_repeat),
+                    row.at >= since && *reason != before,
                     "{entry:?} follows {before:?} since {since}"
                 );
                 let fits = reason.as_ref().is_none_or(|reason| {

@@ -1,12 +1,15 @@
 //! S82: checks the answers of `dtask why` against the ledger and the sampled true reasons. It asks
 //! about unfinished runs while a seed runs, and about finished runs and past times at its end.
 
+mod details;
+mod facts;
 mod rows;
 mod truth;
 
-use dtask_core::id::RunNumber;
+use dtask_core::id::{RunNumber, Token};
 use dtask_core::member::LEVEL_1;
 use dtask_core::spec::RecurrenceRule;
+use dtask_core::spec::steps;
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::state::AuditAction;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
@@ -96,7 +99,8 @@ impl World {
         Ok(())
     }
 
-    /// The spans cover the time from the run's due time to its end, and each cause was true.
+    /// The spans cover the time from the run's due time to its end, and each cause was true, with
+    /// its names and numbers.
     fn check_spans(&self, rows: &TaskRows<'_>, answer: &Answer, tally: &mut Tally) -> Verdict {
         let (ledger, id, spans) = (self.chain.ledger(), &rows.task.id, &answer.spans);
         let Some(number) = answer.run.as_ref().map(|run| run.run.0) else { return Ok(()) };
@@ -134,8 +138,13 @@ impl World {
                 && spans.windows(2).all(|pair| pair[0].to == pair[1].from),
             "{id}: the spans do not cover {due} to {end}: {answer:?}"
         );
-        let named = spans.iter().filter(|span| span.code != Code::Unknown);
-        for span in named.filter(|span| !self.may_end_unaudited(span.code, span.to)) {
+        for span in spans.iter().filter(|span| span.code != Code::Unknown) {
+            let (serial, span) = self.step_of(run.token, span).unwrap_or((serial, span.clone()));
+            let (span, wrong) = (&span, self.wrong_detail(serial, &span));
+            hold!("S82", wrong.is_none(), "{id}: {wrong:?} in {answer:?}; {}", rows.evidence());
+            if self.may_end_unaudited(span.code, span.to) {
+                continue;
+            }
             let untrue = self.first_untrue(serial, span);
             hold!(
                 "S82",
@@ -155,6 +164,15 @@ impl World {
             && (start..end).contains(&self.reasons.level_1_until);
         tally.probes.extend(is_raised.then_some(Probe::WhyAcrossRaise));
         Ok(())
+    }
+
+    /// The serial of the step that a workflow's span is about, and the span as that step's own.
+    fn step_of(&self, workflow: Option<Token>, span: &Span) -> Option<(u64, Span)> {
+        let (step, tasks) = span.tasks.split_first()?;
+        let (_, name) = steps::parse_id(step).filter(|_| steps::run_token(step) == workflow)?;
+        let message = span.message.strip_prefix(&format!("step {name}: "))?.into();
+        let own = Span { message, tasks: tasks.to_vec(), ..span.clone() };
+        Some((self.chain.ledger().find(step)?.0, own))
     }
 
     /// Whether `code` is a kind of pause that was audited at level 1, by `at`. Only the simulator
@@ -195,7 +213,8 @@ impl World {
             matches!(span.code, Code::Wait(WaitCode::PausedQueue | WaitCode::PausedCluster));
         let line = line
             .filter(|_| is_shared && record.former_profiles.is_empty() && (is_long || !is_pause));
-        own.into_iter().chain(line).find_map(|it| truth.first_untrue(it, span.code, period.clone()))
+        let mut timelines = own.into_iter().chain(line);
+        timelines.find_map(|it| truth.first_untrue(it.periods(span.code), period.clone()))
     }
 
     /// A question about a time finds the run that was due in that minute, or says why none was.
@@ -243,7 +262,7 @@ impl World {
                 || timeline.is_none_or(|it| {
                     seconds.any(|at| {
                         self.reasons
-                            .first_untrue(it, Code::Wait(code), at..at.plus_micros(1))
+                            .first_untrue(it.periods(Code::Wait(code)), at..at.plus_micros(1))
                             .is_none()
                     })
                 })

@@ -1,23 +1,25 @@
 //! Serves the rows for `dtask why` from the simulated history database and the reference state, as
 //! the server does from its database and memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::task::{Context, Poll, Waker};
 
 use dtask_core::id::RunNumber;
+use dtask_core::spec::steps;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
 use dtask_core::state::{AuditAction, OwnPayload, WaitEvent};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{Answer, GAPS_MAX, Question, Select, Source, Window, explain};
+use dtask_explain::why::{Answer, GAPS_MAX, Question, Select, Source, Window, explain, timezone};
 
 use crate::check::chain::CommittedLog;
 use crate::world::history::HistoryDb;
 
 /// The rows of one task.
 pub(super) struct TaskRows<'a> {
+    log: &'a CommittedLog,
     history: &'a HistoryDb,
     pub(super) task: TaskView,
     runs: Vec<RunView>,
@@ -31,7 +33,7 @@ pub(super) struct TaskRows<'a> {
 
 impl<'a> TaskRows<'a> {
     /// Returns `None` for a task that neither memory nor history has in its current state.
-    pub(super) fn of(log: &CommittedLog, history: &'a HistoryDb, serial: u64) -> Option<Self> {
+    pub(super) fn of(log: &'a CommittedLog, history: &'a HistoryDb, serial: u64) -> Option<Self> {
         let (state, ledger) = (log.state(), log.ledger());
         let view = |id: &str| {
             let live = state.find(id).and_then(|task| state.task_brief(task));
@@ -42,6 +44,7 @@ impl<'a> TaskRows<'a> {
         let live = state.find(&task.id);
         let is_behind = history.through() < state.changes();
         Some(Self {
+            log,
             history,
             runs: live.map(|it| state.run_views(it)).unwrap_or_default(),
             attempts: live.map(|it| state.attempt_briefs(it, |_| false)).unwrap_or_default(),
@@ -80,6 +83,7 @@ impl<'a> TaskRows<'a> {
             incomplete: self.is_behind,
             confined: false,
             namespace: "",
+            timezone: timezone(&self.task),
         };
         let answer = std::pin::pin!(explain(self, &question));
         match answer.poll(&mut Context::from_waker(Waker::noop())) {
@@ -172,5 +176,19 @@ impl Source for TaskRows<'_> {
 
     async fn upstream(&self, id: &str) -> Result<Option<TaskView>, Infallible> {
         Ok(self.upstreams.iter().find(|task| *task.id == *id).cloned())
+    }
+
+    async fn steps(&self, run: RunNumber) -> Result<Vec<Box<str>>, Infallible> {
+        let ledger = self.log.ledger();
+        let token = ledger.run_and_serial(self.task.serial, run.0).and_then(|(run, _)| run.token);
+        let ids = ledger.records().map(|(_, record)| &record.id);
+        let steps = ids.filter(|id| token.is_some() && steps::run_token(id) == token);
+        Ok(Vec::from_iter(BTreeSet::from_iter(steps.cloned())))
+    }
+
+    async fn step(&self, id: &str) -> Result<Option<(TaskView, Self)>, Infallible> {
+        let serial = self.log.ledger().find(id).map(|(serial, _)| serial);
+        let rows = serial.and_then(|serial| Self::of(self.log, self.history, serial));
+        Ok(rows.map(|rows| (rows.task.clone(), rows)))
     }
 }

@@ -2,15 +2,15 @@
 //! leader. Samples are dated in replicated time, so that wrong clocks do not shift them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{BitOr, Range};
 
-use dtask_core::id::{InstanceId, Token};
 use dtask_core::member::LEVEL_1;
 use dtask_core::spec::{Profile, Recurrence, WorkerRequirements};
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
+use super::facts::{FactLog, Started};
 use crate::check::ledger::{Causes, RecordKind};
 use crate::check::timetable::Timetable;
 use crate::world::World;
@@ -48,7 +48,7 @@ impl Timeline {
     }
 
     /// The periods in which `code` was true, or that precede the first sample.
-    fn periods(&self, code: Code) -> impl Iterator<Item = Range<Timestamp>> {
+    pub(super) fn periods(&self, code: Code) -> impl Iterator<Item = Range<Timestamp>> {
         let ends = self.0.iter().skip(1).map(|(at, _)| *at).chain([Timestamp::MAX]);
         let sampled = self.0.iter().zip(ends).filter(move |((_, it), _)| it.contains(code));
         let first = self.0.first().map_or(Timestamp::MAX, |(at, _)| *at);
@@ -83,6 +83,7 @@ pub(in crate::world) struct TrueReasons {
     /// Each line's timeline, with a profile of that line.
     pub(super) lines: BTreeMap<Line, (Profile, Timeline)>,
     pub(super) rules: Vec<PastRule>,
+    pub(super) facts: FactLog,
     /// The unfinished runs that are being sampled.
     pub(super) watched: BTreeSet<u64>,
     pub(super) samples: u64,
@@ -94,8 +95,6 @@ pub(in crate::world) struct TrueReasons {
     /// The revision of each schedule, and when it was first sampled.
     revisions: BTreeMap<u64, (u32, Timestamp)>,
     next_sample: u64,
-    /// The newest attempt at the latest sample.
-    newest_token: Token,
     /// The log's length and replicated time after the latest event, and at the latest sample.
     seen: (u64, Timestamp),
     sampled: (u64, Timestamp),
@@ -107,15 +106,13 @@ pub(in crate::world) struct TrueReasons {
 }
 
 impl TrueReasons {
-    /// The first time in `period` that is not within the tolerance of one at which `code` was true.
+    /// The first time in `period` that is not within the tolerance of one of `true_in`.
     pub(super) fn first_untrue(
         &self,
-        timeline: &Timeline,
-        code: Code,
+        true_in: impl Iterator<Item = Range<Timestamp>>,
         period: Range<Timestamp>,
     ) -> Option<Timestamp> {
-        let mut true_in: Vec<_> =
-            timeline.periods(code).chain(self.blind.iter().cloned()).collect();
+        let mut true_in: Vec<_> = true_in.chain(self.blind.iter().cloned()).collect();
         true_in.sort_by_key(|it| it.start);
         let mut at = period.start;
         for Range { start, end } in true_in {
@@ -140,7 +137,9 @@ impl World {
         if log.1 > truth.seen.1.plus_micros(passed + STEP_MICROS) {
             truth.blind.push(truth.sampled.1..log.1);
         }
-        truth.seen = log;
+        if std::mem::replace(&mut truth.seen, log).0 != log.0 {
+            truth.facts.follow_attempts(self.chain.ledger());
+        }
         if !truth.is_raised {
             (truth.level_1_until, truth.is_raised) = (log.1, self.chain.state().level() > LEVEL_1);
         }
@@ -158,7 +157,7 @@ impl World {
 
     /// The leader, if there has been exactly one for a while and it commits promptly.
     fn steady_leader(&self, truth: &mut TrueReasons) -> Option<usize> {
-        let mut leaders = (0..self.nodes.len()).filter(|it| self.nodes[*it].leads_since.is_some());
+        let mut leaders = self.leaders();
         let leader = leaders.next().filter(|_| leaders.next().is_none());
         let next = leader.map_or(0, |it| self.nodes[it].applied + 1);
         let is_pending = leader.is_some_and(|it| self.nodes[it].written.term(next).is_some());
@@ -191,13 +190,16 @@ impl World {
                 truth.lines.insert(line.clone(), (run.profile.clone(), Timeline::default()));
             }
         }
-        let new = ledger.attempts().rev().take_while(|(token, _)| *token > truth.newest_token);
-        let started: Vec<_> = new.map(|(token, attempt)| (token, attempt.instance)).collect();
-        truth.newest_token = started.first().map_or(truth.newest_token, |(token, _)| *token);
+        let started = self.sample_facts(&mut truth.facts);
         let mut causes_of = BTreeMap::new();
         for (line, (profile, timeline)) in &mut truth.lines {
-            let causes =
-                ledger.queue_causes(profile) | self.worker_causes(leader, profile, &started);
+            let starting = started.by_queue.get(&profile.queue).copied().unwrap_or(0);
+            // Without a working leader, no worker can connect or get a run.
+            let unled =
+                [WaitCode::NoLeader, WaitCode::NoWorkerForType, WaitCode::NoWorkerForLabels];
+            let unled = Causes::of(unled.map(|code| (code, leader.is_none())));
+            let causes = self.leaders().map(|leader| self.worker_causes(leader, profile, &started));
+            let causes = causes.fold(unled | ledger.queue_causes(profile, starting), BitOr::bitor);
             timeline.push(at, causes, is_repeat);
             causes_of.insert(line, causes);
         }
@@ -208,10 +210,12 @@ impl World {
             // retry then includes the time until the worker's report was committed.
             let is_over = |token| self.workers.iter().all(|it| !it.handlers.contains_key(&token));
             let is_undated = are_clocks_wrong && run.began.is_some();
-            let causes = ledger.run_causes(run)
-                | causes_of[line]
-                | Causes::when(is_undated, Code::Running)
-                | Causes::of([(WaitCode::Backoff, is_undated || run.open.is_some_and(is_over))]);
+            let may_be_over = is_undated || run.open.is_some_and(is_over);
+            let mut causes = Causes::when(is_undated || run.open.is_some(), Code::Running);
+            if run.open.is_none() || may_be_over {
+                causes |= ledger.run_causes(run) | causes_of[line];
+                causes |= Causes::of([(WaitCode::Backoff, may_be_over)]);
+            }
             truth.records.entry(*serial).or_default().push(at, causes, is_repeat);
         }
         for (serial, task) in ledger.live_schedules() {
@@ -239,22 +243,15 @@ impl World {
         }
     }
 
-    /// The reasons that depend on workers. Without a steady leader, nobody can know them.
-    /// `started` has the attempts that are new since the previous sample.
-    fn worker_causes(
-        &self,
-        leader: Option<usize>,
-        profile: &Profile,
-        started: &[(Token, InstanceId)],
-    ) -> Causes {
-        use WaitCode::{NoFreeSlot, NoLeader, NoWorkerForLabels, NoWorkerForType};
-        let Some(offers) = leader.map(|leader| &self.nodes[leader].offers) else {
-            let codes = [NoLeader, NoWorkerForType, NoWorkerForLabels, NoFreeSlot];
-            // A failing leader cannot record that a limit has stopped applying either.
-            let limits = [WaitCode::RateLimit, WaitCode::QueueLimit];
-            return Causes::of(codes.map(|code| (code, true)))
-                | Causes::of(limits.map(|code| (code, true)));
-        };
+    /// The nodes that act as leaders, including one that does not know yet that it was replaced.
+    pub(super) fn leaders(&self) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(|it| self.nodes[*it].leads_since.is_some())
+    }
+
+    /// The reasons that depend on what workers have told a leader.
+    fn worker_causes(&self, leader: usize, profile: &Profile, started: &Started) -> Causes {
+        use WaitCode::{NoFreeSlot, NoWorkerForLabels, NoWorkerForType};
+        let offers = &self.nodes[leader].offers;
         let (ledger, slots) = (self.chain.ledger(), profile.conditions().needs.slots());
         let (queue, kind) = (&profile.queue, &profile.kind);
         let (mut is_served, mut is_met, mut is_free) = (false, false, false);
@@ -264,7 +261,7 @@ impl World {
                 is_met = true;
                 // A slot is also taken while the start of its attempt is being committed.
                 let instance = offer.hello.instance;
-                let reserved = started.iter().filter(|it| it.1 == instance).count() as u32;
+                let reserved = started.by_worker.get(&instance).copied().unwrap_or(0);
                 // A worker keeps its free slots for a run that needs more of them.
                 is_free |= ledger.slots_of(instance) + reserved + slots <= offer.hello.slots
                     && !ledger.multi_slot_runs().any(|run| offer.fits(&run.profile));

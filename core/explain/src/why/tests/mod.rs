@@ -1,5 +1,6 @@
 //! Tests of each kind of answer, on hand-made rows.
 
+mod details;
 mod times;
 mod waits;
 
@@ -20,12 +21,13 @@ use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, Schedule, TaskDraft,
 use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
 use dtask_core::state::{
-    AuditAction, AuditEntry, LineReason, OwnPayload, ScheduleFields, WaitEntry, WaitEvent,
+    AuditAction, AuditEntry, LineDetail, LineReason, OwnPayload, ScheduleFields, SlotHolder,
+    WaitEntry, WaitEvent,
 };
 use dtask_core::time::Timestamp;
 
 use super::specs::Spec;
-use super::{Answer, Question, Select, Source, WhyError, Window, explain};
+use super::{Answer, Question, Select, Source, WhyError, Window, explain, timezone};
 
 const DAY: i64 = 86_400;
 
@@ -95,6 +97,7 @@ struct History {
     audit: Vec<AuditRow>,
     gaps: Vec<RangeInclusive<u64>>,
     upstreams: Vec<TaskView>,
+    steps: Vec<Self>,
     changes: u64,
     rows_read: AtomicUsize,
 }
@@ -110,6 +113,7 @@ impl History {
             audit: Vec::new(),
             gaps: Vec::new(),
             upstreams: Vec::new(),
+            steps: Vec::new(),
             changes: 0,
             rows_read: AtomicUsize::new(0),
         }
@@ -247,11 +251,13 @@ impl History {
             incomplete: false,
             confined: false,
             namespace: "",
+            timezone: timezone(&self.task),
         }
     }
 
     fn try_ask(&self, question: &Question<'_>) -> Result<Answer, WhyError<Infallible>> {
-        let answer = core::pin::pin!(explain(self, question));
+        let source = self;
+        let answer = core::pin::pin!(explain(&source, question));
         match answer.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(answer) => answer,
             Poll::Pending => panic!("this source never waits"),
@@ -280,7 +286,13 @@ fn spans(answer: &Answer) -> Vec<String> {
 }
 
 fn reason(code: WaitCode) -> LineReason {
-    LineReason::new(code)
+    LineReason { detail: Some(LineDetail::default()), ..LineReason::new(code) }
+}
+
+/// A reason with all of `limit` in use.
+fn full(code: WaitCode, limit: u32, holders: &[(&str, u32)]) -> LineReason {
+    let holders = holders.iter().map(|&(task, slots)| SlotHolder { task: task.into(), slots });
+    LineReason { used: limit, limit, holders: holders.collect(), ..reason(code) }
 }
 
 /// The rows that a window selects from rows of one kind.
@@ -292,7 +304,7 @@ fn select<T: Clone>(rows: &[&T], window: Window, time: fn(&T) -> Timestamp) -> V
     rows.map(|row| (*row).clone()).collect()
 }
 
-impl Source for History {
+impl Source for &History {
     type Error = Infallible;
 
     async fn runs(&self, through: RunNumber, limit: u32) -> Result<Vec<RunRow>, Infallible> {
@@ -333,5 +345,13 @@ impl Source for History {
 
     async fn upstream(&self, id: &str) -> Result<Option<TaskView>, Infallible> {
         Ok(self.upstreams.iter().find(|task| *task.id == *id).cloned())
+    }
+
+    async fn steps(&self, _: RunNumber) -> Result<Vec<Box<str>>, Infallible> {
+        Ok(self.steps.iter().map(|step| step.task.id.clone()).collect())
+    }
+
+    async fn step(&self, id: &str) -> Result<Option<(TaskView, Self)>, Infallible> {
+        Ok(self.steps.iter().find(|step| *step.task.id == *id).map(|it| (it.task.clone(), it)))
     }
 }

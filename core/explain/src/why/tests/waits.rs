@@ -9,10 +9,10 @@ use core::sync::atomic::Ordering;
 use dtask_core::id::RunNumber;
 use dtask_core::spec::AttemptOutcome::{Failed, Lost, TimedOut};
 use dtask_core::spec::{Backoff, Conditions, Overlap, TaskDraft};
+use dtask_core::state::AuditAction;
 use dtask_core::state::view::{RunCause, TaskStatus, WaitCode, WaitView};
-use dtask_core::state::{AuditAction, LineReason, SlotHolder};
 
-use super::{DAY, History, at, cron, one_off, reason, spans, task};
+use super::{DAY, History, at, cron, full, one_off, reason, spans, task};
 use crate::why::{Answer, Question, ROWS_MAX, SPANS_MAX, Select};
 
 const NIGHTLY: &str = "30 2 * * *";
@@ -28,9 +28,7 @@ fn bad_morning() -> History {
     history.act(-600, AuditAction::PauseQueue, "reports", "db upgrade");
     history.leader(250, Some(0), -30);
     history.act(1_750, AuditAction::ResumeQueue, "reports", "");
-    let holders = [("reindex", 6), ("export", 2)];
-    let holders = holders.map(|(task, slots)| SlotHolder { task: task.into(), slots }).into();
-    history.line(1_750, LineReason { used: 8, limit: 8, holders, ..reason(WaitCode::NoFreeSlot) });
+    history.line(1_750, full(WaitCode::NoFreeSlot, 8, &[("reindex", 6), ("export", 2)]));
     history.success(0, Some(250), 2_832, 3_016);
     history
 }
@@ -99,8 +97,8 @@ fn new_leader_ends_the_reason_of_a_line() {
     history.leader(100, None, 40);
     history.success(0, Some(0), 200, 210);
     let expected = [
-        "0..40 no_worker_for_type",
-        "40..100 no_worker_for_type",
+        "0..37 no_worker_for_type",
+        "37..100 no_worker_for_type",
         "100..200 unknown",
         "200..210 running",
     ];
@@ -196,7 +194,7 @@ fn key_limit_of_a_line_applies_to_a_retry_only_once_it_is_in_the_line() {
 
 #[test]
 fn attempt_that_was_stopped_for_its_timeout_does_not_last_until_a_later_cancel() {
-    for outcome in [TimedOut, Lost] {
+    for outcome in [Failed, TimedOut, Lost] {
         for (cancelled, expected) in [(10, 1), (50, 2)] {
             let mut history = History::new(one_off());
             history.attempt(None, 0, 10, outcome);
@@ -257,7 +255,7 @@ fn waiting_run_is_explained_until_now_also_without_a_database() {
     let question = Question { now: at(50), incomplete: true, ..history.question(Select::Latest) };
     let answer = history.try_ask(&question).expect("a valid question");
     assert!(answer.summary.ends_with("is waiting for other runs with its concurrency key"));
-    let span = "0..50 key_limit: it waited for other runs with its concurrency key";
+    let span = "0..50 key_limit: it waited for other runs with concurrency key customer";
     assert_eq!((spans(&answer), answer.partial), ([span.into()].into(), true));
 }
 
@@ -282,7 +280,7 @@ fn manual_retry_does_not_count_the_time_since_its_fire_time() {
 
 #[test]
 fn limits_on_spans_and_rows_make_the_answer_partial() {
-    for seconds_per_code in [1, 1_000] {
+    for seconds_per_code in [1, 2_000] {
         let mut history = History::new(one_off());
         for second in 0..5_000 {
             let codes = [WaitCode::NoFreeSlot, WaitCode::QueueLimit];
@@ -320,17 +318,6 @@ fn unstarted_run_is_not_blamed_where_a_pause_may_be_unrecorded() {
     history.success(-DAY, None, 100, 300);
     history.success(0, None, 300, 310);
     assert_eq!(codes(&history), ["0..100 unknown", "100..300 previous_run", "300..310 running"]);
-}
-
-#[test]
-fn holders_from_before_the_run_are_dated_and_not_blamed() {
-    let mut history = History::new(one_off());
-    let holders = [SlotHolder { task: "reindex".into(), slots: 1 }].into();
-    history.line(-60, LineReason { used: 1, limit: 1, holders, ..reason(WaitCode::NoFreeSlot) });
-    history.success(0, Some(0), 20, 30);
-    let answer = history.ask(Select::Latest);
-    let message = "1 of 1 slots taken: reindex 1 (as of 2026-12-22 01:29:00)";
-    assert_eq!((&*answer.spans[0].message, answer.spans[0].tasks.len()), (message, 0));
 }
 
 #[test]

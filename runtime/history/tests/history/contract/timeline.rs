@@ -5,7 +5,8 @@ use dtask_core::spec::{Rate, WorkerRequirements};
 use dtask_core::state::outbox::{AuditRow, WaitRow};
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{
-    AuditAction, AuditEntry, LineReason, NO_ACTOR, ScheduleFields, SlotHolder, WaitEntry, WaitEvent,
+    AuditAction, AuditEntry, LineDetail, LineReason, NO_ACTOR, ScheduleFields, SlotHolder,
+    WaitEntry, WaitEvent,
 };
 use dtask_history::read::{AuditQuery, LEADER_LINE, RUN_ATTEMPTS_SCAN, TimeWindow};
 
@@ -65,9 +66,13 @@ pub(crate) async fn wait_rows_round_trip_and_are_stored_once<B: Backend>() {
         limit: 9,
         rate: Some(Rate { starts: 20, period_ms: 60_000 }),
         holders: vec![SlotHolder { task: "re\"index".into(), slots: 6 }],
+        detail: Some(LineDetail {
+            silent: vec!["w1".into()],
+            reserved_for: Some("train".into()),
+            priority: 9,
+        }),
     };
-    let bare =
-        LineReason { code: WaitCode::PausedQueue, used: 0, limit: 0, rate: None, holders: vec![] };
+    let bare = LineReason::new(WaitCode::PausedQueue);
     let leader = |number, overdue_since: Option<Timestamp>| {
         let (node, last_active_at, is_stall) = (NodeId(2), at(1), overdue_since.is_some());
         let event = WaitEvent::Leader { node, overdue_since, last_active_at, is_stall };

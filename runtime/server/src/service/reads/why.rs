@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::{Reply, Request};
@@ -32,7 +33,7 @@ impl Api {
         mut request: v1::ExplainTaskRequest,
     ) -> Result<v1::ExplainTaskResponse, ApiError> {
         self.qualify(&mut [&mut request.id]);
-        let live = self.task_to_explain(&request.id, request.stale).await?;
+        let live = Arc::new(self.task_to_explain(&request.id, request.stale).await?);
         let (task, view) = (&live.task, self.local_view().await?);
         let now = view.now.max(view.at);
         let select = select(&request, task, now)?;
@@ -50,9 +51,10 @@ impl Api {
             incomplete: incomplete || history.is_none(),
             confined: self.context.scoped_token().is_some(),
             namespace: self.context.namespace.as_deref().unwrap_or_default(),
+            timezone: why::timezone(task),
         };
         self.take_turn().await;
-        let mut rows = Rows { api: self, history, live: &live };
+        let mut rows = Rows { api: self, history, live: Arc::clone(&live) };
         let mut answer = why::explain(&rows, &question).await;
         if let Err(WhyError::Source(_)) = answer {
             // The database failed halfway, so its earlier rows must not count as complete.
@@ -163,7 +165,7 @@ fn response(task: &TaskView, answer: Answer) -> v1::ExplainTaskResponse {
 struct Rows<'a> {
     api: &'a Api,
     history: Option<&'a dyn HistoryRead>,
-    live: &'a LiveTask,
+    live: Arc<LiveTask>,
 }
 
 impl<'a> Rows<'a> {
@@ -175,13 +177,23 @@ impl<'a> Rows<'a> {
         let Some(history) = self.history else { return Ok(Vec::new()) };
         query(history).await.map_err(|away| self.api.history_failed(&away))
     }
+
+    /// What was read about another task, unless it is gone or outside the caller's scope.
+    fn visible<T>(&self, found: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+        match found {
+            Err(error) if error.is(Reason::HistoryUnavailable) && self.history.is_some() => {
+                Err(error)
+            }
+            found => Ok(found.ok()),
+        }
+    }
 }
 
 impl Source for Rows<'_> {
     type Error = ApiError;
 
     async fn runs(&self, through: RunNumber, limit: u32) -> Result<Vec<RunRow>, ApiError> {
-        let LiveTask { task, runs: live, .. } = self.live;
+        let LiveTask { task, runs: live, .. } = &*self.live;
         let after = Some((task.serial, RunNumber(through.0.saturating_add(1))));
         let (task_id, newest_first) = (task.id.clone(), true);
         let query = RunQuery { task_id, newest_first, after, limit, ..RunQuery::default() };
@@ -200,7 +212,7 @@ impl Source for Rows<'_> {
     }
 
     async fn attempts(&self, run: &RunView, limit: u32) -> Result<Vec<AttemptRow>, ApiError> {
-        let LiveTask { task, attempts: live, .. } = self.live;
+        let LiveTask { task, attempts: live, .. } = &*self.live;
         let stored = self
             .read(|history| history.run_attempts(&task.id, task.serial, run.run, run.token, limit))
             .await?;
@@ -238,13 +250,21 @@ impl Source for Rows<'_> {
     }
 
     async fn upstream(&self, id: &str) -> Result<Option<TaskView>, ApiError> {
-        match self.api.read_task(id, true).await {
-            Err(error) if error.is(Reason::HistoryUnavailable) && self.history.is_some() => {
-                Err(error)
-            }
-            // The task is gone, or outside the scope of the caller's access token.
-            found => Ok(found.ok()),
-        }
+        self.visible(self.api.read_task(id, true).await)
+    }
+
+    async fn steps(&self, run: RunNumber) -> Result<Vec<Box<str>>, ApiError> {
+        let graph = self.visible(self.api.started_graph(&self.live.task, Some(run.0)).await)?;
+        let steps = graph.flatten().into_iter().flat_map(|graph| graph.steps);
+        Ok(steps.filter(|it| !it.task_id.is_empty()).map(|it| it.task_id.into()).collect())
+    }
+
+    async fn step(&self, id: &str) -> Result<Option<(TaskView, Self)>, ApiError> {
+        let live = self.visible(self.api.task_to_explain(id, true).await)?;
+        let of_step = RejectedQuery::OfTask { id: id.into(), run: None };
+        let is_stored = self.read(|history| history.rejected_rows(of_step)).await?.is_empty();
+        let rows = |live: LiveTask| (live.task.clone(), Self { live: Arc::new(live), ..*self });
+        Ok(live.filter(|_| is_stored).map(rows))
     }
 }
 

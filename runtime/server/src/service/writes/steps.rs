@@ -40,7 +40,7 @@ impl Api {
 
     /// The graph of a run that has started. A workflow run is stored as one execution without a
     /// worker, whose output is the graph.
-    async fn started_graph(
+    pub(in crate::service) async fn started_graph(
         &self,
         task: &TaskView,
         run: Option<u32>,

@@ -1,0 +1,202 @@
+//! Turns the wait rows of a line into periods with a reason, and describes each reason.
+//!
+//! A row that the line's next row ends holds exactly until then. Any other row may have been out of
+//! date for up to [`WAIT_AGE_MAX`] when the log was last seen, so that time has no known reason.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dtask_core::limits::WAIT_AGE_MAX;
+use dtask_core::seeded_bugs::Bug;
+use dtask_core::state::outbox::WaitRow;
+use dtask_core::state::view::WaitCode;
+use dtask_core::state::{LineDetail, LineReason, WaitEvent, key_line_name};
+use dtask_core::time::Timestamp;
+
+use super::source::{LIVE, Reader, Rows, Source, Window};
+use super::specs::Spec;
+use super::{Code, Question, Span, words};
+
+/// The most rows that are read about one line, and about one concurrency key.
+const LINE_ROWS: u32 = 1_000;
+const KEY_ROWS: u32 = 200;
+
+/// The periods for which the leader recorded a reason for one line.
+pub(super) struct LineRecord {
+    /// Each period, with the change numbers of the rows that began and ended it.
+    periods: Vec<(Span, u64, u64)>,
+    /// From this time on, rows may not have been read.
+    pub(super) horizon: Timestamp,
+}
+
+impl LineRecord {
+    /// The reason at `at`, in a wait that ended at `end` and before the change number `before`.
+    pub(super) fn at<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        at: Timestamp,
+        end: Timestamp,
+        before: u64,
+    ) -> Option<&Span> {
+        let (span, opened, closed) =
+            self.periods.iter().rfind(|(span, ..)| (span.from..span.to).contains(&at))?;
+        let is_known = match reader.has_changes(*opened, *closed) {
+            true => *closed != LIVE || at < confirmed(reader.question.now),
+            false => reader.has_changes(*opened, before) && at < confirmed(end),
+        };
+        (is_known && at < self.horizon).then_some(span)
+    }
+
+    /// The times at which the reason can change.
+    pub(super) fn edges(&self) -> impl Iterator<Item = Timestamp> {
+        self.periods.iter().flat_map(|(span, ..)| [span.from, span.to]).chain([self.horizon])
+    }
+
+    pub(super) async fn of_line<S: Source>(
+        reader: &mut Reader<'_, S>,
+        spec: &Spec<'_>,
+        leaders: &Rows<WaitRow>,
+        window: Window,
+    ) -> Result<Self, S::Error> {
+        let found = reader.waits(&spec.line, Window { limit: LINE_ROWS, ..window }).await?;
+        Ok(Self::new(reader.question, spec, &found, leaders))
+    }
+
+    /// The holders of the spec's concurrency key.
+    pub(super) async fn of_key<S: Source>(
+        reader: &mut Reader<'_, S>,
+        spec: &Spec<'_>,
+        leaders: &Rows<WaitRow>,
+        window: Window,
+    ) -> Result<Self, S::Error> {
+        if !spec.has_key() {
+            return Ok(Self { periods: Vec::new(), horizon: Timestamp::MAX });
+        }
+        let line = key_line_name(spec.queue, spec.key);
+        let found = reader.waits(&line, Window { limit: KEY_ROWS, ..window }).await?;
+        Ok(Self::new(reader.question, spec, &found, leaders))
+    }
+
+    fn new(
+        question: &Question<'_>,
+        spec: &Spec<'_>,
+        found: &Rows<WaitRow>,
+        leaders: &Rows<WaitRow>,
+    ) -> Self {
+        let mut periods = Vec::new();
+        for (index, row) in found.rows.iter().enumerate() {
+            let WaitEvent::Line { reason: Some(reason), .. } = &row.entry.event else { continue };
+            // A new leader does not know which rows are open, so its own row ends them all.
+            let leader = leaders.rows.iter().find(|leader| leader.number > row.number);
+            let leader = leader.filter(|_| !Bug::WaitRowSurvivesElection.is_on());
+            let end =
+                found.rows.get(index + 1).into_iter().chain(leader).min_by_key(|it| it.number);
+            let (to, closed) = end.map_or((Timestamp::MAX, LIVE), |it| (it.entry.at, it.number));
+            let mut span = Span { from: row.entry.at, to, ..describe(question, spec, reason) };
+            let doubt = match end.map(|it| &it.entry.event) {
+                Some(WaitEvent::Leader { last_active_at, .. }) => {
+                    Some((to.min(*last_active_at), unobserved(question, spec, reason.code)))
+                }
+                // Release 0.2.0 dated a new reason to its first sample, which a slow commit delays.
+                Some(WaitEvent::Line { reason: Some(next), .. }) if next.detail.is_none() => {
+                    let rest = Span::new(Code::Unknown, "the reason changed in this time");
+                    Some((to, Span { possible: alloc::vec![reason.code], ..rest }))
+                }
+                Some(WaitEvent::Line { .. }) | None => None,
+            };
+            if let Some((seen, rest)) = doubt {
+                span.to = confirmed(seen).max(span.from);
+                periods.push((Span { from: span.to, to, ..rest }, row.number, closed));
+            }
+            periods.push((span, row.number, closed));
+        }
+        Self { periods, horizon: found.horizon.min(leaders.horizon) }
+    }
+}
+
+/// Until when a reason was certainly true, if the log did not end it by `at`.
+const fn confirmed(at: Timestamp) -> Timestamp {
+    at.plus_micros(-(WAIT_AGE_MAX.as_micros() as i64))
+}
+
+/// Describes the time after a reason in which there may have been no leader to end it. An idle
+/// leader writes nothing, so the time at which it failed is unknown.
+fn unobserved(question: &Question<'_>, spec: &Spec<'_>, code: WaitCode) -> Span {
+    // No worker can connect without a leader, and a leader logs each one that does.
+    if [WaitCode::NoWorkerForType, WaitCode::NoWorkerForLabels].contains(&code) {
+        let possible = alloc::vec![WaitCode::NoLeader];
+        return Span { possible, ..describe(question, spec, &LineReason::new(code)) };
+    }
+    let span = Span::new(Code::Unknown, "the leader changed or fell behind");
+    Span { possible: alloc::vec![code, WaitCode::NoLeader], ..span }
+}
+
+/// A wait for the spec's concurrency key, whose holders are unknown.
+pub(super) fn key_wait(spec: &Spec<'_>) -> Span {
+    let message = format!("it waited for other runs with concurrency key {}", spec.key);
+    Span::wait(WaitCode::KeyLimit, message)
+}
+
+fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Span {
+    // Only the code of a row without a detail is reliable.
+    let bare = LineReason::new(reason.code);
+    let LineReason { code, used, limit, rate, holders, detail } =
+        if reason.detail.is_some() { reason } else { &bare };
+    let is_exact = detail.is_some();
+    let LineDetail { silent, reserved_for, priority } = detail.clone().unwrap_or_default();
+    // A one-off task cannot wait for itself. Its previous attempt only ended later than reported.
+    let is_other = |task: &str| question.task.recurrence.is_some() || *task != *question.task.id;
+    let holders = holders.iter().filter(|it| is_other(&it.task));
+    let holders = holders.filter_map(|it| Some((question.task_name(&it.task)?, it.slots)));
+    let (mut tasks, held): (Vec<_>, Vec<String>) =
+        holders.map(|(task, slots)| (task.clone(), format!("{task} {slots}"))).unzip();
+    let held = if held.is_empty() { String::new() } else { format!(": {}", held.join(", ")) };
+    let (queue, kind, slots) = (question.local(spec.queue), spec.kind, spec.needs.slots());
+    let of = |number: Option<String>| number.map(|it| format!(" of {it}")).unwrap_or_default();
+    let mut clauses = alloc::vec![match code {
+        WaitCode::NoFreeSlot if !is_exact => {
+            "every matching worker was busy, reserved or not responding".into()
+        }
+        WaitCode::NoFreeSlot if *limit > 0 && (used == limit || slots > 1) => {
+            format!("{used} of {limit} slots taken{held}")
+        }
+        WaitCode::NoFreeSlot => format!("no matching worker had room for it{held}"),
+        WaitCode::QueueLimit => {
+            let limit = of((*limit > 0).then(|| format!("{limit}")));
+            format!("queue {queue} was at its concurrency limit{limit}{held}")
+        }
+        WaitCode::RateLimit => {
+            format!("queue {queue} was at its rate limit{}", of(rate.map(|it| format!("{it}"))))
+        }
+        WaitCode::NoWorkerForType =>
+            format!("no worker was accepting type {kind} in queue {queue}"),
+        WaitCode::NoWorkerForLabels => {
+            let slots = (slots > 1).then(|| format!("{slots} slots").into());
+            let all: Vec<Box<str>> = spec.needs.require.iter().cloned().chain(slots).collect();
+            let all = if all.is_empty() { "a slot".into() } else { all.join(" and ") };
+            format!("no available worker for type {kind} in queue {queue} had {all}")
+        }
+        WaitCode::KeyLimit if tasks.is_empty() => return key_wait(spec),
+        WaitCode::KeyLimit => format!("concurrency key {} was at its limit{held}", spec.key),
+        WaitCode::PausedQueue => format!("queue {queue} was paused"),
+        code => format!("it waited for {}", words::cause(*code)),
+    }];
+    if *code == WaitCode::NoFreeSlot && slots > 1 {
+        clauses.push(format!("it needed {slots} slots on one worker"));
+    }
+    if let Some(task) = reserved_for {
+        let name = question.task_name(&task);
+        let whom = name.as_ref().map_or("a larger run".into(), |name| format!("task {name}"));
+        clauses.push(format!("free slots were reserved for {whom}"));
+        let new = name.filter(|name| !tasks.contains(name));
+        tasks.extend(new);
+    }
+    let silent = silent.iter().filter(|_| !question.confined);
+    clauses.extend(silent.map(|name| format!("worker {name} was not responding")));
+    if priority > spec.priority {
+        clauses.push(format!("runs with priority {priority} were ahead of it"));
+    }
+    Span { tasks, ..Span::wait(*code, clauses.join("; ")) }
+}

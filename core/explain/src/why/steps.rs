@@ -1,0 +1,111 @@
+//! Explains the waits of a workflow's steps, and shows them in the time in which the workflow ran.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
+
+use dtask_core::spec::steps::parse_id;
+use dtask_core::state::view::WaitCode;
+
+use super::source::{Reader, Source};
+use super::spans::{self, RESOLUTION, RunFacts, push};
+use super::{Code, Question, Span, words};
+
+/// The most steps that are explained for one answer. Each takes several queries.
+const STEPS_MAX: u32 = 100;
+
+/// The waits of the steps of one run.
+#[derive(Default)]
+pub(super) struct StepWaits {
+    /// In the order in which they are preferred if they overlap.
+    spans: Vec<Span>,
+    /// How long each step waited for each cause.
+    totals: BTreeMap<(Box<str>, Option<WaitCode>), Duration>,
+}
+
+impl StepWaits {
+    pub(super) async fn read<S: Source>(
+        reader: &mut Reader<'_, S>,
+        workflow: &RunFacts,
+    ) -> Result<Self, S::Error> {
+        // The scheduler itself runs the attempt of a workflow.
+        if workflow.attempts.iter().all(|row| !row.view.worker.is_empty()) {
+            return Ok(Self::default());
+        }
+        let (mut waits, mut ranked) = (Self::default(), Vec::new());
+        let ids = reader.source.steps(workflow.run.view.run).await?;
+        let allowed = reader.allow(STEPS_MAX) as usize;
+        reader.partial |= ids.len() > allowed;
+        for id in ids.iter().take(allowed) {
+            let name = parse_id(id).map_or(&**id, |(_, name)| name);
+            let spans = waits_of_step(reader, id).await?;
+            let waited: Duration = spans.iter().map(|it| it.to.since(it.from)).sum();
+            for mut span in spans.into_iter().filter(|_| waited >= RESOLUTION) {
+                let cause = if let Code::Wait(code) = span.code { Some(code) } else { None };
+                *waits.totals.entry((name.into(), cause)).or_default() += span.to.since(span.from);
+                span.message = format!("step {name}: {}", span.message);
+                span.tasks.splice(..0, reader.question.task_name(id));
+                ranked.push(((cause.is_none(), Reverse(waited)), span));
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        waits.spans = ranked.into_iter().map(|(_, span)| span).collect();
+        Ok(waits)
+    }
+
+    /// The longest wait, as the end of a summary. It is empty if no step waited.
+    pub(super) fn summary(&self) -> String {
+        let longest = self.totals.iter().max_by_key(|(_, waited)| **waited);
+        longest.map_or_else(String::new, |((name, cause), waited)| {
+            let cause = cause.map_or("an unknown reason", words::cause);
+            format!("; step {name} waited {} for {cause}", words::duration(*waited))
+        })
+    }
+
+    /// Replaces each part of the workflow's `running` spans in which a step waited.
+    pub(super) fn overlay(&self, own: Vec<Span>) -> Vec<Span> {
+        let mut spans = Vec::new();
+        for span in own {
+            let waits = if span.code == Code::Running { &self.spans[..] } else { &[] };
+            let edges = waits.iter().flat_map(|it| [it.from, it.to]);
+            let mut edges: Vec<_> = edges.filter(|it| (span.from..span.to).contains(it)).collect();
+            edges.extend([span.from, span.to]);
+            edges.sort_unstable();
+            for pair in edges.windows(2) {
+                let (from, to) = (pair[0], pair[1]);
+                let wait = waits.iter().find(|it| (it.from..it.to).contains(&from));
+                push(&mut spans, Span { from, to, ..wait.unwrap_or(&span).clone() });
+            }
+        }
+        spans
+    }
+}
+
+/// The spans in which a step's first run did not run.
+async fn waits_of_step<S: Source>(
+    reader: &mut Reader<'_, S>,
+    id: &str,
+) -> Result<Vec<Span>, S::Error> {
+    reader.spend(1);
+    let Some((task, source)) = reader.source.step(id).await? else { return Ok(Vec::new()) };
+    if task.finished_at.is_some_and(|end| end.since(task.created_at) < RESOLUTION) {
+        return Ok(Vec::new());
+    }
+    let question = Question { task: &task, ..*reader.question };
+    let (mut own, mut spans) = (reader.fork(&source, &question), Vec::new());
+    if let Some(run) = own.runs(1, 1).await?.pop() {
+        let facts = RunFacts::read(&mut own, run).await?;
+        let started = facts.attempts.first().map(|row| row.view.opened_at.since(facts.start));
+        let is_plain = facts.attempts.len() == 1 && task.finished_at.is_some();
+        if !is_plain || started >= Some(RESOLUTION) {
+            spans = spans::of_run(&mut own, &facts).await?;
+        }
+    }
+    reader.rejoin(&own);
+    spans.retain(|span| span.code != Code::Running);
+    Ok(spans)
+}
