@@ -10,6 +10,7 @@ import { count, part } from './text.js';
  * @property {string | ((answer: any) => string)} done  what is said afterwards
  * @property {string} [explains]
  * @property {string[]} [ids]  the first of those that it concerns
+ * @property {{label: string, act: Act}} [wider]  a checkbox that replaces it with an act on more tasks
  * @property {boolean} [note]  it takes a reason, for people
  * @property {boolean} [atOnce]  it can be taken back by a click, so nobody is asked
  * @property {boolean} [grave]
@@ -57,19 +58,22 @@ export const cancel = (id, run) => ({
     path: run ? path(id, `runs/${run}/cancel`) : path(id, 'cancel'),
   },
   command: ['task', 'cancel', id, ...(run ? ['--run', String(run)] : [])],
-  done: run ? `Cancelling run ${run} of ${id}` : `Cancelled ${id}`,
+  done: run
+    ? `Cancelling run ${run} of ${id}`
+    : (task) => `${task.status === 'running' ? 'Cancelling' : 'Cancelled'} ${id}`,
 });
 
 /** @param {string} id @returns {Act} */
 export const remove = (id) => ({
   title: `Delete ${id}?`,
   explains:
-    'Stops any running attempts and deletes the task. Its runs stay in the history database, marked as deleted. The ID can be reused immediately.',
+    'Stops any running attempts and deletes the task. Its runs stay in the history database, marked as deleted. The ID can be reused immediately. Until then, dtask task undelete brings a schedule back.',
   button: 'Delete task',
   grave: true,
   wish: { method: 'DELETE', path: `/v1/tasks/${part(id)}?cancel=true` },
   command: ['task', 'delete', id, '--cancel'],
-  done: `Deleted ${id}`,
+  done: (task) =>
+    `Deleted ${id}${task?.cron_expr || task?.every ? `. To undo this, run: dtask task undelete ${id}` : ''}`,
   then: '/tasks?recurring=true',
 });
 
@@ -146,22 +150,53 @@ export const MANY = /** @type {const} */ ({
   delete: ['Delete', 'deleted'],
 });
 
+export const INCOMPLETE =
+  'The history database is unavailable or behind, so some matching tasks may not have been found.';
+
+/** @param {string[]} ids */
+export const firstIds = (ids) => [...ids.slice(0, 20), ...(ids.length > 20 ? ['…'] : [])].join(', ');
+
+/**
+ * How to undo a bulk action on schedules.
+ * @param {keyof typeof MANY} verb @param {import('./schema.js').ActOnTasksResponse} answer
+ */
+function undo(verb, { schedules = [], schedules_with_max_runs: limited = [] }) {
+  const command = { pause: 'resume', cancel: 'resume', delete: 'undelete', retry: '' }[verb];
+  if (!command || !schedules.length) return '';
+  const except =
+    verb === 'cancel' && limited.length ? ` (not possible with max_runs: ${firstIds(limited)})` : '';
+  return `To undo this for schedules, run: dtask task ${command} ${schedules.join(' ')}${except}`;
+}
+
 /**
  * The same for many tasks, exactly those that were counted.
  * @param {keyof typeof MANY} verb @param {any} chosen  `{filter}`, `{ids}` or `{all}`
- * @param {{count: number, capped?: boolean, first?: string[], as_of?: string, seen?: string}} seen
+ * @param {import('./schema.js').ActOnTasksResponse} seen
  * @param {string[]} command
  * @returns {Act}
  */
 export function many(verb, chosen, seen, command) {
   const [word, done] = MANY[verb];
-  const tasks = `${seen.capped ? 'more than ' : ''}${count(seen.count, 'task')}`;
+  const amount = (/** @type {number} */ all, /** @type {number | null} */ schedules) => {
+    if (!schedules) return count(all, 'task');
+    const others = all > schedules ? `${count(all - schedules, 'one-off task')} and ` : '';
+    return others + count(schedules, 'schedule');
+  };
+  const bound = seen.capped ? 'more than ' : seen.partial ? 'at least ' : '';
+  const tasks = bound + amount(seen.count, seen.schedule_count);
   const body = { ...chosen, as_of: seen.as_of, seen: seen.seen };
   /** @type {import('./api.js').Wish} */
   const wish = { method: 'POST', path: `/v1/tasks/${verb}`, body };
   return {
     title: `${word} ${tasks}?`,
-    explains: 'Tasks that are created or changed after this dialog opened are not affected.',
+    explains: [
+      'Tasks that are created or changed after this dialog opened are not affected.',
+      (seen.kept_schedules || seen.kept_steps) && 'Neither are schedules and their steps.',
+      seen.partial && INCOMPLETE,
+      undo(verb, seen),
+    ]
+      .filter(Boolean)
+      .join(' '),
     button: `${word} ${tasks}`,
     grave: verb === 'cancel' || verb === 'delete',
     note: verb === 'pause',
@@ -169,11 +204,13 @@ export function many(verb, chosen, seen, command) {
     wish,
     command,
     done(answer) {
-      const others = [
+      const counts = [
+        `${amount(answer.done, answer.schedule_count)} ${done}`,
         answer.refused && `${answer.refused} rejected`,
         answer.left && `${answer.left} skipped as new or changed`,
       ];
-      return [`${count(answer.done, 'task')} ${done}`, ...others.filter(Boolean)].join(', ');
+      const notes = [counts.filter(Boolean).join(', '), undo(verb, answer), answer.partial && INCOMPLETE];
+      return notes.filter(Boolean).join('. ');
     },
   };
 }

@@ -1,8 +1,9 @@
 // One act for many tasks. The node counts them first; the dialog shows how many and which; and only
 // those are touched, whatever came or changed meanwhile.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
-import { MANY, many } from './acts.js';
+import { firstIds, INCOMPLETE, MANY, many } from './acts.js';
 import { Problem, send } from './api.js';
+import { isOn, options, SWITCHES } from './command.js';
 import { say } from './say.js';
 import { count, plain } from './text.js';
 
@@ -21,8 +22,8 @@ const FILTERS = [
   'created_before',
   'recurring',
   'failing',
+  'one_off',
 ];
-const SWITCHES = ['recurring', 'failing'];
 
 /** The address's filters as a body. @param {URLSearchParams} query */
 function filterOf(query) {
@@ -31,31 +32,54 @@ function filterOf(query) {
   for (const [name, value] of query) {
     if (!FILTERS.includes(name)) continue;
     filter[name] = SWITCHES.includes(name)
-      ? value === 'true'
+      ? isOn(query, name)
       : name === 'status'
         ? query.getAll(name).flatMap((list) => list.split(','))
         : name === 'tag'
           ? query.getAll(name)
           : value;
   }
+  // An older node ignores `recurring: false`, but refuses `one_off`.
+  if (filter.recurring === false && !filter.failing) filter.one_off = true;
   return filter;
 }
 
-/** Counts them, asks, and does it. @param {At} at @param {Verb} verb @param {string[]} ids  none: all that match */
-export async function act(at, verb, ids) {
+/** Acts on the given tasks, or on all that match the address. @param {At} at @param {Verb} verb @param {string[]} ids */
+export function act(at, verb, ids) {
   const filter = filterOf(at.query);
   const chosen = ids.length ? { ids } : Object.keys(filter).length ? { filter } : { all: true };
-  try {
-    const body = { ...chosen, dry_run: true };
-    const seen = await send(
-      { method: 'POST', path: `/v1/tasks/${verb}`, body },
+  const words = ids.length ? ids : 'all' in chosen ? ['--all'] : options(at.query, FILTERS);
+  return confirm(at, verb, chosen, ['task', verb, ...words, '--yes']);
+}
+
+/** Cancels the one-off tasks that wait in a queue. @param {At} at @param {string} queue */
+export function purge(at, queue) {
+  const filter = { queue, status: ['pending'], one_off: true };
+  return confirm(at, 'cancel', { filter }, ['queue', 'purge', '--yes', '--', queue]);
+}
+
+/**
+ * Counts the tasks, asks, and does it. Schedules among one-off tasks are left out unless you include them.
+ * @param {At} at @param {Verb} verb @param {any} chosen @param {string[]} command
+ */
+async function confirm(at, verb, chosen, command) {
+  const preview = (/** @type {any} */ body) =>
+    send(
+      { method: 'POST', path: `/v1/tasks/${verb}`, body: { ...body, dry_run: true } },
       crypto.getRandomValues(new Uint32Array(3)).join('-'),
     );
-    if (!seen.count && !seen.capped) return say('This action does not apply to any of these tasks');
-    const words = ids.length
-      ? ids
-      : [...at.query].flatMap(([name, value]) => (value === 'true' ? [`--${name}`] : [`--${name}`, value]));
-    await at.act(many(verb, chosen, seen, ['task', verb, ...words, '--yes']));
+  try {
+    const seen = await preview(chosen);
+    if (!seen.count && !seen.capped)
+      return seen.partial ? say(INCOMPLETE, 10_000) : say('This action does not apply to any of these tasks');
+    let offer = many(verb, chosen, seen, command);
+    if (seen.schedule_count && (seen.capped || seen.count > seen.schedule_count)) {
+      const oneOff = { ...chosen, filter: { ...chosen.filter, one_off: true } };
+      const label = `Also ${verb} ${count(seen.schedule_count, 'schedule')}: ${firstIds(seen.schedules)}`;
+      const narrow = many(verb, oneOff, await preview(oneOff), [...command, '--one-off']);
+      offer = { ...narrow, wider: { label, act: offer } };
+    }
+    await at.act(offer);
     at.ui.chosen = [];
     at.draw();
   } catch (error) {

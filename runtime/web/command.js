@@ -8,11 +8,19 @@ export function command(page, at) {
   return { words: words ? dtask(words, at.got.cluster) : null, call };
 }
 
+export const SWITCHES = ['recurring', 'failing', 'one_off'];
+
+/** Whether the API reads a switch of the address as set. @param {URLSearchParams} query @param {string} name */
+export const isOn = (query, name) => ['', 'true', '1'].includes(query.getAll(name).at(-1) ?? 'false');
+
 /** Filters of the address as options. @param {URLSearchParams} query @param {string[]} known */
 export function options(query, known) {
   return [...query]
     .filter(([name]) => known.includes(name))
-    .flatMap(([name, value]) =>
-      value === 'true' ? [`--${name}`] : [`--${name.replaceAll('_', '-')}`, value],
-    );
+    .flatMap(([name, value]) => {
+      const option = `--${name.replaceAll('_', '-')}`;
+      if (!SWITCHES.includes(name)) return [option, value];
+      if (isOn(query, name)) return [option];
+      return name === 'recurring' && !isOn(query, 'failing') ? ['--one-off'] : [];
+    });
 }

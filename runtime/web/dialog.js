@@ -41,15 +41,22 @@ async function done(act, wish, key) {
         message: `Stopped after ${count(answer.done, 'task')}; more may have been changed. The last request failed: ${problem.message}`,
       });
     });
-    for (const sum of ['done', 'refused', 'left']) rest[sum] += answer[sum];
+    for (const sum of ['done', 'refused', 'left', 'schedule_count']) rest[sum] += answer[sum];
+    for (const ids of ['schedules', 'schedules_with_max_runs'])
+      rest[ids] = [...(answer[ids] ?? []), ...(rest[ids] ?? [])];
+    rest.partial ||= answer.partial;
     answer = rest;
   }
-  say(typeof act.done === 'string' ? act.done : act.done(answer));
+  const text = typeof act.done === 'string' ? act.done : act.done(answer);
+  // A long message has a command to copy, or a warning.
+  say(text, text.length > 60 ? 30_000 : undefined);
   return answer ?? {};
 }
 
 /** @param {Act} act @param {any} cluster @param {Problem} [first] @returns {Promise<any>} */
 function ask(act, cluster, first) {
+  const { wider } = act;
+  const narrow = act;
   const dialog = document.createElement('dialog');
   const key = fresh();
   let busy = false;
@@ -84,6 +91,20 @@ function ask(act, cluster, first) {
             ? html`<ul class="ids">
                 ${act.ids.slice(0, 5).map((id) => html`<li><bdi>${plain(id)}</bdi></li>`)}${act.ids.length > 5 ? html`<li class="muted">…</li>` : nothing}
               </ul>`
+            : nothing
+        }
+        ${
+          wider
+            ? html`<label
+                ><input
+                  type="checkbox"
+                  @change=${(/** @type {any} */ event) => {
+                    act = event.target.checked ? wider.act : narrow;
+                    draw();
+                  }}
+                />
+                <bdi>${plain(wider.label)}</bdi></label
+              >`
             : nothing
         }
         ${

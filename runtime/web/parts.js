@@ -111,12 +111,12 @@ export const newer = (list) =>
     ? html`<button class="newer" @click=${list.take}>Show ${count(list.newer, 'new row')}</button>`
     : nothing;
 
-/** A list is not whole while the history database is away. @param {any} list */
-export const partial = (list) =>
-  list?.partial
+/** A list is not whole while the history database is away. Show this instead of "no results". @param {any[]} lists */
+export const partial = (...lists) =>
+  lists.some((list) => list?.partial)
     ? html`<p class="notice">
-        ${shape('trouble', false)} The history database is unavailable or behind, so this list may be
-        incomplete.
+        ${shape('trouble', false)} The history database is unavailable or behind, so this list is incomplete.
+        Rows that are not shown may still exist.
         <a href="/cluster">View cluster status</a>
       </p>`
     : nothing;

@@ -56,6 +56,7 @@ export const queueNamed = (at, name) =>
     per_key: 1,
     types: [],
     workers: [],
+    other_workers: [],
     worker_count: null,
   };
 

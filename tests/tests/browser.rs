@@ -221,23 +221,31 @@ fn wait_reasons(ui: &UiFixture) -> Result<()> {
     ui.check_no_errors("a wait")
 }
 
-/// A bulk action skips tasks that were created after its dialog opened.
+/// A bulk action skips schedules, and tasks that were created after its dialog opened.
 fn bulk_action(ui: &UiFixture) -> Result<()> {
     let submit = |id: &str| {
         let task = json!({"id": id, "type": "fax", "queue": "fax"});
         sample_data::post(&ui.cluster, "/v1/tasks", &task)
     };
     ["fax-1", "fax-2"].into_iter().try_for_each(submit)?;
+    let schedule = json!({"id": "fax-0", "type": "fax", "queue": "fax", "cron_expr": "0 6 29 2 *"});
+    sample_data::post(&ui.cluster, "/v1/tasks", &schedule)?;
     ui.go("/tasks?queue=fax")?;
     ui.browser.click("button", "Select all matching tasks")?;
     ui.browser.click(".bulk button", "Cancel")?;
     ui.shows("Cancel 2 tasks")?;
+    ui.shows("Also cancel 1 schedule: fax-0")?;
     submit("fax-3")?;
     ui.browser.click("dialog button", "Cancel 2 tasks")?;
     ui.browser.until("no dialog", "return !document.querySelector('dialog')")?;
     for (id, status) in [("fax-1", "cancelled"), ("fax-2", "cancelled"), ("fax-3", "ready")] {
         ensure!(ui.task(id)?["status"] == status, "{id} is not {status}");
     }
+    ui.go("/queues/fax")?;
+    ui.browser.click("button", "Purge")?;
+    ui.browser.click("dialog button", "Cancel 1 task")?;
+    ui.shows("1 task cancelled")?;
+    ensure!(ui.task("fax-3")?["status"] == "cancelled" && ui.task("fax-0")?["status"] == "waiting");
     ui.check_no_errors("many at once")
 }
 

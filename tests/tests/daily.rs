@@ -1,6 +1,10 @@
 //! Tests of everyday changes to tasks through the CLI, HTTP and gRPC: updates, pauses, concurrent
 //! edits, queue limits and edits during leader changes.
 
+#[path = "daily/outage.rs"]
+mod outage;
+#[path = "daily/purge.rs"]
+mod purge;
 #[path = "daily/steps.rs"]
 mod steps;
 #[path = "daily/traces.rs"]

@@ -5,6 +5,8 @@ import { test } from 'node:test';
 // lit-html needs a document when it loads.
 Object.assign(globalThis, { document: { createComment: () => ({}), createTreeWalker: () => ({}) } });
 const WEB = '../../runtime/web';
+const { many } = await import(`${WEB}/acts.js`);
+const { options } = await import(`${WEB}/command.js`);
 const { withQuery } = await import(`${WEB}/filters.js`);
 const { labels } = await import(`${WEB}/identity.js`);
 const { hasWait } = await import(`${WEB}/runs.js`);
@@ -58,4 +60,25 @@ test('a timeline has 1 to 6 round ticks', () => {
   assert.deepEqual(ticks(2100), [0, 500, 1000, 1500, 2000]);
   for (let length = 1; length < 1e11; length *= 3)
     assert.ok(ticks(length).length >= 1 && ticks(length).length <= 6, `${length} ms`);
+});
+
+test('switches of the address become the options that select the same tasks', () => {
+  const cases = {
+    'recurring=false&queue=true': ['--one-off', '--queue', 'true'],
+    'recurring=0&failing=1': ['--failing'],
+    'one_off=true&failing=false': ['--one-off'],
+  };
+  const known = ['recurring', 'failing', 'one_off', 'queue'];
+  for (const [search, words] of Object.entries(cases))
+    assert.deepEqual(options(new URLSearchParams(search), known), words);
+});
+
+test('a bulk action names its schedules, and says when tasks may be missing', () => {
+  const answer = { count: 3, done: 3, schedule_count: 1, schedules: ['weekly'], partial: true };
+  const act = many('delete', {}, answer, []);
+  assert.equal(act.title, 'Delete at least 2 one-off tasks and 1 schedule?');
+  for (const text of [act.explains, act.done(answer)]) {
+    assert.match(text, /dtask task undelete weekly/);
+    assert.match(text, /history database is unavailable/);
+  }
 });

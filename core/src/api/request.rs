@@ -164,6 +164,8 @@ pub struct TaskFilter {
     pub created_before: Option<Timestamp>,
     /// Only tasks with a schedule that has not finished.
     pub recurring: bool,
+    /// Only tasks without a schedule.
+    pub one_off: bool,
     /// Only recurring tasks that have failed since their last success.
     pub failing: bool,
     /// Only tasks that `Request::Upcoming` does not list, such as paused schedules.
@@ -184,6 +186,7 @@ impl TaskFilter {
             && self.created_after.is_none_or(|after| task.created_at >= after)
             && self.created_before.is_none_or(|before| task.created_at < before)
             && (task.recurring || !self.matches_only_schedules())
+            && (task.one_off || !self.one_off)
             && (task.failing || !self.failing)
             && !(task.planned && self.unplanned)
             && self
@@ -195,5 +198,11 @@ impl TaskFilter {
     /// Whether only schedules can match. All of them are in memory.
     pub const fn matches_only_schedules(&self) -> bool {
         self.recurring || self.failing
+    }
+
+    /// Whether only unfinished tasks can match. All of them are in memory.
+    pub fn matches_only_unfinished(&self) -> bool {
+        self.matches_only_schedules()
+            || !self.statuses.is_empty() && !self.statuses.iter().any(|it| it.is_terminal())
     }
 }

@@ -3,6 +3,7 @@
 //! Input is validated once, at the API boundary, by functions that name the offending field and
 //! suggest a fix. Later code relies on these values being valid.
 
+pub mod access;
 pub mod codec;
 pub mod conditions;
 pub mod cron;

@@ -162,6 +162,7 @@ impl TaskView {
             status: self.status,
             created_at: self.created_at,
             recurring: schedule && self.finished_at.is_none(),
+            one_off: !schedule,
             failing: schedule && self.consecutive_failures > 0,
             planned: schedule && self.next_run_at.is_some(),
         }
@@ -196,6 +197,8 @@ pub struct TaskSummary<'a> {
     pub created_at: Timestamp,
     /// The task is an unfinished schedule.
     pub recurring: bool,
+    /// The task is not a schedule, whether finished or not.
+    pub one_off: bool,
     /// At least one run has failed since the latest success.
     pub failing: bool,
     /// The task has a next fire time and is not paused.

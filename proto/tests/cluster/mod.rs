@@ -60,6 +60,7 @@ fn workers_and_cluster_match_their_golden_files() {
         level_from: Some(1),
         level_to: Some(2),
         silent: None,
+        version: String::new(),
     };
     let limits = Limits {
         payload_bytes_max: 1 << 20,
@@ -103,6 +104,7 @@ fn workers_and_cluster_match_their_golden_files() {
         spare: Some(1),
         superseded_by: Some("00000000000000ab".into()),
         caller_role: None,
+        version: String::new(),
     };
     let token = AccessToken {
         name: "w7".into(),

@@ -41,6 +41,13 @@ pub(super) fn task(id: &str) -> Sql {
     sql
 }
 
+/// The newest incarnation of a task, if it was deleted.
+pub(super) fn deleted_task(id: &str) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE deleted AND id = "));
+    sql.text(id);
+    sql
+}
+
 /// Finds a gap after the row of [`task`]. Gaps for rejected rows do not count, because
 /// `dtask_rejected` says which task each of them affects. Nor does that of a restore, because the
 /// restored cluster continues from these rows.
@@ -228,6 +235,9 @@ fn tasks_of(
     }
     if let Some(owner) = &filter.owner {
         sql.push(" AND owner = ").text(owner.clone());
+    }
+    if filter.one_off {
+        sql.push(" AND every IS NULL AND cron_expr IS NULL");
     }
     for tag in &filter.tags {
         more::with_tag(sql.push(" AND "), strategy, tag);

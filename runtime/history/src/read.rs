@@ -292,6 +292,10 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>>;
     /// The newest incarnation of a task, unless it was deleted.
     fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>>;
+    /// The newest incarnation of a task, if it was deleted and the database still has its row.
+    fn deleted_task<'a>(&'a self, _id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
+        Box::pin(async { Ok(None) })
+    }
     /// Whether the database records a gap after the task's row (P9.5). Call it after reading the
     /// row, so that a gap that was recorded in between counts.
     fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool>;

@@ -258,6 +258,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         self.first(queries::task(id), rows::task)
     }
 
+    fn deleted_task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
+        self.first(queries::deleted_task(id), rows::task)
+    }
+
     fn stored_task<'a>(
         &'a self,
         id: &'a str,

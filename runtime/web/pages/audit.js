@@ -95,7 +95,11 @@ export default {
                 ${list.rows.map((entry) => row(entry, at))}
               </tbody>
             </table>`
-          : nothingHere(at.search ? 'No changes match these filters.' : 'No changes have been recorded yet.')
+          : main.partial
+            ? nothing
+            : nothingHere(
+                at.search ? 'No changes match these filters.' : 'No changes have been recorded yet.',
+              )
       }
       ${pages(at, main.next_page_token)}`;
   },

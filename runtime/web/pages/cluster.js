@@ -26,6 +26,7 @@ function row(node, cluster, at) {
       >${node.id === cluster.node_id ? html` <span class="muted">(this node)</span>` : nothing}
     </td>
     <td>${node.role}</td>
+    <td class="number">${plain(node.version ?? '')}</td>
     <td class="number">${plain(node.grpc)}</td>
     <td class="number">${plain(node.http)}</td>
     <td class="number right" data-name="log lag">${lag === null ? '' : number(lag)}</td>
@@ -95,6 +96,7 @@ export default {
             <th scope="col"><span class="unseen">Status</span></th>
             <th scope="col">Node</th>
             <th scope="col">Role</th>
+            <th scope="col">Version</th>
             <th scope="col">gRPC</th>
             <th scope="col">HTTP</th>
             <th scope="col" class="right">Log lag</th>

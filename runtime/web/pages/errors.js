@@ -102,7 +102,7 @@ export default {
                   ${groups.map((row) => group(row, looked, at))}
                 </tbody>
               </table>`
-          : !at.got.main
+          : !at.got.main || at.got.main.partial
             ? nothing
             : nothingHere(
                 more

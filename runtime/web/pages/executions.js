@@ -225,7 +225,7 @@ export default {
       </div>
       ${chart ? attemptsChart(at, chart) : nothing} ${failures}
       <div class="bar">${failures === nothing ? nothing : html`<h2>All executions</h2>`}${newer(list)}</div>
-      ${partial(at.got.main)}
+      ${partial(at.got.main, at.got.failed, at.got.skipped)}
       ${
         list.rows.length
           ? html`<table class="list attempts-of-all">
@@ -237,11 +237,13 @@ export default {
                 ${list.rows.map((row) => rowOf(row, at))}
               </tbody>
             </table>`
-          : nothingHere(
-              next
-                ? 'None of the attempts that were searched so far match these filters.'
-                : 'No executions match this time range and these filters.',
-            )
+          : at.got.main?.partial
+            ? nothing
+            : nothingHere(
+                next
+                  ? 'None of the attempts that were searched so far match these filters.'
+                  : 'No executions match this time range and these filters.',
+              )
       }
       ${pages(at, next, list.rows.length ? undefined : 'Search older executions')}`;
   },

@@ -3,7 +3,7 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { cancel, restOfCluster, retry } from '../acts.js';
 import { fromTasks } from '../fires.js';
 import { queueLink } from '../identity.js';
-import { between, nothingHere, runPath, taskLink, when } from '../parts.js';
+import { between, nothingHere, partial, runPath, taskLink, when } from '../parts.js';
 import { shape } from '../shape.js';
 import { strip } from '../strip.js';
 import { count, line, number, part, query } from '../text.js';
@@ -213,8 +213,11 @@ function running(at) {
               )}
             </tbody>
           </table>`
-        : html`<p class="muted">No running executions.</p>`
+        : at.got.running?.partial
+          ? nothing
+          : html`<p class="muted">No running executions.</p>`
     }
+    ${partial(at.got.running)}
   </section>`;
 }
 
@@ -257,12 +260,13 @@ function affected({ tasks, task_ids: ids, types }) {
 /** @param {At} at */
 function errors(at) {
   const { errors: rows = [], looked_at: looked = 0, more = false } = at.got.errors ?? {};
-  if (!rows.length) return nothing;
+  if (!rows.length && !at.got.errors?.partial) return nothing;
   return html`<section class="wide">
     <h2>
       <a href="/errors?from=-24h">Recent failures</a>
       <span class="muted">last 24 h, by error${more ? ` · latest ${number(looked)} only` : ''}</span>
     </h2>
+    ${partial(at.got.errors)}
     <table>
       <caption class="unseen">
         Failures in the last 24 hours

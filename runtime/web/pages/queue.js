@@ -9,7 +9,8 @@ import {
   statsCommand,
   statsNotice,
 } from '../activity.js';
-import { head, when } from '../parts.js';
+import { purge } from '../bulk.js';
+import { head, partial, when } from '../parts.js';
 import {
   blocked,
   isAvailable,
@@ -174,7 +175,7 @@ function workers(queue, at) {
 function errors(at) {
   /** @type {import('../schema.js').ListErrorsResponse | undefined} */
   const list = at.got.errors;
-  if (!list?.errors.length) return nothing;
+  if (!list || (!list.errors.length && !list.partial)) return nothing;
   return html`<section class="wide">
     <h2>
       <a href="/errors${query(scope(at))}">Errors</a>
@@ -182,6 +183,7 @@ function errors(at) {
         >${rangeName(at)}${list.more ? `, latest ${number(list.looked_at)} failures only` : ''}</span
       >
     </h2>
+    ${partial(list)}
     <table aria-label="Errors">
       <tbody>
         ${list.errors.slice(0, ERRORS_MAX).map(
@@ -218,7 +220,9 @@ export default {
     const title = html`<span class="muted">Queue</span> <bdi>${plain(queue.name)}</bdi>
       <span class="state">${shape(icon, false)} ${state}</span>`;
     const actions = mayOperate(at)
-      ? html`<div class="acts">${queueActions(queue, at)}</div>`
+      ? html`<div class="acts">
+          ${queueActions(queue, at)}<button @click=${() => purge(at, queue.name)}>Purge…</button>
+        </div>`
       : html`<p class="muted">Changing a queue requires the operate role.</p>`;
     return html`${head(title, actions)}
       ${

@@ -1,7 +1,7 @@
 // Schedules with their latest runs, and lists of tasks by any filter.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { box, bulk } from '../bulk.js';
-import { options } from '../command.js';
+import { isOn, options } from '../command.js';
 import { filterBar, SUGGESTIONS, withQuery, workFields } from '../filters.js';
 import { queueLink } from '../identity.js';
 import {
@@ -41,6 +41,7 @@ const TABS = [
     { status: 'failed' },
     'Tasks that have failed and have no retries left (dead letters). They run again only if you retry them.',
   ],
+  ['One-off', { one_off: 'true' }, 'Tasks that are not schedules, newest first.'],
   ['Schedules', { recurring: 'true', order_by: 'next_run_at' }, 'Recurring tasks that have not ended.'],
   [
     'Failing schedules',
@@ -49,11 +50,22 @@ const TABS = [
   ],
 ];
 /** The parameters that select a tab. Other filters are kept when the tab changes. */
-const VIEW = { status: null, recurring: null, failing: null, order_by: null };
-const OPTIONS = ['status', 'type', 'queue', 'name', 'prefix', 'owner', 'tag', 'failing', 'recurring'];
+const VIEW = { status: null, recurring: null, failing: null, one_off: null, order_by: null };
+const OPTIONS = [
+  'status',
+  'type',
+  'queue',
+  'name',
+  'prefix',
+  'owner',
+  'tag',
+  'failing',
+  'recurring',
+  'one_off',
+];
 
 /** Lists of schedules show their history; others when each task ran. @param {At} at */
-const ofSchedules = (at) => at.query.has('recurring') || at.query.has('failing');
+const ofSchedules = (at) => isOn(at.query, 'recurring') || isOn(at.query, 'failing');
 
 /** @param {any} task */
 const formOf = (task) => (task.paused ? 'paused' : task.consecutive_failures ? 'failed' : task.status);
@@ -125,7 +137,9 @@ const heads = {
 /** @param {At} at */
 const tabOf = (at) =>
   TABS.find(([, fields]) =>
-    ['status', 'recurring', 'failing'].every((name) => at.query.getAll(name).join() === (fields[name] ?? '')),
+    ['status', 'recurring', 'failing', 'one_off'].every(
+      (name) => at.query.getAll(name).join() === (fields[name] ?? ''),
+    ),
   );
 
 /** @param {At} at @param {import('../schema.js').Task[]} rows */
@@ -146,9 +160,10 @@ const fields = (at, rows) => [
 
 /** @param {At} at */
 function empty(at) {
+  if (at.got.main?.partial) return nothing;
   const asked = [...at.query.keys()].filter((name) => !['order_by', 'page_size'].includes(name));
-  if (at.query.has('failing') && asked.length === 1) return nothingHere('No failing schedules.');
-  if (at.query.has('recurring') && asked.length === 1) {
+  if (isOn(at.query, 'failing') && asked.length === 1) return nothingHere('No failing schedules.');
+  if (isOn(at.query, 'recurring') && asked.length === 1) {
     return nothingHere(
       'No schedules. To create one:',
       "dtask submit --id nightly --cron '30 2 * * *' --timezone Europe/Paris -- date",
@@ -201,7 +216,7 @@ export default {
       <div class="bar">
         ${filterBar(at, fields(at, rows), tab ? Object.keys(VIEW) : [])}${newer(list)}${rows.length ? bulk(at) : nothing}
       </div>
-      ${partial(at.got.main)}
+      ${partial(at.got.main, at.got.strips)}
       ${
         rows.length
           ? html`<table class="list ${kind}">

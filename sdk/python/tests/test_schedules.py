@@ -10,6 +10,8 @@ import pytest
 
 import dtask
 from dtask.testing import Scheduler
+from dtask.v1 import task_pb2
+from dtask.words import Words
 
 START = datetime(2020, 3, 2, tzinfo=timezone.utc)
 NIGHT, NOON = "0 2 * * *", "0 14 * * *"
@@ -112,3 +114,19 @@ def test_retry_takes_a_payload(client: dtask.Client) -> None:
 def test_list_leaves_payloads_out(client: dtask.Client) -> None:
     client.submit(report.call(3), queue="listed").result(30)
     assert [task.payload for task in client.list(queue="listed")] == [None]
+
+
+def test_list_with_recurring_false_leaves_schedules_out(client: dtask.Client) -> None:
+    client.schedule("mixed", report.call(), cron=NIGHT, queue="mixed")
+    job = client.submit(report.call(), queue="mixed")
+    assert [task.id for task in client.list(queue="mixed", recurring=False)] == [job.id]
+    assert len(list(client.list(queue="mixed"))) == 2
+
+
+def test_incomplete_list_raises(client: dtask.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def partial_page(*_: object) -> task_pb2.ListTasksResponse:
+        return task_pb2.ListTasksResponse(partial=True)
+
+    monkeypatch.setattr(Words, "_call", partial_page)
+    with pytest.raises(dtask.Unreachable, match="incomplete"):
+        list(client.list(status="failed"))

@@ -71,7 +71,7 @@ export interface Filter extends CallOptions {
   prefix?: string;
   createdAfter?: Moment;
   createdBefore?: Moment;
-  /** Only schedules. */
+  /** `true` selects schedules that have not ended, and `false` selects one-off tasks. */
   recurring?: boolean;
   /** Only schedules that failed since they last succeeded. */
   failing?: boolean;
@@ -325,10 +325,13 @@ export class Client {
       createdAfter: optional(micros, createdAfter),
       createdBefore: optional(micros, createdBefore),
       view: withInput ? 'full' : 'brief',
+      oneOff: filter.recurring === false && !filter.failing,
     };
     yield* pages(async (pageToken) => {
       const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
-      return { items: page.tasks.map(taskInfo), next: page.nextPageToken };
+      // Nodes of version 0.2.0 ignore `oneOff`.
+      const tasks = page.tasks.filter((task) => !(ask.oneOff && (task.every || task.cronExpr)));
+      return { ...page, items: tasks.map(taskInfo) };
     });
   }
 
@@ -337,7 +340,7 @@ export class Client {
     yield* pages(async (pageToken) => {
       const ask = { taskId: id, orderBy: 'run desc', pageToken };
       const page = await this.#calls.ask(service.listRuns, ask, options);
-      return { items: page.runs.map(runInfo), next: page.nextPageToken };
+      return { ...page, items: page.runs.map(runInfo) };
     });
   }
 
@@ -346,7 +349,7 @@ export class Client {
     yield* pages(async (pageToken) => {
       const ask = { taskId: id, orderBy: 'id desc', pageToken, view: 'full' as const };
       const page = await this.#calls.ask(service.listExecutions, ask, options);
-      return { items: page.executions.map(executionInfo), next: page.nextPageToken };
+      return { ...page, items: page.executions.map(executionInfo) };
     });
   }
 
@@ -428,13 +431,18 @@ async function outputOf(
   throw new DTaskError('HISTORY_UNAVAILABLE', detail);
 }
 
+/** The items of all pages. It throws after the last one if some may be missing. */
 async function* pages<Item>(
-  read: (pageToken: string) => Promise<{ items: Item[]; next: string }>,
+  read: (pageToken: string) => Promise<{ items: Item[]; nextPageToken: string; partial: boolean }>,
 ): AsyncGenerator<Item, void> {
   let next = '';
+  let partial = false;
   do {
     const page = await read(next);
     yield* page.items;
-    next = page.next;
+    next = page.nextPageToken;
+    partial ||= page.partial;
   } while (next);
+  const detail = 'the list may be incomplete, because the history database is unavailable or behind';
+  if (partial) throw new DTaskError('HISTORY_UNAVAILABLE', detail);
 }

@@ -156,6 +156,15 @@ test('a wait has a time and a signal', async () => {
   await client.cancel(id);
 });
 
+test('`recurring: false` lists only one-off tasks', async () => {
+  const tags = { mixed: 'yes' };
+  await client.schedule('mixed', { cron: '0 6 29 2 *' }, double, { value: 1 }, { tags });
+  const { id } = await client.submit(double, { value: 1 }, { tags });
+  const ids = (await all(client.list({ tags, recurring: false }))).map((task) => task.id);
+  assert.deepEqual(ids, [id]);
+  await client.delete('mixed');
+});
+
 test('many tasks are submitted at once, and listed page by page', async () => {
   const inputs = Array.from({ length: 120 }, (_, value) => ({ value }));
   const accepted = await client.submitMany(double, inputs, { tags: { batch: 'a' } });

@@ -132,10 +132,10 @@ cover! {
     TaskFilter {
         TaskFilter {
             statuses, kind, queue, name, owner, tags, created_after, created_before, recurring,
-            failing, unplanned, prefix,
+            one_off, failing, unplanned, prefix,
         } => [
             statuses, kind, queue, name, owner, tags, created_after, created_before, recurring,
-            failing, unplanned, prefix
+            one_off, failing, unplanned, prefix
         ],
     }
     BackfillRange { BackfillRange { from, to, parallel, dry_run } => [from, to, parallel, dry_run], }

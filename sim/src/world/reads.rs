@@ -66,7 +66,7 @@ impl World {
 fn draw_filter(rng: &mut Rng, names: &NameSet, id: &str, created_at: Timestamp) -> Box<TaskFilter> {
     let mut filter = TaskFilter::default();
     for _ in 0..rng.below(3) {
-        match rng.below(12) {
+        match rng.below(13) {
             0 => filter.statuses = STATUSES.into_iter().filter(|_| rng.chance(1, 3)).collect(),
             1 => filter.kind = Some(pick(rng, &names.kinds).into()),
             2 => filter.queue = Some(names.queue_pattern(rng)),
@@ -78,6 +78,7 @@ fn draw_filter(rng: &mut Rng, names: &NameSet, id: &str, created_at: Timestamp) 
             8 => filter.recurring = true,
             9 => filter.failing = true,
             10 => filter.unplanned = true,
+            11 => filter.one_off = true,
             _ => {
                 let text = pick(rng, &[id, id, TASK_NAMES[1]]);
                 filter.prefix = Some(text[..=rng.below(text.len() as u64) as usize].into());

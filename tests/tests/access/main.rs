@@ -2,6 +2,7 @@
 //! the cluster key or an access token, and gets only the token's role and scope.
 
 mod certificates;
+mod denials;
 mod namespaces;
 mod queue_work;
 mod quotas;
@@ -192,9 +193,7 @@ fn scopes(secured: &SecuredCluster) -> Result<()> {
     let key = secured.with_key();
     let submit = |id| ["submit", "effect", "--in", "1h", "--id", id];
     // The node that is called checks the request. The leader checks the task that it affects.
-    let is_out_of_scope = |text: &str| {
-        text.contains("token mailer is limited to") || text.contains("not allow the queue or type")
-    };
+    let is_out_of_scope = |text: &str| text.contains("token mailer is limited to");
     let mail = secured.token(
         "mailer",
         &["--role", "submit", "--queue", "mail", "--type", "effect", "--type", "resize"],

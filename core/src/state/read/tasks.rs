@@ -97,6 +97,7 @@ impl State {
             },
             created_at: record.created_at,
             recurring: !record.is_done() && schedule.is_some_and(|it| it.recurrence.is_some()),
+            one_off: schedule.is_none_or(|it| it.recurrence.is_none()),
             failing: schedule.is_some_and(|schedule| schedule.failures > 0),
             planned: schedule.is_some_and(|it| it.next_run_at.is_some() && !it.is_paused),
         })

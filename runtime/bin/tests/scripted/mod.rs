@@ -1,6 +1,7 @@
 //! A mock scheduler node that replies from a script and records the requests it receives.
 
 mod cron_compare;
+mod old_node;
 
 use std::collections::VecDeque;
 use std::net::TcpListener;
@@ -154,6 +155,10 @@ impl TaskService for MockNode {
     ) -> Reply<v1::GetStatusResponse> {
         let v1::Task { id, status, wait, .. } = self.task(&request.into_inner().id)?;
         Ok(Response::new(v1::GetStatusResponse { id, status, wait, ..Default::default() }))
+    }
+
+    async fn get_deleted_task(&self, _: Request<v1::GetTaskRequest>) -> Reply<v1::Task> {
+        Err(Status::unimplemented(""))
     }
 
     async fn wait_task(

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use dtask_core::client::ResendPolicy;
+use dtask_core::namespace;
 use dtask_core::spec::Rate;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 use crate::client::Client;
 use crate::failure::{Failure, code};
+use crate::show::attempts::first_few;
 use crate::show::out::{Printer, counted, table};
 use crate::show::tables;
+use crate::task::bulk::{self, ConfirmArgs};
+use crate::task::filter::not_empty;
 
 /// How long the node may hold a drain request while it waits for the worker to confirm.
 const DRAIN_ACK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +51,8 @@ pub(crate) enum QueueCommand {
     /// List queues that are paused, have limits, or have running or ready runs
     ///
     /// READY counts the runs that are due and waiting to start. RATE and PER KEY are limits set by
-    /// `dtask queue limit`; an empty PER KEY means the default of 1.
+    /// `dtask queue limit`; an empty PER KEY means the default of 1. WORKERS lists the workers
+    /// that can run the queue's tasks or, if there are none, those that only listen to the queue.
     #[command(after_help = "Examples:\n  dtask queue list")]
     List,
     /// Pause a queue: no new attempt starts, and running attempts continue
@@ -79,6 +84,21 @@ pub(crate) enum QueueCommand {
         /// initially 1; `none` removes the limit, and keys are still served round-robin
         #[arg(long, value_name = "N|none", value_parser = most)]
         per_key: Option<LimitArg>,
+    },
+    /// Cancel the one-off tasks that wait in a queue, and leave its schedules alone
+    ///
+    /// This includes delayed and paused tasks, and those that wait for a retry. Running tasks,
+    /// schedules, and the runs and steps of schedules are not changed. `dtask task retry` runs a
+    /// cancelled task after all.
+    #[command(
+        after_help = "Examples:\n  dtask queue purge mail --dry-run\n  dtask queue purge mail --yes"
+    )]
+    Purge {
+        /// Queue name
+        #[arg(value_parser = not_empty)]
+        name: String,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Resume a paused queue
     #[command(after_help = "Examples:\n  dtask queue resume mail")]
@@ -158,6 +178,9 @@ impl QueueCommand {
                     .await?;
                 return out.show(&queue, describe_limits);
             }
+            Self::Purge { name, confirm } => {
+                return bulk::run(client, out, purge_request(name)?, *confirm).await;
+            }
             Self::Resume { name } => {
                 let request = v1::ResumeQueueRequest { name: name.clone() };
                 client
@@ -170,6 +193,21 @@ impl QueueCommand {
         let name = format!("queue {}", queue.name);
         out.show(&queue, |queue| tables::pause_state(&name, queue.paused.as_ref()))
     }
+}
+
+fn purge_request(queue: &str) -> Result<v1::ActOnTasksRequest, Failure> {
+    // As a filter, this would match every queue of a namespace.
+    if namespace::wildcard_prefix(queue).is_some() {
+        return Err(Failure::usage(format!("{queue} refers to a whole namespace, not to a queue"))
+            .hint("specify a single queue"));
+    }
+    let filter = Some(v1::ListTasksRequest {
+        queue: queue.to_owned(),
+        status: vec![v1::TaskStatus::Pending.into()],
+        one_off: true,
+        ..v1::ListTasksRequest::default()
+    });
+    Ok(v1::ActOnTasksRequest { act: v1::Act::Cancel.into(), filter, ..Default::default() })
 }
 
 impl WorkerCommand {
@@ -261,9 +299,11 @@ fn queue_table(queues: &[v1::Queue]) -> String {
             0 => queue.ready.to_string(),
             behind => format!("{} (+{behind} blocked by the per-key limit)", queue.ready),
         };
-        let workers = match queue.worker_count {
-            Some(0) => "none".to_owned(),
-            Some(_) | None => crate::show::attempts::first_few(&queue.workers),
+        let workers = match (queue.worker_count, first_few(&queue.other_workers)) {
+            (Some(0), others) if others.is_empty() => "none".to_owned(),
+            (Some(0), others) => format!("{others} (cannot run the waiting tasks)"),
+            (Some(_), _) => first_few(&queue.workers),
+            (None, others) => others,
         };
         [queue.name.clone(), running, rate, per_key, ready, types, workers, paused]
     });

@@ -10,6 +10,7 @@ use dtask_client::api::{ApiError, json};
 use dtask_core::spec::text::{parse_end_time, parse_time};
 use dtask_proto::json::moment;
 use dtask_proto::v1;
+use dtask_server::convert::edit::spec_of;
 use dtask_server::convert::spec::invalid_fields;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Serialize, Serializer};
@@ -34,6 +35,12 @@ impl Declared {
             let spec = json::read_task(task.get().as_bytes())?;
             return Ok(Self { spec, paused: None, notes: Vec::new() });
         };
+        // `task get` and `replay --task` print a task with its state, of which only the pause counts.
+        if members.parsed::<u64>("incarnation").is_some() {
+            let shown: v1::Task = json::read(task.get().as_bytes())?;
+            let paused = shown.paused.is_some().then_some(true);
+            return Ok(Self { spec: spec_of(&shown)?, paused, notes: Vec::new() });
+        }
         let paused = members.take_paused()?;
         members.resolve_local_times()?;
         let spec = json::read_task(&serde_json::to_vec(&members).map_err(unencodable)?)?;

@@ -125,6 +125,10 @@ async fn list(
         let page = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
+        // A file has no way to say that tasks are missing from it.
+        if page.partial {
+            return Err(Failure::incomplete());
+        }
         tasks.extend(page.tasks.into_iter().map(|task| (task.id.clone(), task)));
         if page.next_page_token.is_empty() {
             return Ok(());

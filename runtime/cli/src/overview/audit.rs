@@ -72,6 +72,7 @@ impl AuditArgs {
                 Some(detail) => Failure { message: format!("--action: {detail}"), ..failure },
                 None => failure,
             })?;
+        out.check_complete(list.partial, list.entries.is_empty())?;
         out.show(&list, |list| {
             let rows = list.entries.iter().map(|entry| {
                 let v1::AuditEntry { at, actor, act: entry, target, detail, .. } = entry.clone();
@@ -82,7 +83,7 @@ impl AuditArgs {
         if out.is_table() && list.entries.is_empty() {
             out::note("note: no matching entries in the audit log");
         }
-        runs::print_page_notes(out, list.partial, &list.next_page_token);
+        runs::print_next_page(out, &list.next_page_token);
         Ok(())
     }
 }

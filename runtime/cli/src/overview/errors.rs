@@ -53,6 +53,7 @@ impl ErrorsArgs {
         let list = client
             .call(ResendPolicy::Read, async |mut to| to.overview.list_errors(request.clone()).await)
             .await?;
+        out.check_complete(list.partial, list.errors.is_empty())?;
         out.show(&list, |list| error_table(&list.errors, when::now()))?;
         if out.is_table() && list.more {
             out::note(&format!(
@@ -60,7 +61,6 @@ impl ErrorsArgs {
                 list.looked_at
             ));
         }
-        runs::print_page_notes(out, list.partial, "");
         Ok(())
     }
 }

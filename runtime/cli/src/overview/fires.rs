@@ -77,7 +77,7 @@ impl FiresArgs {
                  times may be missing",
             );
         }
-        runs::print_page_notes(out, false, &list.next_page_token);
+        runs::print_next_page(out, &list.next_page_token);
         cluster::note_if_paused(client, out).await;
         Ok(())
     }

@@ -70,8 +70,9 @@ impl RunsArgs {
                 to.overview.list_bad_runs(request.clone()).await
             })
             .await?;
+        out.check_complete(list.partial, list.runs.is_empty())?;
         out.show(&list, |list| labelled_run_table(&list.runs))?;
-        runs::print_page_notes(out, list.partial, &list.next_page_token);
+        runs::print_next_page(out, &list.next_page_token);
         Ok(())
     }
 
@@ -84,9 +85,8 @@ impl RunsArgs {
         let latest = client
             .call(ResendPolicy::Read, async |mut to| to.overview.latest_runs(request.clone()).await)
             .await?;
-        out.show(&latest, |latest| run_table(latest.runs.values().flat_map(|strip| &strip.runs)))?;
-        runs::print_page_notes(out, latest.partial, "");
-        Ok(())
+        out.check_complete(latest.partial, latest.runs.values().all(|it| it.runs.is_empty()))?;
+        out.show(&latest, |latest| run_table(latest.runs.values().flat_map(|strip| &strip.runs)))
     }
 }
 

@@ -59,11 +59,11 @@ impl StatsArgs {
         let stats = client
             .call(ResendPolicy::Read, async |mut to| to.overview.get_stats(request.clone()).await)
             .await?;
+        out.check_complete(stats.partial, stats.rows.is_empty())?;
         out.show(&stats, |stats| stats_table(&stats.rows))?;
         if out.is_table() && stats.more {
             out::note("note: the result is truncated; use a shorter period or a larger --step");
         }
-        runs::print_page_notes(out, stats.partial, "");
         Ok(())
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use dtask_client::api::when::{now, parse_query_time};
+use dtask_core::spec::text::shell_quote;
 use dtask_core::state::State;
 use dtask_core::state::view::TaskView;
 use dtask_explain::replay::{Point, Position, Replay, ReplayError, ReplayOptions, Report, Step};
@@ -28,6 +29,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 #[command(after_help = "Examples:
   dtask replay /var/lib/dtask
   dtask replay /var/lib/dtask --at -2h --task report
+  dtask replay /var/lib/dtask --at -2h --task report -o yaml | dtask apply -f -
   dtask replay /var/lib/dtask --at 2026-12-22T02:45:00Z --out tuesday.dtask
   dtask replay /var/lib/dtask --from -5d --task report --trace")]
 pub(crate) struct ReplayArgs {
@@ -176,9 +178,10 @@ fn show_task(replay: &mut Replay<'_>, id: &str, out: &Printer) -> Result<(), Fai
     let position = Position::of(state);
     let Some(view) = state.find(id).and_then(|task| state.task_view(task)).or(finished) else {
         let hint = format!(
-            "it did not exist yet, was deleted, or finished before entry {}; --task {id} --trace \
-             lists its changes",
-            replay.report().ranges.last().map_or(0, |range| range.first.index) + 1
+            "it did not exist yet, was deleted, or finished before entry {}; --task {} --trace \
+             lists its changes, and --at with the index before a delete shows it",
+            replay.report().ranges.last().map_or(0, |range| range.first.index) + 1,
+            shell_quote(id)
         );
         let why = format!("task {id} was not found at {position}");
         return Err(Failure::new(code::NOT_FOUND, why).hint(hint));

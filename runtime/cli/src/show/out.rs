@@ -8,7 +8,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, ContentArrangement, Table};
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, HISTORY_INCOMPLETE};
 
 /// The output format that `-o` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -44,6 +44,18 @@ impl Printer {
             Format::Json => text(&json()?),
             Format::Yaml => text(yaml(&json()?)?.trim_end()),
         }
+    }
+
+    /// Warns of a `partial` response before it is shown. Fails instead if it would be shown as an
+    /// empty table, which says that nothing matches. JSON and YAML have the field `partial`.
+    pub(crate) fn check_complete(&self, partial: bool, is_empty: bool) -> Result<(), Failure> {
+        if partial && is_empty && self.is_table() {
+            return Err(Failure::incomplete());
+        }
+        if partial {
+            note(&format!("warning: the result is incomplete: {HISTORY_INCOMPLETE}"));
+        }
+        Ok(())
     }
 
     pub(crate) fn is_table(&self) -> bool {

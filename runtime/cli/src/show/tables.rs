@@ -300,9 +300,10 @@ pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
             node.clock_offset_ms.map(|ms| format!("{ms:+} ms")).unwrap_or_default(),
             node.grpc.clone(),
             node.http.clone(),
+            if node.version.is_empty() { "?".to_owned() } else { node.version.clone() },
         ]
     });
-    let nodes = table(["NODE", "ROLE", "ALIVE", "MATCH", "CLOCK", "GRPC", "HTTP"], rows);
+    let nodes = table(["NODE", "ROLE", "ALIVE", "MATCH", "CLOCK", "GRPC", "HTTP", "VERSION"], rows);
     let troubles = cluster.troubles.iter().map(|trouble| format!("\nproblem: {trouble}"));
     format!("{summary}\n\n{nodes}{}", troubles.collect::<String>())
 }

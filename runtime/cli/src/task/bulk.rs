@@ -9,10 +9,11 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
 
+use super::bulk_report as report;
 use super::filter::FilterArgs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
-use crate::show::out::{self, Printer};
+use crate::show::out::{self, Printer, counted};
 
 /// The number of tasks per request. Progress is reported after each request.
 const PAGE_SIZE: u32 = 1_000;
@@ -20,8 +21,7 @@ const PAGE_SIZE: u32 = 1_000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// The most ids and errors kept for JSON output, the same as in one reply.
 const MAX_KEPT: usize = 20;
-/// The most ids and errors shown as text.
-const MAX_SHOWN: usize = 5;
+const NEWER_NODE: &str = "pass --server with a node of version 0.3.0 or later; `dtask cluster status` lists the versions";
 
 /// The tasks that a command acts on: one by its id, or many.
 #[derive(Args, Clone, Debug)]
@@ -34,11 +34,18 @@ pub(crate) struct BulkArgs {
     /// Select all tasks
     #[arg(long, help_heading = "Bulk operations")]
     all: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+}
+
+/// Whether a bulk operation is only previewed, or runs without asking.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct ConfirmArgs {
     /// Show how many tasks match, without changing them
     #[arg(long, help_heading = "Bulk operations")]
     dry_run: bool,
-    /// Do not ask for confirmation. Required with filters or --all when standard input is not a
-    /// terminal
+    /// Do not ask for confirmation. Required when standard input is not a terminal, unless you
+    /// name the tasks by id
     #[arg(long, help_heading = "Bulk operations")]
     yes: bool,
 }
@@ -49,7 +56,7 @@ impl BulkArgs {
     pub(crate) fn single_id(&self, single_only: Option<&str>) -> Result<Option<&str>, Failure> {
         let chosen = self.filter.request()? != v1::ListTasksRequest::default() || self.all;
         match (&self.ids[..], single_only) {
-            ([id], _) if !chosen && !self.dry_run => Ok(Some(id)),
+            ([id], _) if !chosen && !self.confirm.dry_run => Ok(Some(id)),
             ([], _) if !chosen => Err(Failure::usage("no task specified")
                 .hint("pass a task id, a filter such as --status or --queue, or --all")),
             (_, Some(option)) => Err(Failure::usage(format!(
@@ -60,12 +67,11 @@ impl BulkArgs {
         }
     }
 
-    /// The ids on the command line, or none if `--yes` or `--dry-run` waives the confirmation.
-    pub(super) fn unconfirmed_ids(&self) -> &[String] {
-        if self.yes || self.dry_run { &[] } else { &self.ids }
+    pub(super) const fn is_confirmed(&self) -> bool {
+        self.confirm.yes
     }
 
-    /// Runs the bulk operation. Fails if the user does not confirm it or a task refuses it.
+    /// Runs the bulk operation `with` on the chosen tasks.
     pub(crate) async fn run_bulk(
         &self,
         client: &Client,
@@ -73,39 +79,106 @@ impl BulkArgs {
         with: v1::ActOnTasksRequest,
     ) -> Result<(), Failure> {
         let filter = self.filter.request()?;
-        let mut request = v1::ActOnTasksRequest {
+        // Without `all`, a node of version 0.2.0 would only say that the filter is empty.
+        let is_all = self.ids.is_empty()
+            && filter == v1::ListTasksRequest { one_off: true, ..Default::default() };
+        let request = v1::ActOnTasksRequest {
             filter: (filter != v1::ListTasksRequest::default()).then_some(filter),
             ids: self.ids.clone(),
-            all: self.all,
-            request_id: fresh_id(),
+            all: self.all || is_all,
             ..with
         };
-        let words = words(request.act());
-        let mut total = None;
-        if self.dry_run || self.ids.is_empty() {
-            request.dry_run = true;
-            let seen = send(client, &request).await?;
-            if self.dry_run || seen.count == 0 && !seen.capped {
-                warn(&seen);
-                return out.show(&seen, |seen| {
-                    format!("{} would be {}", describe_selection(seen), words.1)
-                });
-            }
-            out::note(&format!("{} to be {}", describe_selection(&seen), words.1));
-            if !self.yes {
-                confirm(&format!("{} them?", words.0))?;
-            }
-            request.dry_run = false;
-            request.as_of = Some(seen.as_of);
-            total = Some(amount(&seen));
-            request.seen = seen.seen;
-        }
-        request.page_size = Some(PAGE_SIZE);
-        let done = run_pages(client, request, total).await?;
-        warn(&done);
-        out.show(&done, |done| summary(done, words.1))?;
-        check_refusals(&done)
+        run(client, out, request, self.confirm).await
     }
+}
+
+/// Runs a bulk operation. Fails if the user does not confirm it, a task refuses it, or tasks may
+/// have been missed.
+pub(crate) async fn run(
+    client: &Client,
+    out: &Printer,
+    mut request: v1::ActOnTasksRequest,
+    ConfirmArgs { dry_run, yes }: ConfirmArgs,
+) -> Result<(), Failure> {
+    request.request_id = fresh_id();
+    let (act, by_id) = (request.act(), !request.ids.is_empty());
+    // Tasks that are named by id need no confirmation, except on a terminal to end a schedule.
+    let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+    let asks = !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete));
+    let mut total = None;
+    if dry_run || !by_id || asks || is_one_off(&request) {
+        let mut seen = preview(client, &request).await?;
+        let is_empty = seen.count == 0 && !seen.capped;
+        if dry_run || is_empty && !by_id {
+            out.check_complete(seen.partial, is_empty)?;
+            return out.show(&seen, |seen| report::preview(act, seen, "would be"));
+        }
+        if !by_id || seen.schedule_count() > 0 {
+            out.check_complete(seen.partial, false)?;
+            out::note(&report::preview(act, &seen, "to be"));
+        }
+        request.as_of = Some(seen.as_of).filter(|_| !by_id);
+        request.seen.clone_from(&seen.seen);
+        if asks && !confirm_selection(act, &seen, by_id)? {
+            request.filter.get_or_insert_default().one_off = true;
+            seen = preview(client, &request).await?;
+            request.seen.clone_from(&seen.seen);
+        }
+        total = Some(report::amount(&seen, seen.count));
+    }
+    request.page_size = Some(PAGE_SIZE);
+    let done = run_pages(client, request, total).await?;
+    out.show(&done, |done| report::result(act, done))?;
+    report::check_refusals(&done)?;
+    if done.partial && out.is_table() {
+        let failure = Failure::incomplete();
+        let message = format!("more tasks may match, because {}", failure.message);
+        return Err(Failure { message, ..failure });
+    }
+    out.check_complete(done.partial, false)
+}
+
+fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
+    request.filter.as_ref().is_some_and(|filter| filter.one_off)
+}
+
+/// Sends the dry run. Fails if the node ignored `one_off`. Its `seen` value then protects the real
+/// request from such a node, which the client may reach after a failover.
+async fn preview(
+    client: &Client,
+    request: &v1::ActOnTasksRequest,
+) -> Result<v1::ActOnTasksResponse, Failure> {
+    let seen = send(client, &v1::ActOnTasksRequest { dry_run: true, ..request.clone() }).await?;
+    if is_one_off(request) && seen.schedule_count.is_none() {
+        let why = "the node cannot tell one-off tasks from schedules, because it runs DTask 0.2.0 \
+                   or older";
+        return Err(Failure {
+            no_effect: true,
+            ..Failure::new(code::REFUSED, why).hint(NEWER_NODE)
+        });
+    }
+    Ok(seen)
+}
+
+/// Asks about the one-off tasks and then about the schedules. Returns whether to include the
+/// schedules, and fails if there is nothing left to do.
+fn confirm_selection(
+    act: Act,
+    seen: &v1::ActOnTasksResponse,
+    by_id: bool,
+) -> Result<bool, Failure> {
+    let (verb, schedules) = (report::words(act).0, seen.schedule_count());
+    let of_schedules = format!("{verb} the {}?", counted(schedules, "schedule"));
+    match schedules {
+        0 if by_id => {}
+        0 => confirm(&format!("{verb} them?"))?,
+        _ if schedules >= seen.count && !seen.capped => confirm(&of_schedules)?,
+        _ => {
+            confirm(&format!("{verb} the one-off tasks?"))?;
+            return ask(&format!("also {of_schedules}"));
+        }
+    }
+    Ok(true)
 }
 
 /// Sends the operation page by page, and reports progress.
@@ -116,8 +189,14 @@ async fn run_pages(
 ) -> Result<v1::ActOnTasksResponse, Failure> {
     let mut sum = v1::ActOnTasksResponse::default();
     loop {
-        let page =
-            send(client, &request).await.map_err(|failure| interrupted(sum.done, failure))?;
+        let page = send(client, &request).await.map_err(|failure| {
+            if sum.schedule_count() > 0 {
+                out::note(&report::result(request.act(), &sum));
+            }
+            // The dry run has shown that the request is valid, so only an old node refuses it.
+            let is_old = failure.code == code::USAGE && is_one_off(&request);
+            interrupted(sum.done, if is_old { failure.hint(NEWER_NODE) } else { failure })
+        })?;
         request.page_token.clone_from(&page.next_page_token);
         add(&mut sum, page);
         if request.page_token.is_empty() {
@@ -158,107 +237,41 @@ fn add(sum: &mut v1::ActOnTasksResponse, page: v1::ActOnTasksResponse) {
     sum.as_of = page.as_of;
     sum.first.extend(page.first);
     sum.first.truncate(MAX_KEPT);
+    sum.schedule_count =
+        page.schedule_count.map(|count| count + sum.schedule_count()).or(sum.schedule_count);
+    sum.schedules.extend(page.schedules);
+    sum.schedules_with_max_runs.extend(page.schedules_with_max_runs);
+    sum.kept_schedules += page.kept_schedules;
+    sum.kept_steps += page.kept_steps;
     sum.faults.extend(page.faults);
     sum.faults.truncate(MAX_KEPT);
 }
 
-/// Asks for confirmation on the terminal. Scripts must pass `--yes` instead.
+/// Asks for confirmation on the terminal, and fails without it.
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
-    let nothing = || Failure::usage("not confirmed; nothing was done");
+    if ask(question)? { Ok(()) } else { Err(not_confirmed()) }
+}
+
+/// Asks a question on the terminal. Scripts must pass `--yes` instead.
+fn ask(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
-        return Err(nothing().hint("pass --yes to confirm without a prompt"));
+        return Err(not_confirmed().hint("pass --yes to confirm without a prompt"));
     }
     out::note(&format!("{question} Type yes to confirm:"));
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|_| nothing())?;
-    match answer.trim() {
-        "yes" | "y" => Ok(()),
-        _ => Err(nothing()),
+    match io::stdin().read_line(&mut answer) {
+        Ok(0) | Err(_) => Err(not_confirmed()),
+        Ok(_) => Ok(matches!(answer.trim(), "yes" | "y")),
     }
 }
 
-/// The verb for an action, and its past participle.
-const fn words(act: Act) -> (&'static str, &'static str) {
-    match act {
-        Act::Unspecified => ("touch", "touched"),
-        Act::Cancel => ("cancel", "cancelled"),
-        Act::Retry => ("retry", "retried"),
-        Act::Delete => ("delete", "deleted"),
-        Act::Pause => ("pause", "paused"),
-        Act::Resume => ("resume", "resumed"),
-    }
-}
-
-fn amount(seen: &v1::ActOnTasksResponse) -> String {
-    format!("{}{}", if seen.capped { "more than " } else { "" }, seen.count)
-}
-
-/// Describes a selection, as in `1204 tasks (a, b, c, d, e, …)`.
-fn describe_selection(seen: &v1::ActOnTasksResponse) -> String {
-    let mut first: Vec<_> = seen.first.iter().take(MAX_SHOWN).map(String::as_str).collect();
-    if seen.capped || seen.count as usize > MAX_SHOWN {
-        first.push("…");
-    }
-    match (seen.count, seen.capped) {
-        (0, false) => "no tasks".to_owned(),
-        (1, false) => format!("1 task ({})", first.join(", ")),
-        _ => format!("{} tasks ({})", amount(seen), first.join(", ")),
-    }
-}
-
-fn summary(done: &v1::ActOnTasksResponse, word: &str) -> String {
-    let mut parts = vec![format!("{} {word}", done.done)];
-    if done.refused > 0 {
-        parts.push(format!("{} refused", done.refused));
-    }
-    if done.left > 0 {
-        parts.push(format!("{} left unchanged (created or modified after the count)", done.left));
-    }
-    parts.join(", ")
-}
-
-fn warn(answer: &v1::ActOnTasksResponse) {
-    if answer.partial {
-        out::note(
-            "note: the history database is unavailable, behind or incomplete; finished tasks may \
-             be missing",
-        );
-    }
-}
-
-fn check_refusals(done: &v1::ActOnTasksResponse) -> Result<(), Failure> {
-    if done.refused == 0 {
-        return Ok(());
-    }
-    let lines = done.faults.iter().take(MAX_SHOWN).map(|refused| {
-        let why = refused.error.as_ref().map(|error| error.detail.as_str()).unwrap_or_default();
-        format!("{}: {why}", refused.id)
-    });
-    let lines = lines.collect::<Vec<_>>().join("\n  ");
-    Err(Failure::new(
-        code::REFUSED,
-        format!("the cluster refused {} of the tasks:\n  {lines}", done.refused),
-    ))
+fn not_confirmed() -> Failure {
+    Failure::usage("not confirmed; nothing was done")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn selection_lists_its_first_ids() {
-        let ids = |count: u32| (0..count.min(20)).map(|n| n.to_string()).collect();
-        let seen =
-            |count| v1::ActOnTasksResponse { count, first: ids(count), ..Default::default() };
-        assert_eq!(describe_selection(&seen(0)), "no tasks");
-        assert_eq!(describe_selection(&seen(1)), "1 task (0)");
-        assert_eq!(describe_selection(&seen(5)), "5 tasks (0, 1, 2, 3, 4)");
-        assert_eq!(describe_selection(&seen(1204)), "1204 tasks (0, 1, 2, 3, 4, …)");
-        let capped = v1::ActOnTasksResponse { capped: true, ..seen(10_000) };
-        assert_eq!(describe_selection(&capped), "more than 10000 tasks (0, 1, 2, 3, 4, …)");
-        let none_yet = v1::ActOnTasksResponse { capped: true, ..seen(0) };
-        assert_eq!(describe_selection(&none_yet), "more than 0 tasks (…)");
-    }
 
     #[test]
     fn interrupted_operation_does_not_claim_no_effect() {

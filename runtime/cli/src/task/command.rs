@@ -117,10 +117,11 @@ pub(crate) enum TaskCommand {
     /// Cancel tasks or one run, and stop their running attempts
     ///
     /// Without --run, cancelling a schedule also cancels all its future runs. On a terminal, you
-    /// are asked to confirm that.
+    /// are asked to confirm that. Filters match schedules too, unless you pass --one-off. To empty a
+    /// queue, use `dtask queue purge`.
     #[command(after_help = "Examples:
   dtask task cancel report --run 3
-  dtask task cancel --status pending --queue mail")]
+  dtask task cancel --one-off --status pending --type resize")]
     Cancel {
         #[command(flatten)]
         many: BulkArgs,
@@ -193,14 +194,29 @@ pub(crate) enum TaskCommand {
         dry_run: bool,
     },
     /// Delete tasks and free their ids
+    ///
+    /// Filters match schedules too, unless you pass --one-off. On a terminal, you are asked to
+    /// confirm deleting a schedule. `dtask task undelete` brings one back.
     #[command(after_help = "Examples:
   dtask task delete report --cancel
-  dtask task delete --status succeeded --created-before -30d")]
+  dtask task delete --one-off --status succeeded --created-before -30d")]
     Delete {
         #[command(flatten)]
         many: BulkArgs,
         /// Cancel a running task first. Without this option, a running task is not deleted
         #[arg(long)]
         cancel: bool,
+    },
+    /// Bring back deleted schedules from the history database
+    ///
+    /// Each schedule is submitted again with its last settings. It is active even if it was paused
+    /// or cancelled, its runs are numbered from 1, and fire times in between are not run. This
+    /// works until the id is used again or the schedule's retention expires.
+    #[command(after_help = "Examples:
+  dtask task undelete report")]
+    Undelete {
+        /// Ids of deleted schedules
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
     },
 }

@@ -38,6 +38,10 @@ pub(crate) struct FilterArgs {
     /// Only schedules (recurring tasks) that have not ended
     #[arg(long, help_heading = "Filters")]
     recurring: bool,
+    /// Only one-off tasks, not schedules. A bulk operation also spares the unfinished steps of
+    /// schedules
+    #[arg(long, conflicts_with_all = ["recurring", "failing"], help_heading = "Filters")]
+    one_off: bool,
     /// Only schedules that have failed since their last success
     #[arg(long, help_heading = "Filters")]
     failing: bool,
@@ -59,6 +63,7 @@ impl FilterArgs {
             created_after: time_option("created_after", self.created_after.as_ref())?,
             created_before: time_option("created_before", self.created_before.as_ref())?,
             recurring: self.recurring,
+            one_off: self.one_off,
             failing: self.failing,
             ..v1::ListTasksRequest::default()
         })

@@ -1,8 +1,8 @@
 //! The `dtask task` commands, and the other commands that submit or follow one task.
 
 mod attach;
-mod bulk;
-mod cancelling;
+pub(super) mod bulk;
+mod bulk_report;
 mod command;
 pub(super) mod conditions;
 pub(super) mod delivery;
@@ -13,7 +13,9 @@ pub(super) mod parse;
 pub(super) mod run;
 pub(super) mod runs;
 mod steps;
+mod stopping;
 pub(super) mod submit;
+mod undelete;
 pub(super) mod update;
 mod wait;
 
@@ -22,7 +24,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use clap::Args;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, Act};
+use dtask_server::convert::views::is_schedule;
 use dtask_server::service::fresh_id;
 
 use super::client::Client;
@@ -112,7 +116,7 @@ impl TaskCommand {
                 let task = resume(client, id, missed).await?;
                 out.show(&task, |task| tables::resume_state(task, super::now()))
             }
-            Self::Cancel { many, run } => cancelling::run(client, out, many, *run).await,
+            Self::Cancel { many, run } => stopping::cancel(client, out, many, *run).await,
             Self::Trigger { id, payload, overlap } => {
                 let payload = payload_override(payload.as_ref())?;
                 let overlap = parse::enum_value::<v1::Overlap>("overlap", overlap.as_ref())?;
@@ -181,15 +185,8 @@ impl TaskCommand {
                     Some(_) | None => out.show(&task, tables::backfill_state),
                 }
             }
-            Self::Delete { many, cancel } => {
-                let Some(id) = many.single_id(None)? else {
-                    let with =
-                        v1::ActOnTasksRequest { cancel: *cancel, ..bulk_request(Act::Delete) };
-                    return many.run_bulk(client, out, with).await;
-                };
-                let task = delete(client, id, *cancel).await?;
-                out.show(&task, |task| format!("{} deleted", task.id))
-            }
+            Self::Delete { many, cancel } => stopping::delete(client, out, many, *cancel).await,
+            Self::Undelete { ids } => undelete::run(client, out, ids).await,
         }
     }
 }
@@ -210,11 +207,14 @@ impl ListArgs {
             prefix: self.prefix.clone().unwrap_or_default(),
             ..self.filter.request()?
         };
-        let page = client
+        let mut page = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
+        // Nodes of version 0.2.0 ignore this filter.
+        page.tasks.retain(|task| !(request.one_off && is_schedule(task)));
+        out.check_complete(page.partial, page.tasks.is_empty())?;
         out.show(&page, |page| tables::tasks(&page.tasks, super::now()))?;
-        runs::print_page_notes(out, page.partial, &page.next_page_token);
+        runs::print_next_page(out, &page.next_page_token);
         Ok(())
     }
 }
@@ -298,7 +298,7 @@ async fn execution(
 ) -> Result<Option<u64>, Failure> {
     let Some(attempt) = attempt else { return Ok(None) };
     let latest = wait::last_execution(client, id, run).await?;
-    let run = latest.as_ref().map(|latest| latest.run);
+    let run = latest.as_ref().map(|latest| latest.run).or(run);
     let request = v1::ListExecutionsRequest {
         task_id: id.to_owned(),
         run,
@@ -312,11 +312,12 @@ async fn execution(
     let found = page.executions.iter().find(|execution| execution.attempt == attempt);
     match found {
         Some(execution) => Ok(Some(execution.id)),
+        None if page.partial => Err(Failure::incomplete()),
         None => Err(Failure::new(
             code::NOT_FOUND,
             format!("task {id} has no attempt {attempt} in that run"),
         )
-        .hint(format!("list its attempts with `dtask task executions {id}`"))),
+        .hint(format!("list its attempts with `dtask task executions {}`", shell_quote(id)))),
     }
 }
 

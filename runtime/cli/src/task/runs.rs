@@ -93,17 +93,9 @@ impl PageArgs {
     }
 }
 
-/// Prints notes on what a table omits: rows of an unavailable history database, and further pages.
-pub(crate) fn print_page_notes(out: &Printer, partial: bool, next_page_token: &str) {
-    if !out.is_table() {
-        return;
-    }
-    if partial {
-        out::note(
-            "note: the history database is unavailable, behind or incomplete; rows may be missing",
-        );
-    }
-    if !next_page_token.is_empty() {
+/// Prints how to get the next page of a table, if there is one.
+pub(crate) fn print_next_page(out: &Printer, next_page_token: &str) {
+    if out.is_table() && !next_page_token.is_empty() {
         out::note(&format!("more: add --page-token {next_page_token}"));
     }
 }
@@ -182,8 +174,9 @@ async fn list(
     let list = client
         .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
+    out.check_complete(list.partial, list.executions.is_empty())?;
     out.show(&list, |list| attempts::executions(&list.executions))?;
-    print_page_notes(out, list.partial, &list.next_page_token);
+    print_next_page(out, &list.next_page_token);
     let of_all_runs = !request.task_id.is_empty() && request.run.is_none();
     if out.is_table() && of_all_runs && page.includes_oldest(&list.next_page_token) {
         let first = v1::ListRunsRequest {
@@ -229,8 +222,9 @@ pub(crate) async fn runs(
         .call(ResendPolicy::Read, async |mut to| to.tasks.list_runs(request.clone()).await)
         .await?;
     let zone = if out.is_table() { zone(client, id).await? } else { String::new() };
+    out.check_complete(list.partial, list.runs.is_empty())?;
     out.show(&list, |list| tables::runs(&list.runs, &zone))?;
-    print_page_notes(out, list.partial, &list.next_page_token);
+    print_next_page(out, &list.next_page_token);
     let is_filtered = request.from.or(request.to).is_some();
     if out.is_table() && !is_filtered && page.includes_oldest(&list.next_page_token) {
         note_missing_runs(&list);

@@ -197,8 +197,10 @@ impl SubmitArgs {
                 "start a worker with `dtask work --allow-http URL-PREFIX`".to_owned()
             }
             (WaitCode::NoWorkerForType, Some(kind)) => format!(
-                "start a worker with `dtask work --handler {kind}=COMMAND`; if {kind} is a \
-                 command, use `dtask submit -- {kind}`"
+                "start a worker with `dtask work {}`; if {kind} is a command, use \
+                 `dtask submit -- {}`",
+                handler_option(kind),
+                shell_quote(kind)
             ),
             (WaitCode::NoWorkerForType, None) => {
                 "start a worker with `dtask work --allow-exec`".to_owned()
@@ -207,7 +209,7 @@ impl SubmitArgs {
                 "run `dtask worker list` to see the workers' labels and slots".to_owned()
             }
             (WaitCode::PausedQueue, _) => {
-                format!("resume the queue with `dtask queue resume {}`", shell_quote(&task.queue))
+                format!("resume the queue with `dtask queue resume {}`", operand(&task.queue))
             }
             // A cluster that a restore replaced is paused too, and must not be resumed.
             (WaitCode::PausedCluster, _) => {
@@ -218,6 +220,17 @@ impl SubmitArgs {
         out::note(&format!("note: the task cannot start yet: {}\nhint: {hint}", wait.message));
         Some(wait.message)
     }
+}
+
+/// The option that runs a task type. A value that starts with `-` must be joined to its option.
+fn handler_option(kind: &str) -> String {
+    let separator = if kind.starts_with('-') { '=' } else { ' ' };
+    format!("--handler{separator}{}", shell_quote(&format!("{kind}=COMMAND")))
+}
+
+/// A name as the last argument of a suggested command, where it must not be read as an option.
+fn operand(name: &str) -> String {
+    format!("{}{}", if name.starts_with('-') { "-- " } else { "" }, shell_quote(name))
 }
 
 /// Submits a spec that has an id, with the trace context of the environment. `delay` is the number

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::json::{duration, names};
 use dtask_proto::v1::{self, TaskStatus};
 use dtask_server::convert::failure_text;
@@ -120,7 +121,15 @@ impl WaitOutcome {
 
     /// Prints the result. Exits with status 1 if the task did not succeed.
     pub(crate) async fn show(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
-        let execution = last_execution(client, &self.task.id, self.run).await?;
+        let page = last_execution_page(client, &self.task.id, self.run).await?;
+        let execution = page.executions.into_iter().next();
+        // Printing nothing would look like a result without output.
+        if execution.is_none() && page.partial && self.status() == TaskStatus::Succeeded {
+            let failure = Failure::incomplete();
+            let message = format!("task {} succeeded, but {}", self.task.id, failure.message);
+            return Err(Failure { message, ..failure }
+                .hint("read its output with `dtask task logs` once the database is back"));
+        }
         match (&execution, out.is_table()) {
             (Some(execution), true) => show_output(&execution.output)?,
             (Some(execution), false) => out.show(execution, tables::execution)?,
@@ -154,9 +163,11 @@ impl WaitOutcome {
         let id = &self.task.id;
         let (was, hint) = match status {
             TaskStatus::Cancelled | TaskStatus::Skipped => {
-                ("was ", format!("run it again with `dtask task retry {id}`"))
+                ("was ", format!("run it again with `dtask task retry {}`", shell_quote(id)))
             }
-            _ => ("", format!("list its attempts with `dtask task executions {id}`")),
+            _ => {
+                ("", format!("list its attempts with `dtask task executions {}`", shell_quote(id)))
+            }
         };
         let mut message = format!("task {id} {was}{word}");
         if !why.is_empty() {
@@ -183,6 +194,14 @@ pub(crate) async fn last_execution(
     id: &str,
     run: Option<u32>,
 ) -> Result<Option<v1::Execution>, Failure> {
+    Ok(last_execution_page(client, id, run).await?.executions.into_iter().next())
+}
+
+async fn last_execution_page(
+    client: &Client,
+    id: &str,
+    run: Option<u32>,
+) -> Result<v1::ListExecutionsResponse, Failure> {
     let request = v1::ListExecutionsRequest {
         task_id: id.to_owned(),
         run,
@@ -191,10 +210,9 @@ pub(crate) async fn last_execution(
         view: v1::View::Full.into(),
         ..v1::ListExecutionsRequest::default()
     };
-    let page = client
+    client
         .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
-        .await?;
-    Ok(page.executions.into_iter().next())
+        .await
 }
 
 /// All attempts of a task, or of one of its runs, oldest first.

@@ -45,9 +45,8 @@ pub fn rejected(rejection: Rejection) -> ApiError {
         Rejection::Forbidden => ApiError::new(
             Code::PermissionDenied,
             Reason::Forbidden,
-            "the access token was revoked, or does not allow the queue or type of the task, a \
-                 step or `notify` (the types `exec` and `http` must be allowed explicitly); an \
-                 administrator can check with `dtask token list`",
+            "the access token cannot access a task in `after_task`, or it was revoked or expired \
+                 during this request; an administrator can check with `dtask token list`",
         ),
         Rejection::UpstreamUnknown => ApiError::new(
             Code::NotFound,

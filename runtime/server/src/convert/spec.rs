@@ -104,6 +104,7 @@ pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, ApiErro
             "filter by fewer tags",
         ));
     }
+    check_one_off(request)?;
     let statuses = statuses(&request.status)?;
     let time = |field, micros: Option<i64>| {
         let time = micros.map(Timestamp::from_micros);
@@ -120,10 +121,20 @@ pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, ApiErro
         created_after: time("created_after", request.created_after)?,
         created_before: time("created_before", request.created_before)?,
         recurring: request.recurring,
+        one_off: request.one_off,
         failing: request.failing,
         unplanned: false,
         prefix: non_empty(&request.prefix).map(Into::into),
     })
+}
+
+/// Refuses a filter that asks for both one-off tasks and schedules.
+pub fn check_one_off(request: &v1::ListTasksRequest) -> Result<(), ApiError> {
+    if request.one_off && (request.recurring || request.failing) {
+        let detail = "cannot be combined with `recurring` or `failing`, which select schedules";
+        return Err(ApiError::invalid("one_off", detail, "omit one of them"));
+    }
+    Ok(())
 }
 
 pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), ApiError> {

@@ -301,6 +301,7 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         // The service fills in these two fields.
         closed: false,
         caller_role: None,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_id: view.cluster.map_or_else(String::new, |id| format!("{:016x}", id.0)),
         node_id: view.node.0,
         leader: view.leader.map(|id| id.0),
@@ -329,6 +330,15 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
     }
 }
 
+pub const fn is_schedule(task: &v1::Task) -> bool {
+    task.every.is_some() || task.cron_expr.is_some()
+}
+
+/// The version of the node that sent a cluster status.
+pub fn version_of(status: &v1::Cluster) -> &str {
+    if status.version.is_empty() { "<=0.2.0" } else { &status.version }
+}
+
 fn node(view: NodeView) -> v1::Node {
     v1::Node {
         id: view.id.0,
@@ -342,6 +352,8 @@ fn node(view: NodeView) -> v1::Node {
         level_from: view.levels.map(|levels| levels.min),
         level_to: view.levels.map(|levels| levels.max),
         silent: view.silent_ms.map(millis),
+        // The service fills this in.
+        version: String::new(),
     }
 }
 

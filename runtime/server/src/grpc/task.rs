@@ -149,6 +149,10 @@ impl TaskService for TaskGrpc {
         unary!(self.0, request, task_status)
     }
 
+    async fn get_deleted_task(&self, request: Request<v1::GetTaskRequest>) -> GrpcResult<v1::Task> {
+        unary!(self.0, request, deleted_task)
+    }
+
     async fn list_tasks(
         &self,
         request: Request<v1::ListTasksRequest>,

@@ -1,6 +1,7 @@
 //! A node's latest role, term and applied index, which any thread can read for response headers,
 //! readiness checks and metrics. This module also logs the node's events.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -23,6 +24,7 @@ pub struct NodeStatus {
     metrics: Metrics,
     troubles: Troubles,
     strict_dedup: RwLock<StrictDedup>,
+    peer_versions: RwLock<BTreeMap<NodeId, String>>,
     authenticator: Arc<Authenticator>,
 }
 
@@ -42,6 +44,7 @@ impl NodeStatus {
             metrics: Metrics::new(),
             troubles: Troubles::default(),
             strict_dedup: RwLock::default(),
+            peer_versions: RwLock::default(),
             authenticator,
         }
     }
@@ -72,6 +75,16 @@ impl NodeStatus {
 
     pub const fn troubles(&self) -> &Troubles {
         &self.troubles
+    }
+
+    /// The version of DTask that a peer had when this node last connected to it.
+    pub fn peer_version(&self, peer: NodeId) -> Option<String> {
+        self.peer_versions.read().unwrap_or_else(PoisonError::into_inner).get(&peer).cloned()
+    }
+
+    pub(super) fn set_peer_version(&self, peer: NodeId, version: &str) {
+        let mut versions = self.peer_versions.write().unwrap_or_else(PoisonError::into_inner);
+        versions.insert(peer, version.to_owned());
     }
 
     /// Whether the setting `strict_dedup` covers any of these task ids.

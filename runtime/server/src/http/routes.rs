@@ -102,6 +102,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("PUT /v1/tasks/{id}", "UpdateTask", || put(tasks::replace)).task(),
     Route::new("DELETE /v1/tasks/{id}", "DeleteTask", || delete(tasks::delete)),
     Route::new("GET /v1/tasks/{id}/status", "GetStatus", || get(tasks::status)),
+    Route::new("GET /v1/tasks/{id}/deleted", "GetDeletedTask", || get(tasks::deleted)),
     Route::new("POST /v1/tasks/{id}/pause", "PauseTask", || post(tasks::pause)).body(),
     Route::new("POST /v1/tasks/{id}/resume", "ResumeTask", || post(tasks::resume)).body(),
     Route::new("POST /v1/tasks/{id}/cancel", "CancelTask", || post(tasks::cancel)),

@@ -8,6 +8,7 @@ use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::limits;
 use dtask_proto::json::names;
 use dtask_proto::v1;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString};
@@ -83,8 +84,32 @@ pub(super) async fn bulk(
     }
 }
 
+/// The filter `recurring` as the client wrote it. A message cannot tell `false` from no value.
+#[derive(Deserialize)]
+struct Recurring {
+    recurring: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct BulkBody {
+    filter: Option<Recurring>,
+}
+
+impl Recurring {
+    /// `failing` takes precedence, for clients that send every field with its default value.
+    fn apply(self, filter: &mut v1::ListTasksRequest) {
+        filter.one_off |= self.recurring == Some(false) && !filter.failing;
+    }
+}
+
 async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> HttpResult {
-    let mut request: v1::ActOnTasksRequest = input::message(body, BULK).await?;
+    let body = input::text(body, BULK).await?;
+    let mut request: v1::ActOnTasksRequest = json::read(&body)?;
+    if let (Some(filter), BulkBody { filter: Some(given) }) =
+        (&mut request.filter, json::read(&body)?)
+    {
+        given.apply(filter);
+    }
     if request.act != 0 && request.act != act {
         return Err(ApiError::invalid(
             "act",
@@ -108,7 +133,8 @@ async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult 
 }
 
 pub(super) async fn list(api: Api, pairs: QueryString) -> HttpResult {
-    let request: v1::ListTasksRequest = input::query(&pairs, &[])?;
+    let mut request: v1::ListTasksRequest = input::query(&pairs, &[])?;
+    input::query::<Recurring>(&pairs, &[])?.apply(&mut request);
     json_response(&api, &api.tasks(request).await?)
 }
 
@@ -204,6 +230,11 @@ fn with_etag(api: &Api, task: Result<v1::Task, ApiError>) -> HttpResult {
 pub(super) async fn status(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
     json_response(&api, &api.task_status(request).await?)
+}
+
+pub(super) async fn deleted(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
+    let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
+    json_response(&api, &api.deleted_task(request).await?)
 }
 
 pub(super) async fn delete(

@@ -277,6 +277,10 @@ impl Api {
         // The replies to these are small.
         let is_light =
             matches!(request, Request::Mutate(Mutation::Claim { .. }) | Request::Cluster);
+        let copy = match &request {
+            Request::Mutate(mutation) => self.context.token().map(|_| Box::new(mutation.clone())),
+            _ => None,
+        };
         let reply = match self.context.quota.as_ref().filter(|_| !is_light) {
             Some(quota) => Box::pin(self.ask_with_permit(&quota.account, by, request)).await,
             None => self.node.request_as(by, request).await,
@@ -284,9 +288,12 @@ impl Api {
         if reads {
             self.recheck_token()?;
         }
-        match reply.map_err(|gone| NotServed::Refused(gone.into()))? {
-            Reply::Rejected(rejection) => Err(not_served(forwarded, rejection)),
-            reply => {
+        match (reply.map_err(|gone| NotServed::Refused(gone.into()))?, copy) {
+            (Reply::Rejected(Rejection::Forbidden), Some(mutation)) => {
+                Err(Box::pin(self.explain_denial(&mutation)).await.into())
+            }
+            (Reply::Rejected(rejection), _) => Err(not_served(forwarded, rejection)),
+            (reply, _) => {
                 if let Reply::Task(task) | Reply::Attempts { task, .. } = &reply {
                     self.context.check_visible(task)?;
                 }

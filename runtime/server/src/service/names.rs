@@ -82,9 +82,10 @@ impl Localizer<'_> {
             self.each(task.as_mut_slice());
         } else if let Some(v1::ListTasksResponse { tasks, .. }) = response.downcast_mut() {
             self.each(tasks);
-        } else if let Some(v1::ActOnTasksResponse { first, faults, .. }) = response.downcast_mut() {
-            first.iter_mut().for_each(|id| self.name(id));
-            faults.iter_mut().for_each(|it| self.name(&mut it.id));
+        } else if let Some(bulk) = response.downcast_mut::<v1::ActOnTasksResponse>() {
+            let ids = [&mut bulk.first, &mut bulk.schedules, &mut bulk.schedules_with_max_runs];
+            ids.into_iter().flatten().for_each(|id| self.name(id));
+            bulk.faults.iter_mut().for_each(|it| self.name(&mut it.id));
         } else if let Some(v1::Graph { task_id, steps, .. }) = response.downcast_mut() {
             self.name(task_id);
             steps.iter_mut().for_each(|it| self.name(&mut it.task_id));

@@ -1,10 +1,15 @@
 //! Scope checks that have to look a task up before its runs, executions or logs are read (P12.4).
-//! They cost nothing for a caller whose scope is not limited.
+//! They cost nothing for a caller whose scope is not limited. This module also explains why a write
+//! was refused.
 
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::state::outbox::AttemptRow;
 
+use tonic::Code;
+
 use super::Api;
+use crate::convert::rejected;
 
 impl Api {
     /// Fails unless the caller may read the task. For a scoped token, returns the only incarnation
@@ -14,6 +19,51 @@ impl Api {
             return Ok(None);
         }
         Ok(Some(self.read_task(id, false).await?.serial))
+    }
+
+    /// The error for a mutation that `apply` did not authorize.
+    pub(super) async fn explain_denial(&self, mutation: &Mutation) -> ApiError {
+        if self.recheck_token().is_err() {
+            let detail = "the access token was revoked or has expired; ask for a new one";
+            return ApiError::new(Code::PermissionDenied, Reason::Forbidden, detail);
+        }
+        self.check_mutation(mutation).await.err().unwrap_or_else(|| rejected(Rejection::Forbidden))
+    }
+
+    async fn check_mutation(&self, mutation: &Mutation) -> Result<(), ApiError> {
+        let context = &self.context;
+        // `starts` is set for the mutations that can start work, which needs more than read access.
+        let (id, past, request, starts) = match mutation {
+            Mutation::Cancel { id, request, .. } => (id, &None, request, false),
+            Mutation::Pause { id, .. } => (id, &None, &None, false),
+            Mutation::Delete { id, past, .. } => (id, past, &None, past.is_some()),
+            Mutation::Trigger { id, past, request, .. } => (id, past, request, true),
+            Mutation::Resume { id, past, .. } => (id, past, &None, true),
+            Mutation::Backfill { id, request, .. } => (id, &None, request, true),
+            Mutation::Update { task, .. } => {
+                context.check_new_task(task)?;
+                (&task.id, &None, &None, true)
+            }
+            Mutation::Claim { request, .. } => return context.check_id(request),
+            Mutation::SetQueuePause { queue, .. } | Mutation::SetQueueLimits { queue, .. } => {
+                return context.check_queue(queue);
+            }
+            Mutation::SkipAhead | Mutation::SetTokenGrant { .. } | Mutation::UpdateSettings(_) => {
+                return Ok(());
+            }
+        };
+        request.iter().try_for_each(|request| context.check_id(request))?;
+        let live = self.node.request(Request::Task { id: id.clone(), stale: true }).await;
+        let task = match (&live, past) {
+            (Ok(Reply::Task(task)), _) => &**task,
+            (_, Some(past)) => &past.view,
+            (_, None) => return Ok(()),
+        };
+        context.check_visible(task)?;
+        if starts {
+            context.check_start(&task.profile, &task.payload)?;
+        }
+        context.check_id(id)
     }
 
     /// Fails unless the caller may read the attempt, which may belong to an earlier incarnation.

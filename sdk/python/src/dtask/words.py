@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
+Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse)
 # One question to a node may take so long; then it is asked again.
 WAIT = 25.0
 BATCH_TASKS_MAX, BATCH_BYTES_MAX = 5_000, 3 << 20
@@ -178,42 +179,57 @@ class Words:
         type: str = "",
         queue: str = "",
         prefix: str = "",
-        recurring: bool = False,
+        recurring: bool | None = None,
         failing: bool = False,
         owner: str = "",
         page_size: int = 200,
     ) -> AsyncIterator[Task]:
-        """Tasks that match, the newest first, without payloads. Pages are fetched as they are needed."""
+        """Tasks that match, the newest first, without payloads. Pages are fetched as they are needed.
+
+        `recurring=True` selects schedules that have not ended, and `recurring=False` selects one-off tasks.
+        If the history database is unavailable or behind, `Unreachable` follows the tasks that are known.
+        """
         wanted = [status] if isinstance(status, str) else status
         request = w.ListTasksRequest(
             status=[STATUS_NUMBERS[one] for one in wanted],  # type: ignore[misc]
             type=type,
             queue=queue,
             prefix=prefix,
-            recurring=recurring,
+            recurring=bool(recurring),
+            one_off=recurring is False and not failing,
             failing=failing,
             owner=owner,
             page_size=page_size,
             view=t.VIEW_BRIEF,
         )
-        while True:
-            page = await self._call("ListTasks", request, w.ListTasksResponse)
+        async for page in self._pages("ListTasks", request, w.ListTasksResponse):
             for task in page.tasks:
-                yield Task.of(task)
-            if not page.next_page_token:
-                return
-            request.page_token = page.next_page_token
+                # Nodes of version 0.2.0 ignore `one_off`.
+                if not (request.one_off and (task.HasField("every") or task.HasField("cron_expr"))):
+                    yield Task.of(task)
 
     async def runs(self, id: str) -> AsyncIterator[Run]:
         """The runs of a task, the latest first; the skipped ones too."""
         request = w.ListRunsRequest(task_id=id, page_size=200, order_by="run desc")
-        while True:
-            page = await self._call("ListRuns", request, w.ListRunsResponse)
+        async for page in self._pages("ListRuns", request, w.ListRunsResponse):
             for run in page.runs:
                 yield Run.of(run)
+
+    async def _pages(
+        self, method: str, request: w.ListTasksRequest | w.ListRunsRequest, kind: builtins.type[Page]
+    ) -> AsyncIterator[Page]:
+        """Fetches every page of a list. Raises an error after the last one if rows may be missing."""
+        partial = False
+        while True:
+            page = await self._call(method, request, kind)
+            partial |= page.partial
+            yield page
             if not page.next_page_token:
-                return
+                break
             request.page_token = page.next_page_token
+        if partial:
+            detail = "the list may be incomplete, because the history database is unavailable or behind"
+            raise refusal("HISTORY_UNAVAILABLE", detail)
 
     async def steps(self, id: str, *, run: int | None = None) -> dict[str, Step]:
         """The steps of the latest run, or of a certain one, by their names."""

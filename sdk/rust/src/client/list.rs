@@ -55,7 +55,7 @@ impl Filter {
     }
 
     /// Selects tasks whose id or name starts with `prefix`, sorted by that id or name. You can
-    /// combine it only with [`Filter::recurring`] and [`Filter::failing`].
+    /// combine it only with [`Filter::recurring`], [`Filter::failing`] and [`Filter::one_off`].
     pub fn prefix(self, prefix: &str) -> Self {
         Self(v1::ListTasksRequest { prefix: prefix.to_owned(), ..self.0 })
     }
@@ -63,6 +63,11 @@ impl Filter {
     /// Selects schedules that have not ended, in no particular order.
     pub fn recurring(self) -> Self {
         Self(v1::ListTasksRequest { recurring: true, ..self.0 })
+    }
+
+    /// Selects tasks that are not schedules.
+    pub fn one_off(self) -> Self {
+        Self(v1::ListTasksRequest { one_off: true, ..self.0 })
     }
 
     /// Selects schedules that have not ended and have failed since their last success.
@@ -105,7 +110,12 @@ impl Client {
                         to.tasks.list_tasks(request.clone()).await
                     })
                     .await?;
-                let items = page.tasks.into_iter().map(TaskInfo::without_payload).collect();
+                // Nodes of version 0.2.0 ignore `one_off`.
+                let is_wanted = |task: &v1::Task| {
+                    !request.one_off || task.every.is_none() && task.cron_expr.is_none()
+                };
+                let tasks = page.tasks.into_iter().filter(is_wanted);
+                let items = tasks.map(TaskInfo::without_payload).collect();
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })
             }
         })

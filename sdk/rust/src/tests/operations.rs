@@ -91,6 +91,7 @@ async fn list_follows_pages_and_applies_filters() -> Result<(), Error> {
         (Filter::new().task_type("other"), &["c1"]),
         (Filter::new().prefix("b"), &["b1", "b2"]),
         (Filter::new().recurring(), &["b2", "c1"]),
+        (Filter::new().one_off(), &["a1", "a2", "b1"]),
         (Filter::new().failing(), &["b2"]),
         (Filter::new().created_after(boundary), &["b2", "c1"]),
         (Filter::new().created_before(boundary), &["a1", "a2", "b1"]),

@@ -176,6 +176,7 @@ fn is_selected(filter: &TaskFilter, task: &LedgerRecord, status: TaskStatus) -> 
         created_after,
         created_before,
         recurring,
+        one_off,
         failing,
         unplanned,
         prefix,
@@ -192,6 +193,7 @@ fn is_selected(filter: &TaskFilter, task: &LedgerRecord, status: TaskStatus) -> 
         && created_after.is_none_or(|after| created_at >= after)
         && created_before.is_none_or(|before| created_at < before)
         && (!recurring || is_live_schedule)
+        && (!one_off || task.recurrence().is_none())
         && (!failing || is_live_schedule && task.failures > 0)
         && !(*unplanned && is_planned(task))
         && prefix.as_deref().is_none_or(has_prefix)

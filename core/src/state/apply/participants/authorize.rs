@@ -2,8 +2,7 @@
 
 use crate::grant::{Role, TokenGrant};
 use crate::id::RecordRef;
-use crate::namespace;
-use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
+use crate::spec::access::MissingAccess;
 use crate::spec::{Profile, steps};
 use crate::state::apply::{Changes, EntryProfiles};
 use crate::state::{Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, State};
@@ -79,20 +78,7 @@ impl State {
     /// The grant must cover all that the task starts, and all its upstream tasks (P18.8).
     fn may_start(&self, grant: &TokenGrant, (profile, payload): (u32, &[u8])) -> bool {
         let Some(held) = self.profiles.get(profile) else { return true };
-        let is_covered = |it: &Profile| {
-            // Debounce replaces tasks of any type, so it needs access to all types.
-            let may_debounce = it.debounce.is_none() || grant.scoped_kinds().is_empty();
-            let may_notify = it.conditions().notify.is_empty()
-                || grant.can_start(NOTIFY_KIND)
-                    && grant.covers_queue(&namespace::qualify(
-                        grant.namespace().unwrap_or(""),
-                        NOTIFY_QUEUE,
-                    ));
-            may_debounce
-                && may_notify
-                && grant.can_access(&it.queue, &it.kind)
-                && grant.can_start(&it.kind)
-        };
+        let is_covered = |it: &Profile| MissingAccess::to_start(grant, it).is_none();
         let mut before = self.upstream_ids(profile).filter_map(|id| self.find(id));
         steps::all_profiles(&held.profile, payload, is_covered)
             && self.upstream_ids(profile).all(|id| grant.covers_id(id))

@@ -169,6 +169,7 @@ pub(crate) async fn each_filter_narrows_the_list_of_tasks<B: Backend>() {
     assert_eq!(list(all.clone()).await, "12346");
     let statuses = vec![TaskStatus::Failed, TaskStatus::Waiting];
     assert_eq!(list(TaskFilter { statuses, ..all.clone() }).await, "23");
+    assert_eq!(list(TaskFilter { one_off: true, ..all.clone() }).await, "1346");
     assert_eq!(list(TaskFilter { kind: Some("resize".into()), ..all.clone() }).await, "4");
     assert_eq!(list(TaskFilter { queue: Some("mail".into()), ..all.clone() }).await, "246");
     let name = Some("nightly report".into());

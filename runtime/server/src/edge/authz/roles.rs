@@ -21,6 +21,7 @@ pub(crate) const fn required_permission(rpc: Rpc) -> Permission {
         Rpc::Session => Permission::Role(Role::Worker),
         Rpc::GetTask | Rpc::GetGraph
         | Rpc::GetStatus
+        | Rpc::GetDeletedTask
         | Rpc::ListTasks
         | Rpc::WaitTask
         | Rpc::ListRuns

@@ -27,7 +27,17 @@ impl RequestContext {
         if dtask_core::spec::steps::all_classes(&task.profile, &task.payload, sees) {
             return Ok(());
         }
-        Err(out_of_scope(holder, "it cannot access this task"))
+        // The task's own queue and type are not named, because the caller may not read them.
+        let queues = |queue: &str, _: &str| holder.grant.covers_queue(queue);
+        let cause = match dtask_core::spec::steps::all_classes(&task.profile, &task.payload, queues)
+        {
+            true => "type",
+            false => "queue",
+        };
+        Err(out_of_scope(
+            holder,
+            &format!("it cannot access this task, which uses another {cause}"),
+        ))
     }
 
     /// Whether a search by id prefix could match tasks outside the caller's scope.

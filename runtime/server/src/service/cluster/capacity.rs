@@ -25,13 +25,16 @@ pub(super) fn with_workers(mut view: QueueView, workers: &[v1::Worker]) -> v1::Q
         let free: Vec<u32> = able.map(|it| it.slots.saturating_sub(it.used_slots)).collect();
         (of_type.workers, of_type.free_slots) = (Some(free.len() as u32), Some(free.iter().sum()));
     }
-    if !work.is_empty() {
-        let able = workers.iter().filter(|worker| work.iter().any(|it| can_run(worker, it)));
-        let names: Vec<&String> = able.map(|worker| &worker.name).collect();
-        queue.worker_count = Some(names.len() as u32);
-        queue.workers = BTreeSet::from_iter(names).into_iter().take(NAMED_MAX).cloned().collect();
-    }
+    let (able, others): (Vec<_>, Vec<_>) =
+        workers.into_iter().partition(|worker| work.iter().any(|it| can_run(worker, it)));
+    queue.worker_count = (!work.is_empty()).then_some(able.len() as u32);
+    (queue.workers, queue.other_workers) = (first_names(&able), first_names(&others));
     queue
+}
+
+fn first_names(workers: &[&v1::Worker]) -> Vec<String> {
+    let names: BTreeSet<&String> = workers.iter().map(|worker| &worker.name).collect();
+    names.into_iter().take(NAMED_MAX).cloned().collect()
 }
 
 /// Whether a worker has the type, the labels and enough slots, free or not. This is the leader's rule.
@@ -91,6 +94,7 @@ mod tests {
         let served = with_workers(queue.clone(), &workers);
         assert_eq!(served.workers, ["any-queue", "namespace"]);
         assert_eq!(served.worker_count, Some(2));
+        assert_eq!(served.other_workers, ["other-label", "other-type", "small"]);
         assert_eq!((served.types[0].workers, served.types[0].free_slots), (Some(2), Some(5)));
         let empty = QueueView { types: Vec::new(), work: Vec::new(), ..queue };
         assert_eq!(with_workers(empty, &workers).worker_count, None);

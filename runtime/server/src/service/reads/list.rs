@@ -1,12 +1,13 @@
 //! Lists tasks (P8.7). A page comes from the history database, and is overlaid with newer data from
-//! memory. If the database is unavailable, only live tasks are listed and the page is marked as
-//! partial.
+//! memory. If the database is unavailable, only live tasks are listed, and the page is marked as
+//! partial if finished tasks could match.
 //!
 //! Rows are selected without their payloads. Unless the client asks for the brief view, each
 //! payload is then looked up separately until the page reaches its size limit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Reply, Request, TaskFilter};
@@ -121,6 +122,10 @@ impl Api {
         walk: &ListParams,
         level: Option<bool>,
     ) -> Result<Option<(&dyn HistoryRead, HistoryShortfall)>, ApiError> {
+        // A bulk action needs no order, and a scan finds every unfinished task in one pass.
+        if level == Some(false) && walk.filter.matches_only_unfinished() {
+            return Ok(None);
+        }
         let history = if walk.partial { self.history().await.ok().flatten() } else { None };
         let Some(history) = history else { return Ok(None) };
         let level = match level {
@@ -161,7 +166,10 @@ impl Api {
         }
         let next_page_token = next.map_or_else(String::new, |place| place.token(walk.fingerprint));
         // A rejected task that has left memory is in no list.
-        let partial = unstored.behind || !unstored.rejected.is_empty();
+        let partial = match walk.filter.matches_only_unfinished() {
+            true => unstored.scan_timed_out.load(Ordering::Relaxed),
+            false => unstored.behind || !unstored.rejected.is_empty(),
+        };
         Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Reply, Request};
-use dtask_core::id::Token;
+use dtask_core::id::{NodeId, Token};
 use dtask_core::leader::HistoryPacing;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskView};
@@ -225,6 +225,12 @@ impl Api {
                 cluster.troubles.extend(self.status().troubles().list());
                 cluster.closed = self.status().authenticator().tls().is_some();
                 cluster.caller_role = self.context.token().map(|it| it.grant.role.name().into());
+                for node in &mut cluster.nodes {
+                    node.version = match node.id == cluster.node_id {
+                        true => cluster.version.clone(),
+                        false => self.status().peer_version(NodeId(node.id)).unwrap_or_default(),
+                    };
+                }
                 // P9.5: without a database, finished tasks that stay in memory are not a backlog.
                 if self.history.is_none() {
                     cluster.history_age = 0;

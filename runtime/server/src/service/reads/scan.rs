@@ -35,6 +35,7 @@ impl Api {
         cursor: u64,
     ) -> Result<v1::ListTasksResponse, ApiError> {
         let ListParams { filter, limit, mut stale, full, partial, fingerprint } = walk;
+        let partial = partial && !filter.matches_only_unfinished();
         let (mut tasks, mut size, begun) = (Vec::new(), PageSize::default(), Instant::now());
         let mut next = Some(cursor);
         while let Some(cursor) = next {

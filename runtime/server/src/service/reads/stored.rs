@@ -7,8 +7,10 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_history::read::{HistoryRead, HistoryTask, RejectedQuery, RejectedRow, RowKind};
+use dtask_proto::v1;
 use tonic::Code;
 
+use crate::convert::views;
 use crate::service::Api;
 
 /// The rejected rows of one task.
@@ -20,6 +22,28 @@ impl Api {
     /// up-to-date database neither has nor rejected does not exist (P8.6).
     pub(in crate::service) async fn stored(&self, id: &str) -> Result<TaskView, ApiError> {
         Ok(self.stored_task(id, false).await?.0)
+    }
+
+    /// A deleted task, whose row stays in the database until its id is used again.
+    pub async fn deleted_task(
+        &self,
+        mut request: v1::GetTaskRequest,
+    ) -> Result<v1::Task, ApiError> {
+        self.qualify(&mut [&mut request.id]);
+        let id = &*request.id;
+        let history = self.history().await?.ok_or_else(|| {
+            let detail = "deleted tasks are not kept, because the cluster runs with --history none";
+            ApiError::new(Code::Unimplemented, Reason::HistoryUnavailable, detail)
+        })?;
+        // A row from before the latest changes could be that of an earlier task with this id.
+        if !self.catch_up(history, request.stale).await? {
+            return Err(ApiError::history_unavailable());
+        }
+        self.losses(history, id, None).await?.check_task()?;
+        let view = history.deleted_task(id).await.map_err(|away| self.history_failed(&away))?;
+        let view = view.ok_or_else(|| ApiError::not_found("deleted task", id))?;
+        self.context.check_visible(&view)?;
+        Ok(views::task(view))
     }
 
     /// Like [`Self::stored`], and with the task's latest attempt if `with_execution`. The attempt is

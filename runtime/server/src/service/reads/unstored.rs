@@ -2,6 +2,7 @@
 //! behind, for example on a full disk, or it rejected them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dtask_client::api::ApiError;
 use dtask_core::api::{Reply, Request, TaskFilter};
@@ -19,6 +20,8 @@ pub(super) struct HistoryShortfall {
     pub(super) behind: bool,
     /// Ids of the tasks whose latest row the database rejected.
     pub(super) rejected: BTreeSet<Box<str>>,
+    /// [`Api::add_unstored`] ran out of time, so even unfinished tasks can be missing.
+    pub(super) scan_timed_out: AtomicBool,
 }
 
 impl Api {
@@ -33,6 +36,7 @@ impl Api {
         Some(HistoryShortfall {
             behind,
             rejected: losses.into_iter().map(|loss| loss.task_id).collect(),
+            scan_timed_out: AtomicBool::new(false),
         })
     }
 
@@ -53,8 +57,7 @@ impl Api {
         let mut rows: BTreeMap<K, TaskView> = rows.into_iter().collect();
         let ids = (!unstored.behind).then(|| Vec::from_iter(unstored.rejected.iter().cloned()));
         let (mut next, begun) = (Some(0), Instant::now());
-        // Tasks in memory are unordered, so each page scans them all. A page that runs out of time
-        // is already marked as partial.
+        // Tasks in memory are unordered, so each page scans them all.
         while let Some(cursor) = next.filter(|_| begun.elapsed() <= SCAN_MAX) {
             let mut filter = Box::new(walk.filter.clone());
             narrow(
@@ -77,6 +80,7 @@ impl Api {
                 }
             }
         }
+        unstored.scan_timed_out.store(next.is_some(), Ordering::Relaxed);
         Ok(rows.into_iter().collect())
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::limits;
 use dtask_core::spec::steps;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, Act, TaskStatus};
@@ -15,8 +14,12 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::seen::SeenRevisions;
-use crate::convert::views;
+use super::seen::{ONE_OFF, SeenRevisions};
+use super::selection::{
+    Selection, count_schedule, is_one_off, merge_schedules, missing_action, which,
+};
+use crate::convert::spec::task_filter;
+use crate::convert::views::{self, is_schedule};
 use crate::service::idempotency::{ID_MAX, IdempotencyKey};
 use crate::service::reads::one::CATCH_UP_MAX;
 use crate::service::{Api, fresh_id};
@@ -31,21 +34,14 @@ const COUNT_MAX: u32 = 10_000;
 const NAMED_MAX: usize = 20;
 /// A request starts no new page after this time, which is below common client and proxy timeouts.
 const WORK_MAX: Duration = Duration::from_secs(20);
+/// How long a dry run that stopped early may then search for schedules.
+const SCHEDULE_SEARCH_MAX: Duration = Duration::from_secs(5);
 /// How long one task's action is retried while there is no leader. An election takes less.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The suffix that a task adds to the request id: a dot and its incarnation in hexadecimal.
 const SUFFIX_CHARS_MAX: usize = 17;
 /// The longest request id of a bulk action, in characters.
 pub const REQUEST_ID_OF_BULK_MAX: usize = ID_MAX - SUFFIX_CHARS_MAX;
-
-enum Selection {
-    Ids(Vec<String>),
-    Matching {
-        filter: Box<v1::ListTasksRequest>,
-        /// The history database had every change when the request began.
-        level: bool,
-    },
-}
 
 /// One page of selected tasks. `next` is the next page's token, and is empty at the end.
 #[derive(Default)]
@@ -72,13 +68,13 @@ impl Api {
         let mut seen = SeenRevisions::decode(&request.seen)?;
         let (now, level) = self.sync_point().await?;
         let as_of = request.as_of.unwrap_or(now);
-        let mut response = v1::ActOnTasksResponse { as_of, ..v1::ActOnTasksResponse::default() };
+        let mut response =
+            v1::ActOnTasksResponse { as_of, schedule_count: Some(0), ..Default::default() };
         if let Selection::Matching { filter, level: was_level } = &mut which {
             *was_level = level;
             let later = as_of.saturating_add(1);
             filter.created_before = filter.created_before.or(Some(later)).min(Some(later));
-            // Unfinished schedules are all in memory.
-            response.partial = !level && !filter.recurring && !filter.failing;
+            response.partial = !level && !task_filter(filter)?.matches_only_unfinished();
         }
         let (begun, mut scanned) = (Instant::now(), 0);
         let (page, wanted) = match (request.dry_run, request.page_size) {
@@ -101,11 +97,40 @@ impl Api {
             let over = cursor.is_empty();
             if over || transient || enough || begun.elapsed() > WORK_MAX {
                 if request.dry_run {
+                    if !over && !is_one_off(&request) {
+                        let rest = Box::pin(self.count_schedules(&request, which, &mut seen));
+                        merge_schedules(&mut response, rest.await?);
+                    }
                     (response.capped, response.seen) = (!over, seen.encode(!over));
+                    if is_one_off(&request) {
+                        response.seen.insert(0, ONE_OFF);
+                    }
                 } else {
                     response.next_page_token = cursor;
                 }
                 return Ok(response);
+            }
+        }
+    }
+
+    /// A dry run over only the unfinished schedules of a selection. They may all come after the
+    /// tasks at which the first dry run stopped, and a preview must not hide them.
+    async fn count_schedules(
+        &self,
+        request: &v1::ActOnTasksRequest,
+        mut which: Selection,
+        seen: &mut SeenRevisions,
+    ) -> Result<v1::ActOnTasksResponse, ApiError> {
+        let mut found = v1::ActOnTasksResponse::default();
+        let Selection::Matching { filter, .. } = &mut which else { return Ok(found) };
+        (filter.recurring, filter.order_by) = (true, String::new());
+        let (begun, mut cursor) = (Instant::now(), String::new());
+        loop {
+            self.act_on_page(request, (&which, &mut cursor, DRY_RUN_PAGE), seen, &mut found)
+                .await?;
+            let enough = found.count >= COUNT_MAX || begun.elapsed() > SCHEDULE_SEARCH_MAX;
+            if cursor.is_empty() || enough {
+                return Ok(found);
             }
         }
     }
@@ -153,6 +178,9 @@ impl Api {
             if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
                 continue;
             }
+            if is_one_off(request) && self.keep_if_scheduled(&task, response).await? {
+                continue;
+            }
             // Without `as_of`, the client means the tasks as they are now.
             let is_known = task.revision <= 1 || seen.contains(&task);
             let changed = |as_of| changed_after((request.act(), is_known), &task, as_of);
@@ -162,24 +190,25 @@ impl Api {
             }
             if request.dry_run {
                 seen.add(&task);
+                count_schedule(&task, response);
             }
             response.count += 1;
             if response.first.len() < NAMED_MAX {
                 response.first.push(task.id.clone());
             }
             if !request.dry_run {
-                let was_live = task.finished_at.is_none();
-                actions.push(async move { (was_live, self.act_with_retries(request, task).await) });
+                actions.push(async move { (self.act_with_retries(request, &task).await, task) });
             }
         }
         let mut transient = None;
-        for (was_live, (id, done)) in join_all(actions).await {
+        for (done, task) in join_all(actions).await {
             let Err(api_error) = done else {
                 response.done += 1;
+                count_schedule(&task, response);
                 continue;
             };
             // The task finished between the read and the action.
-            if was_live && api_error.is(Reason::Terminal) {
+            if task.finished_at.is_none() && api_error.is(Reason::Terminal) {
                 response.left += 1;
                 continue;
             }
@@ -187,7 +216,7 @@ impl Api {
             if retry_delay(&api_error).is_some() && !transient.as_ref().is_some_and(is_unknown) {
                 transient = Some(api_error.clone());
             }
-            refuse(response, v1::RefusedTask { id, error: Some(api_error.0) });
+            refuse(response, v1::RefusedTask { id: task.id, error: Some(api_error.0) });
         }
         transient.map_or(Ok(()), Err)
     }
@@ -246,14 +275,14 @@ impl Api {
     async fn act_with_retries(
         &self,
         request: &v1::ActOnTasksRequest,
-        task: v1::Task,
-    ) -> (String, Result<(), ApiError>) {
+        task: &v1::Task,
+    ) -> Result<(), ApiError> {
         let (begun, mut again) = (Instant::now(), request.retry);
         loop {
-            let error = match self.act_on_one(request, &task, again).await {
-                Ok(()) => return (task.id, Ok(())),
+            let error = match self.act_on_one(request, task, again).await {
+                Ok(()) => return Ok(()),
                 // An earlier try deleted it, and the reply was lost.
-                Err(error) if again && is_gone(request, &error.0) => return (task.id, Ok(())),
+                Err(error) if again && is_gone(request, &error.0) => return Ok(()),
                 Err(error) => error,
             };
             match retry_delay(&error) {
@@ -262,8 +291,8 @@ impl Api {
                     sleep(wait).await;
                 }
                 // An earlier try may have been applied, and no leader can confirm it.
-                Some(_) if again => return (task.id, Err(ApiError::outcome_unknown())),
-                Some(_) | None => return (task.id, Err(error)),
+                Some(_) if again => return Err(ApiError::outcome_unknown()),
+                Some(_) | None => return Err(error),
             }
         }
     }
@@ -320,26 +349,17 @@ fn invalid_page_token() -> ApiError {
     ApiError::invalid("page_token", "does not match this request", hint)
 }
 
-fn missing_action() -> ApiError {
-    ApiError::invalid(
-        "act",
-        "the action is missing or unknown",
-        "use cancel, retry, delete, pause or resume",
-    )
-}
-
 /// Whether a task has changed since `as_of`. A schedule changes with every run, so only its
 /// creation counts here, and [`SeenRevisions`] detects edits.
 ///
 /// For cancel, pause and resume, a task may have started meanwhile, because cancelled tasks free
 /// slots for the next ones. It is still included if `is_known` says that edits would be detected.
 fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> bool {
-    let schedule = task.every.is_some() || task.cron_expr.is_some();
     let by_itself = match act {
         Act::Cancel | Act::Pause | Act::Resume => is_known,
         Act::Unspecified | Act::Retry | Act::Delete => false,
     };
-    task.created_at > as_of || !schedule && !by_itself && task.updated_at > as_of
+    task.created_at > as_of || !is_schedule(task) && !by_itself && task.updated_at > as_of
 }
 
 /// Whether the action would have no effect on a task that a filter has matched.
@@ -347,72 +367,12 @@ fn is_no_op(act: Act, task: &v1::Task) -> bool {
     match act {
         Act::Pause => task.paused.is_some(),
         Act::Resume => {
-            let is_schedule = task.every.is_some() || task.cron_expr.is_some();
-            task.paused.is_none() && !(is_schedule && task.status() == TaskStatus::Cancelled)
+            task.paused.is_none() && !(is_schedule(task) && task.status() == TaskStatus::Cancelled)
         }
         // A workflow step is retried with its workflow.
         Act::Retry => steps::parse_id(&task.id).is_some(),
         Act::Unspecified | Act::Cancel | Act::Delete => false,
     }
-}
-
-/// Parses the request's selection. An empty one is refused, because it would match every task.
-fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, ApiError> {
-    let mut filter = request.filter.take().unwrap_or_default();
-    let ids = std::mem::take(&mut request.ids);
-    let bare = v1::ListTasksRequest {
-        order_by: String::new(),
-        page_size: None,
-        page_token: String::new(),
-        stale: false,
-        view: 0,
-        ..filter.clone()
-    };
-    if bare != filter {
-        let hint = "omit order_by, page_size, page_token, stale and view";
-        return Err(ApiError::invalid(
-            "filter",
-            "a bulk action does not support list options",
-            hint,
-        ));
-    }
-    let given = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
-    match given {
-        [false, false, false] => {
-            let hint = "add a filter such as a status or a queue, or set `all`";
-            return Err(ApiError::invalid("filter", "is empty and would match every task", hint));
-        }
-        [true, false, false] if ids.len() > limits::BATCH_TASKS_MAX => {
-            let detail = format!("too many ids ({})", ids.len());
-            let hint = format!("send at most {}", limits::BATCH_TASKS_MAX);
-            return Err(ApiError::invalid("ids", detail, hint));
-        }
-        [true, false, false] => return Ok(Selection::Ids(ids)),
-        [false, true, false] | [false, false, true] => {}
-        [true, _, _] | [_, true, true] => {
-            let detail = "`filter`, `ids` and `all` cannot be combined";
-            return Err(ApiError::invalid("filter", detail, "set exactly one of them"));
-        }
-    }
-    let schedules = filter.recurring || filter.failing;
-    if filter.status.is_empty() {
-        // A schedule keeps running after a failure, so it never has the status `failed`.
-        filter.failing |= schedules && request.act() == Act::Retry;
-        filter.status = match request.act() {
-            Act::Unspecified => return Err(missing_action()),
-            Act::Cancel | Act::Pause | Act::Resume => {
-                vec![TaskStatus::Pending.into(), TaskStatus::Running.into()]
-            }
-            Act::Retry if !schedules => vec![TaskStatus::Failed.into()],
-            Act::Retry | Act::Delete => Vec::new(),
-        };
-    }
-    // Schedules cannot be sorted by creation time.
-    filter.order_by = if schedules { "" } else { "created_at" }.to_owned();
-    // The request's first read has waited for the leader, which suffices for all pages.
-    filter.stale = true;
-    filter.view = v1::View::Brief.into();
-    Ok(Selection::Matching { filter: Box::new(filter), level: false })
 }
 
 /// Whether the error means that a task to be deleted is already gone.

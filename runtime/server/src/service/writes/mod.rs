@@ -8,6 +8,7 @@ mod late_cancel;
 pub(super) mod order;
 mod resend;
 mod seen;
+mod selection;
 mod single;
 mod steps;
 pub(super) mod submit;

@@ -12,6 +12,9 @@ use dtask_proto::v1;
 /// The first character of the encoding: the dry run saw all tasks, or it stopped early.
 const ALL: char = '=';
 const MORE: char = '+';
+/// Precedes that character after a dry run with `one_off`. Nodes of version 0.2.0 would ignore the
+/// filter and change schedules too, but they refuse a value with this prefix.
+pub(super) const ONE_OFF: char = 'o';
 
 /// The revisions of edited tasks, by incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,7 @@ impl SeenRevisions {
     }
 
     fn parse(text: &str) -> Option<Self> {
+        let text = text.strip_prefix(ONE_OFF).unwrap_or(text);
         let all = text.starts_with(ALL);
         let named = text.strip_prefix([ALL, MORE])?.split(',').filter(|pair| !pair.is_empty());
         let pair = |pair: &str| {

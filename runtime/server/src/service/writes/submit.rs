@@ -66,7 +66,7 @@ impl Api {
                 let _reserved = reserved.map_err(|error| self.count_refusal(error))?;
                 Box::pin(self.take_turn()).await;
             }
-            spec::take_task(&mut draft).map_err(|error| self.count_refusal(error))?
+            self.take_allowed_task(&mut draft).map_err(|error| self.count_refusal(error))?
         };
         let results = match self.claim(&key, content).await {
             Ok(before) => self.accept(vec![task], retry || before, None).await,
@@ -174,6 +174,14 @@ impl Api {
         Ok(v1::SubmitTasksResponse { results: results.collect() })
     }
 
+    /// Validates a task, and checks it against the caller's access token, because the refusal of
+    /// `apply` would not name the missing permission.
+    fn take_allowed_task(&self, draft: &mut v1::TaskSpec) -> Result<(NewTask, String), ApiError> {
+        let (task, id) = spec::take_task(draft)?;
+        self.context.check_new_task(&task)?;
+        Ok((task, id))
+    }
+
     /// Validates a batch. Returns the valid tasks, and each task's id or error.
     async fn validate_batch(
         &self,
@@ -199,7 +207,7 @@ impl Api {
             if is_expensive(draft) {
                 self.take_turn().await;
             }
-            match spec::take_task(draft) {
+            match self.take_allowed_task(draft) {
                 Ok((task, id)) => {
                     bytes += task.payload.len();
                     tasks.push(task);

@@ -102,7 +102,7 @@ class GetStatusResponse(_message.Message):
     def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., wait: _Optional[_Union[_types_pb2.Wait, _Mapping]] = ..., last_run: _Optional[_Union[_types_pb2.Run, _Mapping]] = ..., revision: _Optional[int] = ..., next_run_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., paused: _Optional[_Union[_types_pb2.Pause, _Mapping]] = ...) -> None: ...
 
 class ListTasksRequest(_message.Message):
-    __slots__ = ("status", "type", "queue", "name", "created_after", "created_before", "order_by", "page_size", "page_token", "stale", "view", "recurring", "failing", "owner", "tag", "prefix")
+    __slots__ = ("status", "type", "queue", "name", "created_after", "created_before", "order_by", "page_size", "page_token", "stale", "view", "recurring", "failing", "owner", "tag", "prefix", "one_off")
     STATUS_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class ListTasksRequest(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
+    ONE_OFF_FIELD_NUMBER: _ClassVar[int]
     status: _containers.RepeatedScalarFieldContainer[_types_pb2.TaskStatus]
     type: str
     queue: str
@@ -135,7 +136,8 @@ class ListTasksRequest(_message.Message):
     owner: str
     tag: _containers.RepeatedScalarFieldContainer[str]
     prefix: str
-    def __init__(self, status: _Optional[_Iterable[_Union[_types_pb2.TaskStatus, str]]] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., name: _Optional[str] = ..., created_after: _Optional[int] = ..., created_before: _Optional[int] = ..., order_by: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., view: _Optional[_Union[_types_pb2.View, str]] = ..., recurring: _Optional[bool] = ..., failing: _Optional[bool] = ..., owner: _Optional[str] = ..., tag: _Optional[_Iterable[str]] = ..., prefix: _Optional[str] = ...) -> None: ...
+    one_off: bool
+    def __init__(self, status: _Optional[_Iterable[_Union[_types_pb2.TaskStatus, str]]] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., name: _Optional[str] = ..., created_after: _Optional[int] = ..., created_before: _Optional[int] = ..., order_by: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., view: _Optional[_Union[_types_pb2.View, str]] = ..., recurring: _Optional[bool] = ..., failing: _Optional[bool] = ..., owner: _Optional[str] = ..., tag: _Optional[_Iterable[str]] = ..., prefix: _Optional[str] = ..., one_off: _Optional[bool] = ...) -> None: ...
 
 class ListTasksResponse(_message.Message):
     __slots__ = ("tasks", "next_page_token", "partial")
@@ -287,7 +289,7 @@ class ActOnTasksRequest(_message.Message):
     def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
 
 class ActOnTasksResponse(_message.Message):
-    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen")
+    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "schedules_with_max_runs", "kept_schedules", "kept_steps")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     CAPPED_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -299,6 +301,11 @@ class ActOnTasksResponse(_message.Message):
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_FIELD_NUMBER: _ClassVar[int]
     SEEN_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_COUNT_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULES_WITH_MAX_RUNS_FIELD_NUMBER: _ClassVar[int]
+    KEPT_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    KEPT_STEPS_FIELD_NUMBER: _ClassVar[int]
     count: int
     capped: bool
     first: _containers.RepeatedScalarFieldContainer[str]
@@ -310,7 +317,12 @@ class ActOnTasksResponse(_message.Message):
     next_page_token: str
     partial: bool
     seen: str
-    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ...) -> None: ...
+    schedule_count: int
+    schedules: _containers.RepeatedScalarFieldContainer[str]
+    schedules_with_max_runs: _containers.RepeatedScalarFieldContainer[str]
+    kept_schedules: int
+    kept_steps: int
+    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., schedules_with_max_runs: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ...) -> None: ...
 
 class RefusedTask(_message.Message):
     __slots__ = ("id", "error")

@@ -1,0 +1,153 @@
+//! Which tasks a bulk action selects, and how it accounts for the schedules among them.
+
+use dtask_client::api::ApiError;
+use dtask_core::api::{Reply, Request};
+use dtask_core::limits;
+use dtask_core::spec::steps;
+use dtask_proto::v1::{self, Act, TaskStatus};
+
+use crate::convert::spec::check_one_off;
+use crate::convert::views::is_schedule;
+use crate::service::{Api, unexpected_reply};
+
+/// The most schedules that a response names. The CLI processes as many tasks in each request, so it
+/// can name all that it changed.
+const SCHEDULES_NAMED_MAX: usize = 1_000;
+
+pub(super) enum Selection {
+    Ids(Vec<String>),
+    Matching {
+        filter: Box<v1::ListTasksRequest>,
+        /// The history database had every change when the request began.
+        level: bool,
+    },
+}
+
+impl Api {
+    /// Whether `one_off` excludes a task, which is then counted. The filter is applied here and not
+    /// in the list, so that the response can say what was kept.
+    pub(super) async fn keep_if_scheduled(
+        &self,
+        task: &v1::Task,
+        response: &mut v1::ActOnTasksResponse,
+    ) -> Result<bool, ApiError> {
+        if is_schedule(task) {
+            response.kept_schedules += 1;
+            return Ok(true);
+        }
+        let workflow = steps::parse_id(&task.id).filter(|_| task.finished_at.is_none());
+        let Some((id, _)) = workflow else { return Ok(false) };
+        // This skips the scope check, because the caller may see a step without its workflow.
+        let is_kept = match self.node.request(Request::Task { id: id.into(), stale: true }).await? {
+            Reply::Task(workflow) => workflow.recurrence.is_some(),
+            Reply::NotLive { .. } => false,
+            Reply::Rejected(why) => return Err(crate::convert::rejected(why)),
+            reply => return Err(unexpected_reply(&reply)),
+        };
+        response.kept_steps += u32::from(is_kept);
+        Ok(is_kept)
+    }
+}
+
+pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
+    request.filter.as_ref().is_some_and(|filter| filter.one_off)
+}
+
+/// Counts and names a selected or changed task, if it is a schedule.
+pub(super) fn count_schedule(task: &v1::Task, response: &mut v1::ActOnTasksResponse) {
+    if !is_schedule(task) {
+        return;
+    }
+    *response.schedule_count.get_or_insert(0) += 1;
+    if response.schedules.len() < SCHEDULES_NAMED_MAX {
+        response.schedules.push(task.id.clone());
+        response.schedules_with_max_runs.extend(task.max_runs.map(|_| task.id.clone()));
+    }
+}
+
+/// Adds the schedules of another pass over the same selection. The count is a lower bound if either
+/// pass has more than it names.
+pub(super) fn merge_schedules(
+    response: &mut v1::ActOnTasksResponse,
+    other: v1::ActOnTasksResponse,
+) {
+    let new = Vec::from_iter(other.schedules.iter().filter(|id| !response.schedules.contains(id)));
+    let named = u32::try_from(response.schedules.len() + new.len()).ok();
+    response.schedule_count = response.schedule_count.max(other.schedule_count).max(named);
+    for id in new.into_iter().take(SCHEDULES_NAMED_MAX - response.schedules.len()) {
+        response.schedules.push(id.clone());
+        if other.schedules_with_max_runs.contains(id) {
+            response.schedules_with_max_runs.push(id.clone());
+        }
+    }
+}
+
+/// Parses the request's selection. An empty one is refused, because it would match every task.
+pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, ApiError> {
+    let mut filter = request.filter.clone().unwrap_or_default();
+    check_one_off(&filter)?;
+    let one_off = std::mem::take(&mut filter.one_off);
+    let ids = std::mem::take(&mut request.ids);
+    let bare = v1::ListTasksRequest {
+        order_by: String::new(),
+        page_size: None,
+        page_token: String::new(),
+        stale: false,
+        view: 0,
+        ..filter.clone()
+    };
+    if bare != filter {
+        let hint = "omit order_by, page_size, page_token, stale and view";
+        return Err(ApiError::invalid(
+            "filter",
+            "a bulk action does not support list options",
+            hint,
+        ));
+    }
+    let given = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
+    match given {
+        [false, false, false] if one_off => {}
+        [false, false, false] => {
+            let hint = "add a filter such as a status or a queue, or set `all`";
+            return Err(ApiError::invalid("filter", "is empty and would match every task", hint));
+        }
+        [true, false, false] if ids.len() > limits::BATCH_TASKS_MAX => {
+            let detail = format!("too many ids ({})", ids.len());
+            let hint = format!("send at most {}", limits::BATCH_TASKS_MAX);
+            return Err(ApiError::invalid("ids", detail, hint));
+        }
+        [true, false, false] => return Ok(Selection::Ids(ids)),
+        [false, true, false] | [false, false, true] => {}
+        [true, _, _] | [_, true, true] => {
+            let detail = "`filter`, `ids` and `all` cannot be combined";
+            return Err(ApiError::invalid("filter", detail, "set exactly one of them"));
+        }
+    }
+    let schedules = filter.recurring || filter.failing;
+    if filter.status.is_empty() {
+        // A schedule keeps running after a failure, so it never has the status `failed`.
+        filter.failing |= schedules && request.act() == Act::Retry;
+        filter.status = match request.act() {
+            Act::Unspecified => return Err(missing_action()),
+            Act::Cancel | Act::Pause | Act::Resume => {
+                vec![TaskStatus::Pending.into(), TaskStatus::Running.into()]
+            }
+            Act::Retry if !schedules => vec![TaskStatus::Failed.into()],
+            Act::Retry | Act::Delete => Vec::new(),
+        };
+    }
+    // Schedules cannot be sorted by creation time.
+    filter.order_by = if schedules { "" } else { "created_at" }.to_owned();
+    // The request's first read has waited for the leader, which suffices for all pages.
+    filter.stale = true;
+    filter.view = v1::View::Brief.into();
+    Ok(Selection::Matching { filter: Box::new(filter), level: false })
+}
+
+pub(super) fn missing_action() -> ApiError {
+    ApiError::invalid(
+        "act",
+        "the action is missing or unknown",
+        "use cancel, retry, delete, pause or resume",
+    )
+}
