@@ -175,7 +175,7 @@ pub enum UnfitReason {
     Clock,
     /// The node's state differs from that of a majority of the voters (P5.3).
     State,
-    /// An fsync takes longer than half the election timeout (P3.9).
+    /// For 3 seconds, fsyncs have taken longer than half the election timeout (P3.9).
     Disk,
     /// The node is being removed from the cluster (P13.2).
     Removed,

@@ -77,6 +77,31 @@ fn voter_with_a_hung_disk_does_not_count_towards_quorum_for_a_removal() {
     assert!(world.seen().iter().any(is_refusal));
 }
 
+/// P3.9: the leader's disk hangs, alone or together with the others.
+#[test]
+fn leadership_leaves_a_hung_disk_after_three_seconds_and_only_for_a_faster_one() {
+    use dtask_core::api::Request;
+    use dtask_core::id::NodeId;
+    use dtask_core::spec::TaskDraft;
+
+    let pass = |world: &mut world::TranscriptHost, millis| {
+        let mut span = std::time::Duration::from_millis(millis);
+        while !span.is_zero() {
+            span -= world.advance(span);
+        }
+        world.leader().expect("a node leads")
+    };
+    for is_shared in [false, true] {
+        let mut world = world::TranscriptHost::new(3, 16 << 20);
+        let leader = pass(&mut world, 10_000);
+        world.hung.extend((1..=3).map(NodeId).filter(|node| is_shared || *node == leader));
+        let task = TaskDraft { id: "a", kind: "a", ..TaskDraft::default() }.check();
+        world.ask(leader, Request::Submit(vec![task.expect("it is valid")]));
+        assert_eq!(pass(&mut world, 2_900), leader);
+        assert_eq!(pass(&mut world, 1_000) == leader, is_shared);
+    }
+}
+
 #[test]
 fn every_accepted_task_finishes_after_random_faults() {
     let seeds = std::env::var("SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(12);

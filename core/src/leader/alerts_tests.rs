@@ -13,7 +13,7 @@ use super::requests::replies::check_level;
 use super::tests::{at, create, leading, schedule_with};
 use crate::api::{Rejection, Reply, Trouble, TroubleKind};
 use crate::id::{RecordRef, Slot, Token};
-use crate::member::{LEVEL_1, LEVEL_2};
+use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
 use crate::spec::AttemptOutcome::{self, Failed, Interrupted, Succeeded};
 use crate::spec::{Conditions, Misfire, NotifyEvent, Overlap, Recurrence, RecurrenceRule};
 use crate::state::snapshot::SnapshotLoader;
@@ -329,15 +329,16 @@ fn new_events_are_refused_at_level_1() {
 #[test]
 fn notification_text_is_escaped_from_level_2_and_the_reason_is_not() {
     let levels = [
-        (LEVEL_1, "", "<!channel> a & b"),
-        (LEVEL_2, r#""log":"","link":null,"#, "&lt;!channel&gt; a &amp; b"),
+        (LEVEL_1, "", r"<!channel> a & b\nsecond line"),
+        (LEVEL_2, r#""log":"","link":null,"#, r"&lt;!channel&gt; a &amp; b\nsecond line"),
+        (LEVEL_3, r#""log":"","link":null,"#, "`&lt;!channel&gt; a &amp; b second line`"),
     ];
     for (level, added, text) in levels {
         let mut rig = LeaderFixture::at_level(level);
         rig.subscribe(&[NotifyEvent::Failure]);
         rig.one_offs(1, Failed);
         let expected = format!(
-            r#""reason":"<!channel> a & b\nsecond line",{added}"text":"t1: run 1 failed: {text}\nsecond line"}}}}"#
+            r#""reason":"<!channel> a & b\nsecond line",{added}"text":"t1: run 1 failed: {text}"}}}}"#
         );
         assert!(rig.notifications()[0].ends_with(&expected), "{:?}", rig.notifications());
     }

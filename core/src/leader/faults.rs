@@ -14,6 +14,7 @@ use super::history::HistorySync;
 use super::origin::Origin;
 use crate::api::{ClusterView, NodeView, is_history_late};
 use crate::id::NodeId;
+use crate::spec::chat;
 use crate::state::{ClusterFault, Command, FaultKind, State};
 use crate::time::{Instant, Timestamp};
 
@@ -107,7 +108,7 @@ fn history_text(active: bool, error: Option<&str>) -> String {
         (true, None) => "the history database is falling behind; run `dtask cluster doctor`".into(),
         (true, Some(error)) => format!(
             "the history database is unavailable ({}); run `dtask cluster doctor`",
-            &error[..error.floor_char_boundary(ERROR_BYTES_MAX)]
+            chat::inline(&error[..error.floor_char_boundary(ERROR_BYTES_MAX)])
         ),
     }
 }

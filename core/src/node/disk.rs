@@ -8,6 +8,10 @@ use crate::time::Instant;
 /// The slowest sync of this and the previous window counts, so a disk stays slow for 5 to 10 s.
 const WINDOW: Duration = Duration::from_secs(5);
 
+/// How long a disk must be slow before its node stops leading. A transfer interrupts every client
+/// and worker, so it costs more than a shorter stall does.
+const SUSTAINED: Duration = Duration::from_secs(3);
+
 /// The durations of this node's recent and pending log syncs.
 #[derive(Debug, Default)]
 pub(super) struct SyncLatency {
@@ -17,6 +21,11 @@ pub(super) struct SyncLatency {
     slowest: Duration,
     previous_slowest: Duration,
     last: [Duration; 3],
+    /// When the latest sync ended.
+    synced_at: Instant,
+    was_slow: bool,
+    /// The time in slow syncs up to `synced_at`, less the time in and after fast ones.
+    slow_time: Duration,
 }
 
 impl SyncLatency {
@@ -24,7 +33,15 @@ impl SyncLatency {
         self.pending.push_back((n, now));
     }
 
-    pub(super) fn on_persisted(&mut self, now: Instant, n: u64) {
+    /// A sync is slow if it took longer than `max`.
+    pub(super) fn on_persisted(&mut self, now: Instant, n: u64, max: Duration) {
+        let (before, sync) = self.current_sync(now);
+        self.was_slow = sync > max;
+        self.slow_time = match self.was_slow {
+            true => (before + sync).min(SUSTAINED),
+            false => before.saturating_sub(sync),
+        };
+        self.synced_at = now;
         self.rotate_window(now);
         self.last = [self.last[1], self.last[2], self.oldest_pending(now)];
         while let Some((_, since)) = self.pending.pop_front_if(|(asked, _)| *asked <= n) {
@@ -32,7 +49,28 @@ impl SyncLatency {
         }
     }
 
-    pub(super) fn oldest_pending(&self, now: Instant) -> Duration {
+    /// The slow time before the pending sync, and its duration so far. The wait behind the previous
+    /// sync does not count, so that one stall is one slow sync.
+    fn current_sync(&self, now: Instant) -> (Duration, Duration) {
+        let start = self.pending.front().map_or(now, |(_, since)| self.synced_at.max(*since));
+        let recovery = if self.was_slow { Duration::ZERO } else { start.since(self.synced_at) };
+        (self.slow_time.saturating_sub(recovery), now.since(start))
+    }
+
+    /// Whether the pending sync is slow, and the disk has been slow for [`SUSTAINED`] with it.
+    pub(super) fn stays_slow(&self, now: Instant, max: Duration) -> bool {
+        let (before, sync) = self.current_sync(now);
+        sync > max && before + sync >= SUSTAINED
+    }
+
+    /// Discards the slow time so far if `is_shared` says that the other disks are no faster.
+    pub(super) fn excuse_if(&mut self, is_shared: impl FnOnce() -> bool) {
+        if !self.slow_time.is_zero() && is_shared() {
+            self.slow_time = Duration::ZERO;
+        }
+    }
+
+    fn oldest_pending(&self, now: Instant) -> Duration {
         self.pending.front().map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }
 
@@ -62,6 +100,8 @@ impl SyncLatency {
 mod tests {
     use super::*;
 
+    const MAX: Duration = Duration::from_millis(250);
+
     fn at(millis: u64) -> Instant {
         Instant::from_micros(millis * 1_000)
     }
@@ -72,7 +112,7 @@ mod tests {
         syncs.on_persist(at(0), 1);
         syncs.on_persist(at(200), 2);
         assert_eq!(syncs.oldest_pending(at(700)), Duration::from_millis(700));
-        syncs.on_persisted(at(800), 1);
+        syncs.on_persisted(at(800), 1, MAX);
         assert_eq!(syncs.oldest_pending(at(900)), Duration::from_millis(700));
         assert_eq!(syncs.slowest(at(900)), Duration::from_millis(800));
     }
@@ -81,9 +121,43 @@ mod tests {
     fn a_slow_sync_is_forgotten_after_ten_seconds_at_most() {
         let mut syncs = SyncLatency::default();
         syncs.on_persist(at(0), 1);
-        syncs.on_persisted(at(800), 1);
+        syncs.on_persisted(at(800), 1, MAX);
         assert_eq!(syncs.slowest(at(4_900)), Duration::from_millis(800));
         assert_eq!(syncs.slowest(at(9_000)), Duration::from_millis(800));
         assert_eq!(syncs.slowest(at(14_100)), Duration::ZERO);
+    }
+
+    /// Runs syncs, each a pause and a duration in milliseconds, and returns the index of the first
+    /// one at whose end the disk has stayed slow.
+    fn first_sustained(is_shared: bool, pattern: &[(u64, u64)]) -> Option<usize> {
+        let (mut syncs, mut now) = (SyncLatency::default(), 0);
+        pattern.iter().cycle().take(100).zip(1..).position(|((pause, duration), n)| {
+            syncs.on_persist(at(now + pause), n);
+            now += pause + duration;
+            let stays_slow = syncs.stays_slow(at(now), MAX);
+            syncs.on_persisted(at(now), n, MAX);
+            syncs.excuse_if(|| is_shared);
+            stays_slow
+        })
+    }
+
+    #[test]
+    fn disk_stays_slow_only_if_slow_syncs_outweigh_fast_ones_by_three_seconds() {
+        assert_eq!(first_sustained(false, &[(0, 300)]), Some(9));
+        assert_eq!(first_sustained(false, &[(60_000, 1_000)]), Some(2));
+        assert_eq!(first_sustained(false, &[(0, 3_000)]), Some(0));
+        assert_eq!(first_sustained(false, &[(0, 1_000), (0, 1), (200, 1)]), Some(9));
+        assert_eq!(first_sustained(false, &[(0, 250)]), None);
+        assert_eq!(first_sustained(false, &[(3_000, 2_900), (0, 1)]), None);
+        assert_eq!(first_sustained(true, &[(60_000, 1_000)]), None);
+    }
+
+    #[test]
+    fn writes_that_wait_behind_a_stall_do_not_extend_it() {
+        let mut syncs = SyncLatency::default();
+        syncs.on_persist(at(0), 1);
+        syncs.on_persist(at(10), 2);
+        syncs.on_persisted(at(2_900), 1, MAX);
+        assert!(!syncs.stays_slow(at(3_100), MAX));
     }
 }

@@ -71,14 +71,16 @@ impl Fitness {
     pub(super) fn assess(&mut self, now: Now, consensus: &mut Consensus, out: &mut Outbox<Effect>) {
         let (mut ahead, voters) = self.vitals.clocks(now);
         self.clock_error = clocks::correction(&mut ahead, voters);
-        let slow = self.syncs.slowest(now.mono) > sync_max(consensus);
+        let sync_max = sync_max(consensus);
+        self.syncs.excuse_if(|| self.vitals.are_all_disks_slow(now, sync_max));
+        let slow = self.syncs.slowest(now.mono) > sync_max;
         let unsettled = !self.vitals.is_settled(now);
         consensus.set_defer_elections(self.clock_error != 0 || slow || unsettled);
         let why = if self.digests.has_diverged() {
             UnfitReason::State
         } else if self.clock_error != 0 {
             UnfitReason::Clock
-        } else if self.syncs.oldest_pending(now.mono) > sync_max(consensus) {
+        } else if self.syncs.stays_slow(now.mono, sync_max) {
             UnfitReason::Disk
         } else {
             return;
@@ -188,7 +190,7 @@ impl Fitness {
         let off = self.vitals.clock_offset(now, peer.id).map(|ahead| ahead - self.clock_error);
         let clock = off.is_some_and(|off| off.abs() <= clocks::TOLERANCE);
         // A peer that has acknowledged entries before this node has synced them has a faster disk.
-        let disk = self.vitals.sync(now, peer.id).is_some_and(|sync| sync <= sync_max(consensus))
+        let disk = self.vitals.has_fast_disk(now, peer.id, sync_max(consensus))
             && peer.match_index > consensus.durable_index();
         let fit = match why {
             UnfitReason::State => true,

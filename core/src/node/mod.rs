@@ -108,7 +108,8 @@ impl Machine for Node {
             Input::Wake => self.consensus.wake(now),
             Input::Flush => self.flush(now, out),
             Input::Persisted { n } => {
-                self.fitness.syncs_mut().on_persisted(now.mono, n);
+                let max = fitness::sync_max(&self.consensus);
+                self.fitness.syncs_mut().on_persisted(now.mono, n, max);
                 self.consensus.persisted(now, n);
             }
             Input::Peer(mut envelope) => {

@@ -201,6 +201,16 @@ impl PeerVitals {
         (now.mono.since(at) <= SAMPLE_TTL).then_some(sync)
     }
 
+    /// Whether a responsive peer reports that none of its recent fsyncs took longer than `max`.
+    pub(super) fn has_fast_disk(&self, now: Now, peer: NodeId, max: Duration) -> bool {
+        self.is_responsive(now, peer) && self.sync(now, peer).is_some_and(|sync| sync <= max)
+    }
+
+    /// Whether no other voter is known to have a disk whose fsyncs take at most `max`.
+    pub(super) fn are_all_disks_slow(&self, now: Now, max: Duration) -> bool {
+        self.voters.iter().all(|voter| self.sync(now, *voter).is_none_or(|sync| sync > max))
+    }
+
     /// The known clock offsets of the other voters, and the total number of voters.
     pub(super) fn clocks(&self, now: Now) -> (Vec<i64>, usize) {
         let known = self.voters.iter().filter_map(|voter| self.clock_offset(now, *voter));

@@ -4,6 +4,7 @@
 //! suggest a fix. Later code relies on these values being valid.
 
 pub mod access;
+pub mod chat;
 pub mod codec;
 pub mod conditions;
 pub mod cron;

@@ -232,12 +232,26 @@ impl core::fmt::Display for JsonString<'_> {
 }
 
 /// Quotes a word for a POSIX shell. Suggested commands contain names that other users chose.
+///
+/// Quotes do not keep a program from reading a word that starts with `-` as an option. Use
+/// [`shell_operand`] or [`shell_option`] for a name that can, such as that of a queue or a type.
 pub fn shell_quote(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
-    match !word.is_empty() && word.chars().all(plain) {
+    // zsh replaces `=name` by the path of a program.
+    match !word.is_empty() && !word.starts_with('=') && word.chars().all(plain) {
         true => word.into(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
     }
+}
+
+/// Quotes the last argument of a command, after `--` if it looks like an option.
+pub fn shell_operand(word: &str) -> String {
+    format!("{}{}", if word.starts_with('-') { "-- " } else { "" }, shell_quote(word))
+}
+
+/// Quotes a long option and its value, joined by `=` if the value looks like an option.
+pub fn shell_option(option: &str, value: &str) -> String {
+    format!("{option}{}{}", if value.starts_with('-') { '=' } else { ' ' }, shell_quote(value))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use clap_complete::Shell;
 use dtask_client::credentials::node::CredentialSource;
 use dtask_client::{ClientConfig, Services};
 use dtask_core::client::ResendPolicy;
-use dtask_core::spec::text::shell_quote;
+use dtask_core::spec::text::shell_operand;
 use dtask_proto::v1;
 use tokio::time::timeout;
 
@@ -117,8 +117,8 @@ pub(super) fn names(line: &str) -> String {
     // Do not wait for a pending DNS lookup.
     runtime.shutdown_background();
     let mut names = known.ok().and_then(Result::ok).unwrap_or_default();
-    // Drop names that the shell would split or interpret.
-    names.retain(|name| name.starts_with(&question.prefix) && shell_quote(name) == *name);
+    // Drop names that the shell would split or interpret, or that look like an option.
+    names.retain(|name| name.starts_with(&question.prefix) && shell_operand(name) == *name);
     Vec::from_iter(names).join("\n")
 }
 

@@ -157,4 +157,23 @@ mod tests {
         assert_eq!(hint("status").as_deref(), Some("did you mean `dtask cluster status`?"));
         assert_eq!([hint("nonsense"), hint("task status")], [None, None]);
     }
+
+    #[test]
+    fn suggested_command_passes_any_name_through_a_shell_and_the_parser() {
+        use dtask_core::spec::text::{shell_operand, shell_option};
+
+        for name in ["mail", "-x", "--help", "--", "-", "-a b", "it's $(id)", "=ls", "~", "*"] {
+            let resume = format!("queue resume {}", shell_operand(name));
+            let errors = format!("errors {}", shell_option("--queue", name));
+            for (line, id) in [(resume, "name"), (errors, "queue")] {
+                let mut shell = std::process::Command::new("/bin/sh");
+                let output = shell.args(["-c", &format!("printf '%s\\n' dtask {line}")]).output();
+                let words = String::from_utf8(output.expect("it runs").stdout).expect("text");
+                let matches = crate::command().try_get_matches_from(words.lines()).expect(&line);
+                let commands = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
+                let value = commands.last().and_then(|it| it.get_one::<String>(id));
+                assert_eq!(value.map(String::as_str), Some(name), "{line}");
+            }
+        }
+    }
 }

@@ -24,6 +24,7 @@ pub mod queued;
 pub mod replies;
 pub mod reports;
 pub mod restore;
+pub mod slow_disk;
 pub mod times;
 pub mod timetable;
 pub mod visibility;

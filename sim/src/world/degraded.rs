@@ -14,6 +14,8 @@ const AFTER_MICROS: u64 = 6_000_000;
 /// L9's time limit: enough to detect the fault, and for several tries to transfer leadership to a
 /// node that has caught up.
 pub const BOUND_MICROS: u64 = 15_000_000;
+/// How long a disk must be slow before it counts as a fault (P3.9).
+const SUSTAINED_MICROS: u64 = 3_000_000;
 /// How far a timestamp may be ahead of true time before a node can know: the 1 s of P6.2, and half
 /// of the longest round trip that counts.
 const STAMP_MICROS: i64 = 1_250_000;
@@ -152,9 +154,10 @@ impl World {
         let Some((who, since)) = odd.injected else { return Ok(false) };
         let kind = odd.kind;
         let led = self.nodes[who].leads_since.map_or(0, |from| self.at - from.max(since));
+        let limit = BOUND_MICROS + if kind == DegradationKind::Disk { SUSTAINED_MICROS } else { 0 };
         hold!(
             "L9",
-            led < BOUND_MICROS || kind == DegradationKind::Split,
+            led < limit || kind == DegradationKind::Split,
             "node {} has led for {} s although its {kind:?} is wrong",
             who + 1,
             led / 1_000_000
@@ -172,7 +175,7 @@ impl World {
                 );
                 self.at - since > BOUND_MICROS
             }
-            DegradationKind::Disk => self.at - since > BOUND_MICROS,
+            DegradationKind::Disk => self.at - since > limit,
             DegradationKind::State => self.l9_divergence_is_detected(who, &odd)?,
             DegradationKind::Split => self.l9_split_cluster_dispatches_nothing()?,
         };

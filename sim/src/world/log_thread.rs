@@ -20,6 +20,7 @@ use super::disk::Disk;
 use super::event::{OperatorAction, ProcessRef, SimEvent};
 use super::trace::Probe;
 use super::{Sabotage, World};
+use crate::check::slow_disk::SyncRecord;
 use crate::check::{Verdict, Violation, hold};
 
 /// The Raft group of every node.
@@ -37,6 +38,9 @@ pub struct LogThread {
     marked: Option<(u64, u64)>,
     /// The extra duration of each sync on a degraded disk.
     pub slow_micros: u64,
+    /// Until this time, each sync takes this long, as on the other nodes.
+    shared_stall: (u64, u64),
+    pub syncs: SyncRecord,
 }
 
 impl LogThread {
@@ -291,6 +295,8 @@ impl World {
         let n = persist.n;
         let numbers = [n, persist.entries.len() as u64, persist.hard_state.term];
         self.note(who as u32 + 1, "persists", numbers);
+        let now = self.nodes[who].clock.mono(self.at);
+        self.nodes[who].log.syncs.on_persist(now, n);
         self.nodes[who].image.written(&persist);
         self.nodes[who].log.waiting.push(persist);
         if self.sabotage == Sabotage::PersistedBeforeSync {
@@ -340,7 +346,16 @@ impl World {
             return;
         }
         let slow = self.rng.disk.chance(disk.slow_per_10k, 10_000);
-        let long = if slow {
+        if slow && self.rng.disk.chance(1, 8) {
+            let until = self.at + self.rng.disk.range(1_000_000, 8_000_000);
+            let stall = (until, self.rng.disk.range(260_000, 1_000_000));
+            self.note(0, "all disks go slow", [until, stall.1, 0]);
+            self.nodes.iter_mut().for_each(|node| node.log.shared_stall = stall);
+        }
+        let (disk, (until, shared)) = (&self.config.disk, self.nodes[who].log.shared_stall);
+        let long = if self.at < until && disk.slow_per_10k > 0 {
+            shared + self.rng.disk.below(50_000)
+        } else if slow {
             log_uniform(&mut self.rng.disk, 50_000, 5_000_000)
         } else {
             disk.sync_micros / 2 + around(&mut self.rng.disk, disk.sync_micros / 2)

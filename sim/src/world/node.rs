@@ -211,6 +211,7 @@ impl World {
         let host = &mut self.nodes[who];
         let Some(driver) = &mut host.driver else { return };
         host.history.checker.on_input(driver.machine(), &input);
+        host.log.syncs.on_input(host.clock.mono(at), &input);
         driver.feed(host.clock.now(at), input);
         if host.turn_at.is_none() {
             let due = at + 1 + turn;

@@ -87,9 +87,15 @@ fn model_is_learned_from_a_cluster_without_its_free_text() -> Result<()> {
     ensure!(tasks["reindex~scan"]["runs"]["median"] == 1 && learned["schedules"] == 2, "{tasks}");
     ensure!(run_json(&cluster, &format!("{week} --model model.yaml"))? == learned);
 
+    // The cluster is seconds old, so the one-off tasks of a week are unknown, also to its model.
+    for source in ["", "--model model.yaml"] {
+        run(&cluster, &format!("forecast --for 1h --fail-on late>1h {source}"), 2)?;
+    }
+    std::thread::sleep(Duration::from_secs(1));
+
     // The step took at least 300 ms, so it takes at least 5 minutes here and blocks the report.
     let gate = "forecast --from 2047-01-01T01:59:00Z --for 4h --trials 1 --slower 1000 \
-                --fail-on report:late>3m -f report.json";
+                --history 1s --fail-on report:late>3m -f report.json";
     for (cron, code) in [("0 5 1 1 *", 0), ("1 2 1 1 *", 1)] {
         fs::write(cluster.folder().join("report.json"), report(cron).to_string())?;
         run(&cluster, gate, code)?;
@@ -97,7 +103,8 @@ fn model_is_learned_from_a_cluster_without_its_free_text() -> Result<()> {
 
     // A namespace shows all workers, but not all of their load.
     for (namespace, code) in [("", 0), ("--namespace shop", 2)] {
-        run(&cluster, &format!("forecast --for 1m --fail-on late>1h {namespace}"), code)?;
+        let gate = format!("forecast --for 1m --history 1s --fail-on late>1h {namespace}");
+        run(&cluster, &gate, code)?;
     }
     run(&cluster, "forecast --for 1m --namespace shop", 0)?;
 

@@ -88,6 +88,12 @@ pub struct Sample {
     pub outcome: Outcome,
 }
 
+impl Sample {
+    /// The attempt of a task without samples.
+    pub const ASSUMED: Self =
+        Self { duration: Duration::from_secs(60), outcome: Outcome::Succeeded };
+}
+
 /// How a handler ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {

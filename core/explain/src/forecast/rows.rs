@@ -13,8 +13,6 @@ use dtask_core::time::Timestamp;
 
 use super::{Model, Outcome, Sample, TaskFigures, arrivals};
 
-/// The attempt of a task without samples.
-const ASSUMED: Sample = Sample { duration: Duration::from_secs(60), outcome: Outcome::Succeeded };
 /// The attempt of a notification, which is one HTTP request.
 const NOTIFY: Sample = Sample { duration: Duration::from_secs(1), outcome: Outcome::Succeeded };
 
@@ -100,7 +98,7 @@ impl<'m> Rows<'m> {
             Some(sample) => core::slice::from_ref(sample),
             None if row.samples.is_empty() => {
                 row.figures.assumed += 1;
-                &[ASSUMED]
+                &[Sample::ASSUMED]
             }
             None => row.samples,
         };

@@ -13,7 +13,7 @@ use dtask_client::Services;
 use dtask_client::api::when::now;
 use dtask_client::credentials::access::AccessFile;
 use dtask_core::client::ResendPolicy;
-use dtask_core::spec::text::parse_duration_ms;
+use dtask_core::spec::text::{parse_duration_ms, shell_operand};
 use dtask_proto::json::names::name;
 use dtask_proto::v1;
 use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, openat, renameat};
@@ -126,7 +126,7 @@ impl TokenCommand {
                         let created = format!(
                             "the token was created but not saved; run `dtask token revoke {}` and \
                              create it again",
-                            request.name
+                            shell_operand(&request.name)
                         );
                         written.map_err(|error| cannot_write(&path, &error).hint(created))?;
                         let path = path.display();

@@ -1,10 +1,11 @@
-//! Reads the files that the CLI is given. Size and nesting are limited before a parser sees the
-//! text, and byte order marks and line endings are normalized in one place.
+//! Reads the files that the CLI is given. Size, nesting and values are limited before a parser
+//! sees the text, and byte order marks and line endings are normalized in one place.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+pub(crate) use super::yaml::{Foreign, MAX_REPEATED};
 use super::{outline, yaml};
 
 /// The size limit of a file, unless its reader has a limit of its own.
@@ -106,15 +107,43 @@ fn line_at(bytes: &[u8], offset: usize) -> usize {
     bytes[..offset].split(|byte| *byte == b'\n').count()
 }
 
-/// Checks in linear time that a YAML or JSON text nests at most [`outline::MAX_DEPTH`] levels.
-pub(crate) fn check_nesting(text: &str) -> Result<(), String> {
+/// Checks in linear time that a YAML or JSON text is within the limits on nesting and values.
+pub(crate) fn check_limits(text: &str) -> Result<(), String> {
     outline::scan(text).map(drop).map_err(|error| error.to_string())
 }
 
+/// Why the file of another program cannot be read.
+#[derive(Debug)]
+pub(crate) enum ForeignError {
+    /// The hint names a likely cause, or is empty.
+    Syntax {
+        detail: String,
+        hint: String,
+    },
+    Limit(String),
+}
+
+impl ForeignError {
+    fn new(text: &str, error: &outline::Error) -> Self {
+        match error.is_syntax {
+            true => Self::Syntax {
+                detail: error.to_string(),
+                hint: yaml::syntax_hint(text, error.line),
+            },
+            false => Self::Limit(error.to_string()),
+        }
+    }
+}
+
 /// Parses every document of a YAML text, with aliases expanded and merge keys resolved. An empty
-/// document is `Null`. Fails if the text is not YAML or exceeds a limit.
-pub(crate) fn yaml_documents(text: &str) -> Result<Vec<serde_norway::Value>, String> {
-    yaml::documents(text).and_then(Iterator::collect).map_err(|error| error.to_string())
+/// document is `Null`.
+pub(crate) fn yaml_documents(text: &str) -> Result<Vec<Foreign>, ForeignError> {
+    yaml::foreign_yaml(text).map_err(|error| ForeignError::new(text, &error))
+}
+
+/// Parses one JSON value, or several in a row.
+pub(crate) fn json_documents(text: &str) -> Result<Vec<Foreign>, ForeignError> {
+    yaml::foreign_json(text).map_err(|error| ForeignError::new(text, &error))
 }
 
 #[cfg(test)]
@@ -166,8 +195,9 @@ mod tests {
     #[test]
     fn deep_nesting_is_refused_before_parsing() {
         let text = format!("a: 1\nb: {}", "[".repeat(100_000));
-        for error in [check_nesting(&text).err(), yaml_documents(&text).err()] {
-            assert!(error.is_some_and(|it| it.contains("line 2") && it.contains("128 levels")));
+        for error in [json_documents(&text).err(), yaml_documents(&text).err()] {
+            let Some(ForeignError::Limit(error)) = error else { panic!("{error:?}") };
+            assert!(error.contains("line 2") && error.contains("128 levels"), "{error}");
         }
     }
 }

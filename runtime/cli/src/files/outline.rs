@@ -8,6 +8,9 @@ use std::fmt;
 /// The nesting limit. It equals the parsers' own limit and leaves a payload more than 100 levels.
 pub(crate) const MAX_DEPTH: usize = 128;
 
+/// The most values in one document. The parsers hold about 200 bytes for each.
+pub(super) const MAX_VALUES: usize = 2_000_000;
+
 #[derive(Debug)]
 pub(super) struct Error {
     /// The line of the problem, counted from 1.
@@ -36,14 +39,15 @@ impl fmt::Display for Error {
 /// The facts about a text that the YAML parser's caller needs.
 #[derive(Debug, Default)]
 pub(super) struct Outline {
-    /// The number of scalars, aliases and collections in the largest document.
+    /// The number of values in all documents.
     pub values: usize,
     /// The first alias that the parser would resolve to the wrong value. The parser numbers anchors
     /// by counting distinct names, so a redefined anchor shares its number with the next anchor.
     pub ambiguous_alias: Option<Error>,
 }
 
-/// Fails if the text nests more than [`MAX_DEPTH`] levels.
+/// Fails as soon as the text nests more than [`MAX_DEPTH`] levels, or a document has more than
+/// [`MAX_VALUES`] values.
 pub(super) fn scan(text: &str) -> Result<Outline, Error> {
     let mut scanner = Scanner { rest: text, line: 1, ..Scanner::default() };
     loop {
@@ -52,6 +56,12 @@ pub(super) fn scan(text: &str) -> Result<Outline, Error> {
         scanner.token(first);
         if scanner.indents.len() + scanner.flow_depth > MAX_DEPTH {
             let detail = format!("lists and mappings are nested more than {MAX_DEPTH} levels deep");
+            return Err(Error::limit(Some(scanner.line), detail));
+        }
+        if scanner.document.values > MAX_VALUES {
+            let detail = format!(
+                "a document has more than {MAX_VALUES} values; split it into several documents or files"
+            );
             return Err(Error::limit(Some(scanner.line), detail));
         }
     }
@@ -75,6 +85,7 @@ struct Scanner<'a> {
 /// The state that starts again with each document.
 #[derive(Default)]
 struct Document<'a> {
+    /// The number of scalars, aliases and collections.
     values: usize,
     /// The parser's number for each anchor name.
     numbers: BTreeMap<&'a str, usize>,
@@ -155,9 +166,14 @@ impl<'a> Scanner<'a> {
         if !is_indicator && !in_flow {
             self.key_column.get_or_insert(column);
         }
-        if !is_indicator || first == '-' {
+        // JSON documents follow each other without a marker.
+        if matches!(first, '[' | '{') && !in_flow && self.indents.is_empty() {
+            self.document.values = 0;
+        }
+        // A list item and an explicit key are values even if they are empty.
+        if !is_indicator || matches!(first, '-' | '?') {
             self.document.values += 1;
-            self.outline.values = self.outline.values.max(self.document.values);
+            self.outline.values += 1;
         }
         self.advance();
         match first {
@@ -297,5 +313,14 @@ mod tests {
             assert!(scan(&format!("{text}z: {brackets}")).is_err(), "{template}");
             assert!(scan(&format!("{text}---\n{brackets}")).is_err(), "{template}");
         }
+    }
+
+    #[test]
+    fn json_and_yaml_have_one_limit_on_the_values_of_a_document() {
+        for (start, item) in [("[", "1,"), ("{\"a\":[", "{},"), ("[", "?,"), ("", "-\n")] {
+            let error = scan(&format!("{start}{}", item.repeat(MAX_VALUES + 1))).expect_err(item);
+            assert!(error.detail.contains("more than 2000000 values"), "{error}");
+        }
+        assert!(scan(&"[1]\n".repeat(MAX_VALUES / 2 + 1)).is_ok());
     }
 }

@@ -179,27 +179,8 @@ fn malformed(source: &SourceFile, error: outline::Error) -> TaskFileError {
         location: line
             .map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
         detail: if is_syntax { format!("invalid YAML: {detail}") } else { detail },
-        hint: if is_syntax { syntax_hint(&source.text, line.unwrap_or(1)) } else { String::new() },
+        hint: if is_syntax { yaml::syntax_hint(&source.text, line) } else { String::new() },
     }
-}
-
-/// The likely cause of a syntax error. The parser may notice it some lines after it occurs.
-fn syntax_hint(text: &str, line: usize) -> String {
-    let failing = text.lines().nth(line - 1).unwrap_or_default();
-    let value = failing.split_once(": ").map_or("", |(_, value)| value.trim());
-    if value.starts_with(['*', '@', '%', '`']) {
-        return format!("write it in quotes: \"{value}\"");
-    }
-    let cause = |text: &str| match text.trim_start_matches(' ') {
-        text if text.starts_with('\t') => Some("is indented with a tab; use spaces"),
-        text if text.starts_with("```") => Some("is a Markdown code fence; remove it"),
-        text if text.starts_with("//") => Some("is a // comment; YAML uses # and JSON has none"),
-        text if text.contains('\u{a0}') => Some("has a no-break space; use an ordinary space"),
-        _ => None,
-    };
-    let nearby = text.lines().zip(1..=line).skip(line.saturating_sub(5));
-    let hints = nearby.filter_map(|(text, line)| Some(format!("line {line} {}", cause(text)?)));
-    hints.last().unwrap_or_default()
 }
 
 fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, ApiError> {

@@ -43,6 +43,8 @@ struct ModelFile {
     durations: BTreeMap<String, Value>,
     #[serde(default, deserialize_with = "model::present")]
     repeat: Option<Value>,
+    #[serde(default, deserialize_with = "model::present")]
+    observed: Option<Value>,
     #[serde(default)]
     one_offs: Vec<OneOffs>,
 }
@@ -90,6 +92,9 @@ pub(super) fn read(source: &SourceFile) -> Result<Model, Failure> {
     }
     let repeat = file.repeat.map(|value| super::span("repeat", &word(&value))).transpose();
     model.repeat = repeat.map_err(|error| document.error(&[], api(error)))?;
+    let observed = file.observed.map(|value| parse_duration_ms("observed", &word(&value)));
+    let observed = observed.transpose().map_err(|error| document.error(&[], api(error)))?;
+    model.observed = observed.map(Duration::from_millis);
     for (index, group) in file.one_offs.into_iter().enumerate() {
         let place = index.to_string();
         let spec = template(&document, group.task);
@@ -211,8 +216,10 @@ pub(super) fn text(model: &Model) -> Result<String, ApiError> {
         let samples: Vec<_> = samples.iter().map(sample_text).collect();
         let _ = writeln!(text, "  {}: [{}]", json!(name), samples.join(", "));
     }
-    if let Some(repeat) = model.repeat {
-        let _ = writeln!(text, "repeat: {}", format_duration_ms(repeat.as_millis() as u64));
+    for (name, span) in [("repeat", model.repeat), ("observed", model.observed)] {
+        if let Some(span) = span {
+            let _ = writeln!(text, "{name}: {}", format_duration_ms(span.as_millis() as u64));
+        }
     }
     let mut groups: BTreeMap<usize, String> = BTreeMap::new();
     for Arrival { at, template, key, attempts } in &model.arrivals {

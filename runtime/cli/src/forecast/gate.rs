@@ -1,5 +1,6 @@
 //! `dtask forecast --fail-on`: limits for the median trial, which decide the exit status.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use dtask_core::spec::text::{format_duration_ms, parse_duration_ms};
@@ -115,13 +116,20 @@ pub(super) fn overtime(rules: &[Rule]) -> Duration {
     Duration::from_millis(limits.max().unwrap_or(0)) + Duration::from_hours(hours)
 }
 
-/// The tasks with a `failed` limit whose runs were still running when the simulation ended.
+/// The most specific limit on a metric of a row.
+fn limit_of(rules: &[Rule], metric: Metric, row: &str) -> Option<u64> {
+    let rules = rules.iter().filter(|rule| rule.metric == metric);
+    let rules = rules.filter_map(|rule| Some((rule.precision(row)?, Reverse(rule.max))));
+    rules.max().map(|(_, max)| max.0)
+}
+
+/// The tasks that would exceed their `failed` limit if the runs that outlast the simulation failed.
 pub(super) fn undecided(rules: &[Rule], forecast: &Summary) -> Vec<String> {
-    let is_limited = |row: &str| {
-        rules.iter().any(|rule| rule.metric == Metric::Failed && rule.precision(row).is_some())
-    };
-    let rows =
-        forecast.tasks.iter().filter(|(row, it)| it.unfinished.median > 0 && is_limited(row));
+    let rows = forecast.tasks.iter().filter(|(row, it)| {
+        let at_worst = it.failed.median + it.unfinished.median;
+        it.unfinished.median > 0
+            && limit_of(rules, Metric::Failed, row).is_some_and(|limit| at_worst > limit)
+    });
     rows.map(|(row, _)| row.clone()).collect()
 }
 
@@ -147,11 +155,7 @@ pub(super) fn check(
     for (_, metric) in METRICS {
         let before = baseline.map(|it| metric.values(it));
         for (row, value) in metric.values(forecast) {
-            let rules = rules.iter().filter(|rule| rule.metric == metric);
-            let rules =
-                rules.filter_map(|rule| Some((rule.precision(row)?, std::cmp::Reverse(rule.max))));
-            let Some((_, std::cmp::Reverse(limit))) = rules.max().filter(|(_, max)| value > max.0)
-            else {
+            let Some(limit) = limit_of(rules, metric, row).filter(|limit| value > *limit) else {
                 continue;
             };
             let baseline = before.as_ref().map(|before| {

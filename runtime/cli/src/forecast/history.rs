@@ -42,6 +42,8 @@ pub(super) struct History {
     /// The number of runs that are waiting or running now.
     pub backlog: u64,
     pub partial: bool,
+    /// The `retain` values of the one-off tasks.
+    retentions: BTreeSet<Option<i64>>,
     rows: usize,
     names: BTreeSet<Rc<str>>,
 }
@@ -119,6 +121,37 @@ impl History {
         Ok(history)
     }
 
+    /// How far back the history of one-off tasks reaches, if it does not reach `since`: the cluster
+    /// or its database is younger, or a retention has deleted some of them. The result is rounded
+    /// down to one unit, so that it is a valid `--history`.
+    pub(super) async fn observed(
+        &self,
+        client: &Client,
+        (since, now): (Timestamp, Timestamp),
+        default_retain: Option<i64>,
+    ) -> Result<Option<Duration>, Failure> {
+        let older = v1::ListExecutionsRequest {
+            to: Some(since.as_micros()),
+            page_size: Some(1),
+            order_by: "id desc".to_owned(),
+            view: v1::View::Brief.into(),
+            ..Default::default()
+        };
+        let send = async |mut to: Services| to.tasks.list_executions(older.clone()).await;
+        let start = match client.call(Read, send).await?.executions.is_empty() {
+            true => self.attempts.values().flat_map(BTreeMap::values).map(|it| it.opened).min(),
+            false => Some(since),
+        };
+        let retentions = self.retentions.iter().filter_map(|own| own.or(default_retain));
+        let retentions = retentions.chain(default_retain.filter(|_| self.one_offs.is_empty()));
+        // A negative retention means forever.
+        let retentions = retentions.filter_map(|it| it.try_into().ok().map(Duration::from_millis));
+        let observed = retentions.fold(now.since(start.unwrap_or(now)), Duration::min);
+        let seconds = observed.as_secs();
+        let unit = [86_400, 3_600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1);
+        Ok((observed < now.since(since)).then(|| Duration::from_secs(seconds / unit * unit)))
+    }
+
     async fn read_capacity(&mut self, client: &Client) -> Result<(), Failure> {
         let send =
             async |mut to: Services| to.workers.list_workers(v1::ListWorkersRequest {}).await;
@@ -164,6 +197,7 @@ impl History {
         if task.every.is_some() || task.cron_expr.is_some() || task.id.contains('~') {
             return Ok(());
         }
+        self.retentions.insert(task.retain);
         let (key, owner, after_task, on_upstream_failure, overlap) = Default::default();
         let spec = v1::TaskSpec {
             id: model::group_name(&task.r#type),

@@ -10,6 +10,7 @@ mod history;
 mod learn;
 mod model;
 mod progress;
+mod size;
 mod summary;
 mod table;
 #[cfg(test)]
@@ -26,7 +27,7 @@ use dtask_client::api::when::parse_query_time;
 use dtask_core::client::ResendPolicy::Read;
 use dtask_core::spec::FieldError;
 use dtask_core::spec::draft::check_time;
-use dtask_core::spec::text::{format_duration_ms, parse_duration_ms};
+use dtask_core::spec::text::{format_duration_ms, parse_duration_ms, shell_option};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_server::convert::edit::spec_of;
@@ -113,13 +114,26 @@ impl ForecastArgs {
         }
         let report = self.report(client).await?;
         let printed = out.show(&report, Report::text);
+        self.verdict(report).and(printed)
+    }
+
+    /// Fails if a limit is exceeded, or if the limits are only met by a guess.
+    fn verdict(&self, report: Report) -> Result<(), Failure> {
         let failed = report.violations.iter().filter(|violation| violation.fails);
         let failed: Vec<_> = failed.map(gate::Violation::label).collect();
-        if failed.is_empty() {
-            return printed;
-        }
-        let message = format!("the forecast exceeds its limits: {}", list(&failed));
-        Err(Failure::new(code::TASK_FAILED, message))
+        let mut doubts = report.doubts.into_iter();
+        let verdict = match failed.is_empty() {
+            true if self.fail_on.is_empty() => None,
+            true => doubts
+                .next()
+                .map(|it| Failure { message: format!("--fail-on: {}", it.message), ..it }),
+            false => {
+                let message = format!("the forecast exceeds its limits: {}", list(&failed));
+                Some(Failure::new(code::TASK_FAILED, message))
+            }
+        };
+        doubts.for_each(|it| out::note(&format!("warning: {}\nhint: {}", it.message, it.hint)));
+        verdict.map_or(Ok(()), Err)
     }
 
     /// The plan for `--from`, or else for `default_from` without its fraction of a second.
@@ -138,7 +152,9 @@ impl ForecastArgs {
         let wanted = self.what_ifs.read_files()?;
         let mut model = self.read_model(client).await?;
         if let Some(path) = &self.save_model {
-            save(path, &file::text(&model)?, files::MAX_BYTES)?;
+            let text = file::text(&model)?;
+            check_readable(path, &text)?;
+            save(path, &text)?;
         }
         if model.partial && !self.fail_on.is_empty() {
             let why =
@@ -170,21 +186,27 @@ impl ForecastArgs {
         let mut changed = model.to_engine()?;
         changed.slowdown_permille = self.what_ifs.slower;
         let trials = usize::from(self.trials);
+        if plan.backup.is_some() {
+            // The engine's model lacks the schedules that the backup already has.
+            let mut whole = model.clone();
+            whole.tasks.iter_mut().for_each(|task| task.in_backup = false);
+            let tasks = whole.to_engine()?.tasks;
+            let sides = 1 + usize::from(baseline.is_some());
+            plan.check_size(
+                &dtask_explain::forecast::Model { tasks, ..changed.clone() },
+                sides * trials,
+            )?;
+        }
         let before = baseline.as_ref().map_or((&changed, 0), |baseline| (baseline, trials));
         let [after, before] = plan.run([(&changed, trials), before])?;
         let (forecast, baseline) = (Summary::of(&after), baseline.map(|_| Summary::of(&before)));
         self.check_durations(&forecast)?;
-        let undecided = gate::undecided(&self.fail_on, &forecast);
-        if !undecided.is_empty() {
-            out::note(&format!(
-                "warning: runs of {} outlast the simulation, so they do not count as failed",
-                list(&undecided)
-            ));
-        }
         let period = plan.from..plan.from + plan.span;
-        let has_arrivals = forecast.tasks.keys().any(|row| row.starts_with('*'));
-        if !has_arrivals && !model.arrivals.is_empty() && model.repeat.is_none() {
-            out::note("warning: no one-off task arrives in the period; set `repeat` in the model");
+        let violations = gate::check(&self.fail_on, &forecast, baseline.as_ref())?;
+        // A guess in the baseline matters only if it excuses a violation.
+        if let Some(baseline) = baseline.as_ref().filter(|_| violations.iter().any(|it| !it.fails))
+        {
+            self.check_durations(baseline)?;
         }
         let report = Report {
             from: period.start.to_string(),
@@ -194,12 +216,13 @@ impl ForecastArgs {
             schedules: model.tasks.iter().filter(|task| model::is_schedule(&task.spec)).count(),
             changes,
             clock_changes: clock::changes(&model, &period),
-            violations: gate::check(&self.fail_on, &forecast, baseline.as_ref())?,
+            violations,
+            doubts: self.doubts(&model, &forecast),
             forecast,
             baseline,
         };
         if let Some(path) = &self.svg {
-            save(path, &chart::svg(&report, &period), usize::MAX)?;
+            save(path, &chart::svg(&report, &period))?;
         }
         Ok(report)
     }
@@ -212,7 +235,7 @@ impl ForecastArgs {
         };
         let (now, repeat) = (crate::now(), span("--history", &self.history)?);
         let since = now.plus_micros(-(repeat.as_micros() as i64));
-        self.check_view(client).await?;
+        let default_retain = self.check_view(client).await?;
         let history = History::read(client, since, now).await?;
         let delayed = history.one_offs.values().filter(|it| it.due > now && it.finished.is_none());
         let omitted = history.backlog + delayed.count() as u64;
@@ -224,8 +247,9 @@ impl ForecastArgs {
             ));
         }
         let model = history.model(now, since..now, None);
+        let observed = history.observed(client, (since, now), default_retain).await?;
         let oldest = model.arrivals.iter().map(|arrival| now.since(arrival.at)).max();
-        if let Some(oldest) = oldest.filter(|oldest| *oldest < repeat / 2) {
+        if let Some(oldest) = oldest.filter(|oldest| *oldest < repeat / 2 && observed.is_none()) {
             out::note(&format!(
                 "note: the one-off tasks of the last {} repeat only every {}; shorten --history to \
                  repeat them more often",
@@ -233,11 +257,12 @@ impl ForecastArgs {
                 self.history
             ));
         }
-        Ok(Model { repeat: Some(repeat), ..model })
+        Ok(Model { repeat: Some(repeat), observed, ..model })
     }
 
     /// Warns if the cluster is paused, or if the client sees only a part of the load on the workers.
-    async fn check_view(&self, client: &Client) -> Result<(), Failure> {
+    /// Returns the cluster's default retention.
+    async fn check_view(&self, client: &Client) -> Result<Option<i64>, Failure> {
         let send = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
         if client.call(Read, send).await?.paused.is_some() {
             out::note("note: the cluster is paused, and the forecast resumes it");
@@ -245,12 +270,14 @@ impl ForecastArgs {
         // Only a token that is not limited to queues or types may read the settings.
         let send =
             async |mut to: Services| to.cluster.get_settings(v1::GetSettingsRequest {}).await;
-        let is_limited = self.namespace.as_ref().is_some_and(|name| !name.is_empty())
-            || match client.call(Read, send).await {
-                Ok(_) => false,
-                Err(failure) if failure.code == code::REFUSED => true,
-                Err(failure) => return Err(failure),
-            };
+        let settings = match self.namespace.as_ref().is_some_and(|name| !name.is_empty()) {
+            true => None,
+            false => match client.call(Read, send).await {
+                Err(failure) if failure.code == code::REFUSED => None,
+                settings => Some(settings?),
+            },
+        };
+        let is_limited = settings.is_none();
         let why = "with a namespace or a limited access token, the model has only a part of the \
                    tasks that use its workers";
         if is_limited && !self.fail_on.is_empty() {
@@ -260,7 +287,44 @@ impl ForecastArgs {
         } else if is_limited {
             out::note(&format!("warning: {why}"));
         }
-        Ok(())
+        Ok(settings.and_then(|settings| settings.retain))
+    }
+
+    /// Lists the load and the outcomes that the forecast does not know.
+    fn doubts(&self, model: &Model, forecast: &Summary) -> Vec<Failure> {
+        let mut doubts = Vec::new();
+        let text = |span: Duration| format_duration_ms(span.as_millis() as u64);
+        let short = model.observed.zip(model.repeat).filter(|(observed, all)| observed < all);
+        if let Some((observed, repeat)) = short {
+            let (seen, repeat) = (text(observed), text(repeat));
+            let why = format!(
+                "the history of one-off tasks covers only {seen} of the {repeat} that repeat"
+            );
+            let hint = match self.model {
+                _ if observed.is_zero() => "learn the model again when more tasks have run".into(),
+                Some(_) => format!("if that time is typical, set `repeat: {seen}` in the model"),
+                None => format!("if that time is typical, pass --history {seen}"),
+            };
+            match model.arrivals.is_empty() {
+                true => out::note(&format!("note: {why}, and has none, so none are simulated")),
+                false => doubts.push(Failure::usage(why).hint(hint)),
+            }
+        } else if !model.arrivals.is_empty()
+            && !forecast.tasks.iter().any(|(row, it)| row.starts_with('*') && it.runs.worst > 0)
+        {
+            let why = "none of the model's one-off tasks arrives in the period";
+            match model.repeat {
+                Some(_) => out::note(&format!("note: {why}")),
+                None => doubts.push(Failure::usage(why).hint("set `repeat` in the model")),
+            }
+        }
+        let undecided = gate::undecided(&self.fail_on, forecast);
+        if let Some(first) = undecided.first() {
+            let why = format!("runs of {} outlast the simulation and may fail", list(&undecided));
+            let limit = shell_option("--fail-on", &format!("{first}:failed>N"));
+            doubts.push(Failure::usage(why).hint(format!("allow N failures with {limit}")));
+        }
+        doubts
     }
 
     /// Names the tasks without known durations. A limit cannot be checked with a guess.
@@ -269,7 +333,8 @@ impl ForecastArgs {
         let assumed: Vec<String> = assumed.map(|(name, _)| name.clone()).collect();
         let Some(first) = assumed.first() else { return Ok(()) };
         let unknown = format!("no durations are known for {}", list(&assumed));
-        let hint = format!("pass --duration '{first}=5m', or add them to the model's `durations`");
+        let option = shell_option("--duration", &format!("{first}=5m"));
+        let hint = format!("pass {option}, or add them to the model's `durations`");
         if !self.fail_on.is_empty() {
             return Err(Failure::usage(format!("--fail-on: {unknown}")).hint(hint));
         }
@@ -329,12 +394,19 @@ fn warn_if_partial(partial: bool) {
     }
 }
 
-/// Writes a file, unless it would exceed the size that can be read again.
-fn save(path: &Path, text: &str, max_bytes: usize) -> Result<(), Failure> {
-    if text.len() > max_bytes {
-        let why = format!("{} would exceed {}", path.display(), files::input::size(max_bytes));
-        return Err(Failure::usage(why).hint("shorten --history, for example to 1d"));
-    }
+/// Fails if `--model` would refuse the text because of its size.
+fn check_readable(path: &Path, text: &str) -> Result<(), Failure> {
+    let checked = match text.len() > files::MAX_BYTES {
+        true => Err(format!("it would exceed {}", files::input::size(files::MAX_BYTES))),
+        false => files::input::check_limits(text),
+    };
+    checked.map_err(|why| {
+        Failure::usage(format!("the model is too large for {}: {why}", path.display()))
+            .hint("shorten --history, for example to 1d")
+    })
+}
+
+fn save(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| {
         Failure::new(code::REFUSED, format!("cannot write {}: {error}", path.display()))
     })

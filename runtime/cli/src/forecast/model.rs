@@ -33,6 +33,8 @@ pub(super) struct Model {
     pub arrivals: Vec<Arrival>,
     /// The period at which the arrivals repeat.
     pub repeat: Option<Duration>,
+    /// How far back the history of one-off tasks reached, if that was less than `repeat`.
+    pub observed: Option<Duration>,
     /// Whether the history that the model was learned from was incomplete.
     pub partial: bool,
     /// With a backup: the ids of its tasks that a what-if deletes.

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::clock::ClockChange;
 use super::gate::{Metric, Violation};
 use super::summary::{Figure, QueueSummary, Summary, TaskSummary};
+use crate::failure::Failure;
 use crate::show::out::{counted, table};
 
 /// The most lines of each list. `-o json` has all.
@@ -30,6 +31,9 @@ pub(super) struct Report {
     pub baseline: Option<Summary>,
     pub clock_changes: Vec<ClockChange>,
     pub violations: Vec<Violation>,
+    /// Why the forecast is a guess, so that it cannot pass `--fail-on`.
+    #[serde(skip)]
+    pub doubts: Vec<Failure>,
 }
 
 impl Report {

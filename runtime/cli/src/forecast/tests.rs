@@ -50,11 +50,21 @@ impl Folder {
 
     /// Runs the command with the model. `@` stands for the folder.
     fn try_run(&self, options: &str) -> Result<Report, Failure> {
+        dtask_client::this_thread::run(self.args(options)?.report(None)).expect("a runtime")
+    }
+
+    /// The result of the gate for one day.
+    fn verdict(&self, options: &str) -> Result<(), Failure> {
+        let options = format!("{DAY} {options}");
+        self.args(&options)?.verdict(self.try_run(&options)?)
+    }
+
+    fn args(&self, options: &str) -> Result<ForecastArgs, Failure> {
         let folder = format!("{}/", self.0.path().display());
         let line = format!("forecast --model @model.yaml {options}");
         let words = line.split_whitespace().map(|word| word.replace('@', &folder));
         let line = Line::try_parse_from(words).map_err(|error| crate::usage::failure(&error))?;
-        dtask_client::this_thread::run(line.args.report(None)).expect("a runtime")
+        Ok(line.args)
     }
 
     #[track_caller]
@@ -216,13 +226,75 @@ fn task_without_a_worker_does_not_hide_behind_the_baseline() {
 #[test]
 fn gate_refuses_to_pass_without_evidence() {
     let folder = Folder::with(&MODEL.replace("  report: [10m]\n", ""));
-    folder.assert_refused(&format!("{DAY} --fail-on late>1h"), "--duration 'report=5m'");
+    folder.assert_refused(&format!("{DAY} --fail-on late>1h"), "--duration report=5m");
     assert!(folder.day("").forecast.tasks["report"].assumed_duration);
     let known = format!("{DAY} --duration report=1m");
     folder.assert_refused(&format!("{known} --fail-on reprot:late>1h"), "did you mean `report`?");
     let short = "--from 2027-03-22T00:00:00Z --for 1h --fail-on report:late>1h";
     folder.assert_refused(short, "no task \"report\" has runs in the forecast period");
     Folder::with(&format!("partial: true\n{MODEL}")).assert_refused("--fail-on late>1h", "history");
+}
+
+#[test]
+fn gate_does_not_pass_on_unknown_load_or_outcomes() {
+    let one_off = "one_offs: [{task: {type: resize}, arrivals: [[2027-03-20T09:00:00Z, 1s]]}]";
+    let endless = MODEL.replace("owner: ops", "timeout: 7d").replace("reindex: 1h", "reindex: 6d");
+    for (model, limits, expected) in [
+        (
+            format!("{MODEL}{one_off}\nrepeat: 7d\nobserved: 2h"),
+            "late>1h",
+            "covers only 2h of the 7d",
+        ),
+        (format!("{MODEL}{one_off}"), "late>1h", "none of the model's one-off tasks arrives"),
+        (endless.clone(), "failed>0", "runs of reindex outlast the simulation"),
+    ] {
+        let folder = Folder::with(&model);
+        let failure = folder.verdict(&format!("--fail-on {limits}")).expect_err(expected);
+        assert!(failure.code == code::USAGE && failure.message.contains(expected), "{failure}");
+        assert!(folder.verdict("").is_ok());
+    }
+    assert!(Folder::with(&endless).verdict("--fail-on failed>0,reindex:failed>1").is_ok());
+    let typical = Folder::with(&format!("{MODEL}{one_off}\nrepeat: 2h\nobserved: 2h"));
+    assert!(typical.verdict("--fail-on late>1h").is_ok());
+
+    // Only the baseline has `reindex`, whose assumed minute would excuse the other task.
+    let folder = Folder::with(
+        "workers: [{name: w, slots: 1, types: [x]}]\ndurations: {b: 1m}\nschedules:\n\
+         - {id: reindex, type: x, cron_expr: 0 2 * * *, owner: ops}\n\
+         - {id: b, type: x, cron_expr: 0 2 * * *, jitter: 1h}",
+    );
+    folder.write("none.yaml", "");
+    let prune = format!("{DAY} -f @none.yaml --owner ops --prune --fail-on late>1ms");
+    folder.assert_refused(&prune, "no durations are known for reindex");
+}
+
+#[test]
+fn size_estimate_counts_steps_and_retries_but_no_skipped_work() {
+    let steps = "steps: [{name: a, type: x}, {name: b, type: x, after: [a]}, {name: c, type: x}]";
+    let retries = "type: x, max_retries: 9, backoff: fixed, backoff_base: 1s";
+    for (fields, durations) in [
+        (format!("{steps}, overlap: allow"), "1s"),
+        (format!("{steps}, overlap: allow"), "1s/fatal"),
+        (steps.to_owned(), "299s"),
+        (format!("{retries}, overlap: allow"), "1s/failed"),
+        (format!("{retries}, overlap: allow"), "[1s, 1s/failed]"),
+        (format!("{retries}, overlap: allow, timeout: 1s"), "1m"),
+        (retries.to_owned(), "58s/failed"),
+        ("type: unserved, max_retries: 9, overlap: allow".to_owned(), "1s/failed"),
+    ] {
+        let text = format!(
+            "workers: [{{name: w, slots: 9, types: [x]}}]\ndurations: {{t: {durations}}}\n\
+             schedules: [{{id: t, every: 1m, {fields}}}]"
+        );
+        let model = file::read(&files::SourceFile { name: "model".to_owned(), text });
+        let model = model.and_then(|model| model.to_engine()).expect("a valid model");
+        let (from, span) = (Timestamp::from_seconds(1_800_000_000), Duration::from_hours(3));
+        let plan = Plan { from, span, overtime: Duration::ZERO, backup: None, seed: 0 };
+        let [trials] = plan.run([(&model, 1)]).expect("it is small");
+        let actual = trials[0].runs.max(trials[0].attempts);
+        let exceeds = [actual * 4 / 5, actual * 5 / 4].map(|max| size::exceeds(&plan, &model, max));
+        assert_eq!(exceeds, [true, false], "{fields}, {durations}: {actual}");
+    }
 }
 
 #[test]

@@ -1,18 +1,15 @@
 //! Runs the trials of a forecast on all processor cores, within the limit on simulated runs.
 
-use std::collections::BTreeMap;
-use std::iter::successors;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dtask_core::spec::Schedule;
-use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{self as engine, Event, ForecastError, RUNS_MAX, Start, Trial};
 use dtask_server::serve::backup;
 
 use super::progress::Progress;
+use super::size;
 use crate::failure::Failure;
 
 /// The number of intervals in a series. A week has 336 half hours.
@@ -39,8 +36,8 @@ impl Plan<'_> {
         let jobs: Vec<_> =
             jobs.flat_map(|(at, (_, count))| (0..*count).map(move |n| (at, n))).collect();
         let runs_max = RUNS_MAX / jobs.len().max(1) as u64;
-        if models.iter().any(|(model, count)| *count > 0 && self.runs(model, runs_max) > runs_max) {
-            return Err(too_many_runs());
+        for (model, _) in models.iter().filter(|(_, count)| *count > 0) {
+            self.check_size(model, jobs.len())?;
         }
         let (next, simulated, progress) = (AtomicUsize::new(0), AtomicU64::new(0), Progress::new());
         let total = self.span.as_millis() as u64 * jobs.len() as u64;
@@ -101,30 +98,16 @@ impl Plan<'_> {
         })
     }
 
-    /// A lower bound of the runs in one trial, counted up to just past `max`, so that a forecast
-    /// that is too large is refused before it starts.
-    fn runs(&self, model: &engine::Model, max: u64) -> u64 {
-        let repeats = model.arrivals_repeat.map(|it| self.span.as_micros() / it.as_micros().max(1));
-        let mut runs = model.arrivals.len() as u64 * repeats.unwrap_or(0) as u64;
-        let until = self.from + self.span;
-        // Many schedules have the same rule, and a cron search is slow.
-        let mut counted = BTreeMap::new();
-        for task in model.tasks.iter().filter(|task| !task.paused) {
-            let Schedule::Recurring(recurrence) = &task.task.schedule else { continue };
-            let left = (max + 1).saturating_sub(runs);
-            let left = left.min(recurrence.details.max_runs.map_or(u64::MAX, u64::from));
-            runs += *counted.entry(format!("{recurrence:?}")).or_insert_with(|| {
-                let Ok(rule) = ParsedRule::new(&recurrence.rule) else { return 0 };
-                let times = FireTimes::new(&rule, &recurrence.details);
-                let fires = successors(times.first(self.from), |at| times.next_after(*at, *at));
-                fires.take_while(|at| *at < until).take(left as usize).count() as u64
-            });
+    /// Fails if `trials` trials of this size are expected to exceed the limit.
+    pub(super) fn check_size(&self, model: &engine::Model, trials: usize) -> Result<(), Failure> {
+        match size::exceeds(self, model, RUNS_MAX / trials.max(1) as u64) {
+            true => Err(too_many_runs()),
+            false => Ok(()),
         }
-        runs
     }
 }
 
 fn too_many_runs() -> Failure {
-    let why = format!("the trials would simulate more than {RUNS_MAX} runs in total");
+    let why = format!("the trials would simulate more than {RUNS_MAX} runs or attempts in total");
     Failure::usage(why).hint("lower --trials, or shorten the period with --for")
 }

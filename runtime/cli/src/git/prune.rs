@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
+use dtask_core::spec::text::shell_option;
 use dtask_proto::v1;
 
 use super::row::{ApplyResult, ApplyRow};
@@ -27,8 +28,9 @@ pub(super) fn conflict(current: &v1::Task, owner: &str) -> Option<String> {
     let free = current.owner.is_empty() || current.owner == owner;
     (!free).then(|| match owner {
         "" => format!(
-            "not updated because the task is owned by {0}; pass --owner {0} to update it",
-            current.owner
+            "not updated because the task is owned by {}; pass {} to update it",
+            current.owner,
+            shell_option("--owner", &current.owner)
         ),
         owner => format!("not updated because the task is owned by {}, not {owner}", current.owner),
     })

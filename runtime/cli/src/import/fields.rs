@@ -64,11 +64,16 @@ impl Fields {
     }
 
     pub(super) fn number(&mut self, key: &str) -> Result<Option<u32>, String> {
-        let text = self.scalar(key);
+        let text = match self.take(key) {
+            Value::Null => Some(String::new()),
+            Value::Number(number) => Some(number.to_string()),
+            other => scalar(other),
+        };
         let wrong = || self.wrong_type(key, "a whole number from 0 to 4294967295");
-        match text.map_err(|_| wrong())?.as_str() {
+        match text.ok_or_else(wrong)?.as_str() {
             "" => Ok(None),
-            text => text.parse().map(Some).map_err(|_| wrong()),
+            // Some generators write every number with a fraction.
+            text => text.strip_suffix(".0").unwrap_or(text).parse().map(Some).map_err(|_| wrong()),
         }
     }
 
@@ -142,16 +147,11 @@ pub(super) fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Parses one JSON value, or several in a row as `jq` prints them.
-pub(super) fn json_values(text: &str) -> Result<Vec<Value>, serde_json::Error> {
-    serde_json::Deserializer::from_str(text).into_iter().collect()
-}
-
 /// The message of an API error response as the end of a sentence, or an empty string.
-pub(super) fn api_error(values: &[Value]) -> String {
+pub(super) fn api_error<'a>(values: impl IntoIterator<Item = &'a Value>) -> String {
     let message = |value: &Value| {
         let message = value["error"].as_str().or(value["message"].as_str())?;
         Some(format!(", but the error {:?}", message.chars().take(200).collect::<String>()))
     };
-    values.iter().find_map(message).unwrap_or_default()
+    values.into_iter().find_map(message).unwrap_or_default()
 }

@@ -40,9 +40,14 @@ pub(crate) enum ImportCommand {
     Dkron(FileArgs),
     /// Convert Kubernetes CronJob manifests (YAML or JSON) into a task file
     #[command(
-        after_help = "Examples:\n  kubectl get cronjobs -A -o yaml | dtask import k8s - > schedules/k8s.yaml"
+        after_help = "Examples:\n  kubectl get cronjobs -A -o yaml | dtask import k8s - > schedules/k8s.yaml\n  dtask import k8s cronjobs.yaml --docker"
     )]
-    K8s(FileArgs),
+    K8s {
+        #[command(flatten)]
+        from: FileArgs,
+        #[command(flatten)]
+        containers: k8s::ContainerOptions,
+    },
 }
 
 /// The arguments that all importers take.
@@ -86,10 +91,10 @@ impl ImportCommand {
                 let zone = from.zone()?.unwrap_or_else(local_zone);
                 dkron::import(&from.text()?, &zone, super::now())?
             }
-            Self::K8s(from) => {
+            Self::K8s { from, containers } => {
                 // A controller manager rarely shares the zone of the machine with kubectl.
                 let zone = from.zone()?.unwrap_or_else(|| zone::UTC.to_owned());
-                k8s::import(&from.text()?, &zone)?
+                k8s::import(&from.text()?, &zone, *containers)?
             }
         };
         let Rendered { file, messages } = report.render()?;

@@ -257,8 +257,7 @@ impl Imported {
             panic!("{failure}\n{file}");
         }
         let documents = input::yaml_documents(&file).expect("YAML");
-        let documents = documents.iter().filter(|document| !document.is_null());
-        let tasks = documents.map(|document| serde_json::to_value(document).expect("JSON"));
+        let tasks = documents.into_iter().map(|it| it.value).filter(|value| !value.is_null());
         Self { tasks: tasks.collect(), file, stderr: messages.join("\n") }
     }
 

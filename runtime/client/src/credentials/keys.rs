@@ -9,6 +9,7 @@ use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use dtask_core::spec::text::shell_operand;
 use jiff::tz::TimeZone;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -131,9 +132,10 @@ pub(super) fn check_permissions(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
     if !is_private(file.uid(), file.mode()) {
+        let operand = shell_operand(&path.to_string_lossy());
         return Err(format!(
             "{shown} is accessible to other users, and this key gives full control of the cluster; \
-             run `chmod 600 {shown}`. A file that root owns may also be readable by its group, as \
+             run `chmod 600 {operand}`. A file that root owns may also be readable by its group, as \
              with `defaultMode: 0440` in a Kubernetes Secret volume"
         ));
     }

@@ -38,6 +38,8 @@ impl PgSession {
         Ok(done.rows_affected())
     }
 
+    /// Values arrive as text. Use [`Self::fetch`] for types whose text depends on a server setting,
+    /// such as `bytea`, times and floats.
     pub(crate) async fn rows(&mut self, sql: impl Into<String>) -> Result<Vec<PgRow>> {
         self.inner.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql.into()))).await
     }
@@ -89,12 +91,13 @@ impl PgSession {
 }
 
 /// The settings that limit a transaction. A server that cannot answer in time is unavailable, and
-/// ends the transaction by itself.
+/// ends the transaction by itself. An error must not end the session, whatever the server's default.
 pub(super) fn limits(timeout: Duration) -> String {
     let millis = timeout.as_millis();
     format!(
         "SET LOCAL statement_timeout = {millis}; SET LOCAL lock_timeout = {millis}; \
-         SET LOCAL idle_in_transaction_session_timeout = {millis}; SET LOCAL jit = off"
+         SET LOCAL idle_in_transaction_session_timeout = {millis}; SET LOCAL jit = off; \
+         SET LOCAL exit_on_error = off"
     )
 }
 

@@ -14,7 +14,9 @@ use super::tls::Mode;
 use super::transport::{Address, Transport};
 use super::url::PostgresUrl;
 
-const PROBE: &str = "SELECT pg_backend_pid(), pg_is_in_recovery(), \
+/// A standby refuses every query if `default_transaction_isolation` is `serializable`.
+const PROBE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+                     SELECT pg_backend_pid(), pg_is_in_recovery(), \
                      current_setting('transaction_read_only') = 'on'";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -123,8 +123,8 @@ async fn applied(connection: &mut PgSession, table: &str) -> Result<Option<Vec<(
         Some(false) if table == SQLX_TABLE => return Ok(None),
         Some(_) => {}
     }
-    let rows =
-        connection.rows(format!("SELECT version, checksum FROM {table} WHERE success")).await?;
+    let sql = format!("SELECT version, checksum FROM {table} WHERE success");
+    let rows = connection.fetch(sqlx::query(AssertSqlSafe(sql))).await?;
     rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect::<Result<_>>().map(Some)
 }
 

@@ -94,9 +94,12 @@ impl Pool {
             self.idle().clear();
         }
         let mut connection = self.connector.connect().await?;
-        // Each query is planned for its own values, because the best index depends on them.
+        // Each query is planned for its own values, because the best index depends on them. A
+        // fuzzy search limit would drop rows from a search by tag.
         connection.settings = format!(
-            "SET TRANSACTION READ ONLY; SET LOCAL plan_cache_mode = force_custom_plan; {}",
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY; \
+             SET LOCAL plan_cache_mode = force_custom_plan; \
+             SET LOCAL gin_fuzzy_search_limit = 0; {}",
             limits(QUERY_TIMEOUT)
         );
         with_timeout(QUERY_TIMEOUT, connection.begin()).await?;

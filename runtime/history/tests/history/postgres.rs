@@ -24,6 +24,25 @@ use crate::rows::{attempt, one_shot};
 
 crate::contract_tests!(PostgresDatabase);
 
+/// Settings that change how the server reads SQL, writes values or handles errors. DTask must not
+/// depend on their defaults, so the databases of these tests have other values.
+const UNUSUAL_SETTINGS: [&str; 14] = [
+    "array_nulls = off",
+    "backslash_quote = off",
+    "bytea_output = escape",
+    "client_encoding = LATIN1",
+    "DateStyle = 'SQL, DMY'",
+    "default_transaction_deferrable = on",
+    "default_transaction_isolation = serializable",
+    "exit_on_error = on",
+    "extra_float_digits = -15",
+    "gin_fuzzy_search_limit = 1",
+    "IntervalStyle = sql_standard",
+    "standard_conforming_strings = off",
+    "TimeZone = 'Asia/Kathmandu'",
+    "transform_null_equals = on",
+];
+
 /// A database on the server that all tests of this process share.
 pub(crate) struct PostgresDatabase {
     pub(crate) name: String,
@@ -66,6 +85,8 @@ impl Backend for PostgresDatabase {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("test{}", NEXT.fetch_add(1, Ordering::Relaxed));
         server().create_database(&name).expect("a database");
+        let settings = UNUSUAL_SETTINGS.map(|it| format!("ALTER DATABASE {name} SET {it};"));
+        server().psql("postgres", &settings.concat()).expect("the settings exist");
         Self { name }
     }
 

@@ -21,6 +21,7 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use dtask_client::api::{ApiError, Reason};
+use dtask_core::spec::text::shell_option;
 use tonic::Code;
 
 use super::HttpState;
@@ -118,12 +119,13 @@ fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), ApiError> {
 
 fn foreign_host(host: &str) -> ApiError {
     let name = truncated(host_of(host));
+    let option = shell_option("--http-name", &name);
     refusal(
         Code::PermissionDenied,
         Reason::CrossSite,
         "Host",
         format!("`{name}` is not an allowed host name for this node"),
-        &format!("use an IP address or localhost, or start the node with --http-name {name}"),
+        &format!("use an IP address or localhost, or start the node with {option}"),
     )
 }
 

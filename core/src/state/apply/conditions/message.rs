@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use crate::id::Serial;
 use crate::limits;
-use crate::spec::NotifyEvent;
 use crate::spec::text::JsonString;
+use crate::spec::{NotifyEvent, chat};
 use crate::state::rows::settings::ClusterFault;
 use crate::state::view::RunView;
 use crate::time::Timestamp;
@@ -28,25 +28,30 @@ pub(super) struct MessageContext<'a> {
     pub(super) ui_url: &'a str,
     /// The output of the run's latest attempt.
     pub(super) output: &'a [u8],
+    /// From feature level 3, the id, the reason and the log are never read as Markdown.
+    pub(super) escapes_markdown: bool,
 }
 
 /// A notification about a run. `context` is `None` at feature level 1.
 pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_>>) -> String {
     let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
+    let escapes_markdown = context.as_ref().is_some_and(|it| it.escapes_markdown);
+    let [name, cause] = [task, &**reason]
+        .map(|text| if escapes_markdown { chat::inline(text) } else { text.into() });
     let text = match event {
-        NotifyEvent::Failure => format!("{task}: run {run} failed: {reason}"),
-        NotifyEvent::Recovered => format!("{task}: run {run} succeeded, after a failure"),
+        NotifyEvent::Failure => format!("{name}: run {run} failed: {cause}"),
+        NotifyEvent::Recovered => format!("{name}: run {run} succeeded, after a failure"),
         NotifyEvent::Late => {
-            format!("{task}: run {run} was due at {scheduled_for} and has not started")
+            format!("{name}: run {run} was due at {scheduled_for} and has not started")
         }
         NotifyEvent::Missed => format!(
-            "{task}: the fire time {scheduled_for} was missed ({reason}); \
+            "{name}: the fire time {scheduled_for} was missed ({cause}); \
              `dtask task backfill {task} --from {scheduled_for} --to {}` runs it, and a later \
              --to also runs any further missed fire times",
             scheduled_for.plus_micros(1_000_000)
         ),
         NotifyEvent::Overlap => format!(
-            "{task}: run {run}, due at {scheduled_for}, has not ended, so later fire times are \
+            "{name}: run {run}, due at {scheduled_for}, has not ended, so later fire times are \
              skipped; `dtask task cancel {task} --run {run}` ends it"
         ),
     };
@@ -55,14 +60,20 @@ pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_
         JsonString(task),
         JsonString(reason)
     );
-    let Some(MessageContext { ui_url, output }) = context else {
+    let Some(MessageContext { ui_url, output, .. }) = context else {
         return request(url, event.name(), &fields, &text);
     };
     // The slash of a namespace is the only character of an id that a path segment cannot hold.
     let link = link(ui_url, &format!("/tasks/{}/runs/{run}", task.replace('/', "%2F")));
     let log = last_lines(output);
     let fields = format!(r#"{fields},"log":{}"#, JsonString(&log));
-    linked_request(url, event.name(), &fields, &text, link, &log)
+    let block = match escapes_markdown {
+        _ if log.is_empty() => None,
+        true => Some(chat::block(&log)),
+        // The log must not close its own code block.
+        false => Some(format!("```\n{}\n```", log.replace("```", "` ` ` "))),
+    };
+    linked_request(url, event.name(), &fields, &text, link, block)
 }
 
 /// A summary of how many notifications of one event the limit suppressed.
@@ -79,7 +90,7 @@ pub(super) fn summary(
          `dtask troubles` and `dtask errors`"
     );
     let fields = format!(r#""suppressed_event":"{event}","count":{count},"since":"{since}""#);
-    linked_request(url, "suppressed", &fields, &text, link(ui_url, "/"), "")
+    linked_request(url, "suppressed", &fields, &text, link(ui_url, "/"), None)
 }
 
 /// A notification about the start or end of a fault.
@@ -92,7 +103,7 @@ pub(super) fn fault(
 ) -> String {
     let node = if fault.node.0 == 0 { "null".into() } else { format!("{}", fault.node.0) };
     let fields = format!(r#""fault":"{}","node":{node}"#, fault.kind.name());
-    linked_request(url, event, &fields, text, link(ui_url, "/cluster"), "")
+    linked_request(url, event, &fields, text, link(ui_url, "/cluster"), None)
 }
 
 fn link(ui_url: &str, path: &str) -> Option<String> {
@@ -106,13 +117,10 @@ fn linked_request(
     fields: &str,
     text: &str,
     link: Option<String>,
-    log: &str,
+    log_block: Option<String>,
 ) -> String {
-    let mut lines: Vec<String> = [text.into()].into_iter().chain(link.clone()).collect();
-    if !log.is_empty() {
-        // The log must not close its own code block.
-        lines.push(format!("```\n{}\n```", log.replace("```", "` ` ` ")));
-    }
+    let lines: Vec<String> =
+        [text.into()].into_iter().chain(link.clone()).chain(log_block).collect();
     let link = link.map_or_else(|| "null".into(), |link| format!("{}", JsonString(&link)));
     request(url, event, &format!(r#"{fields},"link":{link}"#), &escape_markup(&lines.join("\n")))
 }

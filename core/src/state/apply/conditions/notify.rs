@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::message::{self, Notice};
 use crate::id::RecordRef;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
@@ -92,6 +92,7 @@ impl State {
         let context = (self.meta.level >= LEVEL_2).then(|| message::MessageContext {
             ui_url: self.settings().map_or("", |row| &row.values.ui_url),
             output: notice.run.token.map_or(&[], |token| self.tail_of(token)),
+            escapes_markdown: self.meta.level >= LEVEL_3,
         });
         let payload = message::run(notice, task, context);
         let (event, serial) = (notice.event.name(), notice.serial);

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use dtask_core::limits::STEP_NAME_CHARS_MAX;
+use dtask_core::spec::text::shell_option;
 use dtask_core::time::Timestamp;
 use dtask_proto::json::moment;
 use dtask_proto::v1;
@@ -238,7 +239,8 @@ impl Job {
             }
             let label = label.unwrap_or(&value);
             self.notes.push(format!(
-                "`tags` is imported as `require`: start a worker with `--label {name}={label}`"
+                "`tags` is imported as `require`: start a worker with `{}`",
+                shell_option("--label", &format!("{name}={label}"))
             ));
             self.task.require.insert(name, label.to_owned());
         }

@@ -16,7 +16,7 @@ use super::fields::{self, Fields};
 use super::names;
 use super::report::{self, Entry, MISFIRE_NOTE, Report};
 use crate::failure::Failure;
-use crate::files::input;
+use crate::files::input::{self, ForeignError};
 
 const HEADER: &str = "\
 Written by `dtask import dkron`. These fields keep Dkron's behavior; remove one to get DTask's default:
@@ -96,14 +96,16 @@ pub(super) fn import(text: &str, timezone: &str, now: Timestamp) -> Result<Repor
 
 /// The items of the job list, with lowercase field names because Dkron ignores their case.
 fn job_list(text: &str) -> Result<Vec<Value>, Failure> {
-    input::check_nesting(text).map_err(Failure::usage)?;
-    let values = fields::json_values(text).map_err(|error| {
-        Failure::usage(format!("the input contains no JSON job list: {error}")).hint(HINT)
+    let values = input::json_documents(text).map_err(|error| match error {
+        ForeignError::Limit(error) => Failure::usage(error),
+        ForeignError::Syntax { detail, .. } => {
+            Failure::usage(format!("the input contains no JSON job list: {detail}")).hint(HINT)
+        }
     })?;
     if values.is_empty() {
         return Err(Failure::usage("the input is empty and contains no JSON job list").hint(HINT));
     }
-    let items = values.into_iter().flat_map(|value| match value {
+    let items = values.into_iter().flat_map(|document| match document.value {
         Value::Array(items) => items,
         item => vec![item],
     });

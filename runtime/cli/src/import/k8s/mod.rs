@@ -1,18 +1,22 @@
 //! Finds the CronJobs in Kubernetes manifests, and converts their schedules and policies.
 
+mod docker;
 mod pod;
 #[cfg(test)]
 mod tests;
 mod variables;
 
+use std::collections::BTreeSet;
+
+use clap::Args;
 use dtask_proto::v1;
 use serde_json::{Map, Value};
 
 use super::fields::{self, Fields};
-use super::report::{Entry, Report};
+use super::report::{self, Entry, Report};
 use super::{names, schedule};
 use crate::failure::Failure;
-use crate::files::input;
+use crate::files::input::{self, Foreign, ForeignError};
 
 const HEADER: &str = "\
 Written by `dtask import k8s`. These fields keep the behavior of Kubernetes; remove one to get DTask's default:
@@ -36,23 +40,43 @@ const BACKOFF_LIMIT: u32 = 6;
 const BACKOFF_BASE_MS: i64 = 10_000;
 const BACKOFF_MAX_MS: i64 = 360_000;
 
+/// The options that say how a container becomes a command.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct ContainerOptions {
+    /// Run each container in its image with `docker run`, which also works without a `command`
+    #[arg(long)]
+    docker: bool,
+    /// Take the `args` of a container without a `command` as its command, which is right if the
+    /// image has no entrypoint
+    #[arg(long, conflicts_with = "docker")]
+    args_as_command: bool,
+}
+
 /// Converts the CronJobs in YAML or JSON manifests. `timezone` is the controller manager's zone.
 /// Fails if the text contains no CronJob and is not an empty list.
-pub(super) fn import(text: &str, timezone: &str) -> Result<Report, Failure> {
+pub(super) fn import(
+    text: &str,
+    timezone: &str,
+    options: ContainerOptions,
+) -> Result<Report, Failure> {
     let documents = documents(text)?;
-    let error = fields::api_error(&documents);
+    let error = fields::api_error(documents.iter().map(|document| &document.value));
+    let repeats = repeated_keys(&documents);
     let mut found = InputObjects::default();
     for document in documents {
-        found.add(document, "");
+        found.add(document.value, "");
     }
+    report::check_count(found.cron_jobs.len().max(found.others.len()))?;
     if found.cron_jobs.is_empty() && !(found.has_list && found.others.is_empty()) {
         let detail = match found.others.first() {
             Some(first) if error.is_empty() => format!("; its first object is {first}"),
             _ => error,
         };
+        let detail = repeats.iter().take(1).fold(detail, |detail, it| format!("{detail}; {it}"));
         return Err(Failure::usage(format!("the input contains no CronJob{detail}")).hint(HINT));
     }
     let mut report = Report::new(HEADER, &[WORKER_NOTE, STATUS_NOTE]);
+    report.notes.extend(repeats);
     if !found.others.is_empty() {
         let others = found.others.join(", ");
         report.notes.push(format!("objects other than CronJobs are not carried over: {others}"));
@@ -66,28 +90,53 @@ pub(super) fn import(text: &str, timezone: &str) -> Result<Report, Failure> {
         };
         let source = text("spec", "schedule").map(|it| format!("schedule: {it}"));
         let (mut notes, mut paused) = (Vec::new(), false);
-        let task = convert(Fields::new(object), timezone, &mut paused, &mut notes);
+        let task = convert(Fields::new(object), timezone, options, &mut paused, &mut notes);
         let source = source.unwrap_or_default();
         report.push(Entry { source, notes, paused, ..Entry::new(label, task) })?;
     }
     Ok(report)
 }
 
-fn documents(text: &str) -> Result<Vec<Value>, Failure> {
-    input::check_nesting(text).map_err(Failure::usage)?;
-    if let Ok(values) = fields::json_values(text) {
-        return Ok(values);
-    }
-    let invalid = |error: String| {
-        let failure = Failure::usage(format!("cannot read the manifests: {error}"));
-        match text.contains("{{") {
-            true => failure.hint("if this is a Helm chart, render it first with `helm template`"),
-            false => failure.hint(HINT),
-        }
+fn documents(text: &str) -> Result<Vec<Foreign>, Failure> {
+    let documents = match input::json_documents(text) {
+        Err(ForeignError::Syntax { .. }) => input::yaml_documents(text),
+        json => json,
     };
-    let documents = input::yaml_documents(text).map_err(invalid)?;
-    let json = |document| serde_json::to_value(document).map_err(|it| invalid(it.to_string()));
-    documents.into_iter().map(json).collect()
+    documents.map_err(|error| match error {
+        ForeignError::Limit(error) => Failure::usage(error),
+        ForeignError::Syntax { detail, hint } => {
+            let helm = "if this is a Helm chart, render it first with `helm template`";
+            let hint = match hint.as_str() {
+                _ if text.contains("{{") => helm,
+                "" => HINT,
+                cause => cause,
+            };
+            Failure::usage(format!("cannot read the manifests: {detail}")).hint(hint)
+        }
+    })
+}
+
+/// A note for each document with repeated keys.
+fn repeated_keys(documents: &[Foreign]) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (number, Foreign { value, repeated }) in (1_usize..).zip(documents) {
+        let paths = repeated.iter().map(|path| path.strip_prefix('.').unwrap_or(path));
+        let paths: BTreeSet<&str> = paths.collect();
+        if paths.is_empty() {
+            continue;
+        }
+        let name = value["metadata"]["name"].as_str().map(|name| format!(" ({name})"));
+        let effect = match paths.contains("kind") {
+            true => "a `---` seems to be missing, so only its last object is read",
+            false => "the last value is used, as in kubectl",
+        };
+        let (name, paths) = (name.unwrap_or_default(), Vec::from_iter(paths).join("`, `"));
+        notes.push(format!("document {number}{name} has `{paths}` more than once; {effect}"));
+    }
+    if documents.iter().map(|it| it.repeated.len()).sum::<usize>() == input::MAX_REPEATED {
+        notes.push(format!("only the first {} repeated keys are listed", input::MAX_REPEATED));
+    }
+    notes
 }
 
 /// The objects of the input, with lists flattened.
@@ -129,6 +178,7 @@ impl InputObjects {
 fn convert(
     mut cron_job: Fields,
     default_zone: &str,
+    options: ContainerOptions,
     paused: &mut bool,
     notes: &mut Vec<String>,
 ) -> Result<v1::TaskSpec, String> {
@@ -188,7 +238,7 @@ fn convert(
     let mut pod = template_spec(job.object("template")?, notes)?;
     // A pod's own deadline limits one attempt. Without it, the Job's replaces the default of 24h.
     task.timeout = millis(&mut pod, "activeDeadlineSeconds")?.or(task.deadline);
-    pod::read(pod, &mut task, notes)?;
+    pod::read(pod, options, &mut task, notes)?;
     for fields in [job, spec, cron_job] {
         fields.finish(notes);
     }

@@ -2,9 +2,12 @@
 
 use dtask_client::api::exec::EXEC;
 use dtask_core::limits::PAYLOAD_BYTES_MAX;
+use dtask_core::spec::text::shell_option;
 use dtask_proto::v1;
 use serde_json::{Value, json};
 
+use super::ContainerOptions;
+use super::docker::{self, DockerRun};
 use super::variables::Variables;
 use crate::import::fields::Fields;
 use crate::import::{names, shell};
@@ -12,6 +15,7 @@ use crate::import::{names, shell};
 /// Sets the task's payload or steps, or returns why the CronJob cannot be carried over.
 pub(super) fn read(
     mut pod: Fields,
+    options: ContainerOptions,
     task: &mut v1::TaskSpec,
     notes: &mut Vec<String>,
 ) -> Result<(), String> {
@@ -24,7 +28,7 @@ pub(super) fn read(
             notes.push(format!("the sidecar container {name} is not carried over"));
             continue;
         }
-        let step = read_container(container, after, &mut budget, notes)?;
+        let step = read_container(container, options, after, &mut budget, notes)?;
         after = vec![step.name.clone()];
         steps.push(step);
     }
@@ -33,7 +37,7 @@ pub(super) fn read(
         return Err(format!("`{}` is missing", pod.path("containers")));
     }
     for container in containers {
-        steps.push(read_container(container, after.clone(), &mut budget, notes)?);
+        steps.push(read_container(container, options, after.clone(), &mut budget, notes)?);
     }
     // Under both valid policies, `backoffLimit` decides how often a failure is retried.
     match pod.text("restartPolicy")?.as_str() {
@@ -57,40 +61,50 @@ pub(super) fn read(
 
 fn read_container(
     mut container: Fields,
+    options: ContainerOptions,
     after: Vec<String>,
     budget: &mut usize,
     notes: &mut Vec<String>,
 ) -> Result<v1::Step, String> {
     let (name, image) = (container.text("name")?, container.text("image")?);
-    let mut argv = container.texts("command")?;
-    if argv.is_empty() {
-        return Err(format!(
-            "the container {name} has no `command`, so it runs the entrypoint of the image {image}, \
-             which the manifest does not show. Add that entrypoint as `command` and import again"
+    let (command, args) = (container.texts("command")?, container.texts("args")?);
+    let (has_command, directory) = (!command.is_empty(), container.text("workingDir")?);
+    if options.docker {
+        if image.is_empty()
+            || image.starts_with('-')
+            || [&image, &directory].iter().any(|it| it.contains('\0'))
+        {
+            return Err(format!("the container {name} has no valid `image` or `workingDir`"));
+        }
+        notes.push(docker::NOTE.to_owned());
+    } else {
+        if !has_command {
+            notes.push(args_as_command(&name, &image, &args, options)?);
+        }
+        notes.push(format!(
+            "the `image` {image} is not carried over: the worker needs its programs, files and \
+             environment variables"
         ));
     }
-    argv.extend(container.texts("args")?);
-    notes.push(format!(
-        "the `image` {image} is not carried over: the worker needs its programs, files and \
-         environment variables"
-    ));
-    if shell::leaves_background_work(&argv) {
+    let argv = [command, args].concat();
+    if shell::leaves_background_work(&argv) && !options.docker {
         notes.push(shell::BACKGROUND_NOTE.to_owned());
     }
-    let variables = read_variables(&mut container, budget, notes)?;
-    let (argv, env) = variables.command(&argv, notes)?;
+    let docker = DockerRun { image: &image, directory: &directory, has_command };
+    let variables = read_variables(&mut container, options, budget, notes)?;
+    let (argv, env) = variables.command(&argv, options.docker.then_some(docker), notes)?;
     let mut payload = json!({ "argv": argv });
     if !env.is_empty() {
         payload["env"] = env.into();
     }
-    let directory = container.text("workingDir")?;
-    if !directory.is_empty() {
+    if !directory.is_empty() && !options.docker {
         payload["cwd"] = directory.into();
     }
     for mut mount in container.objects("volumeMounts")? {
         let (volume, path) = (mount.text("name")?, mount.text("mountPath")?);
+        let owner = if options.docker { "image" } else { "worker" };
         notes.push(format!(
-            "`volumeMounts` is not carried over: {path} is the worker's own path, not the volume \
+            "`volumeMounts` is not carried over: {path} is the {owner}'s own path, not the volume \
              {volume}"
         ));
     }
@@ -104,8 +118,31 @@ fn read_container(
     })
 }
 
+/// The note for a container whose `args` become its command, or why they do not.
+fn args_as_command(
+    name: &str,
+    image: &str,
+    args: &[String],
+    options: ContainerOptions,
+) -> Result<String, String> {
+    let has_program = args.first().is_some_and(|it| !it.is_empty() && !it.starts_with('-'));
+    if has_program && options.args_as_command {
+        return Ok(format!(
+            "the container {name} has no `command`, so its `args` are taken as the command; check \
+             that the image {image} has no entrypoint"
+        ));
+    }
+    Err(format!(
+        "the container {name} has no `command`, so it runs the entrypoint of the image {image}, \
+         which the manifest does not show. Pass --docker to run the image{}, or add the entrypoint \
+         as `command`",
+        if has_program { ", pass --args-as-command if it has no entrypoint" } else { "" }
+    ))
+}
+
 fn read_variables<'a>(
     container: &mut Fields,
+    options: ContainerOptions,
     budget: &'a mut usize,
     notes: &mut Vec<String>,
 ) -> Result<Variables<'a>, String> {
@@ -118,8 +155,9 @@ fn read_variables<'a>(
     for source in sources {
         notes.push(format!(
             "`envFrom` ({}) is not carried over: set its variables on the worker and name each in \
-             `dtask work --pass-env`",
-            describe_source(source)
+             `dtask work --pass-env`{}",
+            describe_source(source),
+            if options.docker { " and in `docker run --env`" } else { "" }
         ));
     }
     let mut variables = Variables::new(!sources.is_empty(), budget);
@@ -131,8 +169,9 @@ fn read_variables<'a>(
         } else {
             notes.push(format!(
                 "`valueFrom` of the variable {name} ({}) is not carried over: set it on the worker \
-                 and pass `dtask work --pass-env {name}`",
-                describe_source(&source)
+                 and pass `dtask work {}`",
+                describe_source(&source),
+                shell_option("--pass-env", &name)
             ));
             variables.define_external(name)?;
         }

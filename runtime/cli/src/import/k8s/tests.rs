@@ -43,7 +43,7 @@ spec:
 
 #[track_caller]
 fn run(text: &str) -> Imported {
-    Imported::new(import(text, "UTC"))
+    Imported::new(import(text, "UTC", ContainerOptions::default()))
 }
 
 fn cron_job(name: &str, pod: Value) -> Value {
@@ -122,6 +122,7 @@ fn container_without_a_command_is_not_carried_over() {
     ));
     assert!(imported.tasks.is_empty(), "{}", imported.file);
     imported.assert_reports(&["a, b: not carried over", "entrypoint of the image cleaner"]);
+    imported.assert_reports(&["--docker", "--args-as-command"]);
 }
 
 #[test]
@@ -164,6 +165,61 @@ fn external_variable_is_read_from_the_worker_at_run_time() {
 }
 
 #[test]
+fn lower_case_name_is_expanded_only_if_the_worker_has_it() {
+    let main = json!({
+        "name": "main", "command": ["printf", "%s|", "$(db_host)", "$(date)", "$(db.port)"],
+        "envFrom": [{"configMapRef": {"name": "settings"}}],
+        "env": [{"name": "-a b", "valueFrom": {"secretKeyRef": {"name": "db"}}}],
+    });
+    let imported = run(&cron_job("a", json!({"containers": [main]})).to_string());
+    imported.assert_reports(&["`$(db_host)` may be", "`$(db.port)` is not", "--pass-env='-a b'`"]);
+    let script = imported.tasks[0]["payload"]["argv"][2].as_str().expect("a script");
+    let mut shell = std::process::Command::new("/bin/sh");
+    let output = shell.args(["-c", script]).env("db_host", "a $b").output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "a $b|$(date)|$(db.port)|");
+}
+
+#[test]
+fn repeated_key_takes_its_last_value_and_is_reported() {
+    let [a, b] = ["a", "b"].map(|name| cron_job(name, json!({"containers": [container(name)]})));
+    let twice = b.to_string().replace(r#""command":"#, r#""command":["first"],"command":"#);
+    for separator in ["\n", "\n---\n"] {
+        let imported = run(&format!("{a}{separator}{twice}"));
+        assert_eq!(imported.tasks[1]["payload"]["argv"], json!(["echo", "b"]));
+        let path = "spec.jobTemplate.spec.template.spec.containers[0].command";
+        imported.assert_reports(&[&format!("document 2 (b) has `{path}` more than once")]);
+    }
+    run(&REPORT.repeat(2)).assert_reports(&["a `---` seems to be missing"]);
+    let merges = REPORT.replace("  suspend: yes\n", "  <<: {suspend: yes}\n  <<: {other: 1}\n");
+    assert_eq!(run(&merges).tasks, run(REPORT).tasks);
+}
+
+#[test]
+fn container_can_run_in_docker_or_take_its_args_as_the_command() {
+    let payload = |options, mut main: Value| {
+        (main["name"], main["image"]) = ("main".into(), "tools:1".into());
+        let text = cron_job("a", json!({"containers": [main]})).to_string();
+        Imported::new(import(&text, "UTC", options)).tasks.pop().map(|task| task["payload"].clone())
+    };
+    let argv = |line: &str| Some(json!({"argv": line.split(' ').collect::<Vec<_>>()}));
+    let docker = ContainerOptions { docker: true, args_as_command: false };
+    assert_eq!(payload(docker, json!({})), argv("docker run --rm tools:1"));
+    assert_eq!(payload(docker, json!({"args": ["-v"]})), argv("docker run --rm tools:1 -v"));
+    let full = json!({
+        "command": ["ls", "-l"], "args": ["$(PATH)"], "workingDir": "/srv",
+        "env": [{"name": "PATH", "value": "/opt"}, {"name": "KEY", "valueFrom": {"fieldRef": {}}}],
+    });
+    let line =
+        "docker run --rm --env KEY --env PATH=/opt --workdir /srv --entrypoint ls tools:1 -l /opt";
+    assert_eq!(payload(docker, full), argv(line));
+
+    let args = ContainerOptions { docker: false, args_as_command: true };
+    assert_eq!(payload(args, json!({"args": ["ls", "-l"]})), argv("ls -l"));
+    assert_eq!(payload(args, json!({"args": ["-v"]})), None);
+    assert_eq!(payload(args, json!({})), None);
+}
+
+#[test]
 fn exponential_expansion_is_refused() {
     let mut env = vec![json!({"name": "A", "value": "x"})];
     env.resize(64, json!({"name": "A", "value": "$(A)$(A)"}));
@@ -183,8 +239,21 @@ fn input_without_a_cron_job_is_an_error() {
         ("a: [", "cannot read the manifests"),
         (&deep, "levels deep"),
     ] {
-        let failure = import(text, "UTC").expect_err(message);
+        let failure = import(text, "UTC", ContainerOptions::default()).expect_err(message);
         assert!(failure.message.contains(message), "{failure}");
     }
     assert_eq!(run("kind: List\nitems: []\n").stderr, "read 0 entries, wrote 0 tasks");
+}
+
+#[test]
+fn pasted_text_is_read_or_its_fault_is_named() {
+    assert_eq!(run(&REPORT.replace("Limit: 2", "Limit: 2.0")).tasks, run(REPORT).tasks);
+    for (text, cause) in [
+        (format!("```yaml{REPORT}```"), "line 1 is a Markdown code fence"),
+        (REPORT.replace("  suspend", "\tsuspend"), "is indented with a tab"),
+        ("// exported\n{\"kind\":\"CronJob\"}".to_owned(), "line 1 is a // comment"),
+    ] {
+        let failure = import(&text, "UTC", ContainerOptions::default()).expect_err(cause);
+        assert!(failure.hint.contains(cause), "{failure}");
+    }
 }

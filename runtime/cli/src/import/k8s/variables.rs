@@ -2,14 +2,19 @@
 //!
 //! The value of an *external* variable, which comes from `valueFrom` or `envFrom`, is not in the
 //! manifest. A command that refers to one is wrapped in a shell script that takes the value from the
-//! worker's environment, and fails if it is unset.
+//! worker's environment, and fails if it is unset. With `envFrom`, a name such as `date` may be a
+//! variable or a command substitution, so its reference stays as it is if it is unset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
+use super::docker::DockerRun;
+
 /// Encloses the name of an external variable in expanded text. No valid argument contains it.
 const MARK: char = '\0';
+/// Follows the name of an external variable that may be unset. No name in a reference contains it.
+const OPTIONAL: char = ')';
 
 /// The variables of a container that are defined so far.
 #[derive(Debug)]
@@ -18,13 +23,16 @@ pub(super) struct Variables<'a> {
     has_env_from: bool,
     /// Names that look like variables, were referred to and had no value.
     undefined: BTreeSet<String>,
+    /// Other names that were referred to, and that `envFrom` may define.
+    uncertain: BTreeSet<String>,
     /// The bytes that expansions may still produce. Each variable can double the size of the last.
     budget: &'a mut usize,
 }
 
 impl<'a> Variables<'a> {
     pub(super) fn new(has_env_from: bool, budget: &'a mut usize) -> Self {
-        Self { values: BTreeMap::new(), has_env_from, undefined: BTreeSet::new(), budget }
+        let (values, undefined, uncertain) = Default::default();
+        Self { values, has_env_from, undefined, uncertain, budget }
     }
 
     /// Defines a variable. Its value can refer to those defined before it.
@@ -46,30 +54,52 @@ impl<'a> Variables<'a> {
     pub(super) fn command(
         mut self,
         argv: &[String],
+        docker: Option<DockerRun<'_>>,
         notes: &mut Vec<String>,
     ) -> Result<(Vec<String>, Map<String, Value>), String> {
-        let argv = argv.iter().map(|word| self.expand(word)).collect::<Result<Vec<_>, _>>()?;
+        let mut argv = argv.iter().map(|word| self.expand(word)).collect::<Result<Vec<_>, _>>()?;
         notes.extend(self.undefined.iter().map(|name| {
             format!(
                 "`$({name})` is not expanded because the manifest does not define it earlier; the \
                  variables that Kubernetes adds for Services are not carried over"
             )
         }));
+        notes.extend(self.uncertain.iter().map(|name| match shell_name(name) {
+            Ok(_) => format!(
+                "`$({name})` may be a variable from `envFrom`: it is expanded if the worker passes \
+                 {name}, and otherwise stays as it is"
+            ),
+            Err(_) => format!(
+                "`$({name})` is not expanded; if `envFrom` defines it, replace it with its value"
+            ),
+        }));
         let mut env = Map::new();
-        let mut exports = Vec::new();
+        let (mut exports, mut for_docker) = (Vec::new(), Vec::new());
         for (name, value) in self.values {
-            if !value.contains(MARK) {
+            if value.contains(MARK) {
+                if value != external(&name) {
+                    exports.push(format!("{}={}", shell_name(&name)?, shell_word(&value)?));
+                }
+                // The value may be a secret, which must not appear in the list of processes.
+                for_docker.push(name);
+            } else if docker.is_some() {
+                // In the environment, a variable such as PATH would affect Docker itself.
+                check_text(&name)?;
+                for_docker.push(format!("{name}={value}"));
+            } else {
                 env.insert(name, value.into());
-            } else if value != external(&name) {
-                exports.push(format!("{}={}", shell_name(&name)?, shell_word(&value)?));
             }
+        }
+        if let Some(docker) = docker {
+            argv = docker.argv(for_docker, argv);
         }
         if exports.is_empty() && !argv.iter().any(|word| word.contains(MARK)) {
             return Ok((argv, env));
         }
         notes.push(
             "the container uses `$(NAME)` for a variable from `valueFrom` or `envFrom`, so the command \
-             is wrapped in a shell that reads it from the worker's environment and fails if it is unset"
+             is wrapped in a shell that reads it from the worker's environment and fails if it is \
+             unset, unless another note says otherwise"
                 .to_owned(),
         );
         let words = argv.iter().map(|word| shell_word(word)).collect::<Result<Vec<_>, _>>()?;
@@ -95,8 +125,17 @@ impl<'a> Variables<'a> {
             if let Some((name, after)) = reference.and_then(|it| it.split_once(')')) {
                 match self.values.get(name) {
                     Some(value) => expanded += value,
+                    None if self.has_env_from && is_uppercase_name(name) => {
+                        expanded += &external(name);
+                    }
+                    None if self.has_env_from && is_key(name) => {
+                        self.uncertain.insert(name.to_owned());
+                        expanded += &match shell_name(name) {
+                            Ok(_) => external(&format!("{name}{OPTIONAL}")),
+                            Err(_) => format!("$({name})"),
+                        };
+                    }
                     None if !is_uppercase_name(name) => expanded += &format!("$({name})"),
-                    None if self.has_env_from => expanded += &external(name),
                     None => {
                         self.undefined.insert(name.to_owned());
                         expanded += &format!("$({name})");
@@ -121,6 +160,11 @@ impl<'a> Variables<'a> {
 /// An uppercase name is probably a variable, while `$(date)` is a command substitution.
 fn is_uppercase_name(name: &str) -> bool {
     shell_name(name).is_ok() && !name.contains(|c: char| c.is_ascii_lowercase())
+}
+
+/// Whether a ConfigMap or a Secret can have this key.
+fn is_key(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
 fn check_text(text: &str) -> Result<(), String> {
@@ -149,7 +193,10 @@ fn shell_word(text: &str) -> Result<String, String> {
     let mut word = String::new();
     for (index, part) in text.split(MARK).enumerate() {
         if index % 2 == 1 {
-            word += &format!("\"${{{}?}}\"", shell_name(part)?);
+            word += &match part.strip_suffix(OPTIONAL) {
+                Some(name) => format!("\"${{{0}-\\$({0})}}\"", shell_name(name)?),
+                None => format!("\"${{{}?}}\"", shell_name(part)?),
+            };
         } else if !part.is_empty() || text.is_empty() {
             word += &format!("'{}'", part.replace('\'', r"'\''"));
         }
