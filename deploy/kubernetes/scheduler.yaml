@@ -10,7 +10,13 @@ spec:
   replicas: 3
   # No node is ready until all founding nodes have met, so they must start together.
   podManagementPolicy: Parallel
-  # A replaced node is ready about 5 s before it can vote.
+  # The controller's own rolling update would stop a pod even while another is down, because it
+  # ignores the disruption budget. update.sh replaces the pods instead.
+  updateStrategy:
+    type: OnDelete
+    # Clears the default that an existing StatefulSet has, which OnDelete does not allow.
+    rollingUpdate: null
+  # update.sh continues once a new pod has stayed ready for this long.
   minReadySeconds: 15
   selector:
     matchLabels: &labels
@@ -89,8 +95,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # The disruption budget counts ready pods, so ready must mean that the node votes. /readyz
+          # passes for a learner, and fails on every pod once the history backlog is full.
           readinessProbe:
-            httpGet: { scheme: HTTPS, port: https, path: /readyz }
+            httpGet: { scheme: HTTPS, port: https, path: /voterz }
             periodSeconds: 5
             timeoutSeconds: 6
             failureThreshold: 2

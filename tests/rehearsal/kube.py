@@ -27,7 +27,7 @@ class Pod:
     # The container's entry in the manifest.
     manifest: dict[str, Any]
 
-    def probe(self, kind: str) -> bool:
+    def probe(self, kind: str, path: str | None = None) -> bool:
         """Sends one HTTPS probe. Like the kubelet, it uses the pod's address and does not verify the certificate."""
         self.container.assert_running()
         probe = self.manifest[kind]
@@ -40,12 +40,15 @@ class Pod:
             self.host.address, port, timeout=probe["timeoutSeconds"], context=context
         )
         try:
-            connection.request("GET", get["path"])
+            connection.request("GET", path or get["path"])
             return 200 <= connection.getresponse().status < 400
         except OSError:
             return False
         finally:
             connection.close()
+
+    def votes(self) -> bool:
+        return self.probe("readinessProbe", "/voterz")
 
     def until_ready(self) -> None:
         for kind in ["startupProbe", "livenessProbe", "readinessProbe"]:
@@ -66,6 +69,10 @@ class Kubernetes:
         service = self.objects["Service", self.stateful_set["serviceName"]]["spec"]
         # The rehearsal starts pods together and publishes their names at once, so the manifests must ask for both.
         assert self.stateful_set["podManagementPolicy"] == "Parallel"
+        # Only evictions respect the disruption budget, and it protects the quorum only if ready pods vote.
+        assert self.stateful_set["updateStrategy"]["type"] == "OnDelete"
+        assert self.objects["PodDisruptionBudget", "dtask"]["spec"]["maxUnavailable"] == 1
+        assert self.stateful_set["template"]["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/voterz"
         assert service["clusterIP"] == "None" and service["publishNotReadyAddresses"]
         labels = self.stateful_set["template"]["metadata"]["labels"]
         for (kind, _), it in self.objects.items():
@@ -73,13 +80,17 @@ class Kubernetes:
                 selector = it["spec"]["selector"]
                 assert selector.get("matchLabels", selector) == labels, it
 
-    def install(self) -> None:
-        """Creates the schedulers' Secret and starts their pods."""
+    def secret_files(self) -> dict[str, str]:
+        """Starts the history database, and returns the files of the schedulers' Secret."""
         password, key = secrets.token_hex(16), self.engine.directory("key") / "cluster.key"
         self.engine.start_postgres("postgres.example", "dtask", password)
         image = self.engine.images[self.stateful_set["template"]["spec"]["containers"][0]["image"]]
         run(image.root / "usr/bin/dtask", "cluster", "key", key)
-        files = {"cluster.key": key.read_text(), "history.url": f"postgres://dtask:{password}@postgres.example/dtask\n"}
+        return {"cluster.key": key.read_text(), "history.url": f"postgres://dtask:{password}@postgres.example/dtask\n"}
+
+    def install(self) -> None:
+        """Creates the schedulers' Secret and starts their pods."""
+        files = self.secret_files()
         for generator in KUSTOMIZATION["secretGenerator"]:
             self.secrets[generator["name"]] = {name: files[name] for name in generator["files"]}
         ordinals = range(self.stateful_set["replicas"])
@@ -97,12 +108,13 @@ class Kubernetes:
         for pod in self.schedulers.values():
             pod.until_ready()
 
-    def start_scheduler(self, ordinal: int, publish: bool = True) -> Pod:
+    def start_scheduler(self, ordinal: int, publish: bool = True, template: dict[str, Any] | None = None) -> Pod:
         """Starts a pod of the StatefulSet, with a new address."""
         host = self.engine.host()
         if publish:
             self.engine.names[self._name(ordinal)] = host.address
-        self.schedulers[ordinal] = self._start(f"dtask-{ordinal}", self.stateful_set["template"]["spec"], host)
+        template = template or self.stateful_set["template"]["spec"]
+        self.schedulers[ordinal] = self._start(f"dtask-{ordinal}", template, host)
         return self.schedulers[ordinal]
 
     def publish(self, ordinal: int) -> None:
@@ -155,7 +167,7 @@ class Kubernetes:
 
     def _start(self, name: str, template: dict[str, Any], host: Host, extra_args: tuple[str, ...] = ()) -> Pod:
         [container] = template["containers"]
-        image, security = self.engine.images[container["image"]], template["securityContext"]
+        image, security = self.engine.images[container["image"].rpartition("/")[2]], template["securityContext"]
         fields = {"metadata.name": name, "metadata.namespace": NAMESPACE}
         env: dict[str, str] = {}
 
@@ -191,7 +203,7 @@ class Kubernetes:
 
     def _volume(self, name: str, volume: dict[str, Any] | None, group: int) -> Path:
         """Prepares a volume. Root owns each one, and the pod gets access through its fsGroup."""
-        if volume is None:
+        if volume is None or "persistentVolumeClaim" in volume:
             if name not in self.claims:
                 assert any(name.startswith(it["metadata"]["name"]) for it in self.stateful_set["volumeClaimTemplates"])
                 self.claims[name] = self.engine.directory(name, 0, group, 0o2775)

@@ -16,6 +16,7 @@ from typing import Any
 import compose
 import kube
 import tomllib
+from control_plane import ControlPlane, missing_programs
 from engine import Engine, run, until
 from kube import Kubernetes, Pod
 
@@ -173,11 +174,13 @@ def scale_out(engine: Engine) -> None:
     peers["value"] += "".join(f",{at + 1}=dtask-{at}.dtask.$(NAMESPACE).svc:7100" for at in [3, 4])
     for ordinal in [3, 4]:
         cluster.start_scheduler(ordinal)
+    cluster.until_members([2, 3, 4, 5, 6], learners=2)
+    assert not any(cluster.schedulers[ordinal].probe("readinessProbe") for ordinal in [3, 4])
+    cluster.dtask("cluster", "seats", "5")
     cluster.until_ready()
     for ordinal in [2, 1, 0]:
         cluster.delete_scheduler(ordinal)
         cluster.start_scheduler(ordinal).until_ready()
-    cluster.dtask("cluster", "seats", "5")
     cluster.until_members([2, 3, 4, 5, 6])
     assert_intact(cluster)
 
@@ -223,6 +226,91 @@ def memory_limit(engine: Engine) -> None:
     until("new work is accepted again", lambda: not submit() and len(accepted) > before)
 
 
+def real_controllers(engine: Engine) -> None:
+    """Installs, updates and restarts the cluster under the controllers of Kubernetes."""
+    cluster = Kubernetes(engine)
+    plane = ControlPlane(cluster)
+    try:
+        plane.start()
+        files = cluster.secret_files()
+        # The database's name does not resolve, and the backlog is small enough to fill.
+        manifest = plane.manifests / "scheduler.yaml"
+        text = manifest.read_text().replace("[serve]", "[serve, --history-memory=16777216]")
+        manifest.write_text(text.replace("minReadySeconds: 15", "minReadySeconds: 2"))
+        plane.apply(files | {"history.url": "postgres://dtask@wrong.example/dtask\n"})
+        plane.until_ready(0, 1, 2)
+        cluster.dtask("submit", "later", "--id", "kept", "--in", "1d")
+        plane.guards_quorum = True
+        update_repairs_full_backlog(plane, files)
+        update_waits_for_failed_pod(plane)
+        update_stops_at_broken_pod(plane, files)
+        plane.guards_quorum = False
+        # A cluster that was stopped completely gets its quorum back, even without its first pod.
+        plane.kubectl("scale", "statefulset/dtask", "--replicas=0")
+        plane.until("all pods are gone", lambda: not plane.pods())
+        plane.held = {0}
+        plane.kubectl("scale", "statefulset/dtask", "--replicas=3")
+        plane.until_ready(1, 2)
+        plane.held = set()
+        plane.until_ready(0, 1, 2)
+        cluster.start_worker("dtask-worker-a")
+        assert_intact(cluster)
+    finally:
+        plane.stop()
+
+
+def update_repairs_full_backlog(plane: ControlPlane, files: dict[str, str]) -> None:
+    cluster = plane.cluster
+    access = cluster.dtask("token", "create", "load", "--role", "submit")
+    batch = {"tasks": [{"type": "large", "payload": "x" * 65_000}] * 32}
+
+    def is_full() -> bool:
+        call(cluster.schedulers[0], "dtask-api", access, "/v1/tasks/batch", batch)
+        return not any(pod.probe("readinessProbe", "/readyz") for pod in cluster.schedulers.values())
+
+    until("the history backlog is full", is_full)
+    plane.sync()
+    assert all(pod.probe("readinessProbe") for pod in cluster.schedulers.values()), "the API has lost its pods"
+    plane.until("the API has 3 endpoints", lambda: plane.api_endpoints() == 3)
+    plane.apply(files)
+    status, output = plane.update()
+    assert status == 0 and output.count("replacing") == 3, output
+    plane.until("history has caught up", lambda: cluster.status().get("history_lag") == 0)
+
+
+def update_waits_for_failed_pod(plane: ControlPlane) -> None:
+    # The machine of pod 0 fails, and Kubernetes has not noticed yet.
+    plane.silent = plane.held = {0}
+    plane.cluster.delete_scheduler(0, lose_volume=True)
+    until("the leader misses a voter", lambda: plane.cluster.status().get("spare") == 0)
+    plane.kubectl("rollout", "restart", "statefulset/dtask")
+    status, output = plane.update(seconds=5)
+    assert status == 1 and "a voter can fail" in output and "replacing" not in output, output
+    # Now the pod is unready, and its replacement cannot start.
+    plane.silent = set()
+    plane.until_ready(1, 2)
+    status, output = plane.update(seconds=10)
+    assert status == 1 and "not ready: dtask-0" in output and output.count("replacing") == 1, output
+    # It starts on an empty volume, so the update must also wait until it has a seat.
+    plane.held = set()
+    status, output = plane.update()
+    assert status == 0 and output.count("replacing") == 2, output
+
+
+def update_stops_at_broken_pod(plane: ControlPlane, files: dict[str, str]) -> None:
+    plane.held = {2}
+    plane.apply(files | {"history.url": "none\n"})
+    status, output = plane.update(seconds=10)
+    assert status == 1 and "not ready: dtask-2" in output and output.count("replacing") == 1, output
+    # Undoing the change replaces only the broken pod.
+    plane.apply(files)
+    broken = plane.pods()[2]["metadata"]["uid"]
+    plane.update(seconds=5)
+    plane.held = set()
+    status, output = plane.update()
+    assert status == 0 and "replacing" not in output and plane.pods()[2]["metadata"]["uid"] != broken, output
+
+
 def docker_compose(engine: Engine) -> None:
     """Starts the project, runs a task, starts it a second time, and replaces a scheduler's volume."""
     project = compose.Compose(engine)
@@ -256,6 +344,7 @@ def docker_compose(engine: Engine) -> None:
 
 QUICK: list[Callable[[Engine], None]] = [basics]
 ALL = [schemas, *QUICK, rolling_restart, empty_volumes, lost_quorum, scale_out, memory_limit, docker_compose]
+ALL += [real_controllers]
 
 
 def main() -> int:
@@ -265,6 +354,11 @@ def main() -> int:
         print(f"usage: run IMAGE_ARCHIVE [--quick | SCENARIO...]\nscenarios: {' '.join(known)}", file=sys.stderr)
         return 2
     scenarios = QUICK if names == ["--quick"] else [known[name] for name in names] or ALL
+    if real_controllers in scenarios and (missing := missing_programs()):
+        print(f"real_controllers: NOT RUN, because these programs are not on PATH: {' '.join(missing)}")
+        if names:
+            return 1
+        scenarios = [scenario for scenario in scenarios if scenario is not real_controllers]
     work = Path(tempfile.mkdtemp(prefix="dtask-rehearsal-"))
     work.chmod(0o711)
     engine = Engine(Path(archive), work)

@@ -113,6 +113,40 @@ fn a_dropped_postgresql_database_is_replaced_by_an_empty_one() -> Result<()> {
     check_history_continues(&cluster, &server.url(), &["after", "meanwhile", "waits"])
 }
 
+#[test]
+fn voter_with_a_full_backlog_passes_voterz_and_a_learner_does_not() -> Result<()> {
+    // The database accepts connections and never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let mut cluster = Cluster::new(2)?;
+    cluster.set_history_url(format!("postgres://dtask@{}/dtask", silent.local_addr()?));
+    let memory = dtask_core::limits::OUTBOX_BYTES_MIN.to_string();
+    cluster.options(1).args = vec!["--history-memory".to_owned(), memory];
+    cluster.start_alone(1)?;
+    let until_answer = |cluster: &Cluster, id: usize, path: &str, reason: &str| {
+        cluster.until(&format!("{path} of node {id} has the reason {reason:?}"), SOON, |cluster| {
+            let answer = http::get(cluster, id, path).ok();
+            Ok(answer.filter(|it| it.body["reason"].as_str().unwrap_or_default() == reason))
+        })
+    };
+    until_answer(&cluster, 1, "/voterz", "")?;
+    // A second node gets no seat until there is a third.
+    cluster.start_joining(2, &cluster.grpc(1))?;
+    until_answer(&cluster, 2, "/readyz", "")?;
+    let learner = http::get(&cluster, 2, "/voterz")?;
+    ensure!(learner.status == 503 && learner.body["reason"] == "UNAVAILABLE", "{learner:?}");
+
+    let task = serde_json::json!({ "type": "large", "payload": "x".repeat(65_000) });
+    let batch = serde_json::json!({ "tasks": vec![task; 32] });
+    cluster.until("the backlog is full", SOON, |cluster| {
+        http::post(cluster, 1, "/v1/tasks/batch", &batch)?;
+        Ok((cluster.http(1, "/v1/cluster")?["history_full"] == true).then_some(()))
+    })?;
+    until_answer(&cluster, 1, "/readyz", "HISTORY_UNAVAILABLE")?;
+    ensure!(http::text(&cluster, 1, "/voterz")? == "voting\n");
+    cluster.kill(1)?;
+    until_answer(&cluster, 2, "/voterz", "NO_LEADER").map(drop)
+}
+
 /// Restarts the single node with another history database.
 fn restart_with(cluster: &mut Cluster, file: &Path) -> Result<()> {
     cluster.kill(1)?;

@@ -97,6 +97,35 @@ fn killed_children_and_failed_attempts_are_reported() -> Result<()> {
 }
 
 #[test]
+fn command_over_its_memory_limit_fails_alone() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.leader()?;
+    let work = ["work", "--server", &cluster.servers(), "--allow-exec", "--command-memory"];
+    for size in ["0", "256", "64MB", "1.5GiB", "99999999999TiB"] {
+        let refused = dtask().args(work).arg(size).output()?;
+        let text = String::from_utf8_lossy(&refused.stderr);
+        ensure!(refused.status.code() == Some(2) && text.contains("is not a size"), "{text}");
+    }
+    let allocate = |size: &str| format!("dd if=/dev/zero of=/dev/null count=1 bs={size}");
+    let mut worker = dtask()
+        .args(work)
+        .args(["64MiB", "--handler", &format!("large={}", allocate("65M"))])
+        .stderr(std::process::Stdio::null())
+        .spawn()?;
+    let call = |words: &[&str]| dtask().env("DTASK_SERVER", cluster.servers()).args(words).output();
+    let handler = call(&["submit", "large", "--wait", "--max-retries", "0"]);
+    let child = call(&["run", "--", "sh", "-c", &format!("{} || exit 9", allocate("65M"))]);
+    let small = call(&["run", "--", "sh", "-c", &allocate("32M")]);
+    worker.kill()?;
+    worker.wait()?;
+    let (handler, child, small) = (handler?, child?, small?);
+    ensure!(String::from_utf8_lossy(&handler.stderr).contains("memory"), "{handler:?}");
+    ensure!(child.status.code() == Some(9) && small.status.success(), "{child:?} {small:?}");
+    Ok(())
+}
+
+#[test]
 fn a_command_s_output_is_whole_through_a_slow_reader() -> Result<()> {
     let cluster = cluster_of(1)?;
     let (file, expected) = noise(cluster.folder())?;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dtask_tests::process::binary;
 use dtask_tests::releases::fixture::committed;
-use dtask_tests::releases::{A33E213, E756E8D6, Layout, verify};
+use dtask_tests::releases::{A33E213, DC315614, E756E8D6, Layout, RELEASES, verify};
 
 /// Upgrades all layouts of a release in parallel, since each mostly waits for elections.
 fn upgrade_all_layouts(release: &str) -> Result<()> {
@@ -34,8 +34,19 @@ fn backup_of_e756e8d6_is_restored() -> Result<()> {
 }
 
 #[test]
+fn data_of_dc315614_opens() -> Result<()> {
+    upgrade_all_layouts(DC315614)
+}
+
+#[test]
+fn backup_of_dc315614_is_restored() -> Result<()> {
+    let layout = Layout::ClusterSqlite;
+    verify::backup(layout, &committed(DC315614, layout), &binary("dtask"))
+}
+
+#[test]
 fn offline_commands_read_old_directories_without_changing_them() -> Result<()> {
-    [A33E213, E756E8D6].into_iter().try_for_each(|release| {
+    RELEASES.into_iter().try_for_each(|release| {
         verify::offline_commands(&committed(release, Layout::ClusterSqlite), &binary("dtask"))
     })
 }

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use crate::stages::check;
 
 /// The commit of each release, and whether it has SDKs.
-const RELEASES: [(&str, bool); 2] = [("a33e213", false), ("e756e8d6", true)];
+const RELEASES: [(&str, bool); 3] = [("a33e213", false), ("e756e8d6", true), ("dc315614", true)];
 
 /// Prepares the releases, and passes `words` on to `dtask-compat`.
 pub(crate) fn run(words: &[&str]) -> Result<()> {

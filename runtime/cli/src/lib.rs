@@ -22,6 +22,7 @@ mod replay;
 mod server_cache;
 mod show;
 mod signals;
+mod size;
 mod socket;
 mod task;
 mod usage;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use dtask_tests::releases::{A33E213, E756E8D6, Layout, RELEASES, fixture, live, verify};
+use dtask_tests::releases::{A33E213, DC315614, E756E8D6, Layout, RELEASES, fixture, live, verify};
 
 type Case<'a> = (String, Box<dyn Fn() -> Result<()> + 'a>);
 
@@ -44,9 +44,13 @@ fn cases<'a>(releases: &'a Path, new: &'a Path, archive: &'a Path) -> Vec<Case<'
         live::mixed_cluster_is_refused(&archive, &old(A33E213), new)
     };
     cases.push((format!("{A33E213}-mixed-cluster"), Box::new(mixed)));
-    for layout in [Layout::ClusterSqlite, Layout::ClusterPostgres] {
-        let case = move || live::rolling_upgrade(&releases.join(E756E8D6), layout, new);
-        cases.push((format!("{E756E8D6}-rolling-{}", layout.name()), Box::new(case)));
+    for (release, name, level) in
+        [(E756E8D6, "rolling", 1), (DC315614, "level-1-rolling", 1), (DC315614, "rolling", 2)]
+    {
+        for layout in [Layout::ClusterSqlite, Layout::ClusterPostgres] {
+            let case = move || live::rolling_upgrade(releases, release, level, layout, new);
+            cases.push((format!("{release}-{name}-{}", layout.name()), Box::new(case)));
+        }
     }
     cases
 }

@@ -247,6 +247,15 @@ impl Deployment {
         }
     }
 
+    /// Waits until all running nodes report the feature level `level`.
+    pub(super) fn until_level(&self, level: u32) -> Result<()> {
+        self.until(&format!("the feature level is {level}"), || {
+            let views = self.views()?;
+            ensure!(views.iter().all(|view| view["level"] == level), "{}", Value::from(views));
+            Ok(())
+        })
+    }
+
     /// Waits until run `run` of a task has the given status.
     pub(super) fn until_run(&self, task: &str, run: u32, status: &str) -> Result<()> {
         self.until(&format!("run {run} of {task} is {status}"), || {

@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use dtask_core::log::KEPT_DIRECTORY;
+use dtask_core::member::LEVEL_2;
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
 use super::deployment::Deployment;
-use super::{A33E213, Layout};
+use super::{A33E213, DC315614, Layout};
 use crate::postgres::Postgres;
 use crate::process::run;
 
@@ -26,6 +28,8 @@ pub(super) const DUMP: &str = "data/history.dump";
 pub(super) const BACKUP: &str = "data/backup.dtask";
 /// A submit that the verification repeats.
 pub(super) const LATER: &str = "submit --id later --at 2099-01-01T00:00:00Z -- echo later";
+/// The trace of the task `traced`.
+pub(super) const TRACE_ID: &str = "0123456789abcdef0123456789abcdef";
 
 /// Makes a node take a snapshot at once.
 const SNAPSHOT_NOW: &[&str] = &["--snapshot-log-bytes-min", "1"];
@@ -43,10 +47,16 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
         site.history = postgres.url();
     }
     site.start_all(dtask, &[])?;
+    if release == DC315614 {
+        site.until_level(LEVEL_2)?;
+    }
     site.start_worker("worker", dtask, "work")?;
     finished_work(&site, dtask)?;
     if release != A33E213 {
         features_of_e756e8d6(&site, dtask)?;
+    }
+    if release == DC315614 {
+        features_of_dc315614(&site, dtask)?;
     }
     interrupt_repeatedly(&mut site, dtask)?;
     site.converge()?;
@@ -78,6 +88,10 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     }
     site.kill(leader)?;
     site.stop("worker", Signal::KILL)?;
+    if release == DC315614 && layout != Layout::Dev {
+        let kept = fs::read_dir(site.data(1).join(KEPT_DIRECTORY))?;
+        ensure!(kept.count() > 0, "node 1 must have a kept log");
+    }
 
     if let Some(postgres) = &postgres {
         postgres.dump("dtask", &site.path(DUMP))?;
@@ -90,7 +104,13 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     site.history = history;
     site.start_all(dtask, &[])?;
     site.converge()?;
-    fs::write(copy.join(ANSWERS), serde_json::to_vec_pretty(&answers(&site)?)?)?;
+    let mut answers = answers(&site)?;
+    if release == DC315614 {
+        for path in ["/v1/cluster/settings", "/v1/audit?page_size=100"] {
+            answers[path] = site.json(site.leader()?, path)?;
+        }
+    }
+    fs::write(copy.join(ANSWERS), serde_json::to_vec_pretty(&answers)?)?;
     fs::create_dir_all(archive.parent().context("the archive has no directory")?)?;
     let mut tar = Command::new("tar");
     tar.arg("-czf").arg(archive).arg("-C").arg(&copy).arg("data");
@@ -145,6 +165,40 @@ fn features_of_e756e8d6(site: &Deployment, dtask: &Path) -> Result<()> {
         site.cli(dtask, line)?;
     }
     Ok(())
+}
+
+/// Feature level 2: settings, a trace context, a recorded wait, a manual run's payload, and audit
+/// entries with details.
+fn features_of_dc315614(site: &Deployment, dtask: &Path) -> Result<()> {
+    for line in [
+        "cluster settings --notify failure=secret:ops --ui-url https://dtask.example.com \
+         --retain 3000d --live-tasks-max 50000 --namespace-quota shop=64MiB --strict-dedup shop",
+        "task update nightly --priority 7",
+        "submit copy --id manual --queue work --every 3000d --payload own --retain forever",
+        "task trigger manual --payload other",
+        "queue pause work",
+        "submit --id waited --queue work --notify none -- true",
+    ] {
+        site.cli(dtask, line)?;
+    }
+    // The leader samples waits once a second, and records only those that last.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    site.cli(dtask, "queue resume work")?;
+    let mut traced = site.command(dtask);
+    traced.env("TRACEPARENT", format!("00-{TRACE_ID}-00000000000000a1-01"));
+    traced.env("TRACESTATE", "vendor=value");
+    traced.args([
+        "submit",
+        "--id",
+        "traced",
+        "--queue",
+        "pending",
+        "--",
+        "printenv",
+        "TRACEPARENT",
+    ]);
+    run(traced)?;
+    ["waited", "manual"].iter().try_for_each(|task| site.until_run(task, 1, "succeeded"))
 }
 
 /// Leaves a running attempt after 5 interrupted ones. Later releases back off from the fourth on.

@@ -3,50 +3,81 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use dtask_core::effect::DIVERGED;
+use dtask_core::member::{LEVEL_1, LEVEL_2};
 use rustix::process::Signal;
 
 use super::deployment::Deployment;
 use super::verify::{files, unpack};
-use super::{Layout, load};
+use super::{E756E8D6, Layout, load};
+use crate::LEVEL;
 use crate::postgres::Postgres;
 
-/// Frequent snapshots, so that each release also loads and receives those of the other.
-const SNAPSHOTS: &[&str] = &["--snapshot-log-bytes-min", "8192"];
-const HELD: &[&str] = &["--snapshot-log-bytes-min", "8192", "--max-level", "1"];
+/// The nodes of one step of an upgrade, and the feature level that they must then have.
+struct Step<'a> {
+    name: &'a str,
+    dtask: &'a Path,
+    max_level: Option<u32>,
+    level: u32,
+}
 
-/// Upgrades a cluster of e756e8d6 node by node under load with the feature level held, rolls it
-/// back, upgrades it again and releases the level. `release` is the directory with its binary and SDKs.
-pub fn rolling_upgrade(release: &Path, layout: Layout, new: &Path) -> Result<()> {
-    let old = &release.join("dtask");
+impl Step<'_> {
+    fn start(&self, site: &mut Deployment, id: usize) -> Result<()> {
+        // Frequent snapshots, so that each release also loads and receives those of the other.
+        let mut options = vec!["--snapshot-log-bytes-min", "8192"];
+        let held = self.max_level.map(|level| level.to_string());
+        options.extend(held.iter().flat_map(|level| ["--max-level", level]));
+        site.start(id, self.dtask, &options)
+    }
+}
+
+/// Upgrades a cluster of `release` at `level` node by node under load with the level held, rolls it
+/// back, upgrades it again and lets the level rise. `releases` has a directory with the binary and
+/// SDKs of each release.
+pub fn rolling_upgrade(
+    releases: &Path,
+    release: &str,
+    level: u32,
+    layout: Layout,
+    new: &Path,
+) -> Result<()> {
+    let old = &releases.join(release).join("dtask");
+    let old_max = if release == E756E8D6 { LEVEL_1 } else { LEVEL_2 };
     let mut site = Deployment::new(layout)?;
     let postgres = layout.has_postgres().then(Postgres::start).transpose()?;
     if let Some(postgres) = &postgres {
         site.history = postgres.url();
     }
-    site.start_all(old, SNAPSHOTS)?;
-    load::start(&mut site, release)?;
-    for (step, dtask, options, level) in [
-        ("upgrade with the level held", new, HELD, 1),
-        ("roll back", old, SNAPSHOTS, 1),
-        ("upgrade and let the level rise", new, SNAPSHOTS, 2),
-    ] {
-        println!("  {step}");
+    let max_level = (level < old_max).then_some(level);
+    let before = Step { name: "roll back", dtask: old, max_level, level };
+    let held = Step { name: "upgrade and hold", dtask: new, max_level: Some(level), level };
+    let risen = Step { name: "upgrade and rise", dtask: new, max_level: None, level: LEVEL };
+    site.ids().try_for_each(|id| before.start(&mut site, id))?;
+    site.until_level(level)?;
+    load::start(&mut site, &releases.join(release))?;
+    for step in [held, before, risen] {
+        println!("  {}", step.name);
         for id in site.ids() {
-            ensure!(site.views()?.iter().all(|view| view["level"] == 1), "the level rose early");
-            restart(&mut site, id, dtask, options).with_context(|| format!("{step}: node {id}"))?;
+            ensure!(
+                site.views()?.iter().all(|view| view["level"] == level),
+                "the level rose early"
+            );
+            restart(&mut site, id, &step).with_context(|| format!("{}: node {id}", step.name))?;
+            load::other_features(&site, old)?;
         }
-        site.until("all nodes report the expected level", || {
-            ensure!(site.views()?.iter().all(|view| view["level"] == level), "it is not {level}");
-            Ok(())
-        })?;
+        site.until_level(step.level)?;
         load::progress(&site)?;
     }
     println!("  {} tasks were accepted, and each ran once", load::finish(&mut site)?);
     for line in ["cluster status", "task list", "task get cli-1", "task executions cli-1"] {
         site.cli(old, line)?;
     }
+    // The kept log has snapshots of both releases, and the replay must reproduce each digest.
+    for id in site.ids() {
+        site.cli(new, &format!("replay data/node{id}"))?;
+    }
 
-    // At level 2 the old release must stop instead of diverging.
+    // At the new level the old release must stop instead of diverging.
     site.stop("node3", Signal::TERM)?;
     site.start(3, old, &[])?;
     let (status, log) = (site.wait("node3")?, site.log("node3"));
@@ -55,10 +86,13 @@ pub fn rolling_upgrade(release: &Path, layout: Layout, new: &Path) -> Result<()>
 }
 
 /// Replaces the process of node `id`, and waits until it has caught up and tasks are running.
-fn restart(site: &mut Deployment, id: usize, dtask: &Path, options: &[&str]) -> Result<()> {
-    site.stop(&format!("node{id}"), Signal::TERM)?;
+fn restart(site: &mut Deployment, id: usize, step: &Step<'_>) -> Result<()> {
+    let name = format!("node{id}");
+    site.stop(&name, Signal::TERM)?;
+    // The restart would hide that the node had diverged.
+    ensure!(!site.log(&name).contains(DIVERGED), "{}", site.log(&name));
     load::progress(site)?;
-    site.start(id, dtask, options)?;
+    step.start(site, id)?;
     let index =
         |node| site.json(node, "/v1/cluster")?["applied_index"].as_u64().context("no index");
     let target = index(site.leader()?)?;

@@ -1,4 +1,4 @@
-//! Continuous load from the CLI, the workers and the SDKs of release e756e8d6.
+//! Continuous load from the CLI, the workers and the SDKs of an earlier release.
 //!
 //! Each client appends the id of a task to `accepted` once the cluster has accepted it, and each
 //! handler appends the id to `executed`. The clients exit when the file `stop` exists.
@@ -56,6 +56,18 @@ pub(super) fn start(site: &mut Deployment, release: &Path) -> Result<()> {
         site.spawn(name, node)?;
     }
     progress(site)
+}
+
+/// Uses features whose rules differ between feature levels. A node that applies them by the rules of
+/// the wrong level diverges.
+pub(super) fn other_features(site: &Deployment, dtask: &Path) -> Result<()> {
+    let debounced = "submit --queue cli --key doc --overlap buffer-latest --max-retries 2 \
+                     --backoff fixed --backoff-base 500ms -- exit 1";
+    let schedule = site.cli(dtask, "submit --queue cli --every 1s --max-runs 2 -- true")?;
+    for line in [debounced, &format!("task trigger {}", schedule.trim()), debounced] {
+        site.cli(dtask, line)?;
+    }
+    Ok(())
 }
 
 /// Waits until more tasks of each client have run.

@@ -16,5 +16,7 @@ pub use deployment::Layout;
 pub const A33E213: &str = "a33e213";
 /// The second release. It wrote log format 2 at feature level 1.
 pub const E756E8D6: &str = "e756e8d6";
+/// Release 0.2.0. It supports the feature levels 1 and 2.
+pub const DC315614: &str = "dc315614";
 /// All earlier releases, oldest first.
-pub const RELEASES: [&str; 2] = [A33E213, E756E8D6];
+pub const RELEASES: [&str; 3] = [A33E213, E756E8D6, DC315614];

@@ -9,8 +9,9 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Map, Value};
 
 use super::deployment::Deployment;
-use super::fixture::{ANSWERS, BACKUP, DUMP, LATER};
-use super::{A33E213, Layout};
+use super::fixture::{ANSWERS, BACKUP, DUMP, LATER, TRACE_ID};
+use super::{A33E213, DC315614, Layout};
+use crate::LEVEL;
 use crate::postgres::Postgres;
 use crate::process::run;
 
@@ -37,6 +38,7 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
         let log = site.log(&format!("node{id}"));
         ensure!(log.matches(CONVERTED).count() == usize::from(release == A33E213), "{log}");
     }
+    site.until_level(LEVEL)?;
     compare_answers(&site)?;
 
     // The converted log and snapshot are read again.
@@ -44,8 +46,28 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
     site.start_all(dtask, &[])?;
     ensure!(!site.log("node1").contains(CONVERTED), "the directory was converted twice");
     run_pending_work(&mut site, release, dtask)?;
+    if release == DC315614 {
+        features_of_dc315614(&site, dtask)?;
+    }
     site.converge()?;
     site.cli(dtask, "cluster backup new.dtask").map(drop)
+}
+
+/// Checks the data of feature level 2 that the recorded answers do not cover.
+fn features_of_dc315614(site: &Deployment, dtask: &Path) -> Result<()> {
+    let why = site.json(site.leader()?, "/v1/tasks/waited/why")?;
+    let spans = why["spans"].as_array().context("no spans")?;
+    ensure!(spans.iter().any(|span| span["code"] == "paused_queue"), "{why:#}");
+    site.until_run("traced", 1, "succeeded")?;
+    let log = site.cli(dtask, "task logs traced")?;
+    ensure!(log.contains(TRACE_ID), "the trace context did not reach the handler: {log}");
+    // The replay of the kept log fails unless it reproduces the digests of the old snapshots.
+    site.ids().try_for_each(|id| {
+        let data = if site.layout == Layout::Dev { site.path("data") } else { site.data(id) };
+        let mut replay = site.command(dtask);
+        replay.arg("replay").arg(data);
+        run(replay).map(drop)
+    })
 }
 
 /// Checks that `dtask why` explains the runs in `archive`, which has no record of their waits.
@@ -144,8 +166,16 @@ pub(super) fn unpack(layout: Layout, archive: &Path) -> Result<Deployment> {
 }
 
 pub(super) fn files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let read = |path: PathBuf| Ok((path.clone(), fs::read(path)?));
-    fs::read_dir(directory)?.map(|file| read(file?.path())).collect()
+    let mut found = BTreeMap::new();
+    for file in fs::read_dir(directory)? {
+        let path = file?.path();
+        if path.is_dir() {
+            found.extend(files(&path)?);
+        } else {
+            found.insert(path.clone(), fs::read(path)?);
+        }
+    }
+    Ok(found)
 }
 
 fn start_restored(backup: &Path, dtask: &Path) -> Result<()> {
@@ -206,6 +236,11 @@ fn is_moving(row: &Value) -> bool {
 }
 
 fn compare(path: &str, old: &Value, new: &Value) -> Result<()> {
+    if let (Some(old), Some(new)) = (old.as_array(), new.as_array())
+        && old.len() == new.len()
+    {
+        return old.iter().zip(new).try_for_each(|(old, new)| compare(path, old, new));
+    }
     let Some(fields) = old.as_object() else {
         ensure!(old == new, "{path} was {old}, and is now {new}");
         return Ok(());

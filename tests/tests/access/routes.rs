@@ -96,7 +96,7 @@ pub(super) fn every_call_takes_its_role(secured: &SecuredCluster) -> Result<()> 
     let (anybody, reader) = (("anybody".to_owned(), false), ("read".to_owned(), true));
     let scraper = ("metrics".to_owned(), true);
     let of = |endpoint: &ApiEndpoint| match &*endpoint.path {
-        "/healthz" | "/readyz" | "/openapi.json" | "/v1/logout" => Ok(&anybody),
+        "/healthz" | "/readyz" | "/voterz" | "/openapi.json" | "/v1/logout" => Ok(&anybody),
         "/metrics" => Ok(&scraper),
         "/v1/login" => Ok(&reader),
         path => needs.get(&endpoint.call).with_context(|| format!("who may ask for {path}?")),

@@ -10,6 +10,7 @@ use dtask_proto::v1;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer};
+use crate::size::parse_size;
 use crate::task::conditions::{notify, retain};
 use crate::task::delivery::Delivery;
 use crate::task::parse::duration_ms;
@@ -141,14 +142,8 @@ fn setting_name(name: &str) -> String {
     setting.replace('-', "_") + namespace
 }
 
-/// Parses a whole number of bytes, KiB, MiB, GiB or TiB.
 fn size(text: &str) -> Result<u64, Failure> {
-    let (number, unit) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let units = ["", "KiB", "MiB", "GiB", "TiB"];
-    let power = units.iter().position(|known| known.eq_ignore_ascii_case(unit.trim_start()));
-    let bytes = power.and_then(|power| number.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
-    bytes.ok_or_else(|| {
+    parse_size(text).ok_or_else(|| {
         Failure::usage(format!("--namespace-quota: {text:?} is not a size"))
             .hint("use a whole number with the unit MiB, GiB or TiB, such as 512MiB or shop=4GiB")
     })

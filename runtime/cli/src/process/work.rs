@@ -16,6 +16,7 @@ use super::serve::startup_failure;
 use crate::failure::{Failure, code};
 use crate::show::out;
 use crate::signals::Signals;
+use crate::size::parse_size;
 
 /// `dtask work`
 #[derive(Args, Clone, Debug)]
@@ -82,6 +83,10 @@ pub(crate) struct WorkArgs {
         help_heading = "Handlers"
     )]
     pass_env: Vec<String>,
+    /// Memory that each process of a command may allocate, such as 256MiB. Beyond it, the process's
+    /// allocations fail. Linux only (default: no limit)
+    #[arg(long, env = "DTASK_COMMAND_MEMORY", value_name = "SIZE", help_heading = "Handlers")]
+    command_memory: Option<String>,
     /// How long running attempts may continue after SIGTERM before the worker stops and requeues
     /// them
     #[arg(
@@ -211,6 +216,20 @@ impl WorkArgs {
         self.allow_exec || !self.handler.is_empty()
     }
 
+    fn command_memory(&self) -> Result<Option<u64>, Failure> {
+        let Some(text) = &self.command_memory else { return Ok(None) };
+        if !cfg!(target_os = "linux") {
+            return Err(Failure::usage("--command-memory: only Linux enforces this limit")
+                .hint("remove the option"));
+        }
+        // No program starts with less, so a smaller number most likely lacks its unit.
+        let bytes = parse_size(text).filter(|bytes| *bytes >= 1 << 20);
+        bytes.map(Some).ok_or_else(|| {
+            Failure::usage(format!("--command-memory: {text:?} is not a size of at least 1MiB"))
+                .hint("use a whole number with the unit MiB or GiB, such as 256MiB")
+        })
+    }
+
     fn requests(&self) -> Result<HttpSettings, Failure> {
         let read = |path: &PathBuf| {
             crate::files::input::read_text_up_to(path, super::serve::SECRET_FILE_BYTES_MAX)
@@ -252,6 +271,7 @@ impl WorkArgs {
         };
         let mut handlers = Handlers::new()
             .grace(self.grace.parse()?)
+            .command_memory(self.command_memory()?)
             .pass_env(self.pass_env.iter().cloned())
             .secrets(self.secrets.parse()?);
         if self.starts_commands() {

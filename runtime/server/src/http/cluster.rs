@@ -105,6 +105,12 @@ pub(super) async fn readyz(State(surface): State<HttpState>) -> HttpResult {
     })
 }
 
+/// The probe for an orchestrator: this node counts towards the quorum and serves requests.
+pub(super) async fn voterz(State(surface): State<HttpState>) -> HttpResult {
+    surface.service.anonymous().voting().await?;
+    Ok("voting\n".into_response())
+}
+
 pub(super) async fn metrics(api: Api, headers: HeaderMap) -> HttpResult {
     let accept = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let accept: Vec<&str> = accept.collect();

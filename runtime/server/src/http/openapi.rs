@@ -15,7 +15,8 @@ use super::routes::{ParamSource, ROUTES, Route};
 /// Message fields that HTTP takes from `Idempotency-Key` and `Idempotency-Retry`.
 const IN_HEADERS: [&str; 2] = ["request_id", "retry"];
 /// Routes that need no access token in a secured cluster.
-const PUBLIC: [&str; 4] = ["GET /healthz", "GET /readyz", "GET /openapi.json", "POST /v1/logout"];
+const PUBLIC: [&str; 5] =
+    ["GET /healthz", "GET /readyz", "GET /voterz", "GET /openapi.json", "POST /v1/logout"];
 /// Routes that make another call if a query parameter is present: the route, parameter and call.
 const SECOND_CALLS: [(&str, &str, &str); 2] =
     [("GET /v1/fires", "step", "CountFires"), ("GET /v1/runs", "task_id", "LatestRuns")];

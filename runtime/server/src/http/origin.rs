@@ -29,7 +29,7 @@ use super::response::Problem;
 
 const LOCALHOST: &str = "localhost";
 /// Paths that monitors request under any host name, and that are of no use to an attacking page.
-const MONITORING_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+const MONITORING_PATHS: [&str; 4] = ["/healthz", "/readyz", "/voterz", "/metrics"];
 /// How much of a client-supplied value an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 

@@ -157,6 +157,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("PATCH /v1/cluster/settings", "UpdateSettings", || patch(settings::update)).body(),
     Route::new("GET /healthz", "", || get(cluster::healthz)),
     Route::new("GET /readyz", "", || get(cluster::readyz)),
+    Route::new("GET /voterz", "", || get(cluster::voterz)),
     Route::new("GET /metrics", "", || get(cluster::metrics)),
     Route::new("GET /openapi.json", "", || get(openapi::page)),
 ];

@@ -59,6 +59,7 @@ impl Runner for ExecRunner {
             // `dtask run` reads only the first run, and not those of a retry or trigger.
             attached: payload.attached && assignment.run == RunNumber(1),
             grace: self.processes.grace,
+            memory: self.processes.memory,
             watchdog: self.processes.watchdog.clone(),
         };
         RunnerStart::Running(Box::new(launch.spawn(events)))

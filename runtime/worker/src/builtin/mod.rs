@@ -7,6 +7,7 @@ mod group;
 mod http;
 mod last_line;
 mod leftovers;
+mod memory;
 mod process;
 mod register;
 mod secrets;

@@ -24,9 +24,9 @@ use super::attempt_dir::{AttemptDir, random_stem};
 use super::environment::{task_env, trace_env};
 use super::group::ProcessGroup;
 use super::last_line::StderrTail;
-use super::leftovers;
 use super::secrets::SecretMask;
 use super::watchdog::Watchdog;
+use super::{leftovers, memory};
 use crate::Grace;
 use crate::runner::{
     AttemptControl, AttemptEvents, AttemptLog, RERUN_REQUESTED, Runner, RunnerStart,
@@ -55,6 +55,8 @@ pub(super) struct ProcessSettings {
     /// The base environment, which is read once when the handler is registered.
     pub(super) env: BTreeMap<String, OsString>,
     pub(super) grace: Grace,
+    /// The memory limit of each process, in bytes.
+    pub(super) memory: Option<u64>,
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
 
@@ -80,6 +82,7 @@ impl Runner for CommandRunner {
             stdout: StdoutUse::Result,
             attached: false,
             grace: self.processes.grace,
+            memory: self.processes.memory,
             watchdog: self.processes.watchdog.clone(),
         };
         RunnerStart::Running(Box::new(launch.spawn(events)))
@@ -102,6 +105,8 @@ pub(super) struct ProcessSpec {
     /// A client reads the output live, and a slow reader slows the process.
     pub(super) attached: bool,
     pub(super) grace: Grace,
+    /// The memory limit of each process, in bytes.
+    pub(super) memory: Option<u64>,
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
 
@@ -275,10 +280,11 @@ impl ProcessSpec {
 
     fn start(&self) -> io::Result<ProcessGroup> {
         let mut command = match &self.watchdog {
-            Some(watchdog) => watchdog.launcher(&self.argv),
+            Some(watchdog) => watchdog.launcher(&self.argv, self.memory),
             None => {
                 let mut command = Command::new(&self.argv[0]);
                 command.args(&self.argv[1..]);
+                memory::limit(command.as_std_mut(), self.memory);
                 command
             }
         };

@@ -22,6 +22,13 @@ impl Handlers {
         self
     }
 
+    /// Limits the bytes that each process of a command may allocate. Call it before you register
+    /// commands.
+    pub const fn command_memory(mut self, bytes: Option<u64>) -> Self {
+        self.builtin.memory = bytes;
+        self
+    }
+
     /// Sets the secrets that tasks may use. Call it before you register `exec` and `http`.
     pub fn secrets(mut self, secrets: Secrets) -> Self {
         self.builtin.secrets = secrets;
@@ -70,6 +77,6 @@ impl Handlers {
 
     fn processes(&self) -> ProcessSettings {
         let (env, watchdog) = (base_env(&self.builtin.pass_env), self.builtin.watchdog.clone());
-        ProcessSettings { env, grace: self.grace, watchdog }
+        ProcessSettings { env, grace: self.grace, memory: self.builtin.memory, watchdog }
     }
 }

@@ -11,6 +11,8 @@ use super::watchdog::Watchdog;
 pub(crate) struct BuiltinSettings {
     /// The worker's environment variables that commands inherit, in addition to the usual ones.
     pub(super) pass_env: Vec<String>,
+    /// The memory limit of each process of a command, in bytes.
+    pub(super) memory: Option<u64>,
     pub(super) secrets: Secrets,
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }

@@ -95,7 +95,7 @@ async fn serve_connection(stream: LimitedStream, router: Router) {
     let connection = stream.connection().clone();
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         // A load balancer may keep its connection: HTTP/1 has one probe at a time.
-        let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
+        let is_probe = ["/healthz", "/readyz", "/voterz"].contains(&request.uri().path());
         if !is_probe || request.version() >= hyper::Version::HTTP_2 {
             connection.count_unauthenticated();
         }

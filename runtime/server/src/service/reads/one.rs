@@ -259,9 +259,31 @@ impl Api {
             });
             return Err(ApiError::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
         }
+        self.catch_up().await.map(|()| trouble)
+    }
+
+    /// Succeeds if this node is a voter and is less than 5 s behind a leader. The history database
+    /// is not checked, because its outage affects every node and does not endanger the quorum.
+    pub async fn voting(&self) -> Result<(), ApiError> {
+        if self.status().leader().is_none() {
+            return Err(ApiError::no_leader());
+        }
+        self.catch_up().await?;
+        // Read after catching up, so that the role is not one from an old part of the log.
+        let cluster = self.cluster().await?;
+        let own = cluster.nodes.iter().find(|node| node.id == cluster.node_id);
+        if own.is_some_and(|node| node.role() != v1::Role::Learner) {
+            return Ok(());
+        }
+        let detail = "this node does not vote yet; `dtask cluster status` shows the voting seats";
+        Err(ApiError::new(Code::Unavailable, Reason::Unavailable, detail))
+    }
+
+    /// Waits until this node has applied everything that a quorum has committed.
+    async fn catch_up(&self) -> Result<(), ApiError> {
         let barrier = self.ask_local(Request::Barrier);
         match tokio::time::timeout(READY_MAX, barrier).await {
-            Ok(reply) => reply.map(|_| trouble),
+            Ok(reply) => reply.map(drop),
             Err(_) => {
                 let detail =
                     format!("this node is more than {} s behind the leader", READY_MAX.as_secs());

@@ -88,17 +88,14 @@ impl Watchdog {
     }
 
     /// Returns a command that registers itself with the watchdog and then executes `argv`.
-    pub(crate) fn launcher(&self, argv: &[String]) -> tokio::process::Command {
+    pub(crate) fn launcher(&self, argv: &[String], memory: Option<u64>) -> tokio::process::Command {
         let mut command = tokio::process::Command::new(&self.program);
         command.arg(LAUNCH).arg(std::process::id().to_string());
         platform::share_pipe(command.as_std_mut(), &self.state().pipe);
         platform::share_pipe(command.as_std_mut(), &self.failures);
-        command
-            .arg(
-                dtask_client::open_files::original_limit()
-                    .map_or_else(String::new, |files| files.to_string()),
-            )
-            .args(argv);
+        let word = |limit: Option<u64>| limit.map_or_else(String::new, |it| it.to_string());
+        let files = word(dtask_client::open_files::original_limit());
+        command.arg(format!("{files},{}", word(memory))).args(argv);
         command
     }
 

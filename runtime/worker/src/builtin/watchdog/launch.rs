@@ -10,26 +10,30 @@ use dtask_client::platform::open_shared_pipe;
 use rustix::process::{getpid, getppid};
 
 use super::frame::WatchdogFrame;
+use crate::builtin::memory;
 
 /// The exit code of a shell that cannot find a program. The worker reads the cause from its pipe.
 const NOT_STARTED: u8 = 127;
 
-/// `words` are the worker's pid, the watchdog's pipe, the failure pipe, the limit on open files
-/// (empty to keep it), the program and its arguments.
+/// `words` are the worker's pid, the watchdog's pipe, the failure pipe, the limits as
+/// `FILES,MEMORY` (each empty to keep it), the program and its arguments.
 pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
-    let (Some(worker), Some(watchdog), Some(failures), Some(files), Some(program)) =
+    let (Some(worker), Some(watchdog), Some(failures), Some(limits), Some(program)) =
         (words.next(), words.next(), words.next(), words.next(), words.next())
     else {
         return ExitCode::from(NOT_STARTED);
     };
-    if let Some(given) = files.to_str().and_then(|files| files.parse().ok()) {
+    let mut limits = limits.to_str().unwrap_or_default().split(',').map(|it| it.parse().ok());
+    if let Some(given) = limits.next().flatten() {
         dtask_client::open_files::lower(given);
     }
     // Opened before `exec`, so that the handler does not inherit it.
     // SAFETY: the worker shared this pipe for this call alone.
     let failures = unsafe { open_shared_pipe(&failures) };
+    let mut command = Command::new(program);
+    memory::limit(command.args(words), limits.next().flatten());
     let error = match register(&worker, &watchdog) {
-        Ok(()) => Command::new(program).args(words).exec(),
+        Ok(()) => command.exec(),
         Err(error) => error,
     };
     let failed = WatchdogFrame::Failed(getpid(), error.raw_os_error().unwrap_or_default());
