@@ -253,7 +253,6 @@ def real_controllers(engine: Engine) -> None:
         plane.until_ready(1, 2)
         plane.held = set()
         plane.until_ready(0, 1, 2)
-        cluster.start_worker("dtask-worker-a")
         assert_intact(cluster)
     finally:
         plane.stop()
@@ -261,6 +260,7 @@ def real_controllers(engine: Engine) -> None:
 
 def update_repairs_full_backlog(plane: ControlPlane, files: dict[str, str]) -> None:
     cluster = plane.cluster
+    cluster.start_worker("dtask-worker-a", ("--noop", "large"))
     access = cluster.dtask("token", "create", "load", "--role", "submit")
     batch = {"tasks": [{"type": "large", "payload": "x" * 65_000}] * 32}
 

@@ -138,7 +138,13 @@ fn voter_with_a_full_backlog_passes_voterz_and_a_learner_does_not() -> Result<()
     let task = serde_json::json!({ "type": "large", "payload": "x".repeat(65_000) });
     let batch = serde_json::json!({ "tasks": vec![task; 32] });
     cluster.until("the backlog is full", SOON, |cluster| {
-        http::post(cluster, 1, "/v1/tasks/batch", &batch)?;
+        let answer = http::post(cluster, 1, "/v1/tasks/batch", &batch)?;
+        // Only finished tasks count towards the backlog.
+        for result in answer.body["results"].as_array().into_iter().flatten() {
+            if let Some(id) = result["accepted"]["id"].as_str() {
+                http::post(cluster, 1, &format!("/v1/tasks/{id}/cancel"), &serde_json::json!({}))?;
+            }
+        }
         Ok((cluster.http(1, "/v1/cluster")?["history_full"] == true).then_some(()))
     })?;
     until_answer(&cluster, 1, "/readyz", "HISTORY_UNAVAILABLE")?;

@@ -105,7 +105,8 @@ mod tests {
                 let inner = code.strip_prefix(fence).and_then(|it| it.strip_suffix(fence));
                 let inner = inner.unwrap_or(&code);
                 prop_assert!(inner != code || !code.contains(['@', '*', '<', '\n']));
-                prop_assert!(!inner.contains(['`', '\r', '\u{202e}']));
+                let is_clean = !inner.contains(['`', '\r', '\u{202e}']);
+                prop_assert!(is_clean);
                 prop_assert!(!inner.contains("@everyone") && !inner.contains("]("));
                 prop_assert!(code.replace(['&', '<', '>'], "&amp;").encode_utf16().count() <= max);
             }

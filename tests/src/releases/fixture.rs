@@ -89,7 +89,7 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     site.kill(leader)?;
     site.stop("worker", Signal::KILL)?;
     if release == DC315614 && layout != Layout::Dev {
-        let kept = fs::read_dir(site.data(1).join(KEPT_DIRECTORY))?;
+        let kept = fs::read_dir(site.data(1).join(KEPT_DIRECTORY)).context("no kept log")?;
         ensure!(kept.count() > 0, "node 1 must have a kept log");
     }
 
@@ -173,6 +173,8 @@ fn features_of_dc315614(site: &Deployment, dtask: &Path) -> Result<()> {
     for line in [
         "cluster settings --notify failure=secret:ops --ui-url https://dtask.example.com \
          --retain 3000d --live-tasks-max 50000 --namespace-quota shop=64MiB --strict-dedup shop",
+        // A backup takes a snapshot, which the next one moves to the kept log.
+        "cluster backup earlier.dtask",
         "task update nightly --priority 7",
         "submit copy --id manual --queue work --every 3000d --payload own --retain forever",
         "task trigger manual --payload other",

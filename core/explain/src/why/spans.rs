@@ -17,7 +17,7 @@ use super::{Code, SPANS_MAX, Span, words};
 /// The leader samples waits once a second, so a shorter one has no recorded reason.
 pub(super) const RESOLUTION: Duration = Duration::from_secs(1);
 /// The longest time between two samples of a leader that keeps up. It has no reason if they differ.
-const SAMPLE_GAP: Duration = Duration::from_millis(1_250);
+pub(super) const SAMPLE_GAP: Duration = Duration::from_millis(1_250);
 /// An unexplained wait that is shorter than this is the usual cost of starting an attempt.
 const START_DELAY: Duration = Duration::from_millis(100);
 /// An attempt that is open this much longer than its handler runs is pointed out.

@@ -12,7 +12,7 @@ use dtask_core::spec::steps::parse_id;
 use dtask_core::state::view::WaitCode;
 
 use super::source::{Reader, Source};
-use super::spans::{self, RESOLUTION, RunFacts, push};
+use super::spans::{self, RESOLUTION, RunFacts, SAMPLE_GAP, push};
 use super::{Code, Question, Span, words};
 
 /// The most steps that are explained for one answer. Each takes several queries.
@@ -75,9 +75,15 @@ impl StepWaits {
             let mut edges: Vec<_> = edges.filter(|it| (span.from..span.to).contains(it)).collect();
             edges.extend([span.from, span.to]);
             edges.sort_unstable();
-            for pair in edges.windows(2) {
-                let (from, to) = (pair[0], pair[1]);
-                let wait = waits.iter().find(|it| (it.from..it.to).contains(&from));
+            let shown = |at| waits.iter().position(|it| (it.from..it.to).contains(at));
+            let mut parts: Vec<_> = edges.iter().map(|at| (*at, shown(at))).collect();
+            parts.dedup_by_key(|(_, wait)| *wait);
+            let ends = parts.iter().skip(1).map(|(at, _)| *at).chain([span.to]);
+            for (&(from, wait), to) in parts.iter().zip(ends) {
+                // The edges of a wait are imprecise, so a short rest of it may be wholly wrong.
+                let wait = wait.map(|index| &waits[index]);
+                let wait = wait
+                    .filter(|it| (it.from, it.to) == (from, to) || to.since(from) >= SAMPLE_GAP);
                 push(&mut spans, Span { from, to, ..wait.unwrap_or(&span).clone() });
             }
         }

@@ -219,7 +219,7 @@ fn leader_that_has_not_sampled_for_seconds_ends_all_reasons() {
 
 #[test]
 fn queue_limit_is_the_trouble_also_between_two_attempts() {
-    for slots in [1, 8] {
+    for slots in [2, 8] {
         let mut rig = LeaderFixture::at_level(LEVEL_3);
         limit(&mut rig, 1);
         for id in ["a", "b", "c"] {

@@ -130,7 +130,8 @@ impl Sessions {
             out.push(Effect::CloseSession { session: older });
         }
         self.disconnected.remove(&hello.instance);
-        self.lost.retain(|(_, lost)| lost.hello.name != hello.name);
+        // A watchdog reports a worker's death under its name, and offers no types.
+        self.lost.retain(|(_, lost)| lost.hello.name != hello.name || hello.kinds.is_empty());
         let group = self.groups.join(Capabilities::of(&hello));
         self.arrivals += 1;
         self.changed_sessions.insert(id);
@@ -163,7 +164,7 @@ impl Sessions {
             } else {
                 self.disconnected.insert(instance, (session.hello.clone(), session.last_seen));
             }
-            if session.accepts_work() {
+            if session.accepts_work() && !session.hello.kinds.is_empty() {
                 self.lost.drain(..(self.lost.len() + 1).saturating_sub(LOST_MAX));
                 self.lost.push_back((Capabilities::of(&session.hello), session));
             }

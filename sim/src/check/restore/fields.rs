@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, QueueView, State};
@@ -81,7 +81,7 @@ impl Comparison<'_> {
             paused,
             backfill,
             trace,
-            progress: _,
+            progress,
         } = known;
         same!(id, view, serial, name, profile, payload, priority, recurrence, at);
         same!(id, view, runs_count, revision, created_at);
@@ -117,6 +117,12 @@ impl Comparison<'_> {
             return Ok(());
         }
         same!(id, view, finished_at);
+        if backup.level() >= LEVEL_3 && progress.counted_runs.is_some() {
+            let (old, new) = (progress.counted_runs, view.progress.counted_runs);
+            // A run that the restore skips no longer counts.
+            let fits = new == old || !ended.is_empty() && new < old;
+            hold!("S45", fits, "{id} counts {new:?} runs toward max_runs, not {old:?}");
+        }
         let is_held = self.is_held(id);
         if paused.is_some() || !is_held {
             same!(id, view, paused);

@@ -110,7 +110,7 @@ impl World {
             let other = number.parse().ok().and_then(|it| ledger.run_and_serial(task, it));
             return other.is_some_and(|(other, _)| other.finished_at.is_none_or(lasted));
         }
-        let is_upstream = |id: &Box<str>| {
+        let is_upstream = |id: &str| {
             let task = ledger.find(id).map(|(_, task)| task);
             profiles(run).any(|it| it.conditions().after.contains(id))
                 && task.is_some_and(|it| it.done.is_none() || lasted(it.done_at))
@@ -119,7 +119,7 @@ impl World {
             true => !text.contains(char::is_numeric),
             false => {
                 text == format!("it waited for {}", span.tasks.join(", "))
-                    && span.tasks.iter().all(is_upstream)
+                    && span.tasks.iter().all(|id| is_upstream(id))
             }
         }
     }
@@ -257,11 +257,14 @@ impl World {
         let holds = |at: &Timestamp| {
             held.iter().filter(|it| it.0.contains(at)).map(|it| it.1).sum::<u32>() >= slots
         };
-        let inner = span.from.plus_micros(TOLERANCE_MICROS)..span.to.plus_micros(-TOLERANCE_MICROS);
-        let mut starts = held.iter().map(|it| span.from.max(*it.0.start()));
-        let ends = held.iter().map(|it| it.0.end().plus_micros(1));
-        starts.any(|at| at <= span.to && holds(&at))
-            && ends.chain([inner.start]).filter(|at| inner.contains(at)).all(|at| holds(&at))
+        let starts = held.iter().map(|it| *it.0.start()).chain([span.from]).filter(holds);
+        let ends = held.iter().map(|it| it.0.end().plus_micros(1)).filter(|at| !holds(at));
+        let ends: BTreeSet<Timestamp> = ends.collect();
+        let periods =
+            starts.map(|at| at..ends.range(at..).next().copied().unwrap_or(Timestamp::MAX));
+        let periods: Vec<_> = periods.collect();
+        periods.iter().any(|it| it.start <= span.to && span.from < it.end)
+            && self.reasons.first_untrue(periods.into_iter(), span.from..span.to).is_none()
     }
 }
 

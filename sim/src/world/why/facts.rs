@@ -117,11 +117,14 @@ impl World {
                 let now = *log.used.entry(instance).or_insert_with(|| ledger.slots_of(instance));
                 let before = before.get(&instance).copied().unwrap_or(now);
                 let new = started.by_worker.get(&instance).copied().unwrap_or(0);
+                // The watchdog of a dead worker connects in its place, without any type.
+                let is_dead = offer.hello.kinds.is_empty();
                 WorkerFacts {
                     instance,
-                    is_available: offers.available(self.at).any(|it| it.hello.instance == instance),
+                    is_available: !is_dead
+                        && offers.available(self.at).any(|it| it.hello.instance == instance),
                     is_connected: offers.connected().any(|(it, _)| it == instance),
-                    is_silent: offer.heard_at + SILENCE_MICROS <= self.at,
+                    is_silent: is_dead || offer.heard_at + SILENCE_MICROS <= self.at,
                     used: (before.min(now).saturating_sub(new), before.max(now) + new),
                 }
             });

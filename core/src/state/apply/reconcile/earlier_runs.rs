@@ -78,7 +78,8 @@ impl SettledRuns {
         settled.doubts.extend(
             settled.in_doubt.iter().map(|run| format!("run {run} may have finished already")),
         );
-        let counts = task.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some());
+        let counts = task.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some())
+            && task.progress.counted_runs.is_none();
         let missing = (first_new..task.runs_count).find(|run| !known.contains_key(run));
         if let Some(first) = missing.filter(|_| !is_over || counts) {
             let present = known.range(first..task.runs_count).count() as u32;

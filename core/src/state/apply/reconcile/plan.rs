@@ -289,8 +289,9 @@ fn schedule(
         // A schedule with a next fire time, or an idle unfinished one, has a run left.
         let left = view.next_run_at.is_some() || unfinished.is_empty();
         let bound = max_runs.saturating_sub(left.into());
-        schedule.counted = counted.saturating_add(since.count() as u32).min(bound);
-        if schedule.counted == max_runs {
+        let estimate = counted.saturating_add(since.count() as u32).min(bound);
+        schedule.counted = view.progress.counted_runs.unwrap_or(estimate);
+        if schedule.counted >= max_runs {
             return Ok(schedule);
         }
     }

@@ -6,7 +6,7 @@ use core::mem::replace;
 use super::plan::{TaskPlan, UnfinishedRun};
 use crate::id::InstanceId;
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::StopReason;
 use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::DedupEntry;
@@ -85,6 +85,8 @@ impl State {
             Some(schedule) => {
                 let mut schedule = (**schedule).clone();
                 schedule.streak_start = view.streak_start.filter(|_| is_second);
+                let keeps_phase = self.meta.level >= LEVEL_3 && schedule.next_run_at.is_none();
+                schedule.phase = view.progress.phase.filter(|_| keeps_phase);
                 self.add_schedule(slot, view.serial, schedule);
             }
             None => self.extras_mut(slot).edits = view.revision.saturating_sub(1),

@@ -259,7 +259,7 @@ impl Api {
             });
             return Err(ApiError::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
         }
-        self.catch_up().await.map(|()| trouble)
+        self.follow_leader().await.map(|()| trouble)
     }
 
     /// Succeeds if this node is a voter and is less than 5 s behind a leader. The history database
@@ -268,7 +268,7 @@ impl Api {
         if self.status().leader().is_none() {
             return Err(ApiError::no_leader());
         }
-        self.catch_up().await?;
+        self.follow_leader().await?;
         // Read after catching up, so that the role is not one from an old part of the log.
         let cluster = self.cluster().await?;
         let own = cluster.nodes.iter().find(|node| node.id == cluster.node_id);
@@ -280,7 +280,7 @@ impl Api {
     }
 
     /// Waits until this node has applied everything that a quorum has committed.
-    async fn catch_up(&self) -> Result<(), ApiError> {
+    async fn follow_leader(&self) -> Result<(), ApiError> {
         let barrier = self.ask_local(Request::Barrier);
         match tokio::time::timeout(READY_MAX, barrier).await {
             Ok(reply) => reply.map(drop),
