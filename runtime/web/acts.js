@@ -160,12 +160,10 @@ export const firstIds = (ids) => [...ids.slice(0, 20), ...(ids.length > 20 ? ['â
  * How to undo a bulk action on schedules.
  * @param {keyof typeof MANY} verb @param {import('./schema.js').ActOnTasksResponse} answer
  */
-function undo(verb, { schedules = [], schedules_with_max_runs: limited = [] }) {
+function undo(verb, { schedules = [] }) {
   const command = { pause: 'resume', cancel: 'resume', delete: 'undelete', retry: '' }[verb];
   if (!command || !schedules.length) return '';
-  const except =
-    verb === 'cancel' && limited.length ? ` (not possible with max_runs: ${firstIds(limited)})` : '';
-  return `To undo this for schedules, run: dtask task ${command} ${schedules.join(' ')}${except}`;
+  return `To undo this for schedules, run: dtask task ${command} ${schedules.join(' ')}`;
 }
 
 /**

@@ -49,7 +49,9 @@ export function act(at, verb, ids) {
   const filter = filterOf(at.query);
   const chosen = ids.length ? { ids } : Object.keys(filter).length ? { filter } : { all: true };
   const words = ids.length ? ids : 'all' in chosen ? ['--all'] : options(at.query, FILTERS);
-  return confirm(at, verb, chosen, ['task', verb, ...words, '--yes']);
+  // A node refuses a filter that only excludes schedules, unless `all` is set.
+  const all = !ids.length && filter.one_off && Object.entries(filter).every(([name, value]) => name === 'one_off' || !value);
+  return confirm(at, verb, all ? { ...chosen, all } : chosen, ['task', verb, ...words, '--yes']);
 }
 
 /** Cancels the one-off tasks that wait in a queue. @param {At} at @param {string} queue */

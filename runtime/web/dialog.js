@@ -42,8 +42,7 @@ async function done(act, wish, key) {
       });
     });
     for (const sum of ['done', 'refused', 'left', 'schedule_count']) rest[sum] += answer[sum];
-    for (const ids of ['schedules', 'schedules_with_max_runs'])
-      rest[ids] = [...(answer[ids] ?? []), ...(rest[ids] ?? [])];
+    rest.schedules = [...(answer.schedules ?? []), ...(rest.schedules ?? [])];
     rest.partial ||= answer.partial;
     answer = rest;
   }

@@ -123,10 +123,10 @@ def test_list_with_recurring_false_leaves_schedules_out(client: dtask.Client) ->
     assert len(list(client.list(queue="mixed"))) == 2
 
 
-def test_incomplete_list_raises(client: dtask.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incomplete_list_warns(client: dtask.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     async def partial_page(*_: object) -> task_pb2.ListTasksResponse:
         return task_pb2.ListTasksResponse(partial=True)
 
     monkeypatch.setattr(Words, "_call", partial_page)
-    with pytest.raises(dtask.Unreachable, match="incomplete"):
+    with pytest.warns(RuntimeWarning, match="incomplete"):
         list(client.list(status="failed"))

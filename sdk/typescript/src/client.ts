@@ -431,7 +431,7 @@ async function outputOf(
   throw new DTaskError('HISTORY_UNAVAILABLE', detail);
 }
 
-/** The items of all pages. It throws after the last one if some may be missing. */
+/** The items of all pages. It warns after the last one if some may be missing. */
 async function* pages<Item>(
   read: (pageToken: string) => Promise<{ items: Item[]; nextPageToken: string; partial: boolean }>,
 ): AsyncGenerator<Item, void> {
@@ -444,5 +444,5 @@ async function* pages<Item>(
     partial ||= page.partial;
   } while (next);
   const detail = 'the list may be incomplete, because the history database is unavailable or behind';
-  if (partial) throw new DTaskError('HISTORY_UNAVAILABLE', detail);
+  if (partial) process.emitWarning(detail, { code: 'HISTORY_UNAVAILABLE' });
 }

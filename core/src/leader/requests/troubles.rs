@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use crate::api::{AffectedTask, FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
-use crate::spec::text::shell_quote;
+use crate::spec::text::{shell_operand, shell_option};
 use crate::state::State;
 use crate::state::view::{PauseView, TaskStatus};
 use crate::stored_text;
@@ -144,11 +144,10 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
         because(error)
     );
     let advice = format!(
-        "see the latest failure with `dtask task get {}`, or all errors with `dtask errors \
-         --queue {} --type {}`",
+        "see the latest failure with `dtask task get {}`, or all errors with `dtask errors {} {}`",
         task.id,
-        shell_quote(queue),
-        shell_quote(kind)
+        shell_option("--queue", queue),
+        shell_option("--type", kind)
     );
     let trouble = TroubleText::new(summary, advice).trouble(TroubleKind::Failing, since, count);
     Trouble { error: stored_text::display(error).into(), tasks: [task.clone()].into(), ..trouble }
@@ -242,7 +241,7 @@ fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
             "" => ("the cluster".into(), "resume it with `dtask cluster resume`".into()),
             queue => (
                 format!("queue {queue}"),
-                format!("resume it with `dtask queue resume {}`", shell_quote(queue)),
+                format!("resume it with `dtask queue resume {}`", shell_operand(queue)),
             ),
         };
         let text = TroubleText::new(format!("{what} is paused{}", note(pause)), advice);

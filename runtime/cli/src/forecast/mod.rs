@@ -248,6 +248,14 @@ impl ForecastArgs {
         }
         let model = history.model(now, since..now, None);
         let observed = history.observed(client, (since, now), default_retain).await?;
+        let retain = default_retain.and_then(|it| u64::try_from(it).ok());
+        let is_erased = |it: &u64| model.arrivals.is_empty() && Duration::from_millis(*it) < repeat;
+        if let Some(retain) = retain.filter(|it| is_erased(it) && !self.fail_on.is_empty()) {
+            let retain = format_duration_ms(retain);
+            let why = format!("the default retention of {retain} may have deleted one-off tasks");
+            return Err(Failure::usage(format!("--fail-on: {why}"))
+                .hint(format!("if that time is typical, pass --history {retain}")));
+        }
         let oldest = model.arrivals.iter().map(|arrival| now.since(arrival.at)).max();
         if let Some(oldest) = oldest.filter(|oldest| *oldest < repeat / 2 && observed.is_none()) {
             out::note(&format!(

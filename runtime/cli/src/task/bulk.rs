@@ -79,7 +79,7 @@ impl BulkArgs {
         with: v1::ActOnTasksRequest,
     ) -> Result<(), Failure> {
         let filter = self.filter.request()?;
-        // Without `all`, a node of version 0.2.0 would only say that the filter is empty.
+        // A node refuses a filter that has only `one_off`, unless `all` is set.
         let is_all = self.ids.is_empty()
             && filter == v1::ListTasksRequest { one_off: true, ..Default::default() };
         let request = v1::ActOnTasksRequest {
@@ -113,7 +113,7 @@ pub(crate) async fn run(
             out.check_complete(seen.partial, is_empty)?;
             return out.show(&seen, |seen| report::preview(act, seen, "would be"));
         }
-        if !by_id || seen.schedule_count() > 0 {
+        if !by_id || seen.schedule_count != Some(0) {
             out.check_complete(seen.partial, false)?;
             out::note(&report::preview(act, &seen, "to be"));
         }
@@ -170,7 +170,7 @@ fn confirm_selection(
     let (verb, schedules) = (report::words(act).0, seen.schedule_count());
     let of_schedules = format!("{verb} the {}?", counted(schedules, "schedule"));
     match schedules {
-        0 if by_id => {}
+        0 if by_id && seen.schedule_count.is_some() => {}
         0 => confirm(&format!("{verb} them?"))?,
         _ if schedules >= seen.count && !seen.capped => confirm(&of_schedules)?,
         _ => {
@@ -240,7 +240,6 @@ fn add(sum: &mut v1::ActOnTasksResponse, page: v1::ActOnTasksResponse) {
     sum.schedule_count =
         page.schedule_count.map(|count| count + sum.schedule_count()).or(sum.schedule_count);
     sum.schedules.extend(page.schedules);
-    sum.schedules_with_max_runs.extend(page.schedules_with_max_runs);
     sum.kept_schedules += page.kept_schedules;
     sum.kept_steps += page.kept_steps;
     sum.faults.extend(page.faults);

@@ -49,8 +49,8 @@ pub(super) fn preview(act: Act, seen: &v1::ActOnTasksResponse, tense: &str) -> S
         let ids = listed(seen.schedules.iter().take(MAX_PREVIEWED), schedules);
         lines.push(format!("{} ({ids}) {tense} {word}", counted(schedules, "schedule")));
         let undo = match schedules as usize > MAX_PREVIEWED {
-            true => undo(act, &["ID...".to_owned()], &[]),
-            false => undo(act, &seen.schedules, &seen.schedules_with_max_runs),
+            true => undo(act, &["ID...".to_owned()]),
+            false => undo(act, &seen.schedules),
         };
         let spare = (others > 0 || seen.capped).then(|| "--one-off leaves schedules alone".into());
         lines.extend(undo.into_iter().chain(spare).map(|line| format!("  {line}")));
@@ -79,33 +79,21 @@ pub(super) fn result(act: Act, done: &v1::ActOnTasksResponse) -> String {
     let mut lines = vec![parts.join(", ")];
     if schedules > 0 {
         lines.push(format!("schedules {word}: {}", listed(&done.schedules, schedules)));
-        let undo = undo(act, &done.schedules, &done.schedules_with_max_runs);
-        lines.extend(undo.iter().map(|line| format!("  {line}")));
+        lines.extend(undo(act, &done.schedules).map(|line| format!("  {line}")));
     }
     lines.extend(kept(done));
     lines.join("\n")
 }
 
-/// Says how to undo an action on the schedules `ids`, of which `limited` have `max_runs`. The ids
-/// of schedules need no quoting.
-pub(super) fn undo(act: Act, ids: &[String], limited: &[String]) -> Vec<String> {
-    let (verb, limited) = match act {
-        Act::Cancel => ("resume", limited),
-        Act::Pause => ("resume", &[][..]),
-        Act::Resume => ("pause", &[][..]),
-        Act::Delete => ("undelete", &[][..]),
-        Act::Retry | Act::Unspecified => return Vec::new(),
+/// Says how to undo an action on the schedules `ids`, which need no quoting.
+pub(super) fn undo(act: Act, ids: &[String]) -> Option<String> {
+    let verb = match act {
+        Act::Cancel | Act::Pause => "resume",
+        Act::Resume => "pause",
+        Act::Delete => "undelete",
+        Act::Retry | Act::Unspecified => return None,
     };
-    let ids = Vec::from_iter(ids.iter().filter(|id| !limited.contains(id)).map(String::as_str));
-    let (ids, limited) = (ids.join(" "), limited.join(" "));
-    let plain = (!ids.is_empty()).then(|| format!("to undo this, run `dtask task {verb} {ids}`"));
-    let limited = (!limited.is_empty()).then(|| {
-        format!(
-            "a schedule with max_runs cannot be resumed, but `dtask task delete {limited} --yes && \
-             dtask task undelete {limited}` starts it over"
-        )
-    });
-    plain.into_iter().chain(limited).collect()
+    (!ids.is_empty()).then(|| format!("to undo this, run `dtask task {verb} {}`", ids.join(" ")))
 }
 
 /// Says what `one_off` excluded, because the queue may not be empty afterwards.

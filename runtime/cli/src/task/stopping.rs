@@ -80,8 +80,7 @@ async fn confirm_schedule(
 }
 
 fn undo_one(act: Act, schedule: &v1::Task) -> String {
-    let id = std::slice::from_ref(&schedule.id);
-    undo(act, id, if schedule.max_runs.is_some() { id } else { &[] }).join("; ")
+    undo(act, std::slice::from_ref(&schedule.id)).unwrap_or_default()
 }
 
 /// The result of a cancel. The node replies before a running attempt has stopped.

@@ -124,12 +124,15 @@ impl WaitOutcome {
         let page = last_execution_page(client, &self.task.id, self.run).await?;
         let execution = page.executions.into_iter().next();
         // Printing nothing would look like a result without output.
-        if execution.is_none() && page.partial && self.status() == TaskStatus::Succeeded {
+        let is_missing =
+            execution.is_none() && page.partial && self.status() == TaskStatus::Succeeded;
+        if is_missing && out.is_table() {
             let failure = Failure::incomplete();
             let message = format!("task {} succeeded, but {}", self.task.id, failure.message);
             return Err(Failure { message, ..failure }
                 .hint("read its output with `dtask task logs` once the database is back"));
         }
+        out.check_complete(is_missing, false)?;
         match (&execution, out.is_table()) {
             (Some(execution), true) => show_output(&execution.output)?,
             (Some(execution), false) => out.show(execution, tables::execution)?,

@@ -83,8 +83,7 @@ impl Localizer<'_> {
         } else if let Some(v1::ListTasksResponse { tasks, .. }) = response.downcast_mut() {
             self.each(tasks);
         } else if let Some(bulk) = response.downcast_mut::<v1::ActOnTasksResponse>() {
-            let ids = [&mut bulk.first, &mut bulk.schedules, &mut bulk.schedules_with_max_runs];
-            ids.into_iter().flatten().for_each(|id| self.name(id));
+            bulk.first.iter_mut().chain(&mut bulk.schedules).for_each(|id| self.name(id));
             bulk.faults.iter_mut().for_each(|it| self.name(&mut it.id));
         } else if let Some(v1::Graph { task_id, steps, .. }) = response.downcast_mut() {
             self.name(task_id);

@@ -6,6 +6,7 @@ import builtins
 import codecs
 import time
 import uuid
+import warnings
 from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
@@ -187,7 +188,7 @@ class Words:
         """Tasks that match, the newest first, without payloads. Pages are fetched as they are needed.
 
         `recurring=True` selects schedules that have not ended, and `recurring=False` selects one-off tasks.
-        If the history database is unavailable or behind, `Unreachable` follows the tasks that are known.
+        If the history database is unavailable or behind, a `RuntimeWarning` follows the known tasks.
         """
         wanted = [status] if isinstance(status, str) else status
         request = w.ListTasksRequest(
@@ -218,7 +219,7 @@ class Words:
     async def _pages(
         self, method: str, request: w.ListTasksRequest | w.ListRunsRequest, kind: builtins.type[Page]
     ) -> AsyncIterator[Page]:
-        """Fetches every page of a list. Raises an error after the last one if rows may be missing."""
+        """Fetches every page of a list. Warns after the last one if rows may be missing."""
         partial = False
         while True:
             page = await self._call(method, request, kind)
@@ -229,7 +230,7 @@ class Words:
             request.page_token = page.next_page_token
         if partial:
             detail = "the list may be incomplete, because the history database is unavailable or behind"
-            raise refusal("HISTORY_UNAVAILABLE", detail)
+            warnings.warn(detail, RuntimeWarning, stacklevel=2)
 
     async def steps(self, id: str, *, run: int | None = None) -> dict[str, Step]:
         """The steps of the latest run, or of a certain one, by their names."""

@@ -112,7 +112,7 @@ impl World {
         }
         let is_upstream = |id: &str| {
             let task = ledger.find(id).map(|(_, task)| task);
-            profiles(run).any(|it| it.conditions().after.contains(id))
+            profiles(run).any(|it| it.conditions().after.iter().any(|it| **it == *id))
                 && task.is_some_and(|it| it.done.is_none() || lasted(it.done_at))
         };
         match span.tasks.is_empty() {

@@ -11,7 +11,7 @@ use crate::api::{AffectedTask, Trouble, TroubleKind};
 use crate::leader::Leader;
 use crate::leader::waits::reason::Survey;
 use crate::leader::workers::sessions::WorkerSession;
-use crate::spec::text::shell_quote;
+use crate::spec::text::{shell_operand, shell_option, shell_quote};
 use crate::spec::{WorkerRequirements, steps};
 use crate::state::view::WaitCode;
 use crate::state::{LineReason, ReadyClass, ReadyRun, State};
@@ -73,7 +73,7 @@ impl Leader {
                 _ if code == WaitCode::NoWorkerForLabels => "matching --label and --slots".into(),
                 "exec" => "--allow-exec".into(),
                 "http" => "--allow-http URL-PREFIX".into(),
-                other => format!("--handler {}=COMMAND", shell_quote(other)),
+                other => shell_option("--handler", &format!("{other}=COMMAND")),
             };
             let advice = format!("start a worker with {start}");
             (TroubleKind::NoWorker, format!("{runs} because {why}"), advice)
@@ -135,7 +135,10 @@ fn why_late<'a>(survey: &Survey<'a>, class: &ReadyClass<'a>) -> (String, String)
             Some(rate) => (format!("rate limit of {rate}"), "--rate RATE"),
             None => (format!("concurrency limit of {limit}"), "--concurrency N"),
         };
-        let command = format!("dtask queue limit {} {flag}", shell_quote(class.queue));
+        let command = match class.queue.starts_with('-') {
+            true => format!("dtask queue limit {flag} {}", shell_operand(class.queue)),
+            false => format!("dtask queue limit {} {flag}", shell_quote(class.queue)),
+        };
         return (
             format!("the queue is at its {what}"),
             format!("if they should start sooner, raise the limit with `{command}`"),

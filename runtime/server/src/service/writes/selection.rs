@@ -61,7 +61,6 @@ pub(super) fn count_schedule(task: &v1::Task, response: &mut v1::ActOnTasksRespo
     *response.schedule_count.get_or_insert(0) += 1;
     if response.schedules.len() < SCHEDULES_NAMED_MAX {
         response.schedules.push(task.id.clone());
-        response.schedules_with_max_runs.extend(task.max_runs.map(|_| task.id.clone()));
     }
 }
 
@@ -74,12 +73,8 @@ pub(super) fn merge_schedules(
     let new = Vec::from_iter(other.schedules.iter().filter(|id| !response.schedules.contains(id)));
     let named = u32::try_from(response.schedules.len() + new.len()).ok();
     response.schedule_count = response.schedule_count.max(other.schedule_count).max(named);
-    for id in new.into_iter().take(SCHEDULES_NAMED_MAX - response.schedules.len()) {
-        response.schedules.push(id.clone());
-        if other.schedules_with_max_runs.contains(id) {
-            response.schedules_with_max_runs.push(id.clone());
-        }
-    }
+    let room = SCHEDULES_NAMED_MAX - response.schedules.len();
+    response.schedules.extend(new.into_iter().take(room).cloned());
 }
 
 /// Parses the request's selection. An empty one is refused, because it would match every task.
@@ -106,7 +101,6 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
     }
     let given = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
     match given {
-        [false, false, false] if one_off => {}
         [false, false, false] => {
             let hint = "add a filter such as a status or a queue, or set `all`";
             return Err(ApiError::invalid("filter", "is empty and would match every task", hint));
