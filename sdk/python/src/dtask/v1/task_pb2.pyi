@@ -289,7 +289,7 @@ class ActOnTasksRequest(_message.Message):
     def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
 
 class ActOnTasksResponse(_message.Message):
-    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "schedules_with_max_runs", "kept_schedules", "kept_steps")
+    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "kept_schedules", "kept_steps")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     CAPPED_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -303,7 +303,6 @@ class ActOnTasksResponse(_message.Message):
     SEEN_FIELD_NUMBER: _ClassVar[int]
     SCHEDULE_COUNT_FIELD_NUMBER: _ClassVar[int]
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
-    SCHEDULES_WITH_MAX_RUNS_FIELD_NUMBER: _ClassVar[int]
     KEPT_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     KEPT_STEPS_FIELD_NUMBER: _ClassVar[int]
     count: int
@@ -319,10 +318,9 @@ class ActOnTasksResponse(_message.Message):
     seen: str
     schedule_count: int
     schedules: _containers.RepeatedScalarFieldContainer[str]
-    schedules_with_max_runs: _containers.RepeatedScalarFieldContainer[str]
     kept_schedules: int
     kept_steps: int
-    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., schedules_with_max_runs: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ...) -> None: ...
+    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ...) -> None: ...
 
 class RefusedTask(_message.Message):
     __slots__ = ("id", "error")
