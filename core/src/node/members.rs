@@ -233,7 +233,9 @@ impl Node {
     /// can stop between receiving the reply and writing it to disk.
     pub(super) fn joined_reply(&self, incarnation: Incarnation) -> Option<Reply> {
         let membership = self.consensus.members();
-        let id = membership.nodes.iter().find(|place| place.incarnation == incarnation)?.id;
+        let place = membership.nodes.iter().find(|place| place.incarnation == incarnation)?;
+        // P13.5: a later leader could not reach a learner whose address is not in the log.
+        let id = Some(place.id).filter(|id| place.votes || self.state.member(*id).is_some())?;
         let nodes = membership.ids().filter(|other| *other != id);
         let nodes = nodes.filter_map(|id| Some((id, self.address(id)?))).collect();
         let founders = self.consensus.founders()?.to_vec();

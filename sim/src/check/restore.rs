@@ -212,7 +212,15 @@ impl RestoreBaseline {
         for task in tasks(restored).into_iter().filter(|task| is_complete || has_changed(task)) {
             let row = history.task(&task.id);
             let same = row.is_some_and(|row| facts(&row.view) == facts(&task));
-            hold!("S45", same, "the restored cluster has {task:?}, but its history has {row:?}");
+            hold!(
+                "S45",
+                same,
+                "the restored cluster has {task:?}, but its history has {row:?}; the restore knew \
+                 {:?}, with {} gaps and without the rows of {:?}",
+                self.unfinished.get(&task.id),
+                self.history.gaps().count(),
+                self.history.swept()
+            );
         }
         for (id, (known, _)) in &self.unfinished {
             let row = history.incarnation(id, known.serial);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dtask_core::api::{Rejection, Reply, Request};
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::{Serial, Token};
+use dtask_core::limits;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::time::Timestamp;
 
@@ -49,7 +50,7 @@ pub struct Flood {
     /// Unacknowledged reports, and when each was first sent.
     reports: BTreeMap<Token, u64>,
     /// Fire times that are due, and when each was first seen.
-    fires: BTreeMap<(Serial, Timestamp), u64>,
+    fires: BTreeMap<(Timestamp, Serial), u64>,
 }
 
 impl World {
@@ -166,16 +167,21 @@ impl World {
         }
         let at = self.chain.ledger().at();
         let due = self.chain.state().due_schedules(at, FIRES_MAX, |_| true);
-        let due: Vec<_> = due.iter().map(|it| (it.task.serial, it.fire_time)).collect();
-        let before = self.flood.fires.len();
-        self.flood.fires.retain(|fire, _| due.contains(fire));
-        if self.flood.fires.len() < before && self.is_overloaded() {
+        let due: Vec<_> = due.iter().map(|it| (it.fire_time, it.task.serial)).collect();
+        let consumed = self.flood.fires.extract_if(.., |fire, _| !due.contains(fire));
+        let oldest = consumed.map(|(fire, _)| fire).min();
+        if oldest.is_some() && self.is_overloaded() {
             self.probes.hit(Probe::FiredUnderLoad);
         }
-        for fire in due {
-            let since = *self.flood.fires.entry(fire).or_insert(self.at);
-            let waits = self.at - since;
-            hold!("L8", waits <= WAIT_MICROS, "fire time {} waits for {waits} us", fire.1);
+        let missed = at.plus_micros(-1_000 * limits::FIRE_ON_TIME_MS as i64);
+        for fire @ (time, _) in due {
+            let since = self.flood.fires.entry(fire).or_insert(self.at);
+            // A missed fire time waits for older ones, and not for the flood.
+            if time <= missed && oldest.is_some_and(|oldest| oldest < fire) {
+                *since = self.at;
+            }
+            let waits = self.at - *since;
+            hold!("L8", waits <= WAIT_MICROS, "fire time {time} waits for {waits} us at {at}");
         }
         Ok(())
     }

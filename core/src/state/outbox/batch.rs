@@ -155,26 +155,34 @@ impl State {
         let mut present: Vec<u64> = batch.tasks.iter().map(|row| row.view.serial).collect();
         present.sort_unstable();
         let mut added = BTreeSet::new();
-        let runs = batch.runs.iter().map(|row| (&row.task_id, row.incarnation));
-        let attempts = batch.attempts.iter().map(|row| (&row.task_id, row.incarnation));
-        for (id, serial) in runs.chain(attempts) {
+        let runs = batch.runs.iter().map(|row| (row.number, row.incarnation));
+        let attempts = batch.attempts.iter().map(|row| (row.number, row.incarnation));
+        for (number, serial) in runs.chain(attempts) {
             if present.binary_search(&serial).is_ok() || !added.insert(serial) {
                 continue;
             }
-            let record =
-                self.slot_of(id.as_bytes()).and_then(|slot| Some((slot, self.slab.get(slot)?)));
-            let Some((slot, record)) = record.filter(|(_, record)| record.serial == serial) else {
-                continue;
-            };
+            // The id would not find a task that was deleted, or whose id was used again.
+            let Some(task) = self.task_of_change(number) else { continue };
+            let Some(record) = self.record(task) else { continue };
             // The row is in this batch or an earlier one.
             if record.change <= batch.through {
                 continue;
             }
-            if let Some(view) = self.stored_view(record.reference(slot)) {
+            if let Some(view) = self.stored_view(task) {
                 let deleted = record.has(flag::DELETED);
                 batch.tasks.push(TaskRow { number: record.change, deleted, view });
             }
         }
+    }
+
+    /// The task whose run or attempt has this change number.
+    fn task_of_change(&self, number: u64) -> Option<RecordRef> {
+        let slot = match self.outbox.get(number)? {
+            ChangeRef::Record { slot, .. } => slot,
+            ChangeRef::Attempt { token } => self.attempts.get(token)?.slot,
+            ChangeRef::Journal | ChangeRef::Superseded => return None,
+        };
+        self.task_of(self.slab.get(slot)?.reference(slot))
     }
 
     /// Adds the row for a change number, and returns its size including the task row that it may

@@ -76,7 +76,9 @@ impl Ledger {
         });
         for other in older.map(|(other, _)| other).collect::<Vec<_>>() {
             self.skip(other, self.at);
-            self.records.entry(other).and_modify(|task| task.visible.reason = "replaced".into());
+            if let Some(task) = self.records.get_mut(&other).filter(|it| it.began.is_some()) {
+                task.visible.reason = "replaced".into();
+            }
         }
         Ok(())
     }

@@ -264,7 +264,8 @@ impl Ledger {
                 entry.at
             );
         }
-        *next = first;
+        // If no fire time is left, `set_closing` takes the last one.
+        *next = first.or(*next);
         self.add_skipped_run(serial, due, why, also_missed);
         if first.is_none() {
             self.set_closing(serial, FinalStatus::Exhausted, entry.at);

@@ -45,10 +45,16 @@ impl World {
             }
             WaitCode::PausedCluster => self.is_pause(AuditAction::PauseCluster, "", span),
             WaitCode::PausedTask => self.is_pause(AuditAction::Pause, &run.id, span),
-            WaitCode::PausedQueue => profiles(run).any(|it| {
-                text.starts_with(&format!("queue {} was paused", it.queue))
-                    && self.is_pause(AuditAction::PauseQueue, &it.queue, span)
-            }),
+            // Until a late run is created, it waits in its task's queue.
+            WaitCode::PausedQueue => {
+                let ledger = self.chain.ledger();
+                let task = ledger.record(ledger.task_and_number(serial).0);
+                let task = task.filter(|_| span.from < run.created_at());
+                profiles(run).chain(task.into_iter().flat_map(profiles)).any(|it| {
+                    text.starts_with(&format!("queue {} was paused", it.queue))
+                        && self.is_pause(AuditAction::PauseQueue, &it.queue, span)
+                })
+            }
             WaitCode::NoLeader => self.chain.ledger().wait_entries().any(|(_, it)| {
                 let WaitEvent::Leader { node, .. } = it.event else { return false };
                 let names = [format!("node {node} took"), format!("node {node}, could")];
@@ -98,13 +104,16 @@ impl World {
     /// Whether a wait outside the line names the right attempt, run or upstream tasks.
     fn is_own_wait(&self, serial: u64, run: &LedgerRecord, text: &str, span: &Span) -> bool {
         let ledger = self.chain.ledger();
+        let lasted = |end: Timestamp| end > span.from.max(span.to.plus_micros(-TOLERANCE_MICROS));
         if let Some(number) = between(text, "it waited to retry after attempt ", "") {
             let attempts = self.reasons.facts.attempts_of(&run.id);
             let attempts = attempts.filter_map(|(token, _)| ledger.attempt(token));
-            let earlier = attempts.filter(|it| it.serial == serial && it.opened_at < span.to);
-            return number.parse() == Ok(earlier.count());
+            let opened = attempts.filter(|it| it.serial == serial).map(|it| it.opened_at);
+            let Ok(number @ 1..) = number.parse::<usize>() else { return false };
+            let mut opened = opened.skip(number - 1);
+            return opened.next().is_some_and(|at| at < span.to)
+                && opened.next().is_none_or(lasted);
         }
-        let lasted = |end: Timestamp| end > span.from.max(span.to.plus_micros(-TOLERANCE_MICROS));
         if let Some(number) = between(text, "run ", " had not ended") {
             let task = ledger.task_and_number(serial).0;
             let other = number.parse().ok().and_then(|it| ledger.run_and_serial(task, it));

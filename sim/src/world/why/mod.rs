@@ -107,7 +107,7 @@ impl World {
         let Some((run, serial)) = ledger.run_and_serial(rows.task.serial, number) else {
             return Err(Violation::new("S82", format!("{id} has no such run: {answer:?}")));
         };
-        let is_large = spans.len() == SPANS_MAX || run.attempts > 100;
+        let is_large = spans.len() == SPANS_MAX || run.attempts > 100 || rows.is_cut();
         let is_right = !rows.is_complete || !answer.partial || is_large;
         hold!("S82", is_right, "{id}: nothing is missing from {answer:?}");
         let is_current = answer.run.as_ref().is_some_and(|it| it.finished_at == run.finished_at);

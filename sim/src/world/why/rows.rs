@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 
 use dtask_core::id::RunNumber;
@@ -29,6 +30,7 @@ pub(super) struct TaskRows<'a> {
     /// The database has every committed change.
     pub(super) is_complete: bool,
     is_behind: bool,
+    is_cut: AtomicBool,
 }
 
 impl<'a> TaskRows<'a> {
@@ -53,6 +55,7 @@ impl<'a> TaskRows<'a> {
             now: state.at(),
             is_complete: !is_behind && history.gaps().next().is_none(),
             is_behind,
+            is_cut: false.into(),
         })
     }
 
@@ -73,6 +76,11 @@ impl<'a> TaskRows<'a> {
         )
     }
 
+    /// Whether a query for the latest answer has reached its limit of rows.
+    pub(super) fn is_cut(&self) -> bool {
+        self.is_cut.load(Relaxed)
+    }
+
     /// Asks a question. Returns `None` if it is refused.
     pub(super) fn ask(&self, select: Select) -> Option<Answer> {
         let question = Question {
@@ -85,28 +93,30 @@ impl<'a> TaskRows<'a> {
             namespace: "",
             timezone: timezone(&self.task),
         };
+        self.is_cut.store(false, Relaxed);
         let answer = std::pin::pin!(explain(self, &question));
         match answer.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(answer) => answer.ok(),
             Poll::Pending => None,
         }
     }
-}
 
-/// The indexes of the rows that a window selects, among rows with these times and kinds.
-fn select<K: Ord>(mut rows: Vec<(Timestamp, usize, K)>, window: Window) -> Vec<usize> {
-    rows.sort();
-    let (mut before, mut inside, mut after) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-    for (at, index, kind) in rows {
-        if at < window.from {
-            before.insert(kind, index);
-        } else if at > window.to {
-            after.entry(kind).or_insert(index);
-        } else if inside.len() < window.limit as usize {
-            inside.push(index);
+    /// The indexes of the rows that a window selects, among rows with these times and kinds.
+    fn select<K: Ord>(&self, mut rows: Vec<(Timestamp, usize, K)>, window: Window) -> Vec<usize> {
+        rows.sort();
+        let (mut before, mut inside, mut after) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        for (at, index, kind) in rows {
+            if at < window.from {
+                before.insert(kind, index);
+            } else if at > window.to {
+                after.entry(kind).or_insert(index);
+            } else if inside.len() < window.limit as usize {
+                inside.push(index);
+            }
         }
+        self.is_cut.fetch_or(inside.len() == window.limit as usize, Relaxed);
+        before.into_values().chain(inside).chain(after.into_values()).collect()
     }
-    before.into_values().chain(inside).chain(after.into_values()).collect()
 }
 
 impl Source for TaskRows<'_> {
@@ -152,7 +162,7 @@ impl Source for TaskRows<'_> {
         let rows: Vec<_> = rows.collect();
         let keys = rows.iter().enumerate().map(|(index, (_, entry))| (entry.at, index, ()));
         let row = |index: usize| WaitRow { number: rows[index].0, entry: rows[index].1.clone() };
-        Ok(select(keys.collect(), window).into_iter().map(row).collect())
+        Ok(self.select(keys.collect(), window).into_iter().map(row).collect())
     }
 
     async fn audit(
@@ -166,7 +176,7 @@ impl Source for TaskRows<'_> {
         let rows: Vec<_> = rows.collect();
         let keys = rows.iter().enumerate().map(|(index, (_, it))| (it.at, index, it.action as u8));
         let row = |index: usize| AuditRow { number: rows[index].0, entry: rows[index].1.clone() };
-        Ok(select(keys.collect(), window).into_iter().map(row).collect())
+        Ok(self.select(keys.collect(), window).into_iter().map(row).collect())
     }
 
     async fn gaps(&self) -> Result<Vec<RangeInclusive<u64>>, Infallible> {

@@ -38,7 +38,7 @@ impl State {
     pub(super) fn tasks_stored_by(&self, through: u64) -> Vec<RecordRef> {
         let task = |slot| {
             let record = self.slab.get(slot).filter(|it| !it.is_done() && it.change <= through)?;
-            (!record.has(flag::RUN | flag::DELETED)).then(|| record.reference(slot))
+            (!record.has(flag::RUN)).then(|| record.reference(slot))
         };
         (0..self.slab.end()).filter_map(task).collect()
     }
@@ -47,9 +47,14 @@ impl State {
     pub(super) fn hold_missing(&mut self, task: RecordRef, warnings: &mut Vec<String>) {
         let Some(view) = self.task_brief(task) else { return };
         let (changes, note) = (&mut Changes::default(), stored_text::RESTORED_WITHOUT_ROW);
-        // This also writes the row again, even if the task is being cancelled and cannot be paused.
+        // This also writes the row again, even if the task is being stopped and cannot be paused.
         self.touch(task.slot.0);
-        if self.pause(task, view.paused.as_ref().map_or(note, |own| &own.note), changes).is_err() {
+        let is_deleted = self.record(task).is_some_and(|it| it.has(flag::DELETED));
+        if is_deleted
+            || self
+                .pause(task, view.paused.as_ref().map_or(note, |own| &own.note), changes)
+                .is_err()
+        {
             return;
         }
         let mut warn = |what: &str| warnings.push(format!("task {}: {what}", view.id));
