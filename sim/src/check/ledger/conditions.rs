@@ -50,6 +50,8 @@ pub(super) struct ConditionsModel {
     due_notifications: Vec<Notification>,
     /// When each queue was last resumed.
     pub(super) resumed: BTreeMap<Box<str>, Timestamp>,
+    /// When a missed fire time was last consumed.
+    pub(super) caught_up_at: Timestamp,
 }
 
 impl LedgerRecord {

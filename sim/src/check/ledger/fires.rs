@@ -15,6 +15,11 @@ use super::policy::s15_misfire_policy_is_followed;
 use super::{EntryContext, FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind};
 use crate::check::{Violation, hold};
 
+/// Whether a fire time that is still due at `at` counts as missed.
+pub(super) fn is_missed(time: Timestamp, at: Timestamp) -> bool {
+    at.since(time).as_millis() >= dtask_core::limits::FIRE_ON_TIME_MS.into()
+}
+
 impl Ledger {
     pub(super) fn fire(
         &mut self,
@@ -98,6 +103,9 @@ impl Ledger {
         };
         record.fired_at = entry.at;
         let (time, after) = (fire.fire_time, fire.next);
+        if is_missed(time, entry.at) {
+            self.flows.caught_up_at = entry.at;
+        }
         hold!("S15", *next == Some(time), "{id} fires at {time}; its next is {next:?}");
         hold!("S15", consumed.insert(time), "{id} fires twice at {time}");
         hold!("S16", entry.at >= time, "{id} fires at {}, before {time}", entry.at);

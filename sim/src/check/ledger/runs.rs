@@ -4,6 +4,7 @@ use dtask_core::id::{InstanceId, RunNumber};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 
+use super::fires::is_missed;
 use super::{Ledger, LedgerRecord, RecordKind};
 
 impl Ledger {
@@ -108,7 +109,8 @@ impl Ledger {
             .filter(|(task, _)| task.paused.is_none() && self.queue_paused_at("").is_none())
             .map(|(task, next)| {
                 // Missed fire times are consumed one after another.
-                let since = next.max(task.resumed_at).max(task.fired_at);
+                let turn = if is_missed(next, self.at) { self.flows.caught_up_at } else { next };
+                let since = next.max(task.resumed_at).max(task.fired_at).max(turn);
                 (&*task.id, since.max(self.flows.resumed.get("").copied().unwrap_or_default()))
             })
     }
