@@ -1,7 +1,7 @@
 //! L6: in a healthy cluster, no worker's slot stays free while a matching run is due, and no fire
 //! time waits, even if nothing else happens.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::spec::Profile;
@@ -22,12 +22,15 @@ const HEARD_MICROS: u64 = 4_000_000;
 /// margin.
 const STAMP_MICROS: i64 = 1_250_000;
 
+/// The serial of a run, and the time at which its next attempt was due.
+type DueRun = (u64, Timestamp);
+
 /// The state of the L6 check.
 #[derive(Debug, Default)]
 pub struct IdleSlots {
-    /// Workers with a free slot while a matching run is due: since when, and their latest attempt
-    /// at that time.
-    workers: BTreeMap<InstanceId, (u64, Token)>,
+    /// Workers with a free slot while a matching run is due: since when, their latest attempt at
+    /// that time, and the runs that have been due since then.
+    workers: BTreeMap<InstanceId, (u64, Token, BTreeSet<DueRun>)>,
     /// When the log's latest timestamp was first seen, and that timestamp.
     stamped: (u64, Timestamp),
 }
@@ -53,10 +56,10 @@ impl World {
         let now = self.replicated_now(led);
         self.l6_no_fire_time_waits(now)?;
         let ledger = self.chain.ledger();
-        let due: Vec<&Profile> = ledger
+        let due: Vec<(DueRun, &Profile)> = ledger
             .unfinished()
             .filter(|(_, run)| run.open.is_none() && run.due_by <= now && ledger.may_start(run))
-            .map(|(_, run)| &run.profile)
+            .map(|(serial, run)| ((serial, run.due_by), &run.profile))
             .collect();
         let mut idle = BTreeMap::new();
         for (instance, offer) in self.nodes[leader].offers.connected() {
@@ -66,12 +69,16 @@ impl World {
                 && offer.heard_at + HEARD_MICROS > self.at
                 && open < offer.hello.slots
                 && !(open > 0 && makes_room());
-            let Some(run) = due.iter().find(|profile| free && offer.fits(profile)) else {
-                continue;
+            let fitting = || due.iter().filter(|(_, profile)| free && offer.fits(profile));
+            let Some((_, run)) = fitting().next() else { continue };
+            let (newest, runs) = (ledger.newest_of(instance), fitting().map(|it| it.0).collect());
+            // A worker may stay idle if others take every run as soon as it is due.
+            let (since, runs) = match self.idle.workers.get(&instance) {
+                Some((since, then, old)) if *then == newest && !old.is_disjoint(&runs) => {
+                    (*since, old & &runs)
+                }
+                Some(_) | None => (self.at, runs),
             };
-            let newest = ledger.newest_of(instance);
-            let before = self.idle.workers.get(&instance).filter(|(_, then)| *then == newest);
-            let since = before.map_or(self.at, |(since, _)| *since);
             hold!(
                 "L6",
                 self.at - since <= LATE_MICROS,
@@ -83,7 +90,7 @@ impl World {
                 run.kind,
                 run.queue
             );
-            idle.insert(instance, (since, newest));
+            idle.insert(instance, (since, newest, runs));
         }
         self.idle.workers = idle;
         Ok(())

@@ -81,7 +81,7 @@ pub(super) fn merge_schedules(
 pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, ApiError> {
     let mut filter = request.filter.clone().unwrap_or_default();
     check_one_off(&filter)?;
-    let one_off = std::mem::take(&mut filter.one_off);
+    filter.one_off = false;
     let ids = std::mem::take(&mut request.ids);
     let bare = v1::ListTasksRequest {
         order_by: String::new(),
