@@ -302,6 +302,7 @@ impl Postgres {
     /// Runs SQL in a database. Returns one row per line, with columns separated by `|`.
     pub fn psql(&self, database: &str, sql: &str) -> Result<String> {
         let mut psql = self.client("psql")?;
+        psql.env("PGCLIENTENCODING", "UTF8");
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"]);
         psql.args(["--set", "ON_ERROR_STOP=1", "--dbname", database, "--command", sql]);
         Ok(run(psql)?.trim_end().to_owned())

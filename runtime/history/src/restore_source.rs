@@ -173,6 +173,19 @@ impl SurvivingHistory {
                 return Ok(true);
             }
         }
+        let tokens = tail.tokens();
+        for first in (tokens.start.0..tokens.end.0).step_by(WINDOW) {
+            let (columns, last) = (ATTEMPTS.brief(), first + WINDOW as u64 - 1);
+            let sql =
+                format!("SELECT {columns} FROM execution_logs WHERE id BETWEEN {first} AND {last}");
+            let rows = self.query(Sql::new(sql), rows::timed_attempt).await?;
+            if rows
+                .iter()
+                .any(|it| tail.is_contradicted_by_attempt(it.view.token, it.view.opened_at))
+            {
+                return Ok(true);
+            }
+        }
         let mut cursor_id = Some(Box::default());
         while let Some((id, after)) = cursor_id.zip(tail.after()) {
             let tasks;

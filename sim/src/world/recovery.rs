@@ -138,16 +138,20 @@ impl World {
         let history = self.surviving_history();
         let rows = history.iter().flat_map(HistoryDb::newest_tasks);
         let mut newer = rows.filter(|row| tail.after().is_some_and(|after| row.number > after));
-        if let Some(row) = newer.find(|row| tail.is_contradicted_by(row, &backup.state)) {
+        let task = newer.find(|row| tail.is_contradicted_by(row, &backup.state));
+        let mut attempts = history.iter().flat_map(HistoryDb::attempts).map(|row| &row.view);
+        let attempt = attempts.find(|it| tail.is_contradicted_by_attempt(it.token, it.opened_at));
+        if task.is_some() || attempt.is_some() {
             hold!(
                 "S45",
                 has_stale_tail,
-                "entries through {index} were committed, but are dropped because of {row:?}"
+                "entries through {index} were committed, but are dropped because of {task:?} or \
+                 {attempt:?}"
             );
             self.probes.hit(Probe::TailBelied);
             backup.state = without_tail()?.state;
         }
-        drop(newer);
+        drop((newer, attempts));
         self.start_restored_cluster(backup, committed, history)
     }
 

@@ -200,6 +200,13 @@ impl RestoredCluster {
             }
             _ => {}
         }
+        // An id that is free in the old cluster may be in use here, so the submit is a repeat.
+        if let (Request::Submit(tasks), Some(log)) = (&mut request, &self.log) {
+            let is_used = |id| log.chain.ledger().find(id).is_some_and(|(_, task)| !task.deleted);
+            if tasks.iter().any(|task| is_used(&task.id)) {
+                request = Request::Resubmit(std::mem::take(tasks));
+            }
+        }
         let ticket = self.next_ticket();
         let by = dtask_core::api::Requester { actor: call.by.clone(), ..Default::default() };
         self.feed(Input::Request { ticket, request, by });

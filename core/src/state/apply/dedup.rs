@@ -112,7 +112,8 @@ impl State {
     }
 
     /// Refuses a submit of which another try may have been accepted and then evicted: a marked
-    /// resend, a delayed first try, or any submit under `strict_dedup`. `was_deleted` says that the id's latest task was deleted.
+    /// resend, a delayed first try, or any submit under `strict_dedup`. `was_deleted` says that the
+    /// id's latest task was deleted.
     pub(super) fn check_for_evicted_original(
         &self,
         create: &Create<'_>,

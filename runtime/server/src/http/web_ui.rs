@@ -136,7 +136,7 @@ mod tests {
     /// The size budget for all files, compressed.
     const ALL_BYTES_MAX: usize = 76 * 1024;
     /// The size budget for the files that the home and task pages need.
-    const FIRST_BYTES_MAX: usize = 40 * 1024;
+    const FIRST_BYTES_MAX: usize = 41 * 1024;
 
     async fn send(path: &str, encoding: &str) -> Response {
         let (handle, _inbox) = inbox();

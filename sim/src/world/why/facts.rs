@@ -22,6 +22,8 @@ pub(super) struct Started {
     pub(super) by_worker: BTreeMap<InstanceId, u32>,
     /// Their number.
     pub(super) by_queue: BTreeMap<Box<str>, u32>,
+    /// Their queues and concurrency keys.
+    pub(super) keys: BTreeSet<(Box<str>, Box<str>)>,
 }
 
 /// A worker as one leader can see it.
@@ -78,6 +80,8 @@ impl FactLog {
             let slots = run.profile.conditions().needs.slots();
             *self.started.by_worker.entry(attempt.instance).or_default() += slots;
             *self.started.by_queue.entry(run.profile.queue.clone()).or_default() += 1;
+            let key = (!run.profile.key.is_empty()).then(|| run.profile.key.clone());
+            self.started.keys.extend(key.map(|key| (run.profile.queue.clone(), key)));
         }
         let is_closed = |it: &mut Token| ledger.attempt(*it).is_none_or(|it| it.outcome.is_some());
         self.closed_at.extend(self.open.extract_if(.., is_closed).map(|it| (it, ledger.at())));

@@ -214,7 +214,11 @@ impl World {
             let mut causes = Causes::when(is_undated || run.open.is_some(), Code::Running);
             if run.open.is_none() || may_be_over {
                 causes |= ledger.run_causes(run) | causes_of[line];
-                causes |= Causes::of([(WaitCode::Backoff, may_be_over)]);
+                // An attempt can hold the key for less than the time between two samples.
+                let own = (&run.profile.queue, &run.profile.key);
+                let was_held = started.keys.iter().any(|(queue, key)| (queue, key) == own);
+                causes |=
+                    Causes::of([(WaitCode::Backoff, may_be_over), (WaitCode::KeyLimit, was_held)]);
             }
             truth.records.entry(*serial).or_default().push(at, causes, is_repeat);
         }

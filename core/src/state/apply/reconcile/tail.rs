@@ -1,10 +1,12 @@
 //! Checks the entries at the end of a log that its node did not know to be committed (P14.6).
 //!
 //! Usually they were committed. A deposed leader's were not, and its successor assigned the same
-//! change numbers and serials to other changes, which the history rows reveal.
+//! change numbers, serials and fencing tokens to other changes, which the history rows reveal.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
+use crate::id::Token;
 use crate::state::State;
 use crate::state::outbox::TaskRow;
 use crate::state::rows::record::flag;
@@ -14,6 +16,7 @@ use crate::time::Timestamp;
 struct Watermark {
     change: u64,
     serial: u64,
+    next_token: u64,
     at: Timestamp,
 }
 
@@ -22,6 +25,7 @@ impl Watermark {
         Self {
             change: state.changes(),
             serial: state.meta.next_serial.saturating_sub(1),
+            next_token: state.meta.next_token,
             at: state.at(),
         }
     }
@@ -70,6 +74,17 @@ impl UncommittedTail {
     /// The same check for an audit entry, which may have changed no task. Upholds S22.
     pub fn is_contradicted_by_audit(&self, number: u64, at: Timestamp) -> bool {
         self.timestamp(|mark| mark.change < number).is_some_and(|own| own != at)
+    }
+
+    /// The fencing tokens that the tail has issued.
+    pub fn tokens(&self) -> Range<Token> {
+        let next = |mark: Option<&Watermark>| Token(mark.map_or(0, |it| it.next_token));
+        next(self.0.first())..next(self.0.last())
+    }
+
+    /// The same check for an attempt, whose task's row may have changed again since.
+    pub fn is_contradicted_by_attempt(&self, token: Token, opened_at: Timestamp) -> bool {
+        self.timestamp(|mark| mark.next_token <= token.0).is_some_and(|own| own != opened_at)
     }
 
     /// The timestamp of the entry that assigned a number, if that entry is in the tail.

@@ -92,6 +92,9 @@ async fn resends_are_answered_from_history_at_the_leader_and_at_followers() {
     let (cluster, first) = overflowed(3).await;
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/done-9", "", "").await.status, 200);
     let worker = cluster.worker();
+    let unmarked = || task("unmarked", "noop");
+    assert_eq!(submit(vec![unmarked()]).await, ["new"]);
+    call(&cluster, 0, "GET /v1/tasks/unmarked/wait?timeout=60s", "", "").await;
     all_stored(&cluster).await;
     run(&cluster, ["last-3", "last-4"].map(|id| task(id, "noop"))).await;
     drop(worker);
@@ -162,7 +165,9 @@ async fn strict_dedup_answers_unmarked_repeats_from_history() {
     drop(worker);
 
     set(&cluster, &json!({"strict_dedup": ["other"]})).await;
-    assert_eq!(submit(vec![done(0)]).await, ["new"], "the setting does not cover this id");
+    assert_eq!(submit(vec![unmarked()]).await, ["new"], "the setting does not cover this id");
+    // A marked resend created this task, so an unmarked submit may be its delayed first try.
+    assert_eq!(submit(vec![done(0)]).await, ["OUTCOME_UNKNOWN"]);
 
     set(&cluster, &json!({"strict_dedup": ["*"]})).await;
     let changed = v1::TaskSpec { payload: "[2]".into(), ..done(2) };

@@ -16,7 +16,8 @@ const READS_MAX: usize = 4;
 
 impl Api {
     /// Whether the node may need history to decide one of these tasks. A submit that races with a
-    /// change of `strict_dedup`, or that its own resend has overtaken, can get [`Rejection::Evicted`] instead, which is retryable.
+    /// change of `strict_dedup`, or that its own resend has overtaken, can get
+    /// [`Rejection::Evicted`] instead, which is retryable.
     pub(super) fn may_need_history(&self, tasks: &[NewTask], is_resend: bool) -> bool {
         is_resend || self.status.is_strict_for(tasks.iter().map(|task| &*task.id))
     }
