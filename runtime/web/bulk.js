@@ -50,7 +50,10 @@ export function act(at, verb, ids) {
   const chosen = ids.length ? { ids } : Object.keys(filter).length ? { filter } : { all: true };
   const words = ids.length ? ids : 'all' in chosen ? ['--all'] : options(at.query, FILTERS);
   // A node refuses a filter that only excludes schedules, unless `all` is set.
-  const all = !ids.length && filter.one_off && Object.entries(filter).every(([name, value]) => name === 'one_off' || !value);
+  const all =
+    !ids.length &&
+    filter.one_off &&
+    Object.entries(filter).every(([name, value]) => name === 'one_off' || !value);
   return confirm(at, verb, all ? { ...chosen, all } : chosen, ['task', verb, ...words, '--yes']);
 }
 

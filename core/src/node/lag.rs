@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use crate::seeded_bugs::Bug;
-use crate::state::{DroppedRows, State};
+use crate::state::State;
 use crate::time::Instant;
 
 /// A member that lacks entries committed this long ago could not replace a voter that fails.
@@ -16,8 +16,6 @@ const MEMBER_LAG_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     watched: Option<(u64, Instant)>,
-    /// The state's count of dropped changes at the previous observation.
-    dropped: DroppedRows,
     /// Changes were dropped unstored, and the database has been failing ever since.
     losing: bool,
     /// On the leader: the applied index at the last two samples, and the time of the newer sample.
@@ -25,10 +23,16 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// Observes the backlog at the end of a turn. Only a leader knows whether the database `fails`.
-    pub(super) fn observe_history(&mut self, now: Instant, state: &State, fails: bool) {
-        let dropped = core::mem::replace(&mut self.dropped, state.dropped()) != state.dropped();
-        self.losing = fails && (self.losing || dropped) && !Bug::DroppedHistoryLooksStored.is_on();
+    /// Observes the backlog at the end of a turn. Only a leader knows whether the database `fails`,
+    /// and whether it `drops` changes.
+    pub(super) fn observe_history(
+        &mut self,
+        now: Instant,
+        state: &State,
+        fails: bool,
+        drops: bool,
+    ) {
+        self.losing = fails && (self.losing || drops) && !Bug::DroppedHistoryLooksStored.is_on();
         // Upholds L11: a dropped change does not show that the database is making progress.
         if self.watched.is_none_or(|(change, _)| change <= state.stored() && !self.losing) {
             self.watched = (state.changes() > state.stored()).then(|| (state.changes(), now));

@@ -42,7 +42,8 @@ impl Node {
             leader.end_turn(now, &self.state, out);
         }
         let fails = self.leader.as_ref().is_some_and(|leader| leader.history.trouble().is_some());
-        self.lag.observe_history(now.mono, &self.state, fails);
+        let drops = self.leader.as_ref().is_some_and(|leader| leader.history.is_dropping());
+        self.lag.observe_history(now.mono, &self.state, fails, drops);
         self.lag.observe_log(now.mono, &self.state, self.is_leading());
         self.sampler.end_turn(out);
         self.announcer.publish_strict_dedup(&self.state, out);

@@ -152,12 +152,13 @@ impl Duties {
 
     /// L16: no duty stays due under an idle leader that has applied the whole chain. Replicated
     /// time has reached at least `time`. `is_down` tells whether a node is certainly down or
-    /// certainly reachable.
+    /// certainly reachable. Duplicates of a dead node's messages can arrive for the time `echo`.
     pub fn l16_nothing_stays_due(
         &mut self,
         turn: &LeaderTurn<'_>,
         time: Timestamp,
         is_down: impl Fn(usize) -> Option<bool>,
+        echo: Duration,
     ) -> Verdict {
         let Some(leadership) = &mut self.leadership else { return Ok(()) };
         leadership.sampled_at = turn.now;
@@ -182,6 +183,9 @@ impl Duties {
             let is_blocked = turn.chain.len() == index;
             let limit = if is_blocked { OVERDUE_BLOCKED_MAX } else { OVERDUE_MAX };
             let limit = match duty {
+                Duty::ReportNode { delay, is_down: true, .. } => {
+                    limit + DETECT_FAULT + delay + echo
+                }
                 Duty::ReportNode { delay, .. } => limit + DETECT_FAULT + delay,
                 Duty::Evict { .. } => limit + DETECT_FAULT,
                 _ => limit,

@@ -16,7 +16,7 @@ use crate::check::{Verdict, hold};
 const REPORT_MICROS: u64 = 14_000_000;
 
 /// How long duplicates of a dead node's messages can still arrive.
-const ECHO_MICROS: u64 = 20_000_000;
+pub(super) const ECHO_MICROS: u64 = 20_000_000;
 
 /// A fault that the doctor can report, with the index of the affected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

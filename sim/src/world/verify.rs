@@ -77,7 +77,10 @@ impl World {
                     true => (is_settled && self.core.contains(&place)).then_some(false),
                     false => Some(true),
                 };
-                duties.l16_nothing_stays_due(&turn, time, is_down)?;
+                let has_duplicates = self.config.net.duplicate_permille > 0;
+                let echo = if has_duplicates { super::doctor::ECHO_MICROS } else { 0 };
+                let echo = std::time::Duration::from_micros(echo);
+                duties.l16_nothing_stays_due(&turn, time, is_down, echo)?;
             }
         } else {
             duties.on_follower_turn(now);

@@ -139,7 +139,10 @@ fn recurring_false_selects_one_off_tasks() -> Result<()> {
     ensure!(listed(cluster, "recurring=false&failing=true")?.is_empty());
     ensure!(listed(cluster, "queue=q")?.len() == 3);
     ensure!(get(cluster, 1, "/v1/tasks?recurring=true&one_off=true")?.status == 400);
-    for selection in [json!({}), json!({"all": true}), json!({"ids": ["a1", "a3"]})] {
+    // Without `all`, a client that sends every default value would select every one-off task.
+    let defaults = json!({"filter": {"queue": "", "recurring": false}});
+    ensure!(post(cluster, 1, "/v1/tasks/delete", &defaults)?.status == 400);
+    for selection in [json!({"all": true}), json!({"ids": ["a1", "a3"]})] {
         let mut body = selection;
         (body["filter"], body["dry_run"]) = (json!({"recurring": false}), json!(true));
         let seen = post(cluster, 1, "/v1/tasks/delete", &body)?.body;

@@ -124,6 +124,11 @@ impl HistorySync {
         self.projection.as_ref()?.trouble()
     }
 
+    /// Whether the backlog is so large that changes are being dropped (P9.5).
+    pub(crate) const fn is_dropping(&self) -> bool {
+        self.dropping
+    }
+
     /// Whether the node runs with `--history none`.
     pub(in crate::leader) fn is_disabled(&self) -> bool {
         self.projection.as_ref().is_some_and(Projection::is_disabled)

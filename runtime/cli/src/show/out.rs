@@ -110,7 +110,7 @@ pub(crate) fn note(line: &str) {
 /// A count with its noun: `1 voter`, `2 voters`.
 pub(crate) fn counted(count: impl ToString, noun: &str) -> String {
     let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+    format!("{count} {noun}{}", if count == "1" || count == "at least 1" { "" } else { "s" })
 }
 
 /// Formats a table without borders.

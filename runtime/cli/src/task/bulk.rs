@@ -105,7 +105,7 @@ pub(crate) async fn run(
     // Tasks that are named by id need no confirmation, except on a terminal to end a schedule.
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     let asks = !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete));
-    let mut total = None;
+    let (mut total, mut counted_tasks) = (None, 0);
     if dry_run || !by_id || asks || is_one_off(&request) {
         let mut seen = preview(client, &request).await?;
         let is_empty = seen.count == 0 && !seen.capped;
@@ -125,10 +125,19 @@ pub(crate) async fn run(
             request.seen.clone_from(&seen.seen);
         }
         total = Some(report::amount(&seen, seen.count));
+        counted_tasks = if by_id { 0 } else { seen.count };
     }
     request.page_size = Some(PAGE_SIZE);
     let done = run_pages(client, request, total).await?;
     out.show(&done, |done| report::result(act, done))?;
+    let gone = counted_tasks.saturating_sub(done.count + done.left);
+    if gone > 0 {
+        out::note(&format!(
+            "warning: {} of the preview no longer matched, and may have started meanwhile; to \
+             prevent that, pause the queue first",
+            counted(gone, "task")
+        ));
+    }
     report::check_refusals(&done)?;
     if done.partial && out.is_table() {
         let failure = Failure::incomplete();

@@ -107,7 +107,10 @@ impl Leader {
         } else if kind == steps::KIND {
             (WaitCode::NoFreeSlot, "the workflow is about to start".into())
         } else if met {
-            (WaitCode::NoFreeSlot, "every matching worker is busy or not responding".into())
+            (
+                WaitCode::NoFreeSlot,
+                "every matching worker is busy, reserved or not responding".into(),
+            )
         } else if served {
             let slots = (needs.extra_slots > 0).then(|| format!("{} slots", needs.slots()).into());
             let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();

@@ -25,8 +25,12 @@ Written by `dtask import k8s`. These fields keep the behavior of Kubernetes; rem
   dst_gap, dst_fold            a time that daylight saving skips does not run, and a repeated one runs twice";
 
 const WORKER_NOTE: &str = "DTask does not start containers: a command runs directly on a worker \
-    (`dtask work --allow-exec`), with the worker's files, user and network. It is stopped after 24h \
-    unless it has a `timeout`, and a missed fire time runs up to 24h late unless it has `catch_up`";
+    (`dtask work --allow-exec`), with the worker's files, user and network";
+
+const DOCKER_NOTE: &str = "a command runs `docker run` on a worker (`dtask work --allow-exec`)";
+
+const LIMITS_NOTE: &str = "It is stopped after 24h unless it has a `timeout`, and a missed fire time \
+    runs up to 24h late unless it has `catch_up`";
 
 const STATUS_NOTE: &str = "fields that the API server maintains are not carried over: `status`, \
     `uid`, `resourceVersion`, `generation`, `creationTimestamp`, `selfLink` and `managedFields`";
@@ -75,7 +79,8 @@ pub(super) fn import(
         let detail = repeats.iter().take(1).fold(detail, |detail, it| format!("{detail}; {it}"));
         return Err(Failure::usage(format!("the input contains no CronJob{detail}")).hint(HINT));
     }
-    let mut report = Report::new(HEADER, &[WORKER_NOTE, STATUS_NOTE]);
+    let place = if options.docker { DOCKER_NOTE } else { WORKER_NOTE };
+    let mut report = Report::new(HEADER, &[&format!("{place}. {LIMITS_NOTE}"), STATUS_NOTE]);
     report.notes.extend(repeats);
     if !found.others.is_empty() {
         let others = found.others.join(", ");

@@ -160,7 +160,8 @@ fn read_variables<'a>(
             if options.docker { " and in `docker run --env`" } else { "" }
         ));
     }
-    let mut variables = Variables::new(!sources.is_empty(), budget);
+    let prefixes = sources.iter().map(|source| source["prefix"].as_str().unwrap_or("").to_owned());
+    let mut variables = Variables::new(prefixes.collect(), budget);
     for mut variable in container.objects("env")? {
         let (name, value) = (variable.text("name")?, variable.text("value")?);
         let source = variable.take("valueFrom");

@@ -165,6 +165,16 @@ fn external_variable_is_read_from_the_worker_at_run_time() {
 }
 
 #[test]
+fn name_without_the_prefix_of_env_from_is_not_expanded() {
+    let main = json!({
+        "name": "main", "command": ["echo", "$(OTHER)"],
+        "envFrom": [{"prefix": "P_", "configMapRef": {"name": "settings"}}],
+    });
+    let imported = run(&cron_job("a", json!({"containers": [main]})).to_string());
+    assert_eq!(imported.tasks[0]["payload"]["argv"], json!(["echo", "$(OTHER)"]));
+}
+
+#[test]
 fn lower_case_name_is_expanded_only_if_the_worker_has_it() {
     let main = json!({
         "name": "main", "command": ["printf", "%s|", "$(db_host)", "$(date)", "$(db.port)"],

@@ -20,7 +20,8 @@ const OPTIONAL: char = ')';
 #[derive(Debug)]
 pub(super) struct Variables<'a> {
     values: BTreeMap<String, String>,
-    has_env_from: bool,
+    /// The prefix of each `envFrom` source, which may be empty.
+    prefixes: Vec<String>,
     /// Names that look like variables, were referred to and had no value.
     undefined: BTreeSet<String>,
     /// Other names that were referred to, and that `envFrom` may define.
@@ -30,9 +31,9 @@ pub(super) struct Variables<'a> {
 }
 
 impl<'a> Variables<'a> {
-    pub(super) fn new(has_env_from: bool, budget: &'a mut usize) -> Self {
+    pub(super) fn new(prefixes: Vec<String>, budget: &'a mut usize) -> Self {
         let (values, undefined, uncertain) = Default::default();
-        Self { values, has_env_from, undefined, uncertain, budget }
+        Self { values, prefixes, undefined, uncertain, budget }
     }
 
     /// Defines a variable. Its value can refer to those defined before it.
@@ -123,12 +124,13 @@ impl<'a> Variables<'a> {
             expanded += before;
             let reference = after.strip_prefix('(').filter(|it| it.len() >= after_last_close);
             if let Some((name, after)) = reference.and_then(|it| it.split_once(')')) {
+                let may_be_external = self.prefixes.iter().any(|it| name.starts_with(it));
                 match self.values.get(name) {
                     Some(value) => expanded += value,
-                    None if self.has_env_from && is_uppercase_name(name) => {
+                    None if may_be_external && is_uppercase_name(name) => {
                         expanded += &external(name);
                     }
-                    None if self.has_env_from && is_key(name) => {
+                    None if may_be_external && is_key(name) => {
                         self.uncertain.insert(name.to_owned());
                         expanded += &match shell_name(name) {
                             Ok(_) => external(&format!("{name}{OPTIONAL}")),
