@@ -263,10 +263,13 @@ impl World {
     pub(super) fn on_call_timeout(&mut self, ticket: Ticket) {
         let Some(call) = self.calls.open.remove(&ticket) else { return };
         self.note(201 + call.client as u32, "times out", [ticket.0, 0, 0]);
-        // Nobody waits for the reply any more, also if the request was forwarded.
-        (0..self.nodes.len()).for_each(|node| self.response_times.on_done(node, ticket));
-        let node = ProcessRef { who: call.node, incarnation: self.nodes[call.node].incarnation };
-        self.on_stream_input(node, Box::new(Input::Abandon { ticket }));
+        // A node that has forwarded the request cancels it at the leader too.
+        for who in 0..self.nodes.len() {
+            if self.response_times.on_done(who, ticket) || who == call.node {
+                let node = ProcessRef { who, incarnation: self.nodes[who].incarnation };
+                self.on_stream_input(node, Box::new(Input::Abandon { ticket }));
+            }
+        }
         self.on_client_timeout(call);
     }
 }

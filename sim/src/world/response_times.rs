@@ -97,9 +97,9 @@ impl PendingReplies {
         self.on_request.insert((node, ticket), PendingReply { since: at, what });
     }
 
-    /// Removes a request that was replied to or abandoned.
-    pub fn on_done(&mut self, node: usize, ticket: Ticket) {
-        self.on_request.remove(&(node, ticket));
+    /// Removes a request that was replied to or abandoned, and returns whether the node had it.
+    pub fn on_done(&mut self, node: usize, ticket: Ticket) -> bool {
+        self.on_request.remove(&(node, ticket)).is_some()
     }
 
     /// Removes the requests of a node that died.

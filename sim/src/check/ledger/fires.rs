@@ -101,7 +101,7 @@ impl Ledger {
         else {
             return Err(Violation::new("S15", format!("{id} fires and does not recur")));
         };
-        record.fired_at = entry.at;
+        let fired_before = std::mem::replace(&mut record.fired_at, entry.at);
         let (time, after) = (fire.fire_time, fire.next);
         if is_missed(time, entry.at) {
             self.flows.caught_up_at = entry.at;
@@ -111,9 +111,11 @@ impl Ledger {
         hold!("S16", entry.at >= time, "{id} fires at {}, before {time}", entry.at);
         hold!("S15", fire.skip != Some(SKIPPED_MOVED), "{id}: the correct time {time} is moved");
         let ahead = self.skips_through.filter(|through| time <= *through);
+        // A misfire that was planned just before the cluster skipped ahead keeps its reason.
+        let was_planned = fire.skip == Some("misfire") && Some(fired_before) <= ahead;
         hold!(
             "S15",
-            ahead.is_some() == (fire.skip == Some("paused")),
+            ahead.is_some() == (fire.skip == Some("paused")) || was_planned,
             "{id} takes {time} as {:?}; the cluster skipped what it missed up to {:?}",
             fire.skip,
             self.skips_through
