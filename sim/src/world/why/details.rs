@@ -33,6 +33,11 @@ impl World {
             return (!self.is_attempt(serial, run, span)).then(|| span.message.clone());
         };
         let text = text.split("; it may also have waited for ").next()?;
+        // Until a late run is created, it has its task's profile.
+        let ledger = self.chain.ledger();
+        let task = ledger.record(ledger.task_and_number(serial).0);
+        let task = task.filter(|_| span.from < run.created_at());
+        let mut places = profiles(run).chain(task.into_iter().flat_map(profiles));
         let is_true = match code {
             WaitCode::NoFreeSlot
             | WaitCode::QueueLimit
@@ -40,21 +45,15 @@ impl World {
             | WaitCode::KeyLimit
             | WaitCode::NoWorkerForType
             | WaitCode::NoWorkerForLabels => {
-                let wrong = profiles(run).map(|it| self.wrong_in_line(serial, it, text, span));
+                let wrong = places.map(|it| self.wrong_in_line(serial, it, text, span));
                 return wrong.min().flatten();
             }
             WaitCode::PausedCluster => self.is_pause(AuditAction::PauseCluster, "", span),
             WaitCode::PausedTask => self.is_pause(AuditAction::Pause, &run.id, span),
-            // Until a late run is created, it waits in its task's queue.
-            WaitCode::PausedQueue => {
-                let ledger = self.chain.ledger();
-                let task = ledger.record(ledger.task_and_number(serial).0);
-                let task = task.filter(|_| span.from < run.created_at());
-                profiles(run).chain(task.into_iter().flat_map(profiles)).any(|it| {
-                    text.starts_with(&format!("queue {} was paused", it.queue))
-                        && self.is_pause(AuditAction::PauseQueue, &it.queue, span)
-                })
-            }
+            WaitCode::PausedQueue => places.any(|it| {
+                text.starts_with(&format!("queue {} was paused", it.queue))
+                    && self.is_pause(AuditAction::PauseQueue, &it.queue, span)
+            }),
             WaitCode::NoLeader => self.chain.ledger().wait_entries().any(|(_, it)| {
                 let WaitEvent::Leader { node, .. } = it.event else { return false };
                 let names = [format!("node {node} took"), format!("node {node}, could")];
