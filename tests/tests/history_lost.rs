@@ -130,7 +130,7 @@ fn voter_with_a_full_backlog_passes_voterz_and_a_learner_does_not() -> Result<()
     };
     until_answer(&cluster, 1, "/voterz", "")?;
     // A second node gets no seat until there is a third.
-    cluster.start_joining(2, &cluster.grpc(1))?;
+    cluster.start_joining(2, &cluster.address(1))?;
     until_answer(&cluster, 2, "/readyz", "")?;
     let learner = http::get(&cluster, 2, "/voterz")?;
     ensure!(learner.status == 503 && learner.body["reason"] == "UNAVAILABLE", "{learner:?}");
