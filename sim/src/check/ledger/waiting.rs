@@ -70,17 +70,20 @@ impl Ledger {
     }
 
     /// The pauses and limits that keep runs with this profile from starting now. `starting`
-    /// attempts count toward the concurrency limit because their start was being committed.
+    /// attempts count toward the limits because their start was being committed.
     pub fn queue_causes(&self, profile: &Profile, starting: u32) -> Causes {
         let queue = &profile.queue;
         let (limits, open) = (self.limits.get(queue), self.open_in.get(queue).unwrap_or(&0));
         let is_full =
             limits.and_then(|it| it.concurrency).is_some_and(|most| open + starting >= most);
+        // Every start reaches the rate, even if only for less than the time between two samples.
+        let is_paced = limits
+            .is_some_and(|it| it.is_rate_reached(self.at) || it.rate.is_some() && starting > 0);
         Causes::of([
             (WaitCode::PausedCluster, self.queue_pauses.contains_key("")),
             (WaitCode::PausedQueue, self.queue_pauses.contains_key(queue)),
             (WaitCode::QueueLimit, is_full),
-            (WaitCode::RateLimit, limits.is_some_and(|it| it.is_rate_reached(self.at))),
+            (WaitCode::RateLimit, is_paced),
         ])
     }
 
