@@ -57,6 +57,7 @@ fn an_idle_cluster_writes_nothing_and_sleeps_between_ticks() {
 #[test]
 fn voter_with_a_hung_disk_does_not_count_towards_quorum_for_a_removal() {
     use dtask_core::api::{MembershipRequest, Rejection, Reply, Request};
+    use dtask_core::id::NodeId;
 
     let mut world = world::TranscriptHost::new(3, 16 << 20);
     let pass = |world: &mut world::TranscriptHost| {

@@ -247,7 +247,7 @@ fn start_replaces_overtaken_tasks_but_not_triggered_ones_or_other_policies() {
 fn debounced_task_runs_alone_whatever_the_limit_per_key() {
     let mut rig = StateFixture::new().at_level(LEVEL_3);
     let new = LimitsPatch { concurrency: Patch::Keep, rate: Patch::Keep, per_key: Patch::Clear };
-    rig.one(Command::Limit { queue: "default", new: new });
+    rig.one(Command::Limit { queue: "default", new });
     let old = rig.submit_debounced("old", LATEST);
     rig.advance(30);
     let token = rig.start(old, 1);

@@ -92,9 +92,6 @@ async fn resends_are_answered_from_history_at_the_leader_and_at_followers() {
     let (cluster, first) = overflowed(3).await;
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/done-9", "", "").await.status, 200);
     let worker = cluster.worker();
-    let unmarked = || task("unmarked", "noop");
-    assert_eq!(submit(vec![unmarked()]).await, ["new"]);
-    call(&cluster, 0, "GET /v1/tasks/unmarked/wait?timeout=60s", "", "").await;
     all_stored(&cluster).await;
     run(&cluster, ["last-3", "last-4"].map(|id| task(id, "noop"))).await;
     drop(worker);
@@ -160,6 +157,9 @@ async fn strict_dedup_answers_unmarked_repeats_from_history() {
     assert!(warning.contains("--dedup-ids-max") && warning.contains("--strict-dedup"), "{warning}");
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/done-9", "", "").await.status, 200);
     let worker = cluster.worker();
+    let unmarked = || task("unmarked", "noop");
+    assert_eq!(submit(vec![unmarked()]).await, ["new"]);
+    call(&cluster, 0, "GET /v1/tasks/unmarked/wait?timeout=60s", "", "").await;
     all_stored(&cluster).await;
     run(&cluster, ["last-3", "last-4"].map(|id| task(id, "noop"))).await;
     drop(worker);
