@@ -90,7 +90,24 @@ impl World {
         tries: u32,
     ) {
         let (call, patience) = self.draw_call(client, request, purpose, tries);
+        if self.is_overtaken(&call) {
+            self.probes.hit(Probe::FirstTryOvertaken);
+            let late = ClientCall { tries: TRIES_MAX, ..call.clone() };
+            let delay = log_uniform(&mut self.clients[client].rng, 1_000_000, 30_000_000);
+            self.agenda.push(self.at + delay, SimEvent::Retry(Box::new(late)));
+            return self.on_client_timeout(call);
+        }
         self.call(call, patience);
+    }
+
+    /// Draws whether the network holds a submit's first try until long after its resend, which a
+    /// small deduplication table may then have evicted (S9).
+    fn is_overtaken(&mut self, call: &ClientCall) -> bool {
+        let Request::Submit(tasks) = &call.request else { return false };
+        self.evicts_ids_early()
+            && (call.purpose, call.tries) == (Purpose::Load, 0)
+            && tasks.iter().all(|task| self.chain.ledger().find(&task.id).is_none())
+            && self.clients[call.client].rng.chance(1, 8)
     }
 
     /// Draws the node, the principal and the timeout of a call.

@@ -184,6 +184,7 @@ probes! {
     Split = "nothing dispatched without a majority of states",
     LeaderPaused = "leader paused",
     Forwarded = "write forwarded",
+    FirstTryOvertaken = "first try held until after its resend",
     DuplicateAppend = "append delivered twice",
     OpenedAtOnce = "opened by its own create",
     Interrupted = "attempt interrupted",
