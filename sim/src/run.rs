@@ -1,8 +1,10 @@
 //! Runs seeds in parallel, summarizes their outcomes and formats failure reports.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Once, mpsc};
 use std::time::Instant;
 
 use rayon::prelude::*;
@@ -167,34 +169,42 @@ pub fn default_profile(seed: u64) -> FaultProfile {
     FaultProfile::WITH_FAULTS[(seed % FaultProfile::WITH_FAULTS.len() as u64) as usize]
 }
 
-/// Runs the seeds in parallel batches, and passes each outcome to `seen` in the order of the seeds.
+/// Runs the seeds in parallel, and passes each outcome to `seen` in the order of the seeds. A few
+/// seeds take a hundred times as long as most, so a free thread never waits for them.
 pub fn run(plan: &RunPlan, mut seen: impl FnMut(&Config, &RunOutcome)) -> RunSummary {
     let begun = Instant::now();
     let mut summary = RunSummary::default();
-    let mut next = plan.first;
     let end = plan.first.saturating_add(plan.count);
     let most = end.max(plan.first.saturating_add(plan.probed_within));
-    while next < end || (next < most && !summary.probes.missed().is_empty()) {
-        let end = if next < end { end } else { most };
-        let until = next.saturating_add(8 * rayon::current_num_threads() as u64).min(end);
-        let results: Vec<(Config, RunOutcome)> = (next..until)
-            .into_par_iter()
-            .map(|seed| {
-                let config = plan.config(seed);
-                let outcome = run_seed(config.clone(), plan.sabotage, false);
-                (config, outcome)
+    let is_over = AtomicBool::new(false);
+    let (sender, outcomes) = mpsc::channel();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let seeds = (plan.first..most).take_while(|_| !is_over.load(Relaxed));
+            seeds.par_bridge().try_for_each_with(sender, |sender, seed| {
+                let outcome = run_seed(plan.config(seed), plan.sabotage, false);
+                sender.send((seed, outcome)).ok()
             })
-            .collect();
-        for (config, outcome) in results {
+        });
+        let (mut next, mut finished) = (plan.first, BTreeMap::new());
+        while !is_over.load(Relaxed) {
+            let Some(outcome) = finished.remove(&next) else {
+                let Ok((seed, outcome)) = outcomes.recv() else { break };
+                finished.insert(seed, outcome);
+                continue;
+            };
+            let config = plan.config(next);
             seen(&config, &outcome);
             summary.add(config, outcome);
+            next += 1;
+            let is_late = plan.seconds.is_some_and(|most| begun.elapsed().as_secs() >= most);
+            let has_failed = plan.stop_at_failure && !summary.failures.is_empty();
+            let is_enough = next >= end && summary.probes.missed().is_empty();
+            is_over.store(is_late || has_failed || is_enough, Relaxed);
         }
-        next = until;
-        let late = plan.seconds.is_some_and(|most| begun.elapsed().as_secs() >= most);
-        if late || (plan.stop_at_failure && !summary.failures.is_empty()) {
-            break;
-        }
-    }
+        // The closure owns the receiver, so that a panic in `seen` also stops the threads.
+        drop(outcomes);
+    });
     summary.wall_ms = begun.elapsed().as_millis();
     summary
 }

@@ -318,6 +318,11 @@ impl Ledger {
         self.records.get(&serial).map(|record| (serial, record))
     }
 
+    /// The task ids from `first` on, in order.
+    pub fn ids_from(&self, first: &str) -> impl Iterator<Item = &str> {
+        self.by_id.range(Box::<str>::from(first)..).map(|(id, _)| &**id)
+    }
+
     pub fn attempt(&self, token: Token) -> Option<&LedgerAttempt> {
         self.attempts.get(&token)
     }

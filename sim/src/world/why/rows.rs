@@ -1,7 +1,7 @@
 //! Serves the rows for `dtask why` from the simulated history database and the reference state, as
 //! the server does from its database and memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -191,9 +191,13 @@ impl Source for TaskRows<'_> {
     async fn steps(&self, run: RunNumber) -> Result<Vec<Box<str>>, Infallible> {
         let ledger = self.log.ledger();
         let token = ledger.run_and_serial(self.task.serial, run.0).and_then(|(run, _)| run.token);
-        let ids = ledger.records().map(|(_, record)| &record.id);
-        let steps = ids.filter(|id| token.is_some() && steps::run_token(id) == token);
-        Ok(Vec::from_iter(BTreeSet::from_iter(steps.cloned())))
+        let Some(token) = token else { return Ok(Vec::new()) };
+        let prefix = steps::id_of(&self.task.id, token, "");
+        Ok(ledger
+            .ids_from(&prefix)
+            .take_while(|id| id.starts_with(&*prefix))
+            .map(Box::from)
+            .collect())
     }
 
     async fn step(&self, id: &str) -> Result<Option<(TaskView, Self)>, Infallible> {
