@@ -10,7 +10,7 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 39] = [
+const LIMITS: [(&str, u64); 40] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -38,6 +38,7 @@ const LIMITS: [(&str, u64); 39] = [
     ("Changes in flight on the leader", limits::INFLIGHT_BYTES_MAX as u64),
     ("History backlog", limits::OUTBOX_BYTES_MAX),
     ("Remembered ids and idempotency keys", limits::DEDUP_IDS_MAX as u64),
+    ("Records of resends that overtook their first try", limits::RESENT_IDS_MAX),
     ("Paused queues", limits::QUEUES_PAUSED_MAX as u64),
     ("Queues with a limit", limits::QUEUES_LIMITED_MAX as u64),
     ("Access tokens", limits::GRANTS_MAX as u64),
