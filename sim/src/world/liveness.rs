@@ -69,6 +69,7 @@ impl World {
         self.l4_history_catches_up()?;
         self.l5_nodes_converge(since)?;
         self.resume_all();
+        hold!("L3", self.is_all_resumed() || since <= DUE_MICROS, "a pause cannot be lifted");
         self.l3_due_tasks_end(since)?;
         let odd = self.l9_degraded_node_does_not_lead()?;
         self.l6_no_slot_stays_idle(odd)?;

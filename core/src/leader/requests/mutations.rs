@@ -194,8 +194,11 @@ impl Leader {
                                 origin,
                             );
                         }
-                        Ok(None) => {}
-                        Err(why) => return out.push(Effect::reject(ticket, why)),
+                        Err(why) if view.paused.is_none() => {
+                            return out.push(Effect::reject(ticket, why));
+                        }
+                        // A schedule that cannot be reactivated still loses its pause.
+                        Ok(None) | Err(_) => {}
                     }
                 }
                 let resume_point = self.resume_point(*missed, target, at, state);

@@ -38,7 +38,7 @@ const WORKER_VISITS_MAX: usize = 50_000;
 /// The samples that one leader has taken.
 #[derive(Debug, Default)]
 pub(super) struct WaitObserver {
-    /// The time of this leader's latest plan at level 2.
+    /// The time of this leader's latest plan.
     planned_at: Option<(Instant, Timestamp)>,
     /// The drafted entries are right up to this time. `None` until this leader has ended the
     /// reasons of its predecessor.
@@ -64,6 +64,8 @@ impl Leader {
     /// Drafts the wait entries that are due. Call it after the dispatcher has planned.
     pub(super) fn plan_waits(&mut self, now: Now, at: Timestamp, state: &State) {
         if !self.records_waits(state) {
+            // A later raise of the level is not a takeover.
+            self.waits.planned_at = Some((now.mono, at));
             return;
         }
         self.record_takeover(now.mono, at, state);

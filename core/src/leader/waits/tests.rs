@@ -254,6 +254,23 @@ fn nothing_is_written_at_level_1_or_while_idle() {
 }
 
 #[test]
+fn raise_of_the_level_is_no_time_without_a_leader() {
+    use crate::member::FeatureLevels;
+
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let (node, levels) = (rig.leader.config.node, FeatureLevels { min: LEVEL_1, max: LEVEL_2 });
+    rig.apply(&Command::Create(Create { start: Start::At(at(2).wall), ..create("a", None) }));
+    rig.now = at(1);
+    rig.turn();
+    rig.apply(&Command::SetAddresses { node, grpc: "a:1", http: "a:2", levels });
+    let raise = crate::state::RaiseLevel { to: LEVEL_2, release: "", members: [node].into() };
+    rig.apply(&Command::RaiseLevel(raise));
+    rig.now = at(3);
+    rig.turn();
+    assert_eq!(entries(&rig), ["3 leader None"]);
+}
+
+#[test]
 fn leader_records_since_when_work_is_overdue() {
     let mut rig = LeaderFixture::at_level(LEVEL_2);
     for (id, due) in [("a", 50), ("b", 150)] {
