@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::api::Accepted;
+use dtask_core::api::{Accepted, Reply, Request};
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
 use xxhash_rust::xxh3::xxh3_64;
@@ -145,15 +145,16 @@ impl ClientRecord {
     /// The id is looked up first.
     pub fn s9_an_answered_request_is_recognised(
         &self,
-        asked_at: u64,
+        (asked_at, asked): (u64, &Request),
         request: &str,
+        reply: &Reply,
         ledger: &Ledger,
     ) -> Verdict {
         let answered = self.requests.get(request).is_some_and(|&at| at < asked_at);
         let kept = ledger
             .request_since(request)
             .is_some_and(|since| ledger.at().since(since) < limits::DEDUP_WINDOW);
-        hold!("S9", !(answered && kept), "request {request} came before, and is not recognised");
+        hold!("S9", !(answered && kept), "{asked:?} came before, but is answered with {reply:?}");
         Ok(())
     }
 

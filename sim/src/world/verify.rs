@@ -352,9 +352,9 @@ impl World {
             }
             // A small deduplication table also evicts request ids early.
             _ if self.evicts_ids_early() => Ok(()),
-            // A repeat is told if its task was deleted in the meantime.
+            // A repeat is told if its task was deleted in the meantime, even if the id is used again.
             Reply::Rejected(Rejection::NotFound { id })
-                if ledger.find(id).is_some_and(|(_, task)| task.deleted) =>
+                if ledger.records().any(|(_, task)| task.id == *id && task.deleted) =>
             {
                 Ok(())
             }
@@ -365,7 +365,12 @@ impl World {
                 | Rejection::Running
                 | Rejection::InGap
                 | Rejection::Invalid { .. },
-            ) => self.promises.s9_an_answered_request_is_recognised(call.sent_at, request, ledger),
+            ) => self.promises.s9_an_answered_request_is_recognised(
+                (call.sent_at, &call.request),
+                request,
+                reply,
+                ledger,
+            ),
             _ => Ok(()),
         }
     }

@@ -78,7 +78,8 @@ impl Ledger {
                 self.record(target.serial.0).filter(|it| matches!(it.kind, RecordKind::Run { .. }));
             let said = RequestContent::Cancel(
                 self.id_of(target.serial.0),
-                run.map(LedgerRecord::run_number),
+                // A cancel of run 1 targets the task itself while that is a one-off task.
+                run.map(LedgerRecord::run_number).filter(|number| *number > 1),
                 key.content,
             );
             let meaning = self.request(entry.at, (key.request, key.is_resend), said, answer)?;

@@ -119,9 +119,10 @@ impl World {
             return other.is_some_and(|(other, _)| other.finished_at.is_none_or(lasted));
         }
         let is_upstream = |id: &str| {
-            let task = ledger.find(id).map(|(_, task)| task);
+            // The id can have been used again after the upstream task was deleted.
+            let mut tasks = ledger.records().map(|(_, it)| it).filter(|it| *it.id == *id);
             profiles(run).any(|it| it.conditions().after.iter().any(|it| **it == *id))
-                && task.is_some_and(|it| it.done.is_none() || lasted(it.done_at))
+                && tasks.any(|it| it.done.is_none() || lasted(it.done_at))
         };
         match span.tasks.is_empty() {
             true => !text.contains(char::is_numeric),
