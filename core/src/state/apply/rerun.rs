@@ -243,8 +243,11 @@ impl State {
         revision: u32,
     ) -> Result<(), Refusal> {
         let same_run = rerun.original.map(|original| original.run) == retry_of;
-        let edited =
-            rerun.original.is_some_and(|it| it.payload.is_some() && it.revision != revision);
+        // An edit can move the first run of a one-off task.
+        let may_have_moved = self.meta.level >= LEVEL_3 && retry_of == Some(RunNumber(1));
+        let edited = rerun
+            .original
+            .is_some_and(|it| it.revision != revision && (it.payload.is_some() || may_have_moved));
         if self.meta.level < LEVEL_2 || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
     }
 

@@ -145,12 +145,14 @@ impl Ledger {
             return (Some(number), self.at);
         };
         // Without the row of an edited one-off task's first run, the leader uses the task's creation.
-        let assumed = rerun.original.map(|original| original.scheduled_for).filter(|time| {
-            number.0 == 1
-                && task.revision > 1
-                && task.visible.at.is_none()
-                && *time == task.visible.created_at
+        // At level 2, it can also miss an edit that is in flight.
+        let assumed = rerun.original.filter(|original| {
+            let is_creation =
+                task.visible.at.is_none() && original.scheduled_for == task.visible.created_at;
+            let misses_edit = self.level < LEVEL_3 && original.revision != task.revision;
+            number.0 == 1 && task.revision > 1 && (is_creation || misses_edit)
         });
+        let assumed = assumed.map(|original| original.scheduled_for);
         let repeated = self.numbered_run(task, number.0).map(|run| run.scheduled_for);
         (Some(number), assumed.or(repeated).unwrap_or(self.at))
     }
