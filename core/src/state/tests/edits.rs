@@ -267,6 +267,25 @@ fn edited_task_keeps_its_revision_on_rerun() {
 }
 
 #[test]
+fn retry_that_was_planned_before_an_edit_is_refused() {
+    use crate::state::{OriginalRun, Rerun, RerunKind};
+
+    let mut rig = StateFixture::new().at_level(crate::member::LEVEL_3);
+    let target = rig.submit("a");
+    let later = edit(&rig, target, Create { start: Start::At(seconds(1_030)), ..create("a") });
+    rig.one(update(later));
+    rig.one(Command::Cancel { target, key: None });
+    let retry = |revision, due| {
+        let (run, scheduled_for) = (crate::id::RunNumber(1), seconds(due));
+        let original = Some(OriginalRun { run, scheduled_for, payload: None, revision });
+        let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
+        Command::Trigger { target, rerun }
+    };
+    assert_eq!(rig.one(retry(1, 1_000)), Applied::Refused(Refusal::Stale));
+    assert!(matches!(rig.one(retry(2, 1_030)), Applied::Fired { run: Some(_), .. }));
+}
+
+#[test]
 fn edit_that_retains_too_many_payloads_is_refused() {
     let mut rig = StateFixture::new();
     let task = minutely(&mut rig);

@@ -3,7 +3,7 @@
 
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::Profile;
 use dtask_core::state::{
     Applied, ArchivedTaskRef, Command, Create, Refusal, Rerun, RerunKind, Start, Update,
@@ -247,9 +247,10 @@ impl Ledger {
         let has_ended = self.has_finished(serial, repeated);
         reasons.must(Refusal::NoSuchRun, has_ended.is_none());
         reasons.must(Refusal::Running, has_ended == Some(false));
+        let is_first = self.level >= LEVEL_3 && repeated.0 == 1;
         let is_current = rerun.original.is_some_and(|original| {
             original.run == repeated
-                && (original.payload.is_none() || original.revision == task.revision)
+                && (original.payload.is_none() && !is_first || original.revision == task.revision)
         });
         reasons.must(Refusal::Stale, self.level >= LEVEL_2 && !is_current);
     }
