@@ -7,7 +7,7 @@ use dtask_core::spec::Profile;
 use dtask_core::state::{Create, Start};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{EntryContext, Ledger, LedgerEvent, LedgerRecord, PriorTask};
+use super::{EntryContext, Ledger, LedgerEvent, LedgerRecord, PriorTask, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 /// Hashes the parts of a spec other than its profile and id.
@@ -70,11 +70,16 @@ impl Ledger {
         if long_ago(record) || !record.deleted {
             return Ok(PriorTask::NotDeleted);
         }
-        let own = |held: &LedgerRecord| {
-            let same = *held.id == *create.id && held.had_original_spec(spec_hash, profile);
-            same && held.deleted && !long_ago(held)
-        };
-        let own = create.is_resend && self.records.values().any(own);
+        // The hour of a deleted task that is still stopping begins when its id is used again.
+        let tasks = self.records.values().rev().filter(|it| *it.id == *create.id);
+        let mut own = false;
+        for held in tasks.filter(|it| !matches!(it.kind, RecordKind::Run { .. })) {
+            own |= held.had_original_spec(spec_hash, profile) && held.deleted && !long_ago(held);
+            if entry.at.since(held.created_at()) >= limits::DEDUP_WINDOW {
+                break;
+            }
+        }
+        let own = create.is_resend && own;
         Ok(if own { PriorTask::DeletedBeforeResend } else { PriorTask::Deleted })
     }
 
