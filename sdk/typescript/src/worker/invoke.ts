@@ -1,11 +1,10 @@
 // Runs the function of a task: its payload as a value, and whatever it returns or throws as an ending.
-import { inspect } from 'node:util';
-import { Again, Fail } from '../errors.js';
 import { parseInput } from '../input.js';
 import { fromBytes, toBytes } from '../json.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
 import type { Context, Runnable } from '../task.js';
 import type { Scope } from './scope.js';
+import { describeThrown } from './thrown.js';
 
 /** How a function ended. */
 export interface Ending {
@@ -21,10 +20,6 @@ export interface Ending {
 }
 
 const NOTHING = Buffer.alloc(0);
-/** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
-const PLUMBING = ['./invoke.js', './scope.js', './capture.js', '../middleware.js'].map(
-  (it) => new URL(it, import.meta.url).href,
-);
 
 export async function invoke(
   task: Runnable,
@@ -42,10 +37,10 @@ export async function invoke(
     output = await scope.run(() => execute(withRegistered(middleware), context, () => scope.guard(handler)));
     if (scope.failure) throw scope.failure;
   } catch (error) {
-    if (error instanceof Again) return { output: NOTHING, isFinal: false, againAfter: error.after };
-    const stack = error instanceof Error ? stackOf(error) : undefined;
-    context.log(stack ?? error);
-    return { output: NOTHING, error: messageOf(error), stack, isFinal: error instanceof Fail };
+    const { message, details, stack, isFinal, againAfter } = describeThrown(error);
+    if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
+    context.log(details);
+    return { output: NOTHING, error: message, stack, isFinal };
   } finally {
     scope.end();
   }
@@ -62,14 +57,4 @@ function read(payload: Uint8Array): unknown {
   } catch (error) {
     throw new Error(`the payload is not valid JSON: ${String(error)}`);
   }
-}
-
-function stackOf(error: Error): string {
-  const frames = /\n +at .*:\d+:\d+\)?/g;
-  return inspect(error).replace(frames, (frame) => (PLUMBING.some((it) => frame.includes(it)) ? '' : frame));
-}
-
-function messageOf(error: unknown): string {
-  if (!(error instanceof Error)) return typeof error === 'string' ? error : inspect(error);
-  return error.message || error.name;
 }
