@@ -38,6 +38,14 @@ elif kind == "tell":
         time.sleep(payload["seconds"])
     report(again_after=f"{payload['again_ms']}ms")
     sys.exit(75)
+elif kind == "throw":
+    os.kill(os.getpid(), (signal.SIGKILL, signal.SIGTERM, signal.SIGHUP)[payload["index"] % 3])
+elif kind == "spawn":
+    import subprocess
+
+    child = subprocess.Popen(["sleep", "60"])
+    child.terminate()
+    print(json.dumps(child.wait() == -signal.SIGTERM))
 elif kind == "print":
     for line in payload["lines"]:
         print(line, file=sys.stderr, flush=True)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from . import namespace
 from .leader import Failed
 
 SLOTS = 4
@@ -19,6 +20,8 @@ class Subject:
         self.command, self.folder = command, folder
         self.log = folder / "worker.log"
         self.process: asyncio.subprocess.Process | None = None
+        self.launcher: tuple[str, ...] = ()
+        """The command that runs the worker as PID 1, if a check asks for that."""
 
     async def start(self, servers: str, more: Mapping[str, str] | None = None) -> None:
         environment = {
@@ -32,13 +35,13 @@ class Subject:
         }
         with self.log.open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(
-                *self.command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
-                start_new_session=True,
+                *self.launcher, *self.command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=log,
+                stderr=log, start_new_session=True,
             )
 
     def signal(self, number: int) -> None:
         if self.process is not None and self.process.returncode is None:
-            self.process.send_signal(number)
+            os.kill(namespace.first_process(self.process.pid) if self.launcher else self.process.pid, number)
 
     async def exit_code(self, within: float) -> int:
         assert self.process is not None

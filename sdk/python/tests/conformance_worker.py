@@ -7,6 +7,8 @@ Without an argument they are coroutines. With `threads`, those that wait are pla
 import asyncio
 import logging
 import os
+import signal
+import subprocess
 import sys
 import time
 from typing import Any
@@ -71,6 +73,23 @@ async def zone(context: dtask.Context) -> str:
     return context.timezone
 
 
+class Unprintable(Exception):
+    def __str__(self) -> str:
+        raise RuntimeError("no text")
+
+
+def throw(index: int) -> None:
+    errors = [SystemExit(0), KeyboardInterrupt(), GeneratorExit(), asyncio.CancelledError(), BaseException()]
+    errors += [StopIteration(), Unprintable(), dtask.Fail(Unprintable()), ValueError("\udcff\0")]
+    raise errors[index % len(errors)]
+
+
+def spawn() -> bool:
+    child = subprocess.Popen(["sleep", "60"])
+    child.terminate()
+    return child.wait() == -signal.SIGTERM
+
+
 def in_thread(file: str, seconds: float, context: dtask.Context | None) -> str:
     trace = os.open(file, trace_flags)
     os.write(trace, b"s")
@@ -129,6 +148,8 @@ if in_processes:
 
 
 if in_processes or sys.argv[1:] == ["threads"]:
+    app.task(throw)
+    app.task(spawn)
 
     @app.task()
     def sleep(file: str, seconds: float, context: dtask.Context) -> str:
@@ -139,6 +160,14 @@ if in_processes or sys.argv[1:] == ["threads"]:
         return in_thread(file, seconds, None)
 
 else:
+
+    @app.task("throw")
+    async def throw_(index: int) -> None:
+        throw(index)
+
+    @app.task("spawn")
+    async def spawn_() -> bool:
+        return spawn()
 
     async def in_loop(file: str, seconds: float, stubborn: bool) -> str:
         trace = os.open(file, trace_flags)
