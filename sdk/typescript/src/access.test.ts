@@ -35,5 +35,5 @@ test('the environment says what the options do not', () => {
 
 test('what is no address, and what is no access file, is told', () => {
   assert.throws(() => clusterOf({ servers: 'http://a:1' }), /expected HOST:PORT/);
-  assert.throws(() => clusterOf({ access: import.meta.filename }), /is not a valid access file/);
+  assert.throws(() => clusterOf({ access: __filename }), /is not a valid access file/);
 });

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { startScheduler } from 'dtask/testing';
 
-const folder = join(import.meta.dirname, '..', 'readme');
+const folder = join(import.meta.dirname, '..', `readme-${process.version}`);
 const readme = readFileSync(join(import.meta.dirname, '../../build/README.md'), 'utf8');
 const examples = [...readme.matchAll(/```ts\n\/\/ (\w+\.ts)\n([^]*?)```/g)].map(([, name, code]) => ({
   name: name!,

@@ -1,12 +1,15 @@
 // The code of one attempt, and what happens when it causes an unhandled rejection or an uncaught exception.
 //
 // The attempt fails, but only after its handler has ended, because its retry must not run beside it.
-import { setImmediate } from 'node:timers';
+import timers from 'node:timers';
 import { inspect } from 'node:util';
 import { Fail } from '../errors.js';
 import type { Attempt } from './attempt.js';
 import type { Capture, Owner } from './capture.js';
 import { whenUnreachable } from './unreachable.js';
+
+/** Read once, so that a test's fake timers do not replace it. */
+const { setImmediate } = timers;
 
 const ORIGINS = { unhandledRejection: 'unhandled rejection', uncaughtException: 'uncaught exception' };
 

@@ -1,8 +1,11 @@
 // Detects that a promise can never settle. Once the garbage collector has freed a pending promise, no timer,
 // socket or callback is left that could resume the function behind it.
-import { clearTimeout, setTimeout } from 'node:timers';
+import timers from 'node:timers';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
+
+/** Read once, so that a test's fake timers do not replace them. */
+const { clearTimeout, setTimeout } = timers;
 
 /** A collection pauses the process, so the interval doubles from the first value to the second. */
 const INTERVAL_MIN = 500;

@@ -1,4 +1,5 @@
-// The process that watches a worker. Its stdin is the worker's word, and the end of it the worker's death.
+// The watchdog process. The worker sends messages on file descriptor 3, which closes when the worker dies.
+import { Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { now } from './clock.js';
@@ -21,16 +22,18 @@ process.title = 'dtask-watchdog';
 // Whoever stops a service signals all of its processes, and the worker then needs time to drain.
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR2']) process.on(signal, () => {});
 
-createInterface({ input: process.stdin })
+// A reset is followed by `close`.
+const pipe = new Socket({ fd: 3 }).on('close', () => void bury());
+createInterface({ input: pipe })
+  .on('error', () => {})
   .on('line', (line) => {
     const word = parse(line);
     if (word.until !== undefined) watch(word.until ?? Infinity);
     heir = word.heir ?? heir;
     if (word.report) reports.push(word.report);
     isSettled ||= word.isSettled === true;
-  })
-  .on('close', () => void bury());
-process.stdout.write('!');
+  });
+pipe.write('!');
 
 /** The last line is incomplete if the worker exited while writing it. */
 function parse(line: string): Word {

@@ -1,13 +1,13 @@
 // The worker's side of its watchdog: another process that kills this one when its leases are over and it
 // cannot see to that itself (frozen, or blocked by a function), and speaks for it when it has died.
-import { spawn, type ChildProcess } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { fileURLToPath } from 'node:url';
+import type { Socket } from 'node:net';
 import type { Draft } from '../wire/message.js';
 import { AttemptReport } from '../wire/schema.js';
+import type * as Programs from './generated/programs.js';
 import type { Heir } from './heir.js';
 
-const PROGRAM = fileURLToPath(new URL('./watchdog-process.js', import.meta.url));
 /** How long a last word may take before the process ends without it. */
 const LAST_WORD_MAX = 200;
 
@@ -24,7 +24,7 @@ export interface Word {
 }
 
 export class Watchdog {
-  #process: ChildProcess | undefined;
+  #pipe: Socket | undefined;
   #until: number | null = null;
   #isSettled = false;
 
@@ -32,23 +32,25 @@ export class Watchdog {
 
   /** Resolves when it watches. */
   async start(): Promise<void> {
-    const child = spawn(process.execPath, [PROGRAM], {
+    // The source is large, and a client does not need it.
+    const { WATCHDOG_PROCESS } = require('./generated/programs.js') as typeof Programs;
+    const child = spawn(process.execPath, ['-'], {
       // A session of its own: whoever signals the worker's group does not reach it.
       detached: true,
       cwd: '/',
       env: {},
-      stdio: ['pipe', 'pipe', 'ignore'],
+      stdio: ['pipe', 'ignore', 'ignore', 'pipe'],
     });
+    // Writes fail once the child has exited, which the `exit` event reports.
+    child.stdin?.on('error', () => {}).end(WATCHDOG_PROCESS);
+    const pipe = (child.stdio?.[3] as Socket | undefined)?.on('error', () => {});
     const died = once(child, 'exit').then(() =>
       Promise.reject(new Error('the watchdog process failed to start')),
     );
-    await Promise.race([once(child.stdout!, 'data'), died]);
+    await Promise.race([new Promise((resolve) => pipe?.once('data', resolve)), died]);
     died.catch(() => this.#replace());
-    child.stdin!.on('error', () => {}); // Its end is heard by `exit`.
-    child.stdout!.destroy();
     child.unref();
-    (child.stdin as unknown as { unref(): void }).unref();
-    this.#process = child;
+    this.#pipe = pipe?.unref();
     this.#say({ heir: this.heir, until: this.#until });
   }
 
@@ -76,15 +78,15 @@ export class Watchdog {
   settle(): void {
     this.#isSettled = true;
     this.#say({ isSettled: true });
-    this.#process?.stdin?.end();
+    this.#pipe?.end();
   }
 
   #say(word: Word, said?: () => void): void {
-    this.#process?.stdin?.write(`${JSON.stringify(word)}\n`, () => said?.());
+    this.#pipe?.write(`${JSON.stringify(word)}\n`, () => said?.());
   }
 
   #replace(): void {
-    this.#process = undefined;
+    this.#pipe = undefined;
     if (!this.#isSettled) this.start().catch(() => setTimeout(() => this.#replace(), 1_000).unref());
   }
 }

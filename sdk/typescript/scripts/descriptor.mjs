@@ -1,5 +1,5 @@
 // Writes the .proto files as a protobufjs descriptor in a module, so that the SDK reads no file at run time
-// and bundlers can include it. Usage: descriptor.js PROTO_FOLDER OUT
+// and bundlers can include it. Usage: descriptor.mjs PROTO_FOLDER OUT
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import protobuf from 'protobufjs';
