@@ -9,7 +9,7 @@ import sys
 
 from dtask import declared_command, reload
 from dtask.app import App
-from dtask.worker import Worker, worker
+from dtask.worker import Worker, init, worker
 
 
 def arguments() -> argparse.Namespace:
@@ -108,6 +108,8 @@ def find(path: str) -> App:
 
 def start_worker(options: argparse.Namespace) -> int:
     """Runs the `work` command and returns its exit status."""
+    # Before the app is imported, because it may start threads.
+    init.fork_if_pid_1(owns_children=False)
     logging.basicConfig(level=options.log.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     if options.reload or options.reload_dir:
         if not reload.attach():

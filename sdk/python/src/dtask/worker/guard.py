@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import ctypes
 import os
 import select
 import subprocess
@@ -11,7 +12,7 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 
-from dtask.worker import watchdog
+from dtask.worker import init, watchdog
 
 _NOTHING_RUNS = 0.0
 # The worker must exit before its lease ends, even if the watchdog does not read.
@@ -28,8 +29,14 @@ class Guard:
         self.told = _NOTHING_RUNS
 
     def start(self) -> None:
+        if os.getpid() == 1:
+            # A handler in C needs neither the GIL nor the event loop. The exit status is the signal's number, 64.
+            libc = ctypes.CDLL(None)
+            libc.signal(int(watchdog.PID_1_SIGNAL), libc._exit)
         line = [sys.executable, "-I", "-S", str(watchdog.__file__), str(os.getpid()), str(os.getpgrp())]
-        self._process = subprocess.Popen(line, stdin=subprocess.PIPE, start_new_session=True, bufsize=0)
+        self._process = subprocess.Popen(
+            line, stdin=subprocess.PIPE, start_new_session=True, bufsize=0, pass_fds=init.keep_alive
+        )
         self._say(self._will + b"".join(watchdog.RECORD.pack(self.told, group) for group in self._groups))
 
     def watch_group(self, group: int) -> None:

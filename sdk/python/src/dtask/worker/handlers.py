@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 
 from dtask.context import Context, current
 from dtask.task import Ending, Signature
-from dtask.worker import lease
+from dtask.worker import lease, watchdog
 from dtask.worker.attempts import Attempt, describe
 from dtask.worker.coroutine import Killable
 from dtask.worker.threads import Job, Threads
@@ -70,8 +70,11 @@ class Handlers:
     def die(self, attempt: Attempt) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""
         # Not by `logging`: the handler may hold its lock.
-        os.write(2, f"dtask: {describe(attempt)} cannot be stopped, so the worker process is exiting\n".encode())
-        os._exit(EXIT_STUCK)
+        watchdog.write_stderr(f"{describe(attempt)} cannot be stopped, so the worker process is exiting")
+        try:
+            watchdog.kill_subprocesses(os.getpid())
+        finally:
+            os._exit(EXIT_STUCK)
 
     async def _await(self, context: Context, killable: Killable[Ending]) -> Ending:
         current.set(context)

@@ -16,6 +16,8 @@ import struct
 import sys
 import tempfile
 import time
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 # A wait does not count while the machine sleeps, our clock does: so look often.
 PERIOD = 0.25
@@ -24,12 +26,14 @@ EXITING = -1.0
 # How long a worker that has sent EXITING may take to exit before it is killed.
 EXIT_WAIT = 0.5
 CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+# The kernel discards SIGKILL for PID 1 of a namespace, so such a worker has `_exit` as the handler of this signal.
+PID_1_SIGNAL = getattr(signal, "SIGRTMAX", signal.SIGKILL)
 
 
 def watch(worker: int, group: int) -> None:
     """Returns when the worker has ended and nothing is to be done about it."""
     # What handlers have started as processes is in the worker's group, which can be killed if the worker leads it.
-    leads_group = group == worker
+    leads_group = group == worker != 1
     will, _, said = _until_line().partition(b"\n")
     until = 0.0
     children: set[int] = set()
@@ -49,14 +53,18 @@ def watch(worker: int, group: int) -> None:
             if not data:
                 break
             said += data
+        elif os.getppid() != worker:
+            # The worker is dead, and a process that it has forked holds the pipe open.
+            break
         elif until and time.clock_gettime(CLOCK) >= until:
-            # Before the write to stderr, which may block.
             for child in children:
                 _kill(child)
-            # Another process may have its number by now, but not our parenthood.
-            if os.getppid() == worker:
-                os.write(2, b"dtask: the worker did not move until its leases were over, and is killed\n")
-                os.killpg(worker, signal.SIGKILL) if leads_group else os.kill(worker, signal.SIGKILL)
+            write_stderr("the worker was blocked or frozen until its lease expired, so the watchdog is killing it")
+            if leads_group:
+                _kill(worker)
+            else:
+                kill_subprocesses(worker)
+            _kill_worker(worker)
             return
     releases = bool(until) and leads_group
     if _ends(children | {worker} if releases else children) and releases:
@@ -77,8 +85,44 @@ def _exit_reports(worker: int, begun: bytes) -> list[str]:
             return data.decode().split("\n")[:-1]
         else:
             if time.monotonic() >= deadline:
-                os.kill(worker, signal.SIGKILL)
+                _kill_worker(worker)
             time.sleep(0.001)
+
+
+def _kill_worker(worker: int) -> None:
+    if worker == 1:
+        os.kill(worker, PID_1_SIGNAL)
+        # A stopped process runs no signal handler.
+        os.kill(worker, signal.SIGCONT)
+    elif os.getppid() == worker:
+        with suppress(ProcessLookupError):
+            os.kill(worker, signal.SIGKILL)
+
+
+def write_stderr(message: str) -> None:
+    """Writes a line unless stderr is closed or full, because nothing may delay a kill."""
+    with suppress(OSError):
+        if select.select([], [2], [], 0)[1]:
+            os.write(2, f"dtask: {message}\n".encode(errors="replace"))
+
+
+def kill_subprocesses(parent: int, only: Iterable[int] | None = None) -> None:
+    """Kills the descendants of `parent` that are in its process group. `only` selects some of its children."""
+    processes = {pid: (its_parent, group) for pid, its_parent, group in _processes()}
+    if parent not in processes:
+        return
+    children: dict[int, list[int]] = {}
+    for pid, (its_parent, group) in processes.items():
+        if group == processes[parent][1]:
+            children.setdefault(its_parent, []).append(pid)
+    doomed = children.get(parent, [])
+    if only is not None:
+        doomed = list(set(doomed).intersection(only))
+    # Parents come first, so that a shell does not start its next command.
+    for pid in doomed:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signal.SIGKILL)
+        doomed += children.get(pid, [])
 
 
 def _until_line() -> bytes:
@@ -127,15 +171,25 @@ def _kill(group: int) -> bool:
 
 def _lives(group: int, ignored: int = 0) -> bool:
     """Whether more is left of the group than dead processes that nobody has asked for yet."""
-    for name in os.listdir("/proc") if os.path.exists("/proc/self/stat") else ():
+    found = any(its_group == group and pid != ignored for pid, _, its_group in _processes())
+    return found or not _has_proc()
+
+
+def _has_proc() -> bool:
+    """Whether /proc exists and shows this PID namespace."""
+    return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
+
+
+def _processes() -> Iterator[tuple[int, int, int]]:
+    """Yields the id, parent and process group of each living process. Yields nothing on a system without /proc."""
+    for name in filter(str.isdecimal, os.listdir("/proc")) if _has_proc() else ():
         try:
             with open(f"/proc/{name}/stat", "rb") as stat:
-                state, _, its_group = stat.read().rpartition(b")")[2].split()[:3]
+                state, parent, group = stat.read().rpartition(b")")[2].split()[:3]
         except (OSError, ValueError):
             continue
-        if int(its_group) == group and state not in (b"Z", b"X") and name != str(ignored):
-            return True
-    return not os.path.exists("/proc/self/stat")
+        if state not in (b"Z", b"X"):
+            yield int(name), int(parent), int(group)
 
 
 def _speak(will: dict[str, object]) -> None:

@@ -16,6 +16,7 @@ from dtask.access import Access
 from dtask.app import App
 from dtask.errors import Denied, DTaskError
 from dtask.times import Duration, seconds
+from dtask.worker import init
 from dtask.worker.config import Config
 from dtask.worker.host import Host
 from dtask.worker.log import captured
@@ -74,6 +75,7 @@ class Worker:
 
     def run(self) -> None:
         """Works until SIGTERM or Ctrl-C, then finishes what runs: `drain_timeout` long, and the rest is handed back."""
+        init.fork_if_pid_1(owns_children=True)
         # Setup code such as django.setup() must not run inside an event loop.
         self._app.load()
         asyncio.run(self._run())
