@@ -40,6 +40,46 @@ def test_environment_speaks_when_arguments_do_not(file: Path, monkeypatch: pytes
     assert Access.find(["c:3"]).servers == ("c:3",)
 
 
+@pytest.mark.parametrize(
+    "saved",
+    [
+        FILE.replace("\n", "\r\n").encode("utf-8-sig"),
+        FILE.encode("utf-16"),
+        FILE.replace('"]', '", # "10.0.0.3:7100"\n]').replace('secret"', 'secret"  # expires in May').encode(),
+        FILE.replace("token", '  "token"').replace("_secret", "\\u005fsecret").encode(),
+    ],
+)
+def test_edited_access_file_reads_the_same(file: Path, saved: bytes) -> None:
+    expected = Access.read(file)
+    file.write_bytes(saved)
+    assert Access.read(file) == expected
+
+
+def test_access_file_may_have_ipv6_addresses(file: Path) -> None:
+    file.write_text(FILE.replace("10.0.0.1", "[fd00::1]").replace("10.0.0.2", "[::1]"))
+    assert Access.read(file).servers == ("[fd00::1]:7100", "[::1]:7100")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [
+        ('["10.0.0.1:7100", "10.0.0.2:7100"]', '"10.0.0.1:7100"', "`servers` must be a list"),
+        ('"dtask_secret"', "dtask_secret", "line 2"),
+        ("authority", "[other]\nauthority", "`authority` must be"),
+    ],
+)
+def test_invalid_access_file_is_refused_with_its_cause(file: Path, old: str, new: str, cause: str) -> None:
+    file.write_text(FILE.replace(old, new))
+    with pytest.raises(ValueError, match=cause) as caught:
+        Access.read(file)
+    assert "dtask_secret" not in str(caught.value)
+
+
+def test_server_argument_replaces_the_addresses_of_an_access_object(file: Path) -> None:
+    found = Access.find("c:3", Access.read(file))
+    assert (found.servers, found.token) == (("c:3",), "dtask_secret")
+
+
 def test_other_files_are_refused(tmp_path: Path) -> None:
     (tmp_path / "x").write_text("token = 'a'")
     with pytest.raises(ValueError, match="not a valid access file"):

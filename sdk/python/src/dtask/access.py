@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import os
-import re
+import sys
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import grpc
 
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
+
 DEFAULT_SERVER = "127.0.0.1:7100"
 # The name by which a cluster's own programs know its nodes, whatever their addresses are.
 NODE_NAME = "node.dtask.internal"
 MESSAGE_BYTES_MAX = 16 << 20
-
-_VALUE = re.compile(
-    r'^(\w+)\s*=\s*(?:"""\n?(.*?)"""|\'\'\'\n?(.*?)\'\'\'|"([^"\n]*)"|\'([^\'\n]*)\'|\[(.*?)\])\s*$', re.M | re.S
-)
-_STRING = re.compile(r'"([^"]*)"|\'([^\']*)\'')
 
 
 @dataclass(frozen=True)
@@ -32,11 +33,13 @@ class Access:
     """Certificates as PEM; empty for a cluster that asks nobody and encrypts nothing."""
 
     @classmethod
-    def find(cls, server: str | Iterable[str] | None = None, access: str | os.PathLike[str] | None = None) -> Access:
+    def find(
+        cls, server: str | Iterable[str] | None = None, access: str | os.PathLike[str] | Access | None = None
+    ) -> Access:
         """From arguments, else from DTASK_SERVER and DTASK_ACCESS. `server` names other nodes than the file does."""
-        server = server or os.environ.get("DTASK_SERVER") or ()
-        listed = server.split(",") if isinstance(server, str) else server
-        servers = tuple(one.strip() for one in listed if one.strip())
+        if isinstance(access, Access):
+            return replace(access, servers=_addresses(server or ()) or access.servers)
+        servers = _addresses(server or os.environ.get("DTASK_SERVER") or ())
         file = access or os.environ.get("DTASK_ACCESS")
         if not file:
             return cls(servers or (DEFAULT_SERVER,))
@@ -46,14 +49,22 @@ class Access:
     @classmethod
     def read(cls, path: Path) -> Access:
         """An access file as `dtask token create` writes it: three values of TOML."""
-        values: dict[str, Any] = {}
-        for name, *texts, items in _VALUE.findall(path.read_text()):
-            values[name] = "".join(texts).replace("\\n", "\n")
-            if items:
-                values[name] = tuple("".join(one) for one in _STRING.findall(items))
-        if not (values.get("servers") and values.get("token") and values.get("authority")):
-            raise ValueError(f"{path} is not a valid access file; create one with `dtask token create`")
-        return cls(values["servers"], values["token"], values["authority"])
+        data = path.read_bytes()
+        try:
+            # Windows editors add a byte order mark, and PowerShell 5 redirects output as UTF-16.
+            text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+            values = tomllib.loads("\n".join(text.splitlines()))
+            servers = values.get("servers")
+            if not (isinstance(servers, list) and servers and all(_is_text(it) for it in servers)):
+                raise ValueError('`servers` must be a list of addresses, such as ["10.0.0.1:7100"]')
+            for name in ("token", "authority"):
+                if not _is_text(values.get(name)):
+                    raise ValueError(f"`{name}` must be a non-empty string")
+        except ValueError as error:
+            raise ValueError(
+                f"{path} is not a valid access file: {error}; create one with `dtask token create`"
+            ) from None
+        return cls(_addresses(servers), values["token"].strip(), values["authority"])
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
@@ -79,3 +90,12 @@ class Access:
             return library.insecure_channel(server, options)
         options.append(("grpc.ssl_target_name_override", NODE_NAME))
         return library.secure_channel(server, grpc.ssl_channel_credentials(self.authority.encode()), options)
+
+
+def _addresses(given: str | Iterable[str]) -> tuple[str, ...]:
+    listed = given.split(",") if isinstance(given, str) else given
+    return tuple(one.strip() for one in listed if one.strip())
+
+
+def _is_text(value: object) -> bool:
+    return isinstance(value, str) and bool(value.strip())
