@@ -66,13 +66,12 @@ class AsyncClient(Words):
         patience: float = PATIENCE,
         middleware: Sequence[SubmitMiddleware] = (),
     ) -> None:
-        found = access if isinstance(access, Access) else Access.find(server, access)
-        self._transport = AsyncTransport(found)
-        self._nodes = Nodes(found, self._transport, patience)
+        found = Access.find(server, access)
+        self._nodes = Nodes(found, AsyncTransport(found), patience)
         self._middleware = _checked(middleware)
 
     async def close(self) -> None:
-        await self._transport.close()
+        await self._nodes.close()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -103,9 +102,8 @@ class Client:
         patience: float = PATIENCE,
         middleware: Sequence[SubmitMiddleware] = (),
     ) -> None:
-        found = access if isinstance(access, Access) else Access.find(server, access)
-        self._transport = BlockingTransport(found)
-        self.words = _BlockingWords(Nodes(found, self._transport, patience), _checked(middleware))
+        found = Access.find(server, access)
+        self.words = _BlockingWords(Nodes(found, BlockingTransport(found), patience), _checked(middleware))
 
     submit = _blocking(Words.submit)
     submit_many = _blocking(Words.submit_many)
@@ -126,7 +124,7 @@ class Client:
     delete = _blocking(Words.delete)
 
     def close(self) -> None:
-        self._transport.close()
+        finish(self.words._nodes.close())
 
     def __enter__(self) -> Client:
         return self

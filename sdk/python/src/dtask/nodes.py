@@ -5,18 +5,22 @@ a node that is dead or frozen costs time: a connection that is refused costs non
 
 Silence alone does not show that a node is frozen: it may be far away, and a health check waits behind the data on its
 connection. A node is therefore given up only when another node answers a health check and it still does not.
+A new connection to the same node counts as another node, because an outage can leave a connection silently broken.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import Any
 
 import grpc
+from google.protobuf.empty_pb2 import Empty
 
 from dtask.access import Access
-from dtask.errors import DTaskError, FieldError, refusal
+from dtask.connections import Connection, Connections
+from dtask.errors import DTaskError, FieldError, OutcomeUnknown, Unreachable, refusal
 from dtask.transport import Call, Transport
 from dtask.v1 import refusal_pb2, types_pb2
 
@@ -26,6 +30,12 @@ PATIENCE = 0.25
 BYTES_PER_SECOND = 500_000
 # After each failover of a call a node gets 4 times as long, because the link may be slower than assumed.
 SCALE_STEP = 4
+# The upload rate below which a connection is taken for broken although its node answers on a new one: 0.5 Mbit/s.
+BYTES_PER_SECOND_MIN = 62_500
+# While a call meets silence, each node gets a new connection this often, which has `PROBE_TIMEOUT` to answer.
+PROBE_PERIOD, PROBE_TIMEOUT = 0.5, 4.0
+# A connection that has answered within so many seconds is assumed to work.
+TRUSTED = 1.0
 POLL = 0.01
 ALIVE = "/grpc.health.v1.Health/Check"
 BACKOFF_MIN, BACKOFF_MAX = 0.05, 1.0
@@ -41,9 +51,10 @@ class Nodes:
         self._servers = access.servers
         self._has_one_address = len(set(access.servers)) == 1
         self._transport = transport
+        self._connections = Connections(transport.open)
         self._patience = patience
         self._current = 0
-        self._in_flight: dict[Call, tuple[str, Any]] = {}
+        self._in_flight: dict[Call, tuple[Connection, Any]] = {}
 
     async def call(self, method: str, request: Any, answer: Any, takes: float = 0.0) -> Any:
         """Calls a method until a node answers. `takes`: so many seconds the answer itself may take.
@@ -55,16 +66,25 @@ class Nodes:
         while True:
             index = self._current % len(self._servers)
             server, successor = self._servers[index], index + 1
+            connection, failed = self._connections.acquire(server), False
             try:
-                return await self._ask(server, method, request, answer, until, scale)
+                if self._has_one_address and not takes and connection.answered_within(TRUSTED):
+                    # Watching a call doubles its CPU time, so a busy client of one node goes without.
+                    response = await self._transport.call(connection, method, request, answer, _timeout(until))
+                else:
+                    response = await self._watched(connection, method, request, answer, until, scale)
+                connection.answered_at = time.monotonic()
+                return response
             except grpc.RpcError as error:
                 if isinstance(error, Silent):
                     successor, scale = self._servers.index(error.successor), scale * SCALE_STEP
-                refused = explain(error, server)
+                failed, refused = _is_broken(error), explain(error, server)
                 if refused.reason == "OUTCOME_UNKNOWN" and hasattr(request, "retry"):
                     request.retry = True
                 if not _may_repeat(refused):
                     raise refused from None
+            finally:
+                await self._release(connection, failed)
             tries += 1
             self._current = successor
             pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
@@ -74,18 +94,15 @@ class Nodes:
                 await self._transport.sleep(pause)
                 wait = min(wait * 2, BACKOFF_MAX)
 
-    async def _ask(self, server: str, method: str, request: Any, answer: Any, until: float, scale: int) -> Any:
-        if self._has_one_address:
-            # No other node could take over, so nothing needs to watch the call.
-            return await self._transport.call(server, method, request, answer, _timeout(until))
-        call = self._begin(server, method, request, answer, until)
-        self._in_flight[call] = (server, request)
+    async def _watched(self, to: Connection, method: str, request: Any, answer: Any, until: float, scale: int) -> Any:
+        call = self._transport.begin(to, method, request, answer, _timeout(until))
+        self._in_flight[call] = (to, request)
         try:
             patience = PATIENCE
             while not await call.done(patience):
-                if successor := await self._successor(server, call, until, scale):
-                    raise Silent(server, successor)
-                patience = min(patience * 2, 2.0)
+                if not to.answered_within(patience) and (successor := await self._successor(to, call, until, scale)):
+                    raise Silent(to.server, successor)
+                patience = min(patience * 2, TRUSTED)
         except BaseException:
             call.cancel()
             raise
@@ -93,55 +110,99 @@ class Nodes:
             del self._in_flight[call]
         return await call.result()
 
-    async def _successor(self, server: str, call: Call, until: float, scale: int) -> str | None:
-        """Returns a node that answers, if `server` stays silent. Any response counts, including NOT_SERVING."""
-        others = [other for other in dict.fromkeys(self._servers) if other != server]
-        own = self._begin(server, ALIVE, b"", None, until)
-        checks: dict[str, Call] = {}
+    async def _successor(self, silent: Connection, call: Call, until: float, scale: int) -> str | None:
+        """Returns a node that answers, if `silent` does not. Any response counts, including NOT_SERVING."""
+        others = [other for other in dict.fromkeys(self._servers) if other != silent.server]
+        # A call changes to a new connection to its own node only once, because a slow download is silent too.
+        candidates = [*others, silent.server] if scale == 1 else others
+        own = self._transport.begin(silent, ALIVE, Empty(), Empty, _timeout(until))
+        checks: dict[Call, Connection] = {}
+
+        def check(connection: Connection, timeout: float) -> None:
+            checks[self._transport.begin(connection, ALIVE, Empty(), Empty, timeout)] = connection
 
         async def survives(seconds: float) -> bool:
             end = time.monotonic() + seconds
-            while not (await call.done(POLL) or await own.done(0)):
+            while not (await own.done(POLL) or await call.done(0)):
                 if time.monotonic() >= end:
                     return False
+            if await own.done(0) and own.answered:
+                silent.answered_at = time.monotonic()
             return True
 
         try:
             if await survives(PATIENCE):
                 return None
-            checks = {other: self._begin(other, ALIVE, b"", None, until) for other in others}
-            while checks and not await survives(0):
-                for other, check in list(checks.items()):
-                    if await check.done(0) and checks.pop(other).answered:
-                        size = sum(it.ByteSize() for to, it in self._in_flight.copy().values() if to == server)
-                        grace = (scale - 1) * PATIENCE + scale * size / BYTES_PER_SECOND
-                        return None if await survives(grace) else other
+            for other in others:
+                check(self._connections.acquire(other), _timeout(until))
+            probe_at = time.monotonic() + PATIENCE
+            while not await survives(0):
+                if time.monotonic() >= probe_at:
+                    probe_at = time.monotonic() + PROBE_PERIOD
+                    for server in candidates:
+                        check(self._connections.acquire_new(server, PROBE_PERIOD / 2), PROBE_TIMEOUT)
+                for ended in [it for it in checks if await it.done(0)]:
+                    if not ended.answered:
+                        await self._release(checks.pop(ended), failed=True)
+                    elif await survives(self._grace(silent, checks[ended], scale)):
+                        return None
+                    else:
+                        self._connections.adopt(checks[ended])
+                        return checks[ended].server
             return None
         finally:
-            for check in (own, *checks.values()):
-                check.cancel()
+            for pending in (own, *checks):
+                pending.cancel()
+            for connection in checks.values():
+                await self._release(connection, failed=False)
 
-    def _begin(self, server: str, method: str, request: Any, answer: Any, until: float) -> Call:
-        return self._transport.begin(server, method, request, answer, _timeout(until))
+    def _grace(self, silent: Connection, answering: Connection, scale: int) -> float:
+        """How many more seconds a silent connection gets, mostly for the uploads that are in flight on it."""
+        size: int = sum(request.ByteSize() for to, request in self._in_flight.copy().values() if to is silent)
+        if answering.server == silent.server:
+            return PATIENCE + size / BYTES_PER_SECOND_MIN
+        return (scale - 1) * PATIENCE + scale * size / BYTES_PER_SECOND
 
-    async def stream(self, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
+    async def _release(self, connection: Connection, failed: bool) -> None:
+        for unused in self._connections.release(connection, failed=failed):
+            await self._transport.close(unused.channel)
+
+    async def close(self) -> None:
+        for connection in self._connections.clear():
+            await self._transport.close(connection.channel)
+
+    async def stream(self, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
         """Reads a stream. When its node is lost another one gets `request` as it is then: the reader keeps in it where
         he has come to."""
         until, wait = time.monotonic() + self._patience, BACKOFF_MIN
         while True:
+            await self._find_node()
             server = self._servers[self._current % len(self._servers)]
+            connection, failed = self._connections.acquire(server), False
             try:
-                async for message in self._transport.stream(server, method, request, answer):
-                    until, wait = time.monotonic() + self._patience, BACKOFF_MIN
-                    yield message
+                async with aclosing(self._transport.stream(connection, method, request, answer)) as messages:
+                    async for message in messages:
+                        until, wait = time.monotonic() + self._patience, BACKOFF_MIN
+                        yield message
                 return
             except grpc.RpcError as error:
-                refused = explain(error, server)
+                failed, refused = _is_broken(error), explain(error, server)
                 if not _may_repeat(refused) or time.monotonic() >= until:
                     raise refused from None
+            finally:
+                await self._release(connection, failed)
             self._current += 1
             await self._transport.sleep(wait)
             wait = min(wait * 2, BACKOFF_MAX)
+
+    async def _find_node(self) -> None:
+        """Makes the current connection one that answers. A stream cannot tell, because it may have nothing to send."""
+        try:
+            await self.call(ALIVE, Empty(), Empty)
+        except (Unreachable, OutcomeUnknown):
+            raise
+        except DTaskError:
+            pass  # A refusal is an answer.
 
 
 class Silent(grpc.RpcError):  # type: ignore[misc]
@@ -156,6 +217,13 @@ def _timeout(until: float) -> float:
     return max(until - time.monotonic(), 0.001)
 
 
+def _is_broken(error: Any) -> bool:
+    """Whether the connection failed, as opposed to the node refusing the call."""
+    if isinstance(error, Silent):
+        return True
+    return error.code() in (*_LOST, grpc.StatusCode.DEADLINE_EXCEEDED) and _refusal_in(error) is None
+
+
 def _may_repeat(refused: DTaskError) -> bool:
     if refused.reason == "OUTCOME_UNKNOWN":
         # Without a time to try again a repeat is told the same.
@@ -167,10 +235,8 @@ def explain(error: Any, server: str) -> DTaskError:
     """What a failed call means. A connection that broke may have carried the request, or not: it is sent again."""
     if isinstance(error, Silent):
         return refusal("OUTCOME_UNKNOWN", f"{server} is not responding", retry_after=0.0)
-    for name, value in error.trailing_metadata() or ():
-        if name == "grpc-status-details-bin":
-            if found := _details(value):
-                return found
+    if found := _refusal_in(error):
+        return found
     code, detail = error.code(), error.details() or ""
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:
         return refusal("OUTCOME_UNKNOWN", f"the request to {server} timed out")
@@ -189,6 +255,11 @@ def explain(error: Any, server: str) -> DTaskError:
 def _was_sent(detail: str) -> bool:
     """gRPC says so of a connection that never stood; any other may have carried the request."""
     return "failed to connect" not in detail.lower() and "connection refused" not in detail.lower()
+
+
+def _refusal_in(error: Any) -> DTaskError | None:
+    trailers = error.trailing_metadata() or ()
+    return next((_details(value) for name, value in trailers if name == "grpc-status-details-bin"), None)
 
 
 def _details(status: bytes) -> DTaskError | None:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncGenerator, Coroutine
 from typing import Any, Protocol, TypeVar
 
 import grpc
 
+from dtask import greenlets
 from dtask.access import Access
+from dtask.connections import Connection, serialize
 
 T = TypeVar("T")
 
@@ -37,11 +39,15 @@ class Call(Protocol):
 class Transport(Protocol):
     """Carries calls to nodes."""
 
-    def begin(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Call: ...
-    async def call(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Any:
+    def open(self, server: str) -> Any:
+        """Returns a new channel, which connects on its first call."""
+
+    async def close(self, channel: Any) -> None: ...
+    def begin(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Call: ...
+    async def call(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Any:
         """Returns the response or raises grpc.RpcError. Cheaper than `begin`, for which gRPC starts a thread."""
 
-    def stream(self, server: str, method: str, request: Any, answer: Any) -> AsyncIterator[Any]: ...
+    def stream(self, to: Connection, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]: ...
     async def sleep(self, seconds: float) -> None: ...
 
 
@@ -54,57 +60,39 @@ def finish(coroutine: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("a blocking transport does not suspend")
 
 
-def _serialized(request: Any) -> bytes:
-    return request if isinstance(request, bytes) else request.SerializeToString()
-
-
 def _silent(code: grpc.StatusCode) -> bool:
     return code in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
-
-
-class _Channels:
-    """One channel to each node, made when it is first asked."""
-
-    def __init__(self, access: Access, library: Any) -> None:
-        self.access, self._library = access, library
-        self.open: dict[str, Any] = {}
-        self._methods: dict[tuple[Any, str], Any] = {}
-
-    def to(self, server: str) -> Any:
-        if server not in self.open:
-            self.open[server] = self.access.channel(server, self._library)
-        return self.open[server]
-
-    def unary(self, server: str, method: str, answer: Any) -> Any:
-        """The callable for a unary method of a node."""
-        channel = self.to(server)
-        if (found := self._methods.get((channel, method))) is None:
-            found = channel.unary_unary(method, _serialized, answer and answer.FromString)
-            self._methods[channel, method] = found
-        return found
-
-    def pop(self) -> Any:
-        """Removes a channel, which the caller must close."""
-        self._methods.clear()
-        return self.open.popitem()[1]
 
 
 class BlockingTransport:
     """Waits in the calling thread; may be used by several."""
 
     def __init__(self, access: Access) -> None:
-        self._channels = _Channels(access, grpc)
+        self._access = access
 
-    def begin(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Call:
-        call = self._channels.unary(server, method, answer)
-        return _BlockingCall(call.future(request, timeout, self._channels.access.metadata))
+    def open(self, server: str) -> Any:
+        return greenlets.open_channel(lambda: self._access.channel(server))
 
-    async def call(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Any:
-        return self._channels.unary(server, method, answer)(request, timeout, self._channels.access.metadata)
+    async def close(self, channel: Any) -> None:
+        greenlets.close_channel(channel)
 
-    async def stream(self, server: str, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
-        call = self._channels.to(server).unary_stream(method, _serialized, answer.FromString)
-        stream = call(request, metadata=self._channels.access.metadata)
+    def begin(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Call:
+        call = to.unary(method, answer)
+        return _BlockingCall(call.future(request, timeout, self._access.metadata))
+
+    async def call(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Any:
+        if not greenlets.is_patched():
+            return to.unary(method, answer)(request, timeout, self._access.metadata)
+        # A direct call could not be cancelled when its greenlet is killed.
+        call = self.begin(to, method, request, answer, timeout)
+        try:
+            return await call.result()
+        finally:
+            call.cancel()
+
+    async def stream(self, to: Connection, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
+        call = to.channel.unary_stream(method, serialize, answer.FromString)
+        stream = call(request, metadata=self._access.metadata)
         try:
             for message in stream:
                 yield message
@@ -113,10 +101,6 @@ class BlockingTransport:
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
-
-    def close(self) -> None:
-        while self._channels.open:
-            self._channels.pop().close()
 
 
 class _BlockingCall:
@@ -143,19 +127,25 @@ class AsyncTransport:
     """Waits as asyncio does; belongs to one event loop."""
 
     def __init__(self, access: Access) -> None:
-        self._channels = _Channels(access, grpc.aio)
+        self._access = access
 
-    def begin(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Call:
-        call = self._channels.unary(server, method, answer)
-        return _AsyncCall(call(request, timeout=timeout, metadata=self._channels.access.metadata))
+    def open(self, server: str) -> Any:
+        return self._access.channel(server, grpc.aio)
 
-    async def call(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Any:
-        call = self._channels.unary(server, method, answer)
-        return await call(request, timeout=timeout, metadata=self._channels.access.metadata)
+    async def close(self, channel: Any) -> None:
+        await channel.close()
 
-    async def stream(self, server: str, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
-        call = self._channels.to(server).unary_stream(method, _serialized, answer.FromString)
-        stream = call(request, metadata=self._channels.access.metadata)
+    def begin(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Call:
+        call = to.unary(method, answer)
+        return _AsyncCall(call(request, timeout=timeout, metadata=self._access.metadata))
+
+    async def call(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Any:
+        call = to.unary(method, answer)
+        return await call(request, timeout=timeout, metadata=self._access.metadata)
+
+    async def stream(self, to: Connection, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
+        call = to.channel.unary_stream(method, serialize, answer.FromString)
+        stream = call(request, metadata=self._access.metadata)
         try:
             async for message in stream:
                 yield message
@@ -164,10 +154,6 @@ class AsyncTransport:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
-
-    async def close(self) -> None:
-        while self._channels.open:
-            await self._channels.pop().close()
 
 
 class _AsyncCall:

@@ -1,0 +1,101 @@
+"""The connections of a client to its nodes.
+
+A connection that has failed is replaced, never repaired: gRPC would wait up to 2 minutes before it connects or resolves
+the name again, and TCP can take as long to notice that a peer is gone.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+# Channels that were open at a fork. Closing one, as its finalizer does, would disturb the parent's connection.
+_inherited: list[object] = []
+
+
+class Connection:
+    """A gRPC channel to one node."""
+
+    def __init__(self, server: str, channel: Any) -> None:
+        self.server, self.channel = server, channel
+        self.opened_at = time.monotonic()
+        self.answered_at = float("-inf")
+        self._methods: dict[str, Any] = {}
+
+    def unary(self, method: str, answer: Any) -> Any:
+        """The callable for a unary method whose response has the type `answer`."""
+        if (found := self._methods.get(method)) is None:
+            found = self._methods[method] = self.channel.unary_unary(method, serialize, answer.FromString)
+        return found
+
+    def answered_within(self, seconds: float) -> bool:
+        return time.monotonic() - self.answered_at < seconds
+
+
+def serialize(request: Any) -> bytes:
+    data: bytes = request.SerializeToString()
+    return data
+
+
+class Connections:
+    """Tracks each node's current connection, and the users of every connection. Threads may share it."""
+
+    def __init__(self, open_channel: Callable[[str], Any]) -> None:
+        self._open_channel = open_channel
+        self._reset()
+
+    def _reset(self) -> None:
+        self._pid, self._lock = os.getpid(), threading.Lock()
+        self._current: dict[str, Connection] = {}
+        self._users: dict[Connection, int] = {}
+
+    def _locked(self) -> threading.Lock:
+        if self._pid != os.getpid():
+            _inherited.append(self._users)
+            self._reset()
+        return self._lock
+
+    def acquire(self, server: str) -> Connection:
+        """Returns the node's current connection, which the caller must release."""
+        with self._locked():
+            if server not in self._current:
+                self._current[server] = Connection(server, self._open_channel(server))
+            return self._use(self._current[server])
+
+    def acquire_new(self, server: str, max_age: float) -> Connection:
+        """Returns a connection that was opened at most `max_age` seconds ago, which the caller must release."""
+        with self._locked():
+            since = time.monotonic() - max_age
+            recent = (it for it in self._users if it.server == server and it.opened_at > since)
+            return self._use(next(recent, None) or Connection(server, self._open_channel(server)))
+
+    def _use(self, connection: Connection) -> Connection:
+        self._users[connection] = self._users.get(connection, 0) + 1
+        return connection
+
+    def adopt(self, connection: Connection) -> None:
+        """Makes an acquired connection the current one of its node."""
+        with self._locked():
+            if connection in self._users:
+                self._current[connection.server] = connection
+
+    def release(self, connection: Connection, *, failed: bool) -> list[Connection]:
+        """Ends one use of a connection. Returns the connections that the caller must close."""
+        with self._locked():
+            if connection in self._users:
+                self._users[connection] -= 1
+            if failed and self._current.get(connection.server) is connection:
+                del self._current[connection.server]
+            unused = [it for it, users in self._users.items() if not users and self._current.get(it.server) is not it]
+            for it in unused:
+                del self._users[it]
+            return unused
+
+    def clear(self) -> list[Connection]:
+        """Forgets all connections, and returns them for the caller to close."""
+        with self._locked():
+            every, self._users, self._current = list(self._users), {}, {}
+            return every
