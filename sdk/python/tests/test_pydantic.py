@@ -206,7 +206,7 @@ def test_model_that_would_arrive_as_another_class_is_refused() -> None:
     def walk(dog: Dog) -> None: ...
 
     assert feed.call([Cat(name="a")], Dog(name="b")).payload == b'{"pets":[{"name":"a"}],"other":{"name":"b"}}'
-    with pytest.raises(TypeError, match="'pets': a Dog would arrive as a Cat"):
+    with pytest.raises(TypeError, match=r"pets\[0\]: Dog would arrive as Cat"):
         feed.call([Dog(name="a")])
-    with pytest.raises(TypeError, match="'dog': a Puppy would arrive as a Dog"):
+    with pytest.raises(TypeError, match="dog: Puppy would arrive as Dog"):
         walk.call(Puppy(name="a", age=1))

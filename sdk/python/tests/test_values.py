@@ -81,7 +81,7 @@ def test_value_comes_back_as_it_was(annotation: Any, value: Any) -> None:
         (int, True, "expected int, found True"),
         (str, None, "expected str, found None"),
         (list[int], [1, "x"], "[1]: expected int"),
-        (Picture, {"path": "a", "sizes": [{"width": "x"}]}, "sizes.[0].width: expected int"),
+        (Picture, {"path": "a", "sizes": [{"width": "x"}]}, "sizes[0].width: expected int"),
         (Size, {}, "width: required field is missing"),
         (Size, {"width": 1, "depth": 2}, "depth: unknown field"),
         (Mail, {"cc": []}, "to: required field is missing"),

@@ -3,7 +3,7 @@ from pathlib import Path
 import dtask
 from PIL import Image, UnidentifiedImageError
 
-app = dtask.App()
+app = dtask.App(exact_values=True)
 
 
 @app.task(queue="images", timeout="1m")

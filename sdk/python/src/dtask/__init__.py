@@ -16,9 +16,12 @@ from dtask.errors import (
     Invalid,
     NotFound,
     OutcomeUnknown,
+    ResultRefused,
     TaskCancelled,
     TaskFailed,
     Unreachable,
+    ValueRefused,
+    ValueWarning,
 )
 from dtask.graph import Workflow, WorkflowStep, step, steps
 from dtask.model import Run, Step, Task
@@ -32,4 +35,5 @@ __all__ = [
     "Fail", "FieldError", "Invalid", "NotFound", "OutcomeUnknown", "Run", "Step", "Submitted", "Task", "TaskCancelled",
     "TaskFailed", "TaskFunction", "Unreachable", "Upstream", "Worker", "call", "step", "steps",
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
+    "ResultRefused", "ValueRefused", "ValueWarning",
 ]  # fmt: skip

@@ -37,6 +37,9 @@ class App:
     """Holds tasks. `server` and `access` say where they are submitted; else DTASK_SERVER and DTASK_ACCESS do.
 
     An app that declares schedules needs a `name` that no other app in the cluster or namespace has.
+
+    With `exact_values`, an argument, result or saved value that would arrive as another type is an error instead of
+    a warning, and a datetime keeps its ZoneInfo.
     """
 
     def __init__(
@@ -45,8 +48,10 @@ class App:
         *,
         server: str | Iterable[str] | None = None,
         access: str | os.PathLike[str] | None = None,
+        exact_values: bool = False,
     ) -> None:
         self.name = name
+        self._exact_values = exact_values
         self.tasks: dict[str, TaskFunction[..., Any, Any]] = {}
         self._given = (server, access)
         self._lock = threading.Lock()
@@ -184,7 +189,7 @@ class _Decorator:
         name = self._type or function.__name__
         if name in self._app.tasks:
             raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
-        signature = Signature(function, self._app._execution_middleware)
+        signature = Signature(function, self._app._execution_middleware, self._app._exact_values)
         task: TaskFunction[..., Any, Any] = TaskFunction(self._app, name, function, signature, self._options)
         self._app.tasks[name] = task
         return task

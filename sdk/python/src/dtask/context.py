@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import builtins
 import threading
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from dtask import values
 from dtask.errors import Cancelled, Fail
 from dtask.times import moment
+from dtask.values.guard import Guard
 
 if TYPE_CHECKING:
     from dtask.v1.worker_pb2 import AttemptAssignment
 
 current: ContextVar[Context | None] = ContextVar("dtask_context", default=None)
+
+T = TypeVar("T")
 
 SAVED_BYTES_MAX = 16 << 10
 NOTE_BYTES_MAX = 1_000
@@ -43,6 +47,11 @@ class Upstream:
         return None if self.text is None else values.from_result(self.text.encode())
 
 
+def _unowned_guard(annotation: Any) -> Guard:
+    """For a context that a test has made and passes to a function directly."""
+    return Guard(Context.save, "saved", annotation, exact=False)
+
+
 class Context:
     """One attempt, as its handler sees it. A handler gets it by a parameter that is annotated `Context`."""
 
@@ -50,6 +59,7 @@ class Context:
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
+        "_saved_guard", "_error",
     )  # fmt: skip
 
     def __init__(
@@ -108,6 +118,8 @@ class Context:
         self._timeout_ms = timeout_ms
         self._write = write
         self._waiter: threading.Event | None = None
+        self._saved_guard: Callable[[Any], Guard] = _unowned_guard
+        self._error: BaseException | None = None
 
     @classmethod
     def of(cls, assignment: AttemptAssignment, started_us: int, write: Callable[[str], None]) -> Context:
@@ -167,9 +179,21 @@ class Context:
         """What was saved last in this run, as plain JSON values; None at first."""
         return values.from_json(self._saved)
 
-    def save(self, value: object) -> None:
-        """Keeps a value for the next attempt of this run. After a crash that may get one that is some 10 s older."""
-        data = values.to_json(value)
+    @overload
+    def saved_as(self, annotation: builtins.type[T]) -> T | None: ...
+    @overload
+    def saved_as(self, annotation: Any) -> Any: ...
+    def saved_as(self, annotation: Any) -> Any:
+        """The value that `save(value, annotation)` stored last in this run, as that type; None at first."""
+        saved = self.saved
+        return None if saved is None else self._saved_guard(annotation).read(saved)
+
+    def save(self, value: object, annotation: Any = Any) -> None:
+        """Stores a value for the next attempt of this run, which after a crash may get one about 10 s older.
+
+        For a value that is not of JSON's own types, pass its `annotation` and read it with `saved_as`.
+        """
+        data = self._saved_guard(annotation).encode(value)
         if len(data) > SAVED_BYTES_MAX:
             raise Fail(
                 f"SAVED_TOO_LARGE: the saved data exceeds {SAVED_BYTES_MAX} bytes; "

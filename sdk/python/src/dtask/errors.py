@@ -23,6 +23,26 @@ class Cancelled(BaseException):
     """Raised in a regular function that must stop: by `Context.check`, and at last by the worker."""
 
 
+class ValueRefused(TypeError, ValueError):
+    """An argument or saved value would not arrive unchanged, so nothing was sent. The message names the field."""
+
+    def __init__(self, message: str, *, _is_unreadable: bool = False) -> None:
+        super().__init__(message)
+        self._is_unreadable = _is_unreadable
+
+
+class ResultRefused(Fail):
+    """A handler has returned `value`, which would not arrive unchanged. The attempt fails without a retry."""
+
+    def __init__(self, message: str, value: object = None) -> None:
+        super().__init__(message)
+        self.value = value
+
+
+class ValueWarning(UserWarning):
+    """A value arrives as another type. `App(exact_values=True)` makes this an error."""
+
+
 @dataclass(frozen=True)
 class FieldError:
     """One wrong field of a request."""

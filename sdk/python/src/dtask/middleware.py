@@ -7,6 +7,7 @@ That is how one `async def` middleware serves both kinds of handler and both cli
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, TypeVar
 
@@ -14,6 +15,15 @@ T = TypeVar("T")
 
 Middleware = Callable[[T, Callable[[], Any]], Any]
 """`def middleware(subject, call_next)`, or the same with `async def` and `await call_next()`."""
+
+
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """A function's signature, even if its annotations name classes that are not defined yet."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function)
 
 
 def _is_async(middleware: Middleware[Any]) -> bool:
@@ -29,7 +39,7 @@ def check(middleware: Middleware[Any]) -> None:
     if inspect.isgeneratorfunction(middleware) or inspect.isasyncgenfunction(middleware):
         raise TypeError(f"middleware {_name(middleware)} is a generator; call `call_next` instead of yielding")
     try:
-        inspect.signature(middleware).bind(None, None)
+        signature_of(middleware).bind(None, None)
     except TypeError:
         raise TypeError(
             f"middleware {_name(middleware)} must be a function of 2 arguments: "

@@ -10,7 +10,7 @@ from typing import Any
 
 import pydantic
 
-from dtask.values import Reader, WrongValue, from_json, to_json
+from dtask.values.forms import Reader, WrongValue
 
 # Pydantic 2.11 added `by_name`, with which a model accepts its field names as well as their aliases.
 _BY_NAME: dict[str, Any] = (
@@ -54,56 +54,11 @@ def reader(annotation: Any) -> Reader:
     return read
 
 
-def without_loss(read: Reader) -> Reader:
-    """Like `read`, but refuses an object that has fields which the model would drop."""
-
-    def read_all(value: Any) -> Any:
-        model = read(value)
-        if isinstance(value, dict) and isinstance(model, pydantic.BaseModel):
-            kept = model.model_dump(mode="json", by_alias=True)
-            if isinstance(kept, dict) and not value.keys() <= kept.keys() | type(model).model_fields.keys():
-                raise WrongValue(f"expected only the fields of {type(model).__name__}")
-        return model
-
-    return read_all
-
-
 def dataclass_builder(kind: type[Any]) -> Callable[..., Any]:
     """Builds a Pydantic dataclass from values by field name. Its constructor knows an aliased field only by alias."""
     aliases = {name: it.validation_alias or it.alias for name, it in kind.__pydantic_fields__.items()}
     names = {name: alias for name, alias in aliases.items() if isinstance(alias, str)}
     return lambda **fields: kind(**{names.get(name, name): value for name, value in fields.items()})
-
-
-def check_classes(name: str, value: Any, read: Reader) -> None:
-    """Raises TypeError if a model in an argument would arrive as another class, because JSON carries no class."""
-    sent = list(_model_classes(value))
-    if not sent:
-        return
-    try:
-        received = list(_model_classes(read(from_json(to_json(value)))))
-    except WrongValue:
-        # The worker reports this. Its version of the function may accept the value.
-        return
-    # The counts differ if the annotation turns a model into a dict, or a dict into a model.
-    if len(sent) != len(received):
-        return
-    for before, after in zip(sent, received, strict=True):
-        if before is not after:
-            raise TypeError(
-                f"argument {name!r}: a {before.__name__} would arrive as a {after.__name__}; annotate it with its "
-                "own class, and give each model of a union a Literal field that tells them apart"
-            )
-
-
-def _model_classes(value: Any) -> Iterator[type]:
-    """The classes of the models in a value, at any depth and without their type parameters."""
-    if isinstance(value, pydantic.BaseModel):
-        yield type(value).__pydantic_generic_metadata__["origin"] or type(value)
-        value = [getattr(value, name, None) for name in type(value).model_fields]
-    if isinstance(value, (dict, list, tuple)):
-        for each in value.values() if isinstance(value, dict) else value:
-            yield from _model_classes(each)
 
 
 def _lost_fields(value: Any) -> Iterator[str]:

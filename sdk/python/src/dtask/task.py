@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import inspect
-import sys
 import traceback
 import typing
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import cached_property
-from types import GenericAlias
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property, lru_cache
+from types import GenericAlias, UnionType
 from typing import Any, NamedTuple
 
 from dtask import middleware, values
 from dtask.context import Context
-from dtask.errors import Again, Fail
+from dtask.errors import Again, Fail, ResultRefused, ValueRefused
+from dtask.values import forms
+from dtask.values.codecs import undefined
+from dtask.values.guard import Guard
 
 
 class Ending(NamedTuple):
@@ -34,12 +36,16 @@ class PayloadMismatch(Exception):
 class Signature:
     """Which payload a function takes, and what it returns."""
 
-    def __init__(self, function: Callable[..., Any], chain: Sequence[middleware.Middleware[Context]] = ()) -> None:
+    def __init__(
+        self, function: Callable[..., Any], chain: Sequence[middleware.Middleware[Context]] = (), exact: bool = False
+    ) -> None:
         self.function = function
+        self.exact = exact
+        self._saved_guard = lru_cache(maxsize=64)(lambda annotation: Guard(function, "saved", annotation, exact))
         self.is_async = inspect.iscoroutinefunction(function)
         self.middleware = chain
         """The execution middleware of the function's app, outermost first."""
-        self._signature = inspect.signature(function)
+        self._signature = middleware.signature_of(function)
         parameters = list(self._signature.parameters.values())
         self._rest = next((one.name for one in parameters if one.kind is one.VAR_POSITIONAL), None)
         """The name of the `*args` parameter. The payload has these arguments as a list under that name."""
@@ -48,39 +54,40 @@ class Signature:
         """The parameters that must be passed by position."""
 
     @cached_property
-    def _hints(self) -> dict[str, Any]:
+    def _annotations(self) -> dict[str, Any]:
         # Not before the first use: annotations may name classes that are defined further down.
-        return typing.get_type_hints(self.function)
+        parameters = {one.__name__: one for one in getattr(self.function, "__type_params__", ())}
+        try:
+            return typing.get_type_hints(self.function, localns=parameters or None, include_extras=True)
+        except NameError as error:
+            raise TypeError(f"{self.function.__qualname__}: {undefined(error)}") from None
 
     @cached_property
     def _context(self) -> str | None:
         """The parameter that gets the Context."""
-        return next((name for name in self._signature.parameters if self._hints.get(name) is Context), None)
+        return next((name for name in self._signature.parameters if _is_context(self._annotations.get(name))), None)
+
+    def _guard(self, parameter: inspect.Parameter) -> Guard:
+        annotation = self._annotations.get(parameter.name, Any)
+        if parameter.kind is parameter.VAR_POSITIONAL:
+            annotation = GenericAlias(list, (annotation,))
+        return Guard(self.function, f"argument {parameter.name}", annotation, self.exact, default=parameter.default)
 
     @cached_property
-    def _annotations(self) -> dict[str, Any]:
-        """Like `_hints`, but with the metadata of `Annotated`, which Pydantic uses."""
-        return typing.get_type_hints(self.function, include_extras=True)
+    def _guards(self) -> dict[str, Guard]:
+        parameters = self._public.parameters.values()
+        return {one.name: self._guard(one) for one in parameters if one.kind is not one.VAR_KEYWORD}
 
     @cached_property
-    def _readers(self) -> dict[str, values.Reader]:
-        readers = {}
-        for name, parameter in self._signature.parameters.items():
-            if parameter.kind is not parameter.VAR_KEYWORD and name != self._context:
-                annotation = self._annotations.get(name, Any)
-                readers[name] = values.reader(GenericAlias(list, annotation) if name == self._rest else annotation)
-        return readers
-
-    @cached_property
-    def _more(self) -> values.Reader | None:
-        """What reads the arguments of a `**more`."""
-        more = [one for one in self._signature.parameters.values() if one.kind is one.VAR_KEYWORD]
-        return values.reader(self._annotations.get(more[0].name, Any)) if more else None
+    def _more(self) -> Guard | None:
+        """The guard of the arguments of a `**more`."""
+        parameters = self._signature.parameters.values()
+        return next((self._guard(one) for one in parameters if one.kind is one.VAR_KEYWORD), None)
 
     @cached_property
     def _required(self) -> frozenset[str]:
         parameters = self._signature.parameters
-        without_default = (name for name in self._readers if parameters[name].default is inspect.Parameter.empty)
+        without_default = (name for name in self._guards if parameters[name].default is inspect.Parameter.empty)
         return frozenset(without_default) - {self._rest}
 
     @cached_property
@@ -97,13 +104,17 @@ class Signature:
         return [name for name, one in self._public.parameters.items() if one.kind is not one.KEYWORD_ONLY]
 
     @cached_property
+    def _result(self) -> Guard:
+        return Guard(self.function, "result", self._annotations.get("return", Any), self.exact, optional_reader=True)
+
+    @cached_property
     def result(self) -> values.Reader:
         """Turns a result that came as JSON into what the function returned."""
-        return values.reader(self._annotations.get("return", Any))
+        return self._result.read
 
     def prepare(self) -> None:
         """Raises TypeError now if some annotation cannot come out of JSON, or if middleware cannot wrap it."""
-        _ = self._readers, self._more, self._required, self.result
+        _ = self._guards, self._more, self._required, self.result
         if self.is_async:
             middleware.require_async(self.middleware, f"the async task {self.function.__qualname__}")
 
@@ -113,27 +124,32 @@ class Signature:
             given = dict(zip(self._simple, arguments))
             given.update(named)
             # The arguments are in the order of the parameters, as `bind` has them, so equal calls have equal payloads.
-            if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._readers.keys():
-                return self._encode({name: given[name] for name in self._readers if name in given})
+            if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._guards.keys():
+                return self._encode({name: given[name] for name in self._guards if name in given})
         bound = self._public.bind(*arguments, **named).arguments
         for one in self._public.parameters.values():
             if one.kind is one.VAR_KEYWORD:
                 more = bound.pop(one.name, {})
-                if shared := more.keys() & self._readers.keys():
+                if shared := more.keys() & self._guards.keys():
                     raise TypeError(f"keyword argument {min(shared)!r} has the name of a positional parameter")
                 bound.update(more)
+            elif one.name == self._rest and one.name in bound:
+                bound[one.name] = list(bound[one.name])
         return self._encode(bound)
 
     def _encode(self, arguments: dict[str, Any]) -> bytes:
         if not arguments:
             return b""
-        payload = values.to_json(arguments)
-        # That module is loaded only if the program uses Pydantic.
-        if pydantic_values := sys.modules.get("dtask.pydantic_values"):
-            for name, value in arguments.items():
-                if read := self._readers.get(name, self._more):
-                    pydantic_values.check_classes(name, value, read)
-        return payload
+        guards, more = self._guards, self._more
+        for name, value in arguments.items():
+            if name in guards:
+                arguments[name] = guards[name].prepare(value)
+            elif more is not None:
+                arguments[name] = more.prepare(value, f"argument {name}")
+        try:
+            return forms.encode(arguments)
+        except values.WrongValue as error:
+            raise ValueRefused(f"{self.function.__qualname__}: argument {error}") from None
 
     def split(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """Arguments by parameter name, as positional and keyword arguments. Those of `*args` are a list."""
@@ -155,7 +171,7 @@ class Signature:
     def arguments(self, context: Context) -> dict[str, Any]:
         """The arguments of an attempt. Raises PayloadMismatch if its payload does not fit."""
         found: dict[str, Any] = {}
-        if self._readers or self._more:
+        if self._guards or self._more:
             try:
                 found = self._read(values.from_json(context.body))
             except ValueError as error:
@@ -172,11 +188,11 @@ class Signature:
             raise ValueError("expected a JSON object")
         found = {}
         for name, value in payload.items():
-            read = self._readers.get(name, self._more)
-            if read is None:
+            guard = self._guards.get(name, self._more)
+            if guard is None:
                 raise ValueError(f"unexpected argument {name!r}")
             try:
-                found[name] = read(value)
+                found[name] = guard.read(value)
             except values.WrongValue as error:
                 raise ValueError(f"{name}: {error}") from None
         if missing := self._required - found.keys():
@@ -189,33 +205,60 @@ class Signature:
             return self.function(*positional, **named)
         return self.function(**self.arguments(context))
 
-    async def _wrapped(self, context: Context) -> Any:
-        """Runs the function inside its middleware."""
+    def _output(self, value: Any, encode: Callable[[Any], bytes] | None = None) -> bytes:
+        """The JSON of a result. The function has done its work by now, so a failure here must not repeat it."""
+        try:
+            return (encode or self._result.encode)(value)
+        except Exception as error:
+            raise ResultRefused(str(error), value) from None
+
+    async def _wrapped(self, context: Context) -> bytes:
+        """Runs the function inside its middleware, and returns the JSON of the result."""
+        returned = []
 
         async def handler() -> Any:
-            return await self._invoke(context) if self.is_async else self._invoke(context)
+            returned.append(await self._invoke(context) if self.is_async else self._invoke(context))
+            # Middleware must see that the attempt fails.
+            self._output(returned[-1])
+            return returned[-1]
 
-        return await middleware.wrap(self.middleware, context, handler, blocking=not self.is_async)
+        value = await middleware.wrap(self.middleware, context, handler, blocking=not self.is_async)
+        # The function's annotation does not describe a result that middleware has replaced.
+        is_own = any(value is one for one in returned)
+        return self._output(value, None if is_own else lambda it: values.to_json(it, "result of the middleware"))
 
     def call(self, context: Context) -> Ending:
         """Runs a plain function."""
+        context._saved_guard = self._saved_guard
         try:
-            value = middleware.run_blocking(self._wrapped(context)) if self.middleware else self._invoke(context)
-            return Ending(True, values.to_json(value))
+            if self.middleware:
+                return Ending(True, middleware.run_blocking(self._wrapped(context)))
+            return Ending(True, self._output(self._invoke(context)))
         except Exception as error:
             return _failed(error, context)
 
     async def await_(self, context: Context) -> Ending:
         """Runs a coroutine function."""
+        context._saved_guard = self._saved_guard
         try:
-            value: Awaitable[Any] = self._wrapped(context) if self.middleware else self._invoke(context)
-            return Ending(True, values.to_json(await value))
+            if self.middleware:
+                return Ending(True, await self._wrapped(context))
+            return Ending(True, self._output(await self._invoke(context)))
         except Exception as error:
             return _failed(error, context)
 
 
+def _is_context(annotation: Any) -> bool:
+    """Also true for `Context | None`, which Python 3.10 makes of `context: Context = None`."""
+    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    if origin in (typing.Annotated, typing.Union, UnionType):
+        return any(map(_is_context, arguments))
+    return annotation is Context
+
+
 def _failed(error: Exception, context: Context) -> Ending:
     """A short text that is the same each time, so that failures can be counted by it; the traceback is in the log."""
+    context._error = error
     if isinstance(error, Again):
         return Ending(False, again_after_ms=error.after_ms)
     if isinstance(error, PayloadMismatch):

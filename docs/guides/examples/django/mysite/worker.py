@@ -7,5 +7,5 @@ import dtask.django
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings")
 
-app = dtask.App("mysite")
+app = dtask.App("mysite", exact_values=True)
 dtask.django.install(app)

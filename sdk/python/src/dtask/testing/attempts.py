@@ -10,6 +10,8 @@ from typing import Any, Generic, TypeVar
 
 from dtask import values
 from dtask.app import TaskFunction
+from dtask.errors import ResultRefused, ValueRefused
+from dtask.spec import Call
 from dtask.task import Ending
 from dtask.times import Duration, milliseconds, seconds
 from dtask.v1 import worker_pb2 as w
@@ -63,7 +65,8 @@ def run(
 ) -> Ended[R]:
     """Runs a task to its end. Retries follow at once, as many as the task has or as are given here.
 
-    `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned.
+    `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. If the app has
+    `exact_values`, an argument, result or saved value that would change raises instead of failing the attempt.
     """
     ending = run_async(
         task, arguments, retries=retries, timeout=timeout, cancel_after=cancel_after, saved=saved, upstreams=upstreams
@@ -84,7 +87,13 @@ async def run_async(
     """`run` for tests that are coroutines."""
     task.signature.prepare()
     positional, named = task.signature.split(arguments or {})
-    call = task.call(*positional, **named)
+    try:
+        call = task.call(*positional, **named)
+    except ValueRefused as error:
+        if task.signature.exact or not error._is_unreadable:
+            raise
+        # Another client can send such a payload, so the test sees what a worker does with it.
+        call = Call(task.type, values.to_json(arguments), task._options)
     limit = timeout if timeout is not None else call.options.get("timeout", 0)
     most = 1 + (call.options.get("retries", RETRIES) if retries is None else retries)
     bench = _Bench(task)
@@ -111,6 +120,8 @@ async def run_async(
                 tracestate=call.options.get("tracestate"),
             )
             report = await bench.attempt(assignment, None if cancel_after is None else seconds(cancel_after))
+            if task.signature.exact and isinstance(bench.error, (ValueRefused, ResultRefused)):
+                raise bench.error
             outcome = _OUTCOMES[report.outcome]
             kept = report.saved or kept
             if outcome in ("succeeded", "cancelled", "again") or report.not_retryable:
@@ -128,6 +139,7 @@ class _Bench:
         self._handlers = Handlers({task.type: task.signature}, self._ended)
         self._attempts = Attempts(1, lease.Fence.of(3_600), self._handlers)
         self._changed = asyncio.Event()
+        self.error: BaseException | None = None
 
     async def attempt(self, assignment: w.AttemptAssignment, cancel_after: float | None) -> w.AttemptReport:
         attempts, begun = self._attempts, lease.now()
@@ -146,5 +158,6 @@ class _Bench:
         return attempts.ended_[assignment.token][0]
 
     def _ended(self, attempt: Attempt, ending: Ending) -> None:
+        self.error = attempt.context._error if attempt.context else None
         self._attempts.ended(attempt, ending, time.time_ns() // 1000)
         self._changed.set()

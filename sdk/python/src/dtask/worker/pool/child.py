@@ -13,6 +13,7 @@ import threading
 import traceback
 from collections.abc import Mapping
 from types import FrameType
+from typing import Any
 
 from dtask.context import Context, current
 from dtask.errors import Cancelled
@@ -32,8 +33,8 @@ class _ChildContext(Context):
     __slots__ = ("child",)
     child: Child
 
-    def save(self, value: object) -> None:
-        super().save(value)
+    def save(self, value: object, annotation: Any = Any) -> None:
+        super().save(value, annotation)
         self.child.send_note(self, wire.SAVE, self.last_save)
 
 

@@ -1,0 +1,150 @@
+"""Compares a value that is sent with the value that would arrive."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+import datetime
+import decimal
+import enum
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from dtask.values.forms import in_order, is_pydantic, moving_zone, plain, shown, step_to
+
+_SEQUENCES = (list, tuple, collections.deque)
+
+
+class Harm(enum.Enum):
+    CONVERTED = enum.auto()
+    """The value arrives as another representation of itself. A working program may rely on that."""
+    ALTERED = enum.auto()
+    """Another value arrives."""
+    SWAPPED = enum.auto()
+    """An instance of another class arrives, with the same fields."""
+    UNREADABLE = enum.auto()
+    """Nothing arrives, because the value does not fit its annotation."""
+
+
+class Change(NamedTuple):
+    path: str
+    problem: str
+    harm: Harm
+
+
+def changes(sent: Any, got: Any, path: str = "") -> Iterator[Change]:
+    """Each difference in value or type, at any depth."""
+    if sent is got:
+        return
+    same_class = _class(sent) is _class(got)
+    if not same_class:
+        yield from _conversion(sent, got, path)
+    if isinstance(sent, dict) and isinstance(got, dict):
+        for key, other in _pairs(sent, got):
+            yield from changes(key, other, f"{path} (key {shown(key)})")
+            yield from changes(sent[key], got[other], path + step_to(key))
+    elif isinstance(sent, (set, frozenset)) and isinstance(got, (set, frozenset, *_SEQUENCES)):
+        for item, other in _pairs(in_order(sent), in_order(got)):
+            yield from changes(item, other, f"{path} (item {shown(item)})")
+    elif isinstance(sent, _SEQUENCES) and isinstance(got, _SEQUENCES):
+        steps = [step_to(name) for name in getattr(sent, "_fields", ())]
+        for place, (item, other) in enumerate(zip(sent, got, strict=False)):
+            yield from changes(item, other, path + (steps[place] if steps else f"[{place}]"))
+    else:
+        if same_class:
+            yield from _of_one_class(sent, got, path)
+        return
+    if len(sent) != len(got):
+        yield Change(path, f"{len(sent)} items would arrive as {len(got)}", Harm.ALTERED)
+
+
+def _class(value: Any) -> Any:
+    """The class of a value. Only Pydantic makes a subclass for type arguments."""
+    kind = type(value)
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def _is_model(value: Any) -> bool:
+    return is_pydantic(type(value)) and hasattr(type(value), "model_fields")
+
+
+def _is_own_class(value: Any) -> bool:
+    is_named_tuple = isinstance(value, tuple) and hasattr(value, "_fields")
+    return is_named_tuple or isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or _is_model(value)
+
+
+def _conversion(sent: Any, got: Any, path: str) -> Iterator[Change]:
+    problem = f"{_class(sent).__name__} would arrive as {_class(got).__name__}"
+    if isinstance(sent, int) and type(got) is float and sent != got:
+        yield Change(path, f"{shown(sent)} would arrive as {got!r}; annotate it as int", Harm.ALTERED)
+    elif _is_own_class(sent) and _is_own_class(got):
+        fix = "annotate it with its own class, and give each class of a union a Literal field that tells them apart"
+        yield Change(path, f"{problem}; {fix}", Harm.SWAPPED)
+    # To a type checker an int is a float, and the annotation asks for one.
+    elif not (type(sent) is int and type(got) is float):
+        fix = f"annotate it as {_class(sent).__name__}, or convert it to {_class(got).__name__} yourself"
+        yield Change(path, f"{problem}; {fix}", Harm.CONVERTED)
+
+
+def _pairs(sent: Iterable[Any], got: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
+    """Pairs the keys or set items that are equal, and then the others in their order."""
+    others = list(got)
+    places = {item: place for place, item in enumerate(others) if _is_hashable(item)}
+    paired, left = set(), []
+    for item in sent:
+        if item in places:
+            paired.add(places[item])
+            yield item, others[places[item]]
+        else:
+            left.append(item)
+    yield from zip(left, (item for place, item in enumerate(others) if place not in paired), strict=False)
+
+
+def _is_hashable(value: Any) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True
+
+
+def _of_one_class(sent: Any, got: Any, path: str) -> Iterator[Change]:
+    if isinstance(sent, enum.Enum):
+        yield Change(path, f"{sent!r} would arrive as {got!r}", Harm.ALTERED)
+    elif _is_model(sent):
+        fields = [name for name, field in type(sent).model_fields.items() if not field.exclude]
+        names = [*fields, *(sent.__pydantic_extra__ or ()), *(sent.__pydantic_private__ or ())]
+        for change in _attributes(sent, got, names, path):
+            # A serializer of the model leaves the difference out of the JSON, so its author has chosen it.
+            chosen = change.harm is Harm.ALTERED and plain(sent) == plain(got)
+            yield change._replace(harm=Harm.CONVERTED) if chosen else change
+    elif dataclasses.is_dataclass(sent):
+        yield from _attributes(sent, got, [field.name for field in dataclasses.fields(sent)], path)
+        for name in getattr(sent, "__dict__", {}).keys() - getattr(got, "__dict__", {}).keys():
+            if not isinstance(getattr(type(sent), name, None), cached_property) and not name.startswith("__"):
+                yield Change(path + step_to(name), "this attribute would not arrive; make it a field", Harm.CONVERTED)
+    elif isinstance(sent, (datetime.datetime, datetime.time)) and _zone_name(sent) != _zone_name(got):
+        fix = "convert it to UTC and pass the zone's name separately; exact_values keeps a datetime's ZoneInfo"
+        yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}", Harm.CONVERTED)
+    elif not _is_equal(sent, got):
+        yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", Harm.ALTERED)
+
+
+def _attributes(sent: Any, got: Any, names: list[str], path: str) -> Iterator[Change]:
+    for name in names:
+        yield from changes(getattr(sent, name, None), getattr(got, name, None), path + step_to(name))
+
+
+def _zone_name(value: datetime.datetime | datetime.time) -> str | None:
+    return None if (zone := moving_zone(value)) is None else str(zone)
+
+
+def _is_equal(sent: Any, got: Any) -> bool:
+    if isinstance(sent, (datetime.datetime, decimal.Decimal)):
+        # `==` is false for NaN and for a repeated local time, and true for two offsets of one instant.
+        return str(sent) == str(got)
+    if not any("__eq__" in vars(base) for base in type(sent).__mro__[:-1]):
+        return True
+    # The `==` of an array is not a bool.
+    return equal if isinstance(equal := sent == got, bool) else repr(sent) == repr(got)

@@ -1,0 +1,103 @@
+"""Enforces the rule for values: a value arrives equal and of the same type, or it is refused before it is sent.
+
+The exception is a conversion that a working program may rely on, such as a UUID without an annotation that arrives
+as a string. That is sent with one warning, unless the app has `exact_values`.
+"""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+from dtask.errors import ValueRefused, ValueWarning
+from dtask.values.changes import Change, Harm, changes
+from dtask.values.codecs import Codecs, Scope
+from dtask.values.forms import TOO_DEEP, WrongValue, encode, from_json, plain
+
+
+class Guard:
+    """Checks and reads the values of one argument of a function, of its result, or of its saved data."""
+
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        name: str,
+        annotation: Any,
+        exact: bool,
+        *,
+        default: object = ...,
+        optional_reader: bool = False,
+    ) -> None:
+        """With `optional_reader`, a program works although nobody can read the value, as for an unread result."""
+        self._function, self._name = inspect.unwrap(function), name
+        self._exact, self._optional_reader = exact, optional_reader
+        self._field = annotation, Scope.of(self._function), default
+        self._has_warned = False
+        try:
+            self.read, self._fits, self._kinds = Codecs(exact=exact).field(*self._field)
+        except TypeError as error:
+            raise TypeError(self._message("", str(error), name)) from None
+
+    def prepare(self, value: Any, name: str = "") -> Any:
+        """Returns the value in a form for `forms.encode`, or raises ValueRefused. `name` replaces the guard's own."""
+        try:
+            if type(value) in self._kinds or self._fits(value):
+                return value
+        except Exception:
+            # The trial meets the same problem, and names its place.
+            pass
+        return self._tried(value, name or self._name)
+
+    def encode(self, value: Any) -> bytes:
+        """Returns the JSON of a value, or raises ValueRefused."""
+        try:
+            return encode(self.prepare(value))
+        except WrongValue as error:
+            raise ValueRefused(self._message(error.path, error.problem, self._name)) from None
+
+    def _tried(self, value: Any, name: str) -> Any:
+        try:
+            form = plain(value, zones=self._exact)
+            change = self._worst_change(value, from_json(encode(form)))
+        except WrongValue as error:
+            raise ValueRefused(self._message(error.path, error.problem, name)) from None
+        except RecursionError:
+            raise ValueRefused(self._message("", TOO_DEEP, name)) from None
+        if change is None:
+            return form
+        message = self._message(change.path, change.problem, name)
+        if self._exact or change.harm is not Harm.CONVERTED:
+            raise ValueRefused(message, _is_unreadable=change.harm is Harm.UNREADABLE)
+        if not self._has_warned:
+            self._warn(f"{message}. dtask.App(exact_values=True) refuses values that would change")
+        return form
+
+    def _worst_change(self, value: Any, written: Any) -> Change | None:
+        try:
+            got = self.read(written)
+        except RecursionError:
+            raise
+        except Exception as error:
+            wrong = error if isinstance(error, WrongValue) else WrongValue(f"{type(error).__name__}: {error}")
+            harm = Harm.CONVERTED if self._optional_reader else Harm.UNREADABLE
+            return Change(wrong.path, f"it does not fit its annotation: {wrong.problem}", harm)
+        first = None
+        for change in changes(value, got):
+            if change.harm is not Harm.CONVERTED:
+                return change
+            first = first or change
+        return first
+
+    def _warn(self, message: str) -> None:
+        # The warning points to the function, because the fix is usually an annotation.
+        code = getattr(self._function, "__code__", None)
+        file, line = (code.co_filename, code.co_firstlineno) if code else ("<task>", 0)
+        warnings.warn_explicit(message, ValueWarning, file, line, module=self._function.__module__)
+        self._has_warned = True
+        # Further conversions under `Any` need not be found, so a program that relies on them stays fast.
+        self._fits = Codecs(lenient=True).field(*self._field).fits
+
+    def _message(self, path: str, problem: str, name: str) -> str:
+        return f"{getattr(self._function, '__qualname__', self._function)}: {name}{path}: {problem}"
