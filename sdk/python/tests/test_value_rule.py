@@ -59,6 +59,14 @@ class Taxed:
 
 
 @dataclass
+class Shouted:
+    text: str
+
+    def __setattr__(self, name, value):
+        vars(self)[name] = value + "!"
+
+
+@dataclass
 class Scaled:
     cents: int
     factor: InitVar[int]
@@ -176,6 +184,8 @@ def test_value_arrives_unchanged(annotation, value):
         (Order, Order(DAY, parts=[Order(datetime(2027, 1, 2))]), "it.parts[0].day: it does not fit its annotation"),
         (float, 2**60 + 1, "it: 1152921504606846977 would arrive as 1.15"),
         (Taxed, Taxed(1), "it.cents: 2 would arrive as 4"),
+        (Shouted, Shouted("a"), "it.text: 'a!' would arrive as 'a!!'"),
+        (..., {DAY: 1}, "it (key datetime.date(2027, 1, 2)): date would arrive as str"),
         (Prefixed, Prefixed(name="a"), "it.name: 'user:a' would arrive as 'user:user:a'"),
         (timedelta, timedelta(900_000_000, 0, 1), "would arrive as"),
         (..., {1: "a", "1": "b"}, "it['1']: another key is also written as '1'"),

@@ -22,7 +22,7 @@ class Harm(enum.Enum):
     ALTERED = enum.auto()
     """Another value arrives."""
     SWAPPED = enum.auto()
-    """An instance of another class arrives, with the same fields."""
+    """An instance of another class arrives, which no program expects."""
     UNREADABLE = enum.auto()
     """Nothing arrives, because the value does not fit its annotation."""
 
@@ -42,7 +42,10 @@ def changes(sent: Any, got: Any, path: str = "") -> Iterator[Change]:
         yield from _conversion(sent, got, path)
     if isinstance(sent, dict) and isinstance(got, dict):
         for key, other in _pairs(sent, got):
-            yield from changes(key, other, f"{path} (key {shown(key)})")
+            # Releases before 0.3.0 refused other keys, so no program relies on their conversion.
+            is_old = key is None or isinstance(key, (str, int, float))
+            for change in changes(key, other, f"{path} (key {shown(key)})"):
+                yield change if is_old else change._replace(harm=Harm.SWAPPED)
             yield from changes(sent[key], got[other], path + step_to(key))
     elif isinstance(sent, (set, frozenset)) and isinstance(got, (set, frozenset, *_SEQUENCES)):
         for item, other in _pairs(in_order(sent), in_order(got)):
@@ -125,7 +128,7 @@ def _of_one_class(sent: Any, got: Any, path: str) -> Iterator[Change]:
             if not isinstance(getattr(type(sent), name, None), cached_property) and not name.startswith("__"):
                 yield Change(path + step_to(name), "this attribute would not arrive; make it a field", Harm.CONVERTED)
     elif isinstance(sent, (datetime.datetime, datetime.time)) and _zone_name(sent) != _zone_name(got):
-        fix = "convert it to UTC and pass the zone's name separately; exact_values keeps a datetime's ZoneInfo"
+        fix = "convert it to UTC, or use exact_values, which keeps the ZoneInfo of a datetime outside Pydantic models"
         yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}", Harm.CONVERTED)
     elif not _is_equal(sent, got):
         yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", Harm.ALTERED)

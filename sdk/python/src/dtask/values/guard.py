@@ -71,7 +71,7 @@ class Guard:
         if self._exact or change.harm is not Harm.CONVERTED:
             raise ValueRefused(message, _is_unreadable=change.harm is Harm.UNREADABLE)
         if not self._has_warned:
-            self._warn(f"{message}. dtask.App(exact_values=True) refuses values that would change")
+            self._warn(f"{message}. With dtask.App(exact_values=True), no value changes")
         return form
 
     def _worst_change(self, value: Any, written: Any) -> Change | None:

@@ -71,6 +71,7 @@ def dataclass(kind: Any, fields: Fields) -> Codec:
         construct = dataclass_builder(kind)
     elif not _accepts(kind, [field.name for field in declared if field.init]):
         construct = None
+        required += [name for name in later if name not in defaults]
 
     def read(value: Any) -> Any:
         found = _read_fields(fields, required, value)
@@ -86,10 +87,17 @@ def dataclass(kind: Any, fields: Fields) -> Codec:
             object.__setattr__(made, name, item)
         return made
 
-    # Only a constructor that `dataclasses` generated, and which therefore has no file, is known to change nothing.
-    code = getattr(kind.__init__, "__code__", None)
-    is_plain = construct is kind and code and code.co_filename == "<string>" and not hasattr(kind, "__post_init__")
+    is_plain = construct is kind and _only_stores(kind, fields)
     return Codec(read, _attributes_fit(kind, fields) if is_plain else lambda _: False)
+
+
+def _only_stores(kind: Any, names: Collection[str]) -> bool:
+    """Whether no code of the class runs when it is constructed. A method that `dataclasses` generated has no file."""
+    methods = [getattr(method, "__code__", None) for method in (kind.__new__, kind.__init__, kind.__setattr__)]
+    attributes = [inspect.getattr_static(kind, name, None) for name in names]
+    has_setter = any(inspect.isdatadescriptor(it) and not inspect.ismemberdescriptor(it) for it in attributes)
+    is_generated = all(code is None or code.co_filename == "<string>" for code in methods)
+    return is_generated and not has_setter and not hasattr(kind, "__post_init__")
 
 
 def _default(field: dataclasses.Field[Any]) -> Callable[[], Any] | None:
