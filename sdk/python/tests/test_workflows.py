@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from datetime import date
+from typing import Any
 
 import pytest
 
@@ -80,3 +81,66 @@ def test_call_keeps_its_id_and_delay() -> None:
     [batched] = app.client.submit_many([day.options(id="batched", delay="1h").call(0)])
     assert (single.id, batched.id) == ("single", "batched")
     assert {app.client.get(job.id).status for job in (single, batched)} == {"waiting"}
+
+
+@app.task(retries=0)
+def reads(context: dtask.Context) -> Any:
+    [upstream] = context.upstreams.values()
+    return upstream.result(app.client)
+
+
+@app.task(retries=0)
+async def awaits(context: dtask.Context) -> Any:
+    [upstream] = context.upstreams.values()
+    async with app.async_client() as client:
+        return await upstream.result(client)
+
+
+@app.task
+def forwards(context: dtask.Context) -> Any:
+    [upstream] = context.upstreams.values()
+    return upstream.value
+
+
+@app.task
+def echo(value: Any) -> Any:
+    return value
+
+
+FIRST, SECOND = step("a", day.call(0)), step("b", day.call(1), after="a")
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        steps(FIRST, SECOND, step("undo", day.call(2), after="b", on_upstream_failure="only")),
+        steps(FIRST, SECOND, step("c", day.call(2))),
+        day.call(3),
+        echo.call({"steps": [{"name": "knead"}, 2]}),
+        echo.call("x" * 100_000),
+    ],
+    ids=["workflow", "several-final-steps", "task", "result-with-steps", "large-result"],
+)
+def test_upstream_result_equals_the_result_of_the_client(call: dtask.Call[Any]) -> None:
+    id = app.client.submit(call).id
+    for reader in (reads, awaits):
+        assert reader.options(after_task=id).submit().result(30) == app.client.result(id, 30)
+
+
+def test_upstream_value_is_the_step_table_which_a_task_may_return() -> None:
+    forwarded = forwards.options(after_task=steps(FIRST, SECOND).submit().id).submit()
+    assert [row["name"] for row in forwarded.result(30)["steps"]] == ["a", "b"]
+    assert reads.options(after_task=forwarded.id).submit().result(30) == forwarded.result(30)
+
+
+def test_upstream_result_is_that_of_the_run_that_was_waited_for() -> None:
+    steps(FIRST).schedule("edited", every="1d")
+    reader = reads.options(after_task="edited").submit()
+    app.client.pause(reader.id)
+    app.client.trigger("edited")
+    app.client.wait("edited", 30, run=1)
+    steps(FIRST, SECOND).schedule("edited", every="1d")
+    app.client.trigger("edited")
+    app.client.wait("edited", 30, run=2)
+    app.client.resume(reader.id)
+    assert reader.result(30) == "2026-03-01"

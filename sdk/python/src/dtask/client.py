@@ -7,10 +7,12 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
+from dtask import option_values
 from dtask.access import Access
 from dtask.middleware import Middleware, check
 from dtask.nodes import Nodes
 from dtask.submitting import Submission
+from dtask.times import Duration, seconds
 from dtask.transport import AsyncTransport, BlockingTransport, finish
 from dtask.words import Words
 
@@ -63,11 +65,11 @@ class AsyncClient(Words):
         server: str | Iterable[str] | None = None,
         *,
         access: str | os.PathLike[str] | Access | None = None,
-        patience: float = PATIENCE,
+        patience: Duration = PATIENCE,
         middleware: Sequence[SubmitMiddleware] = (),
     ) -> None:
         found = Access.find(server, access)
-        self._nodes = Nodes(found, AsyncTransport(found), patience)
+        self._nodes = Nodes(found, AsyncTransport(found), option_values.named("patience", seconds, patience))
         self._middleware = _checked(middleware)
 
     async def close(self) -> None:
@@ -99,11 +101,12 @@ class Client:
         server: str | Iterable[str] | None = None,
         *,
         access: str | os.PathLike[str] | Access | None = None,
-        patience: float = PATIENCE,
+        patience: Duration = PATIENCE,
         middleware: Sequence[SubmitMiddleware] = (),
     ) -> None:
         found = Access.find(server, access)
-        self.words = _BlockingWords(Nodes(found, BlockingTransport(found), patience), _checked(middleware))
+        nodes = Nodes(found, BlockingTransport(found), option_values.named("patience", seconds, patience))
+        self.words = _BlockingWords(nodes, _checked(middleware))
 
     submit = _blocking(Words.submit)
     submit_many = _blocking(Words.submit_many)

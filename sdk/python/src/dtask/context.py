@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import builtins
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from dtask import values
+from dtask import graph, values
 from dtask.errors import Cancelled, Fail
 from dtask.times import moment
 from dtask.values.guard import Guard
 
 if TYPE_CHECKING:
+    from dtask.client import AsyncClient, Client
     from dtask.v1.worker_pb2 import AttemptAssignment
 
 current: ContextVar[Context | None] = ContextVar("dtask_context", default=None)
@@ -35,16 +36,31 @@ class Upstream:
     """Its last attempt; None if it never ran."""
     text: str | None = None
     """Its result as it came; None if there is none, or it was too large to be handed on."""
+    name: str = field(default="", compare=False, repr=False)
+    """The step name or task id."""
 
     @property
     def value(self) -> Any:
-        """What it returned, as plain JSON values; None unless it succeeded."""
+        """What it returned, as plain JSON values; None unless it succeeded. For a workflow, its table of steps."""
         if self.text is None and self.status == "succeeded":
             raise Fail(
                 "the upstream result was not passed to this attempt, for example because it is too large; "
                 f"read it with client.output({self.execution})"
             )
         return None if self.text is None else values.from_result(self.text.encode())
+
+    @overload
+    def result(self, client: Client) -> Any: ...
+    @overload
+    def result(self, client: AsyncClient) -> Coroutine[Any, Any, Any]: ...
+    def result(self, client: Client | AsyncClient) -> Any:
+        """The result as `client.result(id)` returns it; None unless it succeeded. With an AsyncClient, await it.
+
+        The client is used only for a workflow, and for a result that was too large to be passed to this attempt.
+        """
+        words: Any = getattr(client, "words", client)
+        reading = graph.upstream_result(words, self)
+        return reading if words is client else words.block(reading)
 
 
 def _unowned_guard(annotation: Any) -> Guard:
@@ -172,7 +188,7 @@ class Context:
     def upstreams(self) -> dict[str, Upstream]:
         """What it waited for, by step name or task id."""
         ended = values.from_json(self._upstreams) or {}
-        return {name: Upstream(it["status"], it.get("execution"), it.get("output")) for name, it in ended.items()}
+        return {name: Upstream(it["status"], it.get("execution"), it.get("output"), name) for name, it in ended.items()}
 
     @property
     def saved(self) -> Any:

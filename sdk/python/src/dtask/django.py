@@ -16,8 +16,9 @@ from django.utils.module_loading import autodiscover_modules
 from dtask import graph
 from dtask.app import App
 from dtask.context import Context
-from dtask.spec import Call, Options, fields
-from dtask.times import Duration, seconds
+from dtask.spec import Call, Options
+from dtask.submitting import build_spec, pop_id
+from dtask.times import Duration
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -70,10 +71,9 @@ def submit_on_commit(
     if not isinstance(call, Call):
         raise TypeError(f"submit_on_commit needs a call, not {type(call).__name__}; pass function.call(arguments)")
     given = call.merged({"id": id, "at": at, "delay": delay, **options})
-    task_id: str = given.pop("id", "") or str(uuid.uuid4())
+    task_id = pop_id(given) or str(uuid.uuid4())
     # Raise for a wrong option now, while the transaction can still roll back.
-    fields({name: value for name, value in given.items() if name != "delay"})
-    seconds(given.get("delay", 0))
+    build_spec(call, dict(given))
     app = graph.app_of(call)
     # Submit middleware sees the caller's context variables, such as the current span.
     variables = contextvars.copy_context()

@@ -9,6 +9,8 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from dtask import values
+from dtask.errors import Fail
+from dtask.model import Step
 from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -19,12 +21,14 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
     from dtask.app import App
-    from dtask.model import Step, Task
+    from dtask.context import Upstream
+    from dtask.model import Task
     from dtask.times import Duration
     from dtask.words import Submitted, Words
 
-# They describe a function's own tasks, and change nothing about how it runs.
+# In `@app.task(...)` they describe the function's own tasks, so a step leaves them out.
 _LABELS = ("name", "owner", "tags")
+_COLUMNS = {"name", "after", "status", "task_id", "reason"}
 _CLEANUP = (t.ON_UPSTREAM_FAILURE_ONLY, t.ON_UPSTREAM_FAILURE_RUN)
 
 
@@ -107,9 +111,11 @@ def step(
         raise TypeError(f"step {name!r} needs a call, not {type(call).__name__}; pass function.call(arguments)")
     if call.steps:
         raise TypeError(f"step {name!r} is a workflow, and workflows cannot be nested; add its steps to the outer one")
-    given = {**{key: value for key, value in call.options.items() if key not in _LABELS}, **options}
-    timing = (call.when or {}).keys() - {"id"}
-    if whole := (given.keys() - StepOptions.__optional_keys__) | timing:
+    function = call.app.tasks.get(call.type) if call.app else None
+    declared: Mapping[str, Any] = function._options if function else {}
+    own = {key: value for key, value in call.options.items() if key not in _LABELS or value != declared.get(key)}
+    given = {key: value for key, value in {**own, **(call.when or {}), **options}.items() if value is not None}
+    if whole := given.keys() - StepOptions.__optional_keys__:
         raise TypeError(f"step {name!r}: {min(whole)!r} is not a step option; pass it to submit() or schedule()")
     before = [after] if isinstance(after, str) else after
     return WorkflowStep(t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given)), call)
@@ -136,10 +142,9 @@ def final_steps(steps: Sequence[t.Step]) -> list[str]:
     return [step.name for step in regular if step.name not in upstream]
 
 
-async def result(words: Words, id: str, run: int, workflow: Call[Any]) -> Any:
+async def result(words: Words, states: Mapping[str, Step], workflow: Call[Any]) -> Any:
     """The result of a workflow run that has succeeded. A final step that was skipped has the result None."""
     calls = workflow.calls if isinstance(workflow, Workflow) else {}
-    states = await words.steps(id, run=run)
     results: dict[str, Any] = {}
     for name in final_steps(workflow.steps):
         state, results[name] = states[name], None
@@ -149,6 +154,42 @@ async def result(words: Words, id: str, run: int, workflow: Call[Any]) -> Any:
             with suppress(values.WrongValue):
                 results[name] = calls[name].reader(results[name]) if name in calls else results[name]
     return results.popitem()[1] if len(results) == 1 else results
+
+
+async def upstream_result(words: Words, upstream: Upstream) -> Any:
+    """The result of a task or step that an attempt depends on."""
+    if upstream.status != "succeeded":
+        return None
+    output = await words.output(upstream.execution or 0) if upstream.text is None else upstream.value
+    if not _is_step_table(output, upstream.execution):
+        return output
+    stored = (await words.get(upstream.name)).message
+    if stored.broadcast:
+        raise Fail(
+            f"upstream task {upstream.name} is a broadcast and has one result per worker; "
+            "use client.steps(id) and client.output(step.execution)"
+        )
+    if not stored.steps:
+        return output
+    # The table describes the run that the attempt waited for. A schedule may have been edited or have run again.
+    policies = {step.name: step.on_upstream_failure for step in stored.steps}
+    ran, states = [], {}
+    for row in output["steps"]:
+        name = row["name"]
+        ran.append(t.Step(name=name, after=row["after"], on_upstream_failure=policies.get(name)))
+        task_id = row["task_id"] and f"{upstream.name}~{upstream.execution}~{name}"
+        states[name] = Step(row["status"], row["reason"], task_id, row.get("execution_id"))
+    return await result(words, states, Call("steps", steps=ran))
+
+
+def _is_step_table(output: Any, execution: int | None) -> bool:
+    """Whether this is the table of that execution. A handler that returns a table has another execution."""
+    try:
+        rows = output["steps"] if output.keys() == {"steps"} else []
+        ids = [(row["task_id"], f"~{execution}~{row['name']}") for row in rows if _COLUMNS <= row.keys()]
+        return 0 < len(ids) == len(rows) and all(id == "" or id.endswith(suffix) for id, suffix in ids)
+    except (AttributeError, TypeError):
+        return False
 
 
 async def _output(words: Words, step: Step) -> Any:

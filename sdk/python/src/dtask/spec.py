@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar
 
 from dtask import values
-from dtask.times import Duration, microseconds, milliseconds
+from dtask.option_values import choice, count, expression, flag, key, mapping, named, span, text, texts
+from dtask.times import Duration, microseconds
 from dtask.v1 import types_pb2 as t
 
 if TYPE_CHECKING:
@@ -77,7 +78,7 @@ class ScheduleOptions(Options, total=False):
     """When a schedule fires, beyond `cron` and `every`."""
 
     timezone: str
-    """The zone of `cron`, such as "Europe/Paris" ("UTC")."""
+    """The zone of `cron`, such as "Europe/Paris" ("UTC"). It is an error without `cron`."""
     starts_at: datetime
     ends_at: datetime
     except_dates: Sequence[str]
@@ -99,71 +100,49 @@ class ScheduleOptions(Options, total=False):
     dst_fold: Literal["auto", "first", "second", "both"]
 
 
-def _enum(prefix: str) -> Callable[[str], int]:
-    names = [name for name in vars(t) if name.startswith(f"{prefix}_") and getattr(t, name)]
-    words = {name.removeprefix(f"{prefix}_").lower(): getattr(t, name) for name in names}
-
-    def number(word: str) -> int:
-        found = words.get(word.lower().replace("-", "_"))
-        if found is None:
-            raise ValueError(f"invalid value {word!r} for {prefix.lower()}; expected one of {', '.join(words)}")
-        return int(found)
-
-    return number
-
-
-def _map(option: str, example: str) -> Callable[[Any], dict[str, str]]:
-    def pairs(given: Any) -> dict[str, str]:
-        if not isinstance(given, Mapping):
-            raise TypeError(f"{option} must be a dict, not {type(given).__name__}; for example, {option}={example}")
-        return dict(given)
-
-    return pairs
-
-
 # Each option's field, and what makes its value.
 _FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
-    "queue": ("queue", str),
-    "priority": ("priority", int),
-    "retries": ("max_retries", int),
-    "retry_delay": ("backoff_base", milliseconds),
-    "retry_delay_max": ("backoff_max", milliseconds),
-    "backoff": ("backoff", _enum("BACKOFF")),
-    "timeout": ("timeout", milliseconds),
-    "key": ("key", str),
-    "queue_timeout": ("queue_timeout", milliseconds),
-    "delivery": ("delivery", _enum("DELIVERY")),
-    "require": ("require", _map("require", '{"gpu": "a100"}')),
-    "prefer": ("prefer", _map("prefer", '{"zone": "b"}')),
-    "slots": ("slots", int),
-    "on_upstream_failure": ("on_upstream_failure", _enum("ON_UPSTREAM_FAILURE")),
-    "deadline": ("deadline", milliseconds),
-    "broadcast": ("broadcast", bool),
-    "after_task": ("after_task", lambda ids: [ids] if isinstance(ids, str) else list(ids)),
-    "notify": ("notify", _map("notify", '{"failure": "https://hooks.example/ops"}')),
-    "late_after": ("late_after", milliseconds),
-    "retain": ("retain", lambda retain: -1 if retain == "forever" else milliseconds(retain)),
-    "name": ("name", str),
-    "owner": ("owner", str),
-    "tags": ("tags", _map("tags", '{"team": "shop"}')),
-    "traceparent": ("traceparent", str),
-    "tracestate": ("tracestate", str),
+    "queue": ("queue", text),
+    "priority": ("priority", count),
+    "retries": ("max_retries", count),
+    "retry_delay": ("backoff_base", span),
+    "retry_delay_max": ("backoff_max", span),
+    "backoff": ("backoff", choice("BACKOFF")),
+    "timeout": ("timeout", span),
+    "key": ("key", key),
+    "queue_timeout": ("queue_timeout", span),
+    "delivery": ("delivery", choice("DELIVERY")),
+    "require": ("require", mapping("require", '{"gpu": "a100"}')),
+    "prefer": ("prefer", mapping("prefer", '{"zone": "b"}')),
+    "slots": ("slots", count),
+    "on_upstream_failure": ("on_upstream_failure", choice("ON_UPSTREAM_FAILURE")),
+    "deadline": ("deadline", span),
+    "broadcast": ("broadcast", flag),
+    "after_task": ("after_task", lambda ids: [ids] if isinstance(ids, str) else texts(ids)),
+    "notify": ("notify", mapping("notify", '{"failure": "https://hooks.example/ops"}')),
+    "late_after": ("late_after", span),
+    "retain": ("retain", lambda retain: -1 if retain == "forever" else span(retain)),
+    "name": ("name", text),
+    "owner": ("owner", text),
+    "tags": ("tags", mapping("tags", '{"team": "shop"}')),
+    "traceparent": ("traceparent", text),
+    "tracestate": ("tracestate", text),
     "at": ("at", microseconds),
-    "cron": ("cron_expr", str),
-    "every": ("every", milliseconds),
-    "timezone": ("timezone", str),
+    "cron": ("cron_expr", expression),
+    "every": ("every", span),
+    "timezone": ("timezone", text),
     "starts_at": ("starts_at", microseconds),
     "ends_at": ("ends_at", microseconds),
-    "except_dates": ("except", list),
-    "max_runs": ("max_runs", int),
-    "jitter": ("jitter", milliseconds),
-    "every_from": ("every_from", _enum("EVERY_FROM")),
-    "misfire": ("misfire", _enum("MISFIRE")),
-    "catch_up": ("catch_up", milliseconds),
-    "overlap": ("overlap", _enum("OVERLAP")),
-    "pause_after_failures": ("pause_after_failures", int),
-    "dst_gap": ("dst_gap", _enum("DST_GAP")),
-    "dst_fold": ("dst_fold", _enum("DST_FOLD")),
+    "except_dates": ("except", texts),
+    "max_runs": ("max_runs", count),
+    "jitter": ("jitter", span),
+    "every_from": ("every_from", choice("EVERY_FROM")),
+    "misfire": ("misfire", choice("MISFIRE")),
+    "catch_up": ("catch_up", span),
+    "overlap": ("overlap", choice("OVERLAP")),
+    "pause_after_failures": ("pause_after_failures", count),
+    "dst_gap": ("dst_gap", choice("DST_GAP")),
+    "dst_fold": ("dst_fold", choice("DST_FOLD")),
 }
 
 
@@ -181,13 +160,24 @@ class Call(Generic[R]):
     """The `id`, `at` and `delay` of its submit, if `function.options(...)` set any."""
     app: App | None = field(default=None, compare=False, repr=False)
 
+    def __post_init__(self) -> None:
+        # The calls of a function share this dict, and an iterator would be empty for all but the first of them.
+        options: Any = self.options
+        for name, value in options.items():
+            if isinstance(value, Iterator):
+                options[name] = list(value)
+
     def spec(self, id: str, **more: Any) -> t.TaskSpec:
         """The protocol's form. Of `more`, what is None counts as not given."""
         return self.spec_with(id, override(self.options, more))
 
     def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
         """The protocol's form, with `options` instead of the call's own."""
-        return t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **fields(options))
+        spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **fields(options))
+        # The cluster refuses the other options that have no effect, but it ignores this one.
+        if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
+            raise ValueError(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron= or remove it")
+        return spec
 
     def merged(self, given: Mapping[str, Any]) -> dict[str, Any]:
         """The `id`, `at`, `delay` and options of a submit. Values in `given` take precedence unless they are None."""
@@ -195,14 +185,23 @@ class Call(Generic[R]):
 
 
 def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """`options` with the values of `given` that are not None. An `at` replaces an earlier `delay`."""
+    """`options` with the values of `given` that are not None. `at` and `delay` replace each other."""
     merged = dict(options)
     if given.get("at") is not None:
         merged.pop("delay", None)
+        check_start(given)
+    elif given.get("delay") is not None:
+        merged.pop("at", None)
     for name, value in given.items():
         if value is not None:
-            merged[name] = value
+            merged[name] = list(value) if isinstance(value, Iterator) else value
     return merged
+
+
+def check_start(options: Mapping[str, Any]) -> None:
+    """Raises ValueError if the options give two start times."""
+    if options.get("at") is not None and options.get("delay") is not None:
+        raise ValueError("the options at= and delay= contradict each other; pass only one of them")
 
 
 def fields(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -213,10 +212,7 @@ def fields(options: Mapping[str, Any]) -> dict[str, Any]:
             raise TypeError(f"unknown option {name!r}; expected one of {', '.join(_FIELDS)}")
         if value is not None:
             target, convert = _FIELDS[name]
-            try:
-                found[target] = convert(value)
-            except (TypeError, ValueError) as error:
-                raise (TypeError if isinstance(error, TypeError) else ValueError)(f"option {name}: {error}") from None
+            found[target] = named(name, convert, value)
     return found
 
 

@@ -8,7 +8,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from dtask import middleware
-from dtask.spec import Call, R, fields
+from dtask.option_values import named, text
+from dtask.spec import Call, R, check_start, fields
 from dtask.times import milliseconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -18,12 +19,13 @@ if TYPE_CHECKING:
 
 # The cluster accepts 4 MiB. Middleware can make a batch larger than it was when it was formed.
 REQUEST_BYTES_MAX = 4_000_000
+_STARTS = ("at", "delay")
 
 
 class Submission:
     """A task that is about to be submitted. Submit middleware can change its options, tags and trace context."""
 
-    __slots__ = ("_call", "_id", "options", "tags", "traceparent", "tracestate")
+    __slots__ = ("_call", "_id", "_start", "options", "tags", "traceparent", "tracestate")
 
     def __init__(self, call: Call[Any], given: Mapping[str, Any]) -> None:
         self._call = call
@@ -33,7 +35,9 @@ class Submission:
             for name, value in call.merged(given).items()
         }
         """The other options by name, such as `priority` or `delay`. Options that nobody set are absent."""
-        self._id: str = self.options.pop("id", "") or str(uuid.uuid4())
+        self._id: str = pop_id(self.options) or str(uuid.uuid4())
+        check_start(self.options)
+        self._start = next((name for name in _STARTS if self.options.get(name) is not None), "")
         self.tags: dict[str, str] = fields({"tags": self.options.pop("tags", None)}).get("tags", {})
         self.traceparent: str = self.options.pop("traceparent", None) or ""
         self.tracestate: str = self.options.pop("tracestate", None) or ""
@@ -50,15 +54,19 @@ class Submission:
 
     @property
     def queue(self) -> str:
-        return str(self.options.get("queue") or "default")
+        return text(self.options.get("queue") or "default")
 
     @queue.setter
     def queue(self, queue: str) -> None:
         self.options["queue"] = queue
 
     def _given(self) -> dict[str, Any]:
-        given = {"tags": self.tags, "traceparent": self.traceparent, "tracestate": self.tracestate}
-        return {**given, **self.options, "id": self._id}
+        given: dict[str, Any] = {"tags": self.tags, "traceparent": self.traceparent, "tracestate": self.tracestate}
+        given = {**given, **self.options, "id": self._id}
+        # A start time that middleware has set replaces the caller's.
+        if all(given.get(name) is not None for name in _STARTS):
+            given.pop(self._start, None)
+        return given
 
     def __repr__(self) -> str:
         return f"<submission {self.id} of type {self.type}>"
@@ -79,11 +87,11 @@ async def one(words: Words, call: Call[R], given: Mapping[str, Any]) -> Submitte
 async def many(words: Words, calls: list[Call[R]]) -> list[Submitted[R]]:
     """Submits one batch."""
     if not words._middleware:
-        return await words._send_batch(calls, [_spec(call, call.merged({})) for call in calls])
+        return await words._send_batch(calls, [build_spec(call, call.merged({})) for call in calls])
     submissions = [Submission(call, {}) for call in calls]
 
     async def send() -> list[Submitted[R]]:
-        return await _send_in_parts(words, calls, [_spec(each._call, each._given()) for each in submissions])
+        return await _send_in_parts(words, calls, [build_spec(each._call, each._given()) for each in submissions])
 
     return await _through_middleware(words, submissions, send)
 
@@ -116,18 +124,27 @@ async def _send_in_parts(words: Words, calls: list[Call[R]], specs: list[t.TaskS
     return first + await _send_in_parts(words, calls[half:], specs[half:])
 
 
-def _spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
+def pop_id(given: dict[str, Any]) -> str:
+    """Removes the option `id` and returns it. The result is empty if there is none."""
+    id = given.pop("id", None)
+    if not isinstance(id, str | None):
+        raise TypeError(f"option id: expected a string, not {id!r}")
+    return id or ""
+
+
+def build_spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
     """Builds the spec, and consumes `given`."""
-    id, delay = given.pop("id", ""), given.pop("delay", None)
+    check_start(given)
+    id, delay = pop_id(given), given.pop("delay", None)
     spec = call.spec_with(id, given)
     if delay is not None:
-        spec.at = time.time_ns() // 1_000 + milliseconds(delay) * 1_000
+        spec.at = time.time_ns() // 1_000 + named("delay", milliseconds, delay) * 1_000
     return spec
 
 
 async def _send(words: Words, call: Call[R], given: dict[str, Any]) -> Submitted[R]:
     delay = given.get("delay")
-    request = w.SubmitTaskRequest(task=_spec(call, given))
+    request = w.SubmitTaskRequest(task=build_spec(call, given))
     if not request.task.id:
         # An id makes a resend harmless. A `request_id` would too, but it costs the cluster a second commit.
         request.task.id = str(uuid.uuid4())

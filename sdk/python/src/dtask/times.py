@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from datetime import datetime, timedelta, timezone
 
@@ -22,17 +23,25 @@ def seconds(duration: Duration) -> float:
         if not parts or "".join(number + unit for number, unit in parts) != duration:
             raise ValueError(f"invalid duration {duration!r}; use a value such as 1h30m, 45s or 250ms")
         return float(sum(int(number) * _UNITS[unit] for number, unit in parts))
+    if duration is True or not hasattr(duration, "__float__"):
+        raise TypeError(f"invalid duration {duration!r}; use seconds, a timedelta or a text such as 1h30m")
+    if math.isnan(duration):
+        raise ValueError("invalid duration nan; use a number of seconds")
     return float(duration)
 
 
 def milliseconds(duration: Duration) -> int:
     """As the protocol has durations."""
-    return round(seconds(duration) * 1_000)
+    if math.isinf(found := seconds(duration)):
+        raise ValueError(f"invalid duration {duration!r}; use a finite number of seconds")
+    return round(found * 1_000)
 
 
 def microseconds(moment: datetime) -> int:
     """As the protocol has moments. One without an offset is refused: nobody knows which zone it means."""
-    if moment.tzinfo is None:
+    if not isinstance(moment, datetime):
+        raise TypeError(f"expected a datetime with a time zone, not {moment!r}")
+    if moment.utcoffset() is None:
         raise ValueError(f"{moment} has no time zone; use datetime(..., tzinfo=ZoneInfo('Europe/Paris'))")
     return (moment - _EPOCH) // timedelta(microseconds=1)
 

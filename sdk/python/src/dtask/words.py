@@ -18,6 +18,7 @@ from dtask.errors import TaskCancelled, TaskFailed, refusal
 from dtask.middleware import Middleware
 from dtask.model import STATUS_NUMBERS, Run, Status, Step, Task
 from dtask.nodes import Nodes
+from dtask.option_values import choice, flag, named
 from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
@@ -122,6 +123,8 @@ class Words:
         """
         if (cron is None) == (every is None):
             raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
+        if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:
+            raise TypeError(f"schedule {id!r} has a call with the option {min(extra)!r}; remove that option")
         spec = task.spec(id, cron=cron, every=every, **options)
         return Task.of(await schedules.declare(self._call, spec))
 
@@ -136,7 +139,8 @@ class Words:
         run = ended.last_run
         if ended.status == "succeeded" and run is not None:
             if task._call.steps:
-                return await graph.result(self, task.id, run.number, task._call)  # type: ignore[no-any-return]
+                states = await self.steps(task.id, run=run.number)
+                return await graph.result(self, states, task._call)  # type: ignore[no-any-return]
             if ended.message.broadcast:
                 raise TypeError(
                     f"task {task.id} succeeded, but it is a broadcast and has one result per worker; "
@@ -190,14 +194,19 @@ class Words:
         `recurring=True` selects schedules that have not ended, and `recurring=False` selects one-off tasks.
         If the history database is unavailable or behind, a `RuntimeWarning` follows the known tasks.
         """
-        wanted = [status] if isinstance(status, str) else status
+        wanted = [status] if isinstance(status, str) else [*status]
+        if unknown := [one for one in wanted if one not in STATUS_NUMBERS]:
+            raise ValueError(f"invalid status {unknown[0]!r}; expected one of {', '.join(STATUS_NUMBERS)}")
+        recurring = None if recurring is None else named("recurring", flag, recurring)
+        if recurring is False and failing:
+            raise ValueError("failing=True selects schedules, which recurring=False excludes; pass only one of them")
         request = w.ListTasksRequest(
             status=[STATUS_NUMBERS[one] for one in wanted],  # type: ignore[misc]
             type=type,
             queue=queue,
             prefix=prefix,
             recurring=bool(recurring),
-            one_off=recurring is False and not failing,
+            one_off=recurring is False,
             failing=failing,
             owner=owner,
             page_size=page_size,
@@ -278,7 +287,7 @@ class Words:
 
     async def resume(self, id: str, missed: Literal["skip", "run"] = "skip") -> Task:
         """Lets a paused task go on, without the fire times that have passed, or with them."""
-        number = getattr(t, f"MISSED_{missed.upper()}")
+        number: Any = choice("MISSED")(missed)
         return await self._task("ResumeTask", w.ResumeTaskRequest(id=id, missed=number))
 
     async def delete(self, id: str, *, cancel: bool = False) -> Task:

@@ -1,0 +1,106 @@
+"""Converts the value of an option to its form in the protocol, or raises an error if that would change its meaning."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from dtask.times import Duration, milliseconds
+from dtask.v1 import types_pb2 as t
+
+COUNT_MAX = 2**32 - 1
+
+
+def text(value: Any) -> str:
+    """Accepts a string, or a value that prints as one, such as a number, a UUID or a ZoneInfo."""
+    if isinstance(value, str):
+        # For a member of `class Queue(str, Enum)`, str() returns "Queue.MAIL" instead of its value.
+        return str.__str__(value)
+    if isinstance(value, (bool, bytes, list, tuple, dict)):
+        raise TypeError(f"expected a string, not {value!r}")
+    return key(value)
+
+
+def key(value: Any) -> str:
+    """Accepts any value that prints the same in every process."""
+    prints_address = not isinstance(value, str) and " at 0x" in str(value)
+    if prints_address or isinstance(value, (set, frozenset)):
+        raise TypeError(f"expected a string, not {value!r}")
+    return str(value)
+
+
+def expression(value: Any) -> str:
+    """The protocol cannot tell an empty cron expression from none, so the task would run once, immediately."""
+    if not (found := text(value)):
+        raise ValueError('the expression is empty; use one such as "0 2 * * *"')
+    return found
+
+
+def count(value: Any) -> int:
+    """Accepts a whole number, also as a float or as digits."""
+    try:
+        number = int(value)
+    except (OverflowError, TypeError, ValueError) as error:
+        kind = TypeError if isinstance(error, TypeError) else ValueError
+        raise kind(f"expected a whole number, not {value!r}") from None
+    if value is True or not (isinstance(value, str) or number == value) or not 0 <= number <= COUNT_MAX:
+        raise ValueError(f"expected a whole number from 0 to {COUNT_MAX}, not {value!r}")
+    return number
+
+
+def flag(value: Any) -> bool:
+    if value not in (True, False):
+        raise TypeError(f"expected True or False, not {value!r}")
+    return bool(value)
+
+
+def span(value: Duration) -> int:
+    """Accepts a duration that is not negative."""
+    if (found := milliseconds(value)) < 0:
+        raise ValueError(f"the duration {value!r} is negative")
+    return found
+
+
+def texts(value: Any) -> list[str]:
+    if isinstance(value, str):
+        raise TypeError(f"expected a list of strings, not the string {value!r}; pass [{value!r}]")
+    items = list(value) if isinstance(value, Iterable) else None
+    if items is None or not all(isinstance(it, str) for it in items):
+        raise TypeError(f"expected a list of strings, not {value!r}")
+    return items
+
+
+def choice(prefix: str) -> Callable[[Any], int]:
+    """Returns the converter for the protocol's enum whose values start with `prefix`."""
+    names = [name for name in vars(t) if name.startswith(f"{prefix}_") and getattr(t, name)]
+    words = {name.removeprefix(f"{prefix}_").lower(): getattr(t, name) for name in names}
+
+    def number(word: Any) -> int:
+        found = words.get(word.lower().replace("-", "_")) if isinstance(word, str) else None
+        if found is None:
+            raise ValueError(f"invalid value {word!r} for {prefix.lower()}; expected one of {', '.join(words)}")
+        return int(found)
+
+    return number
+
+
+def mapping(option: str, example: str) -> Callable[[Any], dict[str, str]]:
+    """Returns the converter for an option that maps strings to strings."""
+
+    def pairs(given: Any) -> dict[str, str]:
+        if not isinstance(given, Mapping):
+            raise TypeError(f"{option} must be a dict, not {type(given).__name__}; for example, {option}={example}")
+        for name, value in given.items():
+            if not (isinstance(name, str) and isinstance(value, str)):
+                raise TypeError(f"names and values must be strings, not {name!r}: {value!r}")
+        return dict(given)
+
+    return pairs
+
+
+def named(option: str, convert: Callable[[Any], Any], value: Any) -> Any:
+    """Converts a value, and names the option in any error."""
+    try:
+        return convert(value)
+    except (TypeError, ValueError) as error:
+        raise (TypeError if isinstance(error, TypeError) else ValueError)(f"option {option}: {error}") from None
