@@ -71,7 +71,6 @@ def test_unambiguous_values_are_converted() -> None:
         (lambda client: client.submit(job.call(), jitter="1m"), "jitter"),
         (lambda client: dtask.step("a", job.options(id="t").call()), "'id' is not a step option"),
         (lambda client: dtask.step("a", job.options(tags={"a": "b"}).call()), "'tags' is not a step option"),
-        (lambda client: list(client.list(recurring=False, failing=True)), "only one"),
         (lambda client: list(client.list(recurring="no")), "option recurring"),
         (lambda client: list(client.list(status="done")), "invalid status 'done'"),
         (lambda client: client.resume("s", "all"), "expected one of"),

@@ -198,15 +198,14 @@ class Words:
         if unknown := [one for one in wanted if one not in STATUS_NUMBERS]:
             raise ValueError(f"invalid status {unknown[0]!r}; expected one of {', '.join(STATUS_NUMBERS)}")
         recurring = None if recurring is None else named("recurring", flag, recurring)
-        if recurring is False and failing:
-            raise ValueError("failing=True selects schedules, which recurring=False excludes; pass only one of them")
         request = w.ListTasksRequest(
             status=[STATUS_NUMBERS[one] for one in wanted],  # type: ignore[misc]
             type=type,
             queue=queue,
             prefix=prefix,
             recurring=bool(recurring),
-            one_off=recurring is False,
+            # In 0.2.0, False was the default, so programs may pass it together with `failing`.
+            one_off=recurring is False and not failing,
             failing=failing,
             owner=owner,
             page_size=page_size,
