@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import graph, schedules, submitting, values
+from dtask import graph, relay, schedules, submitting, values, waits
 from dtask.errors import TaskCancelled, TaskFailed, refusal
 from dtask.middleware import Middleware
 from dtask.model import STATUS_NUMBERS, Run, Status, Step, Task
@@ -166,7 +166,8 @@ class Words:
         while True:
             left = min(max(until - time.monotonic(), 0.0), WAIT)
             request.timeout = round(left * 1000)
-            answer = await self._call("WaitTask", request, w.WaitTaskResponse, takes=left)
+            with waits.waiting():
+                answer = await self._call("WaitTask", request, w.WaitTaskResponse, takes=left)
             if answer.done:
                 return answer
             if time.monotonic() >= until:
@@ -254,7 +255,7 @@ class Words:
         """What the latest attempt has printed, in pieces; with `follow` also what it is going to."""
         request = w.StreamLogsRequest(task_id=id, run=run, follow=follow)
         text = codecs.getincrementaldecoder("utf-8")("replace")
-        async for chunk in self._nodes.stream(_method("StreamLogs"), request, w.LogChunk):
+        async for chunk in relay.route(self._nodes, self._blocking).stream(_method("StreamLogs"), request, w.LogChunk):
             # Another node goes on here, should this one be lost.
             request.offset = chunk.offset + len(chunk.data)
             if piece := text.decode(chunk.data):
@@ -297,7 +298,8 @@ class Words:
         return Task.of(await self._call(method, request, t.Task))
 
     async def _call(self, method: str, request: Message, answer: type[M], takes: float = 0.0) -> M:
-        return await self._nodes.call(_method(method), request, answer, takes)  # type: ignore[no-any-return]
+        nodes = relay.route(self._nodes, self._blocking)
+        return await nodes.call(_method(method), request, answer, takes)  # type: ignore[no-any-return]
 
 
 def _method(name: str) -> str:
