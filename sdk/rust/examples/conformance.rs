@@ -3,6 +3,8 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dtask::{Context, Failure, Task, Worker};
@@ -11,6 +13,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 const MARK_INTERVAL: Duration = Duration::from_millis(50);
+const SIGTERM: i32 = 15;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -23,6 +26,7 @@ struct Instructions {
     note: String,
     saves: Vec<Value>,
     again_ms: u64,
+    index: u32,
 }
 
 impl Instructions {
@@ -75,6 +79,20 @@ async fn tell(instructions: Instructions, context: Context) -> Result<(), Failur
     Err(Failure::again_after(Duration::from_millis(instructions.again_ms)))
 }
 
+async fn throw(instructions: Instructions, _: Context) -> Result<(), Failure> {
+    match instructions.index % 3 {
+        0 => panic!("a panic with a message"),
+        1 => std::panic::panic_any(instructions.index),
+        _ => std::panic::resume_unwind(Box::new(())),
+    }
+}
+
+async fn spawn((): (), _: Context) -> Result<bool, Failure> {
+    let mut child = Command::new("sleep").arg("60").spawn()?;
+    let killed = Command::new("sh").arg("-c").arg(format!("kill {}", child.id())).status();
+    Ok(child.wait()?.signal() == Some(SIGTERM) && killed?.success())
+}
+
 // A single thread, so that the `block` handler also blocks the connection to the leader.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), dtask::Error> {
@@ -90,6 +108,8 @@ async fn main() -> Result<(), dtask::Error> {
         .handle(Task::new("print"), print)
         .handle(Task::new("given"), given)
         .handle(Task::new("tell"), tell)
+        .handle(Task::new("throw"), throw)
+        .handle(Task::new("spawn"), spawn)
         .handle(Task::new("zone"), async |(), it: Context| Ok(it.timezone().map(str::to_owned)))
         .handle(Task::new("bench"), async |IgnoredAny, _| Ok(()))
         .run()
