@@ -1,7 +1,7 @@
 """The worker that the conformance suite tests: its task types as functions of this SDK.
 
 Without an argument they are coroutines. With `threads`, those that wait are plain functions. With `processes`, all but
-`block` are plain functions, and run in the process pool.
+`block` are plain functions, and run in the process pool. With `embedded`, the program awaits `serve` on its own loop.
 """
 
 import asyncio
@@ -195,4 +195,6 @@ else:
 if __name__ == "__main__":
     logging.basicConfig(level="INFO")
     logging.getLogger("dtask").setLevel("DEBUG")
+    if sys.argv[1:] == ["embedded"]:
+        sys.exit(asyncio.run(dtask.Worker(app).serve()))
     sys.exit(run(dtask.Worker(app, processes="auto" if in_processes else 0)))

@@ -47,13 +47,15 @@ class Running:
 
 
 @contextmanager
-def start(scheduler: Scheduler, folder: Path, *arguments: str, **variables: str) -> Iterator[Running]:
+def start(
+    scheduler: Scheduler, folder: Path, *arguments: str, launcher: tuple[str, ...] = (), **variables: str
+) -> Iterator[Running]:
     queue = uuid.uuid4().hex
     path = os.pathsep.join([str(TASKS.parent), os.environ.get("PYTHONPATH", "")])
     environment = {**os.environ, "DTASK_SERVER": scheduler.address, "DTASK_QUEUE": queue, "PYTHONPATH": path}
     with (folder / "log").open("wb") as log, dtask.Client(scheduler.address) as client:
         process = subprocess.Popen(
-            [sys.executable, *arguments],
+            [*launcher, sys.executable, *arguments],
             cwd=folder,
             env=environment | variables,
             stdout=log,

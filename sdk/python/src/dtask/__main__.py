@@ -9,7 +9,7 @@ import sys
 
 from dtask import declared_command, reload
 from dtask.app import App
-from dtask.worker import Worker, init, worker
+from dtask.worker import Worker, forks, init, worker
 
 
 def arguments() -> argparse.Namespace:
@@ -115,6 +115,7 @@ def start_worker(options: argparse.Namespace) -> int:
         if not reload.attach():
             return reload.supervise(options.reload_dir or ["."])
         options.drain_timeout = options.drain_timeout or os.environ.get("DTASK_DRAIN_TIMEOUT") or "1s"
+    forks.disable_grpc_fork_support()
     # Import the app first, so that an exception in it keeps its traceback.
     find(options.app)
     try:

@@ -12,6 +12,7 @@ from dtask import declared, middleware
 from dtask.access import Access
 from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
+from dtask.loading import Loader
 from dtask.model import Task
 from dtask.spec import Call, Options, ScheduleOptions, override
 from dtask.task import Signature
@@ -58,7 +59,7 @@ class App:
         self._client: tuple[int, Client] | None = None
         self._submit_middleware: list[SubmitMiddleware] = []
         self._execution_middleware: list[middleware.Middleware[Context]] = []
-        self._on_load: list[Callable[[], object]] = []
+        self._loader = Loader(self._count_registered)
         self._declared: dict[str, t.TaskSpec] = {}
 
     @cached_property
@@ -104,20 +105,19 @@ class App:
         return function
 
     def on_load(self, function: Loads) -> Loads:
-        """Registers a function that each worker process calls before its first task. It may register more tasks."""
-        self._on_load.append(function)
+        """Registers a function that each worker process calls before its first task. It may register more tasks.
+
+        An `async` function runs on the event loop of the worker's coroutines.
+        """
+        self._loader.add(function)
         return function
 
     def load(self) -> None:
         """Calls the `on_load` functions that have not run yet. Workers and `sync_schedules` do this."""
-        while self._on_load:
-            function = self._on_load.pop(0)
-            try:
-                function()
-            except BaseException:
-                # Another try must not succeed with some tasks or schedules missing.
-                self._on_load.insert(0, function)
-                raise
+        self._loader.load()
+
+    def _count_registered(self) -> int:
+        return len(self.tasks) + len(self._declared) + len(self._submit_middleware) + len(self._execution_middleware)
 
     def declare_schedule(
         self,

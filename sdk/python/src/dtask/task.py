@@ -256,20 +256,26 @@ def _is_context(annotation: Any) -> bool:
     return annotation is Context
 
 
-def _failed(error: Exception, context: Context) -> Ending:
+def _failed(error: BaseException, context: Context) -> Ending:
     """A short text that is the same each time, so that failures can be counted by it; the traceback is in the log."""
     context._error = error
     if isinstance(error, Again):
         return Ending(False, again_after_ms=error.after_ms)
     if isinstance(error, PayloadMismatch):
         return Ending(False, error=str(error))
-    frames = traceback.extract_tb(error.__traceback__)
-    ours = 1 + max((place for place, frame in enumerate(frames) if frame.filename == __file__), default=-1)
-    lines = traceback.format_exception(type(error), error, error.__traceback__)
-    if ours <= len(frames) and not error.__cause__ and not error.__context__:
-        lines = [lines[0], *traceback.format_list(frames[ours:]), *traceback.format_exception_only(type(error), error)]
-    trace = "".join(lines)
+    try:
+        frames = traceback.extract_tb(error.__traceback__)
+        ours = 1 + max((place for place, frame in enumerate(frames) if frame.filename == __file__), default=-1)
+        lines = traceback.format_exception(type(error), error, error.__traceback__)
+        summary = traceback.format_exception_only(type(error), error)
+        # The members of an exception group and chained exceptions appear only in the full traceback.
+        if error.__cause__ is None and error.__context__ is None and lines[0].startswith("Traceback"):
+            lines = [lines[0], *traceback.format_list(frames[ours:]), *summary]
+        trace = "".join(lines)
+        text = str(error) if isinstance(error, Fail) else "".join(summary).strip()
+    except BaseException:
+        trace, text = "", f"{type(error).__name__}: <the exception cannot be printed>"
     if isinstance(error, Fail):
-        return Ending(False, error=str(error) or "failed permanently", retryable=False, traceback=trace)
+        return Ending(False, error=text or "failed permanently", retryable=False, traceback=trace)
     context.write(trace)
-    return Ending(False, error="".join(traceback.format_exception_only(type(error), error)).strip(), traceback=trace)
+    return Ending(False, error=text, traceback=trace)

@@ -15,7 +15,7 @@ from dtask.spec import Call
 from dtask.task import Ending
 from dtask.times import Duration, milliseconds, seconds
 from dtask.v1 import worker_pb2 as w
-from dtask.worker import lease
+from dtask.worker import forks, lease, loop
 from dtask.worker.attempts import Attempt, Attempts
 from dtask.worker.handlers import Handlers
 from dtask.worker.log import captured
@@ -68,10 +68,12 @@ def run(
     `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. If the app has
     `exact_values`, an argument, result or saved value that would change raises instead of failing the attempt.
     """
+    if task.app._loader.has_async:
+        task.app.load()
     ending = run_async(
         task, arguments, retries=retries, timeout=timeout, cancel_after=cancel_after, saved=saved, upstreams=upstreams
     )
-    return asyncio.run(ending)
+    return loop.run(task.app._loader.take_loop(), ending)
 
 
 async def run_async(
@@ -85,6 +87,9 @@ async def run_async(
     upstreams: Mapping[str, object] | None = None,
 ) -> Ended[R]:
     """`run` for tests that are coroutines."""
+    # The test cannot prepare this event loop by calling `app.load()` first.
+    if task.app._loader.has_async:
+        await task.app._loader.load_async()
     task.signature.prepare()
     positional, named = task.signature.split(arguments or {})
     try:
@@ -100,7 +105,7 @@ async def run_async(
     kept = values.to_json(saved)
     results = {name: values.to_json(value).decode() for name, value in (upstreams or {}).items()}
     before = values.to_json({name: {"status": "succeeded", "output": text} for name, text in results.items()})
-    with captured():
+    with captured(), forks.separated():
         for number in range(1, most + 1):
             assignment = w.AttemptAssignment(
                 token=number,

@@ -54,7 +54,7 @@ class Attempt:
     __slots__ = (
         "token", "assignment", "lease_from", "named_from", "timeout_at", "started_us", "output",
         "outcome", "kill_at", "fenced", "forgotten", "context", "handle", "sent_save", "save_at", "sent_progress",
-        "returned_at", "kills", "waiting",
+        "returned_at", "kills", "waiting", "waits", "spawned",
     )  # fmt: skip
 
     def __init__(self, assignment: w.AttemptAssignment, lease_from: float, named_from: int, timeout_at: float) -> None:
@@ -76,6 +76,10 @@ class Attempt:
         """When the handler returned; set by the runner."""
         self.waiting = False
         """Set by a runner that cannot invoke the handler yet. It calls `Attempts.begin` when it can."""
+        self.waits = 0
+        """The number of other tasks that the handler is waiting for."""
+        self.spawned: Any = None
+        """The runner's record of the work that the handler has started elsewhere."""
         self.fenced = False
         self.forgotten = False
         self.context: Any = None
@@ -92,6 +96,9 @@ class Attempt:
         if self.output is None:
             self.output = Output()
         self.output.write(text)
+
+    def count_wait(self, change: int) -> None:
+        self.waits += change
 
     def write_bytes(self, data: bytes) -> None:
         """Adds the output of a child process to the log."""

@@ -8,15 +8,18 @@ import os
 from collections import deque
 from collections.abc import Callable, Mapping
 
+from dtask import waits
 from dtask.context import Context, current
 from dtask.task import Ending, Signature
-from dtask.worker import lease, watchdog
+from dtask.worker import failures, forks, lease, log, spawned, watchdog
 from dtask.worker.attempts import Attempt, describe
 from dtask.worker.coroutine import Killable
 from dtask.worker.threads import Job, Threads
 
 # sysexits.h calls it EX_SOFTWARE.
 EXIT_STUCK = 70
+# How often a stopped attempt checks whether its calls in executors have ended.
+_POLL = 0.05
 
 
 class Handlers:
@@ -30,6 +33,8 @@ class Handlers:
         self._in_threads = 0
         self._finished: deque[tuple[Attempt, Ending]] = deque()
         self._waking = False
+        self._streams = log.Streams()
+        spawned.install()
 
     def start(self, attempt: Attempt) -> None:
         assignment = attempt.assignment
@@ -39,17 +44,21 @@ class Handlers:
             self._loop.call_soon(self._ended, attempt, ending)
             return
         context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
+        attempt.spawned = spawned.Spawned()
+        self._streams.enter()
         if signature.is_async:
             killable = Killable(lambda: signature.await_(context))
-            task = self._loop.create_task(self._await(context, killable))
+            task = self._loop.create_task(self._await(attempt, killable))
             # Not at the end of the coroutine: one that is cancelled at once never begins.
             task.add_done_callback(lambda task: self._awaited(attempt, task))
             attempt.handle = (killable, task)
         else:
             # The thread sees the context variables of the worker, as with asyncio.to_thread.
             variables = contextvars.copy_context()
-            variables.run(current.set, context)
-            attempt.handle = Job(lambda: variables.run(signature.call, context), lambda it: self._done(attempt, it))
+            variables.run(_enter, attempt)
+            attempt.handle = Job(
+                lambda: variables.run(failures.call, signature, context), lambda it: self._done(attempt, it)
+            )
             self._in_threads += 1
             self._threads.submit(attempt.handle, self._in_threads)
 
@@ -66,6 +75,8 @@ class Handlers:
             task.cancel()
         elif attempt.handle is not None:
             attempt.handle.kill()
+        if attempt.spawned is not None:
+            attempt.spawned.kill()
 
     def die(self, attempt: Attempt) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""
@@ -76,19 +87,33 @@ class Handlers:
         finally:
             os._exit(EXIT_STUCK)
 
-    async def _await(self, context: Context, killable: Killable[Ending]) -> Ending:
-        current.set(context)
-        return await killable
+    async def _await(self, attempt: Attempt, killable: Killable[Ending]) -> Ending:
+        _enter(attempt)
+        try:
+            ending = await killable
+        except asyncio.CancelledError:
+            raise
+        except BaseException as error:
+            # asyncio would raise SystemExit and KeyboardInterrupt out of the event loop.
+            return failures.ending_of(error, attempt.context)
+        forks.exit_if_child(ending)
+        return ending
 
     def _awaited(self, attempt: Attempt, task: asyncio.Task[Ending]) -> None:
         attempt.returned_at = lease.now()
-        error = None if task.cancelled() else task.exception()
         if task.cancelled():
-            self._ended(attempt, Ending(False, error="" if attempt.outcome else "the handler cancelled itself"))
-        elif error is not None:
-            self._ended(attempt, Ending(False, error=f"{type(error).__name__}: {error}".removesuffix(": ")))
+            self._finish(attempt, Ending(False, error="" if attempt.outcome else "the handler cancelled itself"))
         else:
-            self._ended(attempt, task.result())
+            self._finish(attempt, task.result())
+
+    def _finish(self, attempt: Attempt, ending: Ending) -> None:
+        """Ends the attempt of a handler that has returned. A stopped one must leave no work that overlaps its retry."""
+        stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
+        if stopped and not attempt.spawned.stop():
+            self._loop.call_later(_POLL, self._finish, attempt, ending)
+        else:
+            self._streams.leave()
+            self._ended(attempt, ending)
 
     def _done(self, attempt: Attempt, ending: Ending) -> None:
         """In the handler's thread; many ends wake the loop once."""
@@ -103,4 +128,11 @@ class Handlers:
         while self._finished:
             attempt, ending = self._finished.popleft()
             self._in_threads -= 1
-            self._ended(attempt, ending)
+            self._finish(attempt, ending)
+
+
+def _enter(attempt: Attempt) -> None:
+    """Sets the context variables by which the SDK recognizes the attempt's code."""
+    current.set(attempt.context)
+    spawned.current.set(attempt.spawned)
+    waits.observer.set(attempt.count_wait)

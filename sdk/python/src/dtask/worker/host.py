@@ -21,6 +21,7 @@ from dtask.worker.pool.settings import Settings
 from dtask.worker.pool.source import AppSource
 from dtask.worker.route import Route
 from dtask.worker.session import NotLeader, Parted, Session, Timeouts
+from dtask.worker.stall import StallDetector
 
 log = logging.getLogger("dtask.worker")
 
@@ -331,6 +332,7 @@ class Host:
     async def _tick(self) -> None:
         """Looks at time, also while there is no leader; returns once the worker has drained."""
         now = told_at = lease.now()
+        stall = StallDetector(self._config.slots)
         while not self._is_done():
             before = now
             await asyncio.sleep(TICK)
@@ -341,6 +343,7 @@ class Host:
                     now - before,
                 )
             self._attempts.expire(now)
+            stall.check(now, self._attempts.running)
             if now >= self._interrupt_at:
                 self._interrupt_at = NEVER
                 self._stuck_at = min(self._stuck_at, now + STUCK_AFTER)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import threading
 
+from dtask.worker import forks
+
 TAIL_BYTES_MAX = 64 << 10
 # With a reader more is kept, so that a burst reaches it whole.
 LIVE_BYTES_MAX = 1 << 20
@@ -26,6 +28,9 @@ class Output:
         self.write_bytes(text.encode(errors="replace"))
 
     def write_bytes(self, data: bytes) -> None:
+        if forks.is_child:
+            # Nothing reads this copy, and another thread may have held its lock at the fork.
+            return
         with self._lock:
             self.written += len(data)
             self._kept += data

@@ -32,7 +32,12 @@ class Job:
         # exception, or the thread takes no other job, which the exception could hit.
         self.killing = True
         if self.thread and not self.finished:
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self.thread), ctypes.py_object(Cancelled))
+            raise_in_thread(self.thread, Cancelled)
+
+
+def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
+    """Raises `error` when the thread next runs Python code. None withdraws an error that is still pending."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), error and ctypes.py_object(error))
 
 
 class Threads:
@@ -60,7 +65,7 @@ class Threads:
             try:
                 if not job.killing:
                     ending = job.run()
-            except BaseException as error:  # SystemExit and our own Cancelled end the handler, not the worker
+            except BaseException as error:  # Cancelled ends the handler, not the worker
                 ending = Ending(False, error=f"{type(error).__name__}: {error}".removesuffix(": "))
             job.finished = True
             if job.killing:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import importlib
 import logging
+import multiprocessing
 import os
 import signal
 import socket
 import sys
+import threading
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
@@ -16,7 +18,7 @@ from dtask.access import Access
 from dtask.app import App
 from dtask.errors import Denied, DTaskError
 from dtask.times import Duration, seconds
-from dtask.worker import init
+from dtask.worker import forks, init, loop, watchdog
 from dtask.worker.config import Config
 from dtask.worker.host import Host
 from dtask.worker.log import captured
@@ -25,6 +27,9 @@ from dtask.worker.pool.source import AppSource, refuse_nested_worker
 from dtask.worker.session import Refused
 
 log = logging.getLogger("dtask.worker")
+
+# How long the command waits at its exit for threads and processes that handlers have left behind.
+EXIT_WAIT = 10.0
 
 
 class Worker:
@@ -76,14 +81,14 @@ class Worker:
     def run(self) -> None:
         """Works until SIGTERM or Ctrl-C, then finishes what runs: `drain_timeout` long, and the rest is handed back."""
         init.fork_if_pid_1(owns_children=True)
+        forks.disable_grpc_fork_support()
         # Setup code such as django.setup() must not run inside an event loop.
         self._app.load()
-        asyncio.run(self._run())
+        loop.run(self._app._loader.take_loop(), self._run())
 
     async def _run(self) -> None:
-        loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._signalled, number)
+            asyncio.get_running_loop().add_signal_handler(number, self._signalled, number)
         await self.serve()
 
     def _signalled(self, number: int) -> None:
@@ -101,6 +106,8 @@ class Worker:
         RuntimeError when its child processes cannot start.
         """
         refuse_nested_worker()
+        forks.disable_grpc_fork_support()
+        await self._app._loader.load_async()
         tasks = self._app.signatures()
         if not tasks:
             raise ValueError("the app has no tasks; register at least one function with @app.task")
@@ -115,7 +122,7 @@ class Worker:
             pool = self._pool, AppSource.of(self._app, self._app_path)
         self._host = host = Host(self._config, sorted(tasks), tasks, pool=pool)
         try:
-            with captured():
+            with captured(), forks.separated():
                 await host.run()
         except Refused as error:
             raise Denied("FORBIDDEN", f"the cluster rejected this worker: {error}") from None
@@ -153,12 +160,23 @@ def _words(text: str | None) -> list[str]:
 
 def run(worker: Worker) -> int:
     """`Worker.run` for a command: its exit code."""
+    status = 0
     try:
         worker.run()
-    except DTaskError as error:
+    except (DTaskError, PoolError) as error:
         print(f"error: {error}", file=sys.stderr)
-        return 4
-    except PoolError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 1
-    return 0
+        status = 4 if isinstance(error, DTaskError) else 1
+    deadline = threading.Timer(EXIT_WAIT, _exit_now, [status])
+    deadline.daemon = True
+    deadline.start()
+    return status
+
+
+def _exit_now(status: int) -> None:
+    """Exits unless only `atexit` functions are running. Python would wait for these threads and processes forever."""
+    threads = [it for it in threading.enumerate() if not it.daemon and it is not threading.main_thread()]
+    if not threads and not multiprocessing.active_children():
+        return
+    watchdog.write_stderr(f"threads or processes are still running {EXIT_WAIT:.0f} s after the drain; exiting anyway")
+    watchdog.kill_subprocesses(os.getpid())
+    os._exit(status)

@@ -15,10 +15,12 @@ from collections.abc import Mapping
 from types import FrameType
 from typing import Any
 
+from dtask import waits
 from dtask.context import Context, current
 from dtask.errors import Cancelled
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
+from dtask.worker import failures, forks
 from dtask.worker.attempts import RESULT_BYTES_MAX
 from dtask.worker.pool import wire
 from dtask.worker.pool.settings import PoolError
@@ -41,11 +43,11 @@ class _ChildContext(Context):
 class Child:
     """The state that the main thread, the control thread and the signal handler share."""
 
-    def __init__(self, requests: int, replies: int, control: int, stdout: int, stderr: int) -> None:
-        for descriptor in (requests, replies, control, stdout, stderr):
+    def __init__(self, requests: int, replies: int, control: int, outputs: int, stdout: int, stderr: int) -> None:
+        for descriptor in (requests, replies, control, outputs, stdout, stderr):
             os.set_inheritable(descriptor, False)
         self._requests, self._replies, self._control = open(requests, "rb", closefd=False), replies, control
-        self._streams = Streams(stdout, stderr)
+        self._streams = Streams(outputs, stdout, stderr)
         self._sending = threading.Lock()
         self._context: Context | None = None
         self._in_handler = False
@@ -71,31 +73,35 @@ class Child:
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._streams.capture_logging()
         self._send(wire.READY, None)
-        while request := wire.read(self._requests):
-            try:
-                ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
-                memory = _resident_bytes() if max_memory else 0
-                self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, _has_spawned()))
-            except MemoryError:
-                # No memory is left to build a report, so the exit status has to name the cause.
-                os._exit(wire.EXIT_OUT_OF_MEMORY)
+        with forks.separated():
+            while request := wire.read(self._requests):
+                try:
+                    ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
+                    memory, spawned = _resident_bytes() if max_memory else 0, _has_spawned()
+                    self._streams.end(new_pipe=spawned)
+                    self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, spawned))
+                except MemoryError:
+                    # No memory is left to build a report, so the exit status has to name the cause.
+                    os._exit(wire.EXIT_OUT_OF_MEMORY)
         return 0
 
     def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:
-        context = _ChildContext.of(assignment, started_us, self._streams.write_log)
+        context: Context = _ChildContext.of(assignment, started_us, lambda text: self._streams.write_log(context, text))
         assert isinstance(context, _ChildContext)
         context.child = self
         self._context = context
         if self._cancelled:
             context.cancel()
-        self._streams.capturing = True
+        self._streams.begin(context)
         try:
             ending = contextvars.copy_context().run(self._call, tasks[assignment.kind], context)
         except BaseException as error:
             trace = traceback.format_exc() if self._interrupted else ""
             context.write(trace)
             ending = Ending(False, error=f"{type(error).__name__}: {error}".removesuffix(": "), traceback=trace)
-        self._streams.capturing = False
+        # The handler's own signal handler, or an alarm that it has not cancelled, would hit a later attempt.
+        signal.signal(signal.SIGTERM, self._on_sigterm)
+        signal.alarm(0)
         if context.last_progress is not None:
             self.send_note(context, wire.PROGRESS, context.last_progress)
         self._context = None
@@ -105,9 +111,10 @@ class Child:
 
     def _call(self, signature: Signature, context: Context) -> Ending:
         current.set(context)
+        waits.observer.set(lambda change: self.send_note(context, wire.WAIT, change))
         try:
             self._in_handler = True
-            return signature.call(context)
+            return failures.call(signature, context)
         finally:
             self._in_handler = False
 
@@ -155,7 +162,7 @@ class Child:
             raise Cancelled("the handler did not stop when asked")
 
     def _after_fork(self) -> None:
-        """Disconnects a process that a handler has forked from the worker, and lets SIGTERM end it."""
+        """Disconnects a process that a handler has forked from the worker."""
         if self._forked:
             return
         self._forked = True

@@ -160,15 +160,19 @@ class Pool:
             attempt.context.last_save = value
         elif kind == wire.PROGRESS:
             attempt.context.last_progress = value
+        elif kind == wire.WAIT:
+            attempt.count_wait(value)
 
     def _done(self, process: Process, attempt: Attempt, ending: Ending, excess_memory: int, spawned: bool) -> None:
         attempt.returned_at = lease.now()
+        process.read_output()
+        if spawned:
+            process.replace_output()
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
         if stopped or (spawned and not ending.succeeded and watchdog.has_subprocesses(process.pid)):
             # The handler's subprocesses must be dead before the task is retried.
             process.ending = ending
             return self._retire(process)
-        process.read_output()
         process.attempt = attempt.handle = None
         process.tasks_done += 1
         self._owner.finish(attempt, ending)

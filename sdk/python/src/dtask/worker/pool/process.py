@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -42,6 +43,7 @@ class Process:
         self._on_message = on_message
         self._loop = asyncio.get_running_loop()
         self._received, self._unsent = bytearray(), bytearray()
+        self._old_outputs: set[int] = set()
         self._spawn()
         self.pid = self._child.pid
         self._loop.add_reader(self._replies, self._read_replies)
@@ -62,7 +64,9 @@ class Process:
             self._replies, replies = pipe(False)
             self._control, control = pipe(True)
             self._output, output = pipe(False)
-            passed = [requests, replies, control]
+            self._outputs, outputs = socket.socketpair()
+            worker_ends.enter_context(self._outputs).setblocking(False)
+            passed = [requests, replies, control, child_ends.enter_context(outputs).fileno()]
             for console in (1, 2):
                 passed.append(os.dup(console))
                 child_ends.callback(os.close, passed[-1])
@@ -139,8 +143,36 @@ class Process:
         if self.attempt is not None:
             self.attempt.write_bytes(data)
         else:
-            with suppress(OSError):
-                wire.write_all(2, data)
+            _write_stderr(data)
+
+    def replace_output(self) -> None:
+        """Changes to the child's new output pipe. Subprocesses keep the old one, which now leads to stderr."""
+        try:
+            new = socket.recv_fds(self._outputs, 1, 1)[1][0]
+        except (OSError, IndexError):
+            # The worker has no descriptor left, so the child's output would be lost.
+            self.retired = True
+            return self.signal_group(signal.SIGKILL)
+        old = os.dup(self._output)
+        self._loop.remove_reader(self._output)
+        os.set_blocking(new, False)
+        os.dup2(new, self._output, inheritable=False)
+        os.close(new)
+        self._loop.add_reader(self._output, self.read_output)
+        self._old_outputs.add(old)
+        self._loop.add_reader(old, self._read_old_output, old)
+
+    def _read_old_output(self, pipe: int) -> None:
+        with suppress(BlockingIOError):
+            if data := os.read(pipe, _READ_BYTES):
+                _write_stderr(data)
+            else:
+                self._close_old_output(pipe)
+
+    def _close_old_output(self, pipe: int) -> None:
+        self._loop.remove_reader(pipe)
+        self._old_outputs.remove(pipe)
+        os.close(pipe)
 
     def has_exited(self) -> bool:
         """Whether the child itself has exited. If so, its last messages have been handled."""
@@ -162,6 +194,8 @@ class Process:
         self._loop.remove_reader(self._output)
         self._loop.remove_writer(self._requests)
         self._pipes.close()
+        for pipe in list(self._old_outputs):
+            self._close_old_output(pipe)
 
     def describe_exit(self) -> str:
         """For example, "exited with status 3"."""
@@ -173,3 +207,8 @@ class Process:
         name = next((it.name for it in signal.Signals if it == -status), f"signal {-status}")
         hint = ", possibly because it ran out of memory" if -status == signal.SIGKILL else ""
         return f"was killed by {name}{hint}"
+
+
+def _write_stderr(data: bytes) -> None:
+    with suppress(OSError):
+        wire.write_all(2, data)

@@ -9,10 +9,13 @@ from __future__ import annotations
 import io
 import logging
 import os
+import socket
 import sys
+import threading
 from contextlib import suppress
 from typing import Any
 
+from dtask.context import Context, current
 from dtask.worker.log import add_log_handler
 from dtask.worker.pool.source import console_handlers
 from dtask.worker.pool.wire import write_all
@@ -23,15 +26,43 @@ _LINE_BYTES_MAX = 8_192
 class Streams:
     """Replaces sys.stdout and sys.stderr. `stdout` and `stderr` are the descriptors of the worker's console."""
 
-    def __init__(self, stdout: int, stderr: int) -> None:
-        self.capturing = False
-        """Whether an attempt is running."""
+    def __init__(self, outputs: int, stdout: int, stderr: int) -> None:
+        self._outputs = socket.socket(fileno=outputs)
+        self._context: Context | None = None
+        self._earlier_threads: set[threading.Thread] = set()
         # A handler may redirect descriptors 1 and 2.
         self.pipe = os.dup(1)
         self._tees = _Tee(self, 1, stdout), _Tee(self, 2, stderr)
-        sys.stdout, sys.stderr = (
-            io.TextIOWrapper(tee, "utf-8", "backslashreplace", write_through=True) for tee in self._tees
-        )
+        self._original: list[Any] = [_Text(tee) for tee in self._tees]
+        sys.stdout, sys.stderr = self._original
+
+    def begin(self, context: Context) -> None:
+        self._original = [sys.stdout, sys.stderr]
+        self._earlier_threads = set(threading.enumerate()) - {threading.main_thread()}
+        self._context = context
+
+    def end(self, new_pipe: bool) -> None:
+        """Undoes the handler's redirections. With `new_pipe`, its subprocesses cannot write to later attempts' logs."""
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(Exception):
+                stream.flush()
+        sys.stdout, sys.stderr = self._original
+        self._context = None
+        if new_pipe:
+            reader, writer = os.pipe()
+            socket.send_fds(self._outputs, [b"\0"], [reader])
+            os.dup2(writer, self.pipe, inheritable=False)
+            os.close(reader)
+            os.close(writer)
+        os.dup2(self.pipe, 1)
+        os.dup2(self.pipe, 2)
+
+    @property
+    def capturing(self) -> bool:
+        """Whether the calling code belongs to the running attempt, and not to a thread that an earlier one has left."""
+        if (context := current.get()) is not None:
+            return context is self._context
+        return self._context is not None and threading.current_thread() not in self._earlier_threads
 
     def capture_logging(self) -> None:
         """Adds log records to the attempt's log. Console handlers bypass the pipe, or records would appear twice."""
@@ -49,9 +80,20 @@ class Streams:
             logging.lastResort.setLevel(logging.WARNING)
         add_log_handler()
 
-    def write_log(self, text: str) -> None:
-        """Writes to the attempt's log only."""
-        write_all(self.pipe, text.encode(errors="replace"))
+    def write_log(self, context: Context, text: str) -> None:
+        """Writes to the attempt's log only, unless the attempt has ended."""
+        if context is self._context:
+            write_all(self.pipe, text.encode(errors="replace"))
+
+
+class _Text(io.TextIOWrapper):
+    """A standard stream that stays usable for later attempts."""
+
+    def __init__(self, tee: _Tee) -> None:
+        super().__init__(tee, "utf-8", "backslashreplace", write_through=True)
+
+    def detach(self) -> Any:
+        return self.buffer
 
 
 class _Tee(io.RawIOBase):
@@ -64,6 +106,9 @@ class _Tee(io.RawIOBase):
 
     def writable(self) -> bool:
         return True
+
+    def close(self) -> None:
+        self.flush()
 
     def fileno(self) -> int:
         return self._descriptor

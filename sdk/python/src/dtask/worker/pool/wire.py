@@ -19,6 +19,8 @@ SAVE = 2
 PROGRESS = 3
 DONE = 4
 """The value is the fields of the `Ending`, and the child's memory use if it exceeds the limit, or else 0."""
+WAIT = 5
+"""The handler has begun (1) or ended (-1) a wait for another task."""
 
 # Single bytes on the control pipe, which a thread of the child reads while a handler runs.
 CANCEL = b"c"
