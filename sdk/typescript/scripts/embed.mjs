@@ -4,7 +4,10 @@ import { mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 
-const PROGRAMS = { WATCHDOG_PROCESS: 'src/worker/watchdog-process.ts' };
+const PROGRAMS = {
+  WATCHDOG_PROCESS: 'src/worker/watchdog-process.ts',
+  WATCHDOG_THREAD: 'src/worker/watchdog-thread.ts',
+};
 
 const [out] = process.argv.slice(2);
 const libraries = new Set();

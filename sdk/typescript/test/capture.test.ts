@@ -85,11 +85,11 @@ test('an error outside any task still ends the process', async () => {
   await printed(/Error: outside any task/);
 });
 
-test('by default, a rejection fails its attempt and an exception ends the process', async (t) => {
-  const plain = fork(join(import.meta.dirname, 'careless-worker.js'), ['default'], { env, silent: true });
+test('with catchUnhandled: true, a rejection fails its attempt and an exception ends the process', async (t) => {
+  const plain = fork(join(import.meta.dirname, 'careless-worker.js'), ['rejections'], { env, silent: true });
   t.after(() => plain.kill('SIGKILL'));
   const exited = once(plain, 'exit');
-  await assert.rejects(result('forgetful', 'by-default'), /unhandled rejection: forgotten/);
+  await assert.rejects(result('forgetful', 'only-rejections'), /unhandled rejection: forgotten/);
   await submit('obedient', 'throws');
   assert.deepEqual(await exited, [1, null]);
 });

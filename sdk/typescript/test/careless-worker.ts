@@ -56,5 +56,7 @@ process.on('message', (message) => {
   process.send?.('done');
 });
 const careless = task('careless', (name: string, context) => handlers[name]?.(context));
-const catchUnhandled = process.argv[2] === 'default' ? undefined : 'all';
-await new Worker({ tasks: [careless], ...(catchUnhandled && { catchUnhandled }) }).run();
+await new Worker({
+  tasks: [careless],
+  ...(process.argv[2] === 'rejections' && { catchUnhandled: true }),
+}).run();

@@ -1,7 +1,10 @@
 // The task types of the conformance suite.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Again, Fail, Worker, task } from 'dtask';
+import { THROWABLES } from './throwables.js';
 
 interface Life {
   file: string;
@@ -61,6 +64,15 @@ const hang = task('hang', async (life: Life) => {
   await sleep(1_000 * life.seconds);
 });
 const zone = task('zone', (_: null, { timezone }) => timezone);
+const throws = task('throw', ({ index }: { index: number }) => {
+  const all = Object.values(THROWABLES);
+  throw all[index % all.length]![0]();
+});
+const spawns = task('spawn', async () => {
+  const child = spawn('sleep', ['60']);
+  child.kill('SIGTERM');
+  return (await once(child, 'exit'))[1] === 'SIGTERM';
+});
 
 function trace({ file }: Life): (sign: string) => void {
   const descriptor = openSync(file, 'a');
@@ -68,5 +80,19 @@ function trace({ file }: Life): (sign: string) => void {
   return (sign) => void writeSync(descriptor, sign);
 }
 
-const tasks = [echo, fail, failForGood, print, given, tell, sleeps, stubborn, block, hang, zone];
+const tasks = [
+  echo,
+  fail,
+  failForGood,
+  print,
+  given,
+  tell,
+  sleeps,
+  stubborn,
+  block,
+  hang,
+  zone,
+  throws,
+  spawns,
+];
 await new Worker({ tasks }).run();

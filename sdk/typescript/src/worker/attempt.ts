@@ -62,7 +62,10 @@ export class Attempt {
   /** Aborts the signal, without a deadline for the handler. Its listeners run as code of this attempt. */
   abort(reason: Stopped['reason']): void {
     if (this.signal.aborted) return;
-    const abort = () => this.#abort?.abort(new Stopped(reason));
+    const stopped = new Stopped(reason);
+    // Turning the stack into text releases the functions on it, which can keep a stranded handler reachable.
+    void stopped.stack;
+    const abort = () => this.#abort?.abort(stopped);
     if (this.scope) this.scope.run(abort);
     else abort();
   }
@@ -83,7 +86,7 @@ export class Attempt {
 
   /** The function has returned. One that blocked the event loop does so before `expire` notices its timeout. */
   returned(now: number): void {
-    if (!this.#stop && now >= this.#timeoutAt) this.#stop = { halt: 'timed_out', killAt: now };
+    if (!this.#stop && now >= this.#timeoutAt) this.#stop = { halt: 'timed_out', killAt: now + STOP_GRACE };
   }
 
   /** Names the attempt in a log line. */
@@ -96,6 +99,7 @@ export class Attempt {
   stop(halt: Halt, killAt: number): void {
     if (!this.#stop) {
       this.#stop = { halt, killAt };
+      this.scope?.abandonIfUnreachable();
       if (this.#abort) this.abort(SAID[halt]);
       return;
     }

@@ -1,21 +1,25 @@
-// Attributes console output and unhandled errors to the attempt whose code caused them.
+// Attributes console output, unhandled errors, exits, subprocesses and threads to the attempt that caused them.
 //
-// AsyncLocalStorage follows a handler through its promises, timers and callbacks. The console is wrapped and
-// the process is watched only while a `Capture` is open. Code outside an attempt is not affected.
+// AsyncLocalStorage follows a handler through its promises, timers and callbacks. Node's functions are
+// wrapped only while a `Capture` is open. Code outside an attempt is not affected.
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { ChildProcess } from 'node:child_process';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptions } from 'node:util';
+import type { Worker as Thread } from 'node:worker_threads';
+import { MARKER, type Children } from './children.js';
 
 /** The other methods of the console, such as `table` and `trace`, call these. */
 const METHODS = ['log', 'info', 'debug', 'warn', 'error', 'dir'] as const;
-type Print = (...values: unknown[]) => void;
+type Method = (this: unknown, ...values: any[]) => unknown;
 
 export interface CaptureOptions {
   /** Whether a handler's `console` output is also written to its attempt's log. Default: true. */
   captureConsole?: boolean;
   /**
-   * Whether an unhandled rejection of a handler fails its attempt instead of the process. Default: true.
-   * `'all'` includes uncaught exceptions. Avoid it if handlers share a connection that one of them opened,
-   * because an exception in its callbacks is attributed to the attempt that opened it.
+   * Which faults of a handler affect only its attempt. The default, `'all'`, covers unhandled rejections,
+   * uncaught exceptions and `process.exit`, and ends the subprocesses and threads of a stopped attempt.
+   * `true` covers only unhandled rejections, and `false` covers nothing.
    */
   catchUnhandled?: boolean | 'all';
 }
@@ -23,13 +27,19 @@ export interface CaptureOptions {
 /** The attempt that code belongs to. */
 export interface Owner {
   readonly capture: Capture;
+  readonly children: Children;
+  /** The number of tasks whose end the attempt is waiting for. */
+  awaitedTasks: number;
   print(text: string): void;
+  /** Fails the attempt because it called `process.exit`. Returns the error to throw from that call. */
+  exited(code: unknown): Error;
   unhandled(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void;
 }
 
-const owners = new AsyncLocalStorage<Owner>();
+const owners = new AsyncLocalStorage<Owner | undefined>();
 const opened = new Set<Capture>();
-let restorers: (() => void)[] = [];
+/** The functions that undo each installed set of hooks. */
+const installed = new Map<() => unknown, (() => void)[]>();
 /** True while a wrapped method prints, because an application's own wrapper may call another method. */
 let isPrinting = false;
 
@@ -38,22 +48,23 @@ export class Capture {
   readonly console: boolean;
   readonly errors: boolean | 'all';
 
-  constructor({ captureConsole = true, catchUnhandled = true }: CaptureOptions) {
+  constructor({ captureConsole = true, catchUnhandled = 'all' }: CaptureOptions) {
     this.console = captureConsole;
     this.errors = catchUnhandled;
   }
 
   open(): void {
     if (!this.console && !this.errors) return;
-    if (opened.size === 0) process.on('uncaughtExceptionMonitor', intercept);
-    if (this.console && restorers.length === 0) restorers = METHODS.map(wrap);
+    if (this.console) install(hookConsole);
+    if (this.errors) install(hookErrors);
+    if (this.errors === 'all') install(hookProcess);
     opened.add(this);
   }
 
   close(): void {
     if (!opened.delete(this) || opened.size > 0) return;
-    process.off('uncaughtExceptionMonitor', intercept);
-    for (const restore of restorers.splice(0)) restore();
+    for (const restore of [...installed.values()].flat()) restore();
+    installed.clear();
     // Before Node.js 24, an enabled storage slows down every promise of the process.
     owners.disable();
   }
@@ -62,6 +73,36 @@ export class Capture {
   run<Result>(owner: Owner, work: () => Result): Result {
     return opened.has(this) ? owners.run(owner, work) : work();
   }
+}
+
+/** The attempt that the caller belongs to. */
+export function currentOwner(): Owner | undefined {
+  return owners.getStore();
+}
+
+/** Awaits `wait`, and meanwhile counts the caller's attempt as waiting for another task. */
+export async function waitingForTask<Result>(wait: Promise<Result>): Promise<Result> {
+  const owner = owners.getStore();
+  if (owner) owner.awaitedTasks++;
+  try {
+    return await wait;
+  } finally {
+    if (owner) owner.awaitedTasks--;
+  }
+}
+
+/** Ends the process, even if the caller runs as code of an attempt. */
+export function exitProcess(code?: number): never {
+  return owners.run(undefined, () => process.exit(code));
+}
+
+function install(hook: () => (() => void)[]): void {
+  if (!installed.has(hook)) installed.set(hook, hook());
+}
+
+function hookErrors(): (() => void)[] {
+  process.on('uncaughtExceptionMonitor', intercept);
+  return [() => process.off('uncaughtExceptionMonitor', intercept)];
 }
 
 /**
@@ -76,26 +117,72 @@ function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void
   process.once('uncaughtException', () => owner.unhandled(error, origin));
 }
 
-/** Wraps a method of the console. Returns a function that undoes this, unless it has been wrapped again. */
-function wrap(method: (typeof METHODS)[number]): () => void {
-  const original = console[method] as Print;
-  const wrapper: Print = (...values) => {
+function hookConsole(): (() => void)[] {
+  return METHODS.map((method) =>
+    wrap(console, method, (original) => (...values) => {
+      const owner = owners.getStore();
+      if (isPrinting || !owner?.capture.console) return original.apply(console, values);
+      isPrinting = true;
+      try {
+        original.apply(console, values);
+        const text =
+          method === 'dir'
+            ? inspect(values[0], { ...(values[1] as InspectOptions) })
+            : formatWithOptions({}, ...values);
+        return owner.print(`${stripVTControlCharacters(text)}\n`);
+      } finally {
+        isPrinting = false;
+      }
+    }),
+  );
+}
+
+function hookProcess(): (() => void)[] {
+  const containing = () => {
     const owner = owners.getStore();
-    if (isPrinting || !owner?.capture.console) return original.apply(console, values);
-    isPrinting = true;
-    try {
-      original.apply(console, values);
-      const text =
-        method === 'dir'
-          ? inspect(values[0], { ...(values[1] as InspectOptions) })
-          : formatWithOptions({}, ...values);
-      owner.print(`${stripVTControlCharacters(text)}\n`);
-    } finally {
-      isPrinting = false;
-    }
+    return owner?.capture.errors === 'all' && opened.has(owner.capture) ? owner : undefined;
   };
-  console[method] = wrapper;
+  const exit =
+    (original: Method): Method =>
+    (...values) => {
+      const owner = containing();
+      if (owner) throw owner.exited(values[0]);
+      return original.apply(process, values);
+    };
+  // The application's listeners for unhandled errors are not code of the attempt, and may end the process.
+  const emit = (original: Method): Method =>
+    function (...values) {
+      if (values[0] !== 'uncaughtException' && values[0] !== 'unhandledRejection')
+        return original.apply(this, values);
+      return owners.run(undefined, () => original.apply(this, values));
+    };
+  // Every asynchronous function of `child_process` calls this method, however the function was imported.
+  const spawn = (original: Method): Method =>
+    function (options: { detached?: boolean; envPairs?: string[] }) {
+      const children = options?.detached ? undefined : containing()?.children;
+      if (!children) return original.call(this, options);
+      const others = options.envPairs?.filter((pair) => !pair.startsWith(`${MARKER}=`)) ?? [];
+      const result = original.call(this, { ...options, envPairs: [...others, children.marker] });
+      children.addProcess(this as ChildProcess);
+      return result;
+    };
+  const started = (message: unknown) =>
+    containing()?.children.addThread((message as { worker: Thread }).worker);
+  subscribe('worker_threads', started);
+  return [
+    wrap(process, 'exit', exit),
+    wrap(process, 'emit', emit),
+    wrap(ChildProcess.prototype, 'spawn', spawn),
+    () => unsubscribe('worker_threads', started),
+  ];
+}
+
+/** Replaces a method. Returns a function that undoes this, unless the method has been replaced again. */
+function wrap(target: object, name: string, replace: (original: Method) => Method): () => void {
+  const methods = target as Record<string, Method>;
+  const original = methods[name]!;
+  const wrapper = (methods[name] = replace(original));
   return () => {
-    if (console[method] === wrapper) console[method] = original;
+    if (methods[name] === wrapper) methods[name] = original;
   };
 }

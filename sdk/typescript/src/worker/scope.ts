@@ -1,11 +1,11 @@
-// The code of one attempt, and what happens when it causes an unhandled rejection or an uncaught exception.
+// The code of one attempt, and what happens when it leaves an error unhandled or calls `process.exit`.
 //
 // The attempt fails, but only after its handler has ended, because its retry must not run beside it.
 import timers from 'node:timers';
-import { inspect } from 'node:util';
-import { Fail } from '../errors.js';
 import type { Attempt } from './attempt.js';
-import type { Capture, Owner } from './capture.js';
+import { currentOwner, type Capture, type Owner } from './capture.js';
+import { Children } from './children.js';
+import { describeThrown } from './thrown.js';
 import { whenUnreachable } from './unreachable.js';
 
 /** Read once, so that a test's fake timers do not replace it. */
@@ -19,8 +19,10 @@ let returned: (() => void)[] = [];
 export class Scope implements Owner {
   /** The first unhandled error, which the attempt fails with. */
   failure: Error | undefined;
+  awaitedTasks = 0;
+  #children: Children | undefined;
   #isEnded = false;
-  /** The handler's promise, which is released when an unhandled error occurs. */
+  /** The handler's promise, which is released when the attempt fails or is stopped. */
   #pending: Promise<unknown> | undefined;
   #reject: ((error: unknown) => void) | undefined;
 
@@ -35,6 +37,15 @@ export class Scope implements Owner {
     attempt.scope = this;
   }
 
+  get children(): Children {
+    return (this.#children ??= new Children(() => currentOwner() === this));
+  }
+
+  /** Ends the attempt's subprocesses and threads if its signal was aborted. See `Children.stop`. */
+  stopChildren(isOverdue: () => boolean): Promise<void> | undefined {
+    return this.attempt.halt || this.failure ? this.#children?.stop(isOverdue) : undefined;
+  }
+
   /** Calls `work` as code of this attempt. */
   run<Result>(work: () => Result): Result {
     return this.capture.run(this, work);
@@ -46,8 +57,10 @@ export class Scope implements Owner {
     if (this.failure) return Promise.reject(this.failure);
     return new Promise((resolve, reject) => {
       this.#reject = reject;
-      this.#pending = handler();
-      this.#pending.then(
+      const pending = (this.#pending = handler());
+      // The handler may have called `process.exit` before its first `await`.
+      if (this.failure || this.attempt.halt) this.abandonIfUnreachable();
+      pending.then(
         (value) => afterRejections(() => (this.failure ? reject(this.failure) : resolve(value))),
         (error) => reject(this.#reason(error)),
       );
@@ -56,8 +69,9 @@ export class Scope implements Owner {
 
   /** The error to fail with when the handler has thrown. `Fail` wins, because it forbids a retry. */
   #reason(thrown: unknown): unknown {
-    if (!(thrown instanceof Fail)) return this.failure ?? thrown;
-    if (this.failure) this.print(`${inspect(this.failure)}\n`);
+    if (!this.failure) return thrown;
+    if (!describeThrown(thrown).isFinal) return this.failure;
+    this.print(`${describeThrown(this.failure).details}\n`);
     return thrown;
   }
 
@@ -75,24 +89,47 @@ export class Scope implements Owner {
 
   unhandled(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void {
     // This also turns the error's stack into text, which releases the functions on it.
-    const described = inspect(error);
+    const { message, details } = describeThrown(error);
     if (this.#isEnded) {
-      return this.notify(`${ORIGINS[origin]} after the end of ${this.attempt.describe()}: ${described}`);
+      return this.notify(`${ORIGINS[origin]} after the end of ${this.attempt.describe()}: ${details}`);
     }
-    if (this.failure) return this.print(`${ORIGINS[origin]}: ${described}\n`);
-    const message = error instanceof Error ? error.message || error.name : described;
+    if (this.failure)
+      return error === this.failure ? undefined : this.print(`${ORIGINS[origin]}: ${details}\n`);
     const failure = new Error(`${ORIGINS[origin]}: ${message}`, { cause: error });
     failure.stack = `Error: ${failure.message}`;
+    this.#fail(failure);
+  }
+
+  exited(code: unknown): Error {
+    const error = new Error(
+      `the handler called process.exit(${String(code ?? '')}); return or throw instead`,
+    );
+    // Turning the stack into text releases the functions on it.
+    void error.stack;
+    if (!this.#isEnded && !this.failure) this.#fail(error);
+    return error;
+  }
+
+  #fail(failure: Error): void {
     this.failure = failure;
     // A callback that threw may have been the only code that could resume the handler.
-    if (this.#pending)
-      whenUnreachable(
-        this.#pending,
-        () => this.#reject?.(failure),
-        () => this.#isEnded,
-      );
-    this.#pending = undefined;
+    this.abandonIfUnreachable();
     this.attempt.abort('unhandled error');
+  }
+
+  /** Ends the attempt without its handler if no code is left that could resume the handler. */
+  abandonIfUnreachable(): void {
+    if (!this.#pending) return;
+    whenUnreachable(this.#pending, {
+      found: () =>
+        this.#reject?.(this.failure ?? new Error('the handler awaits a promise that can never settle')),
+      isObsolete: () => this.#isEnded,
+      release: () => {
+        // An emitter's error refers to the emitter, and so to the listeners that would resume the handler.
+        if (this.failure?.cause) this.failure.cause = describeThrown(this.failure.cause).details;
+      },
+    });
+    this.#pending = undefined;
   }
 }
 

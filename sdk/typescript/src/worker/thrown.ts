@@ -22,7 +22,7 @@ export interface Thrown {
 /** Never throws. */
 export function describeThrown(value: unknown): Thrown {
   const isError = tryTo(() => value instanceof Error);
-  const inspected = typeof value === 'string' ? value : tryTo(() => inspect(value));
+  const inspected = typeof value === 'string' && value ? value : tryTo(() => inspect(value));
   const own = isError ? tryTo(() => String((value as Error).message || (value as Error).name)) : undefined;
   const message = own ?? inspected ?? 'the thrown value cannot be printed';
   const details = inspected?.replace(FRAME, (frame) => (PLUMBING.test(frame) ? '' : frame)) ?? message;

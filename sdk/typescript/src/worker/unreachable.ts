@@ -11,24 +11,23 @@ const { clearTimeout, setTimeout } = timers;
 const INTERVAL_MIN = 500;
 const INTERVAL_MAX = 60_000;
 
-interface Watch {
-  promise: WeakRef<Promise<unknown>>;
+interface Watcher {
+  /** Called when nothing refers to the promise any more. */
   found(): void;
+  /** Ends the watch by returning true. */
   isObsolete(): boolean;
+  /** Called before a collection, to drop references that might lead to the promise. */
+  release(): void;
 }
+type Watch = Watcher & { promise: WeakRef<Promise<unknown>> };
 
 const watches = new Set<Watch>();
 let timer: NodeJS.Timeout | undefined;
 let interval = Infinity;
 let collect: (() => void) | undefined = globalThis.gc;
 
-/** Calls `found` when nothing refers to `promise` any more, unless `isObsolete` returns true first. */
-export function whenUnreachable(
-  promise: Promise<unknown>,
-  found: () => void,
-  isObsolete: () => boolean,
-): void {
-  watches.add({ promise: new WeakRef(promise), found, isObsolete });
+export function whenUnreachable(promise: Promise<unknown>, watcher: Watcher): void {
+  watches.add({ ...watcher, promise: new WeakRef(promise) });
   if (interval > INTERVAL_MIN) schedule(INTERVAL_MIN);
 }
 
@@ -39,7 +38,10 @@ function schedule(after: number): void {
 }
 
 function sweep(): void {
-  for (const watch of watches) if (watch.isObsolete()) watches.delete(watch);
+  for (const watch of watches) {
+    if (watch.isObsolete()) watches.delete(watch);
+    else watch.release();
+  }
   if (watches.size > 0) (collect ??= exposeCollector())();
   for (const watch of watches) {
     if (watch.promise.deref()) continue;

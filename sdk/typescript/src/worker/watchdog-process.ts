@@ -4,6 +4,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { now } from './clock.js';
 import type { Heir } from './heir.js';
+import { findProcesses, killProcesses, sessionOf, signal } from './process-table.js';
 import type { Word } from './watchdog.js';
 
 /** Timers stand still while the machine sleeps, the clock that leases are measured by does not. */
@@ -12,6 +13,9 @@ const LOOK_EVERY = 250;
 const DEATH_MAX = 10_000;
 
 const worker = process.ppid;
+const session = sessionOf(worker);
+/** The environment variable that marks the worker's subprocesses. */
+const marker = `${process.argv[2]}=`;
 let until = Infinity;
 let timer: NodeJS.Timeout | undefined;
 let heir: Heir | undefined;
@@ -20,7 +24,7 @@ let isSettled = false;
 
 process.title = 'dtask-watchdog';
 // Whoever stops a service signals all of its processes, and the worker then needs time to drain.
-for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR2']) process.on(signal, () => {});
+for (const name of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR2']) process.on(name, () => {});
 
 // A reset is followed by `close`.
 const pipe = new Socket({ fd: 3 }).on('close', () => void bury());
@@ -54,7 +58,13 @@ function look(): void {
   if (now() < until) return;
   // What was said comes before the deadline: this process may have been the one that stood still.
   setImmediate(() => {
-    if (now() >= until && process.ppid === worker) process.kill(worker, 'SIGKILL');
+    if (now() < until || process.ppid !== worker) return;
+    // Subprocesses with an environment of their own can be found only while the worker is their ancestor.
+    const family = findProcesses({ session, marker, roots: [worker] });
+    signal(worker, 'SIGKILL');
+    // PID 1 ignores that signal. Its watchdog thread ends it, but not while the process is suspended.
+    if (worker === 1) signal(worker, 'SIGCONT');
+    killProcesses({ session, marker, roots: family });
   });
 }
 
@@ -65,6 +75,7 @@ async function bury(): Promise<void> {
   // A child whose parent has died has another one.
   while (process.ppid === worker && !isSettled && now() < patience) await sleep(5);
   if (process.ppid !== worker && !isSettled && heir) {
+    if (until < Infinity) killProcesses({ session, marker, roots: [] });
     const { speak } = await import('./heir.js');
     await speak(heir, reports);
   }

@@ -3,8 +3,10 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
+import { Worker as Thread } from 'node:worker_threads';
 import type { Draft } from '../wire/message.js';
 import { AttemptReport } from '../wire/schema.js';
+import { MARKER } from './children.js';
 import type * as Programs from './generated/programs.js';
 import type { Heir } from './heir.js';
 
@@ -28,13 +30,37 @@ export class Watchdog {
   #until: number | null = null;
   #isSettled = false;
 
-  constructor(readonly heir: Heir) {}
+  /** A copy of `#until` that the thread reads, with 0 for `null`. */
+  readonly #deadline = new BigInt64Array(new SharedArrayBuffer(8));
+  #thread: Thread | undefined;
+
+  constructor(
+    readonly heir: Heir,
+    readonly notify: (line: string) => void,
+  ) {}
 
   /** Resolves when it watches. */
   async start(): Promise<void> {
-    // The source is large, and a client does not need it.
-    const { WATCHDOG_PROCESS } = require('./generated/programs.js') as typeof Programs;
-    const child = spawn(process.execPath, ['-'], {
+    process.env[MARKER] = '0';
+    await Promise.all([this.#startProcess(), process.pid === 1 && this.#startThread()]);
+  }
+
+  async #startThread(): Promise<void> {
+    try {
+      const options = { eval: true, workerData: this.#deadline, execArgv: [], env: {} };
+      this.#thread = new Thread(programs().WATCHDOG_THREAD, options);
+      await once(this.#thread, 'message');
+      this.#thread.unref();
+    } catch (error) {
+      this.notify(
+        `cannot start the watchdog thread (${String(error)}), so a blocked handler can outlive its lease; ` +
+          'run the worker under an init program such as tini instead of as PID 1',
+      );
+    }
+  }
+
+  async #startProcess(): Promise<void> {
+    const child = spawn(process.execPath, ['-', MARKER], {
       // A session of its own: whoever signals the worker's group does not reach it.
       detached: true,
       cwd: '/',
@@ -42,7 +68,7 @@ export class Watchdog {
       stdio: ['pipe', 'ignore', 'ignore', 'pipe'],
     });
     // Writes fail once the child has exited, which the `exit` event reports.
-    child.stdin?.on('error', () => {}).end(WATCHDOG_PROCESS);
+    child.stdin?.on('error', () => {}).end(programs().WATCHDOG_PROCESS);
     const pipe = (child.stdio?.[3] as Socket | undefined)?.on('error', () => {});
     const died = once(child, 'exit').then(() =>
       Promise.reject(new Error('the watchdog process failed to start')),
@@ -58,6 +84,7 @@ export class Watchdog {
   guard(until: number | null): void {
     if (until === this.#until) return;
     this.#until = until;
+    Atomics.store(this.#deadline, 0, BigInt(Math.ceil(until ?? 0)));
     this.#say({ until });
   }
 
@@ -77,6 +104,8 @@ export class Watchdog {
   /** The worker has ended, and leaves nothing behind. */
   settle(): void {
     this.#isSettled = true;
+    this.guard(null);
+    void this.#thread?.terminate();
     this.#say({ isSettled: true });
     this.#pipe?.end();
   }
@@ -87,6 +116,11 @@ export class Watchdog {
 
   #replace(): void {
     this.#pipe = undefined;
-    if (!this.#isSettled) this.start().catch(() => setTimeout(() => this.#replace(), 1_000).unref());
+    if (!this.#isSettled) this.#startProcess().catch(() => setTimeout(() => this.#replace(), 1_000).unref());
   }
+}
+
+/** Loads the watchdog's source on first use, because it is large and a client does not need it. */
+function programs(): typeof Programs {
+  return require('./generated/programs.js');
 }

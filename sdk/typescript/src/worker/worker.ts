@@ -10,13 +10,22 @@ import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } f
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts } from './attempts.js';
-import { Capture } from './capture.js';
+import { Capture, exitProcess } from './capture.js';
 import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
 import { Scope } from './scope.js';
-import { FAREWELL_WAIT, LOOK_EVERY, OUTPUT_PERIOD, REPORTS_MAX, STOP_GRACE, fenceOf } from './timings.js';
+import { StallDetector } from './stall.js';
+import {
+  FAREWELL_WAIT,
+  KILL_GRACE,
+  LOOK_EVERY,
+  OUTPUT_PERIOD,
+  REPORTS_MAX,
+  STOP_GRACE,
+  fenceOf,
+} from './timings.js';
 import { Watchdog } from './watchdog.js';
 
 /** The exit code of a process that only its end could free of a function. */
@@ -52,6 +61,7 @@ export class Worker {
   readonly #watchdog: Watchdog;
   readonly #middleware: readonly Middleware[];
   readonly #capture: Capture;
+  readonly #stalls: StallDetector;
   /** This life of the process. */
   readonly #instance = 1 + randomBytes(6).readUIntBE(0, 6);
   /** The newest heartbeat's number. */
@@ -71,9 +81,10 @@ export class Worker {
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
     if (this.#tasks.size < options.tasks.length)
       throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
-    const { name, slots, leaseMs } = this.#settings;
+    const { name, slots, leaseMs, notify } = this.#settings;
+    this.#stalls = new StallDetector(slots, notify);
     this.#attempts = new Attempts(slots, fenceOf(leaseMs));
-    this.#watchdog = new Watchdog({ name, instance: this.#instance, leaseMs, cluster });
+    this.#watchdog = new Watchdog({ name, instance: this.#instance, leaseMs, cluster }, notify);
     const speaker: Speaker = {
       hello: () => this.#hello(),
       welcomed: (welcome, sent) => this.#welcomed(welcome, sent),
@@ -102,7 +113,7 @@ export class Worker {
     let signals = 0;
     const signalled = (signal: NodeJS.Signals) => {
       // The second one is from somebody who does not want to wait.
-      if (++signals > 1) process.exit(signal === 'SIGINT' ? 130 : 143);
+      if (++signals > 1) exitProcess(signal === 'SIGINT' ? 130 : 143);
       this.#settings.notify(
         `received ${signal}: waiting for running attempts; send the signal again to exit immediately`,
       );
@@ -130,7 +141,7 @@ export class Worker {
       process.off('SIGTERM', signalled).off('SIGINT', signalled);
       // A signal ends a process, also one in which something else runs; unless the program sees to that itself.
       const isOurs = process.listenerCount('SIGTERM') + process.listenerCount('SIGINT') === 0;
-      if (signals > 0 && isOurs) setTimeout(() => process.exit(), EXIT_WAIT).unref();
+      if (signals > 0 && isOurs) setTimeout(() => exitProcess(), EXIT_WAIT).unref();
     }
   }
 
@@ -198,7 +209,12 @@ export class Worker {
     const context = new AttemptContext(attempt, written, () => this.#sendSave(attempt));
     const scope = new Scope(this.#capture, attempt, written, this.#settings.notify);
     const ending = await invoke(this.#tasks.get(attempt.assignment.kind)!, context, scope, this.#middleware);
-    attempt.returned(now());
+    const returnedAt = now();
+    attempt.returned(returnedAt);
+    // The subprocesses must be dead before the attempt's deadline, which would end this process.
+    const killAt = () => Math.min(returnedAt + STOP_GRACE, attempt.due(this.#attempts.fence)) - KILL_GRACE;
+    const stopping = scope.stopChildren(() => now() >= killAt());
+    if (stopping) await stopping;
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
@@ -248,6 +264,7 @@ export class Worker {
 
   #beat(): void {
     this.#flush();
+    this.#stalls.check([...this.#attempts.running.values()], now());
     this.#sendNotes();
     this.#link.sendHeartbeat(++this.#seq, this.#attempts.tokens());
   }
@@ -332,6 +349,6 @@ export class Worker {
         'exiting because there is no other way to stop them; pass context.signal to every call that they await',
     );
     await this.#watchdog.bequeath(this.#attempts.exitReports());
-    process.exit(STUCK);
+    exitProcess(STUCK);
   }
 }

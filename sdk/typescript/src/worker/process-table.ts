@@ -1,0 +1,81 @@
+// Finds and kills the subprocesses of a worker. It reads /proc, so it finds none on other systems than Linux.
+//
+// A subprocess is recognized by an environment variable that it inherits, because an orphan no longer has
+// the worker as its ancestor. A process in another session, such as a daemon, is never selected.
+import { readFileSync, readdirSync, readlinkSync } from 'node:fs';
+
+/** Selects processes together with their descendants. */
+export interface Selection {
+  /** The id of the worker's session. */
+  session: number | undefined;
+  /** Selects the processes whose environment contains this text. Each entry there ends with a NUL. */
+  marker: string;
+  /** Also selects these processes. */
+  roots: Iterable<number>;
+  /** Leaves out these processes and their descendants. */
+  spared?: Iterable<number>;
+}
+
+/** The id of a process's session, or `undefined` if /proc is missing or belongs to another PID namespace. */
+export function sessionOf(pid: number): number | undefined {
+  try {
+    return readlinkSync('/proc/self') === String(process.pid) ? statusOf(pid)?.session : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The ids of the selected processes that are alive. */
+export function findProcesses({ session, marker, roots, spared = [] }: Selection): number[] {
+  if (session === undefined) return [];
+  const parents = new Map<number, number>();
+  for (const pid of readdirSync('/proc').map(Number).filter(Number.isInteger)) {
+    const status = statusOf(pid);
+    if (status?.session === session && status.state !== 'Z') parents.set(pid, status.parent);
+  }
+  const withDescendants = (pids: Iterable<number>) => {
+    const all = new Set(pids);
+    for (const pid of all) for (const [child, parent] of parents) if (parent === pid) all.add(child);
+    return all;
+  };
+  const marked = [...parents.keys()].filter((pid) => read(pid, 'environ').includes(marker));
+  const excluded = withDescendants(spared);
+  return [...withDescendants([...roots, ...marked])].filter((pid) => parents.has(pid) && !excluded.has(pid));
+}
+
+/** Sends SIGKILL to the selected processes. It suspends them all first, so that none escapes by forking. */
+export function killProcesses(selection: Selection): void {
+  const suspended = new Set<number>();
+  for (let before = -1; suspended.size > before;) {
+    before = suspended.size;
+    for (const pid of findProcesses({ ...selection, roots: [...selection.roots, ...suspended] })) {
+      if (signal(pid, 'SIGSTOP')) suspended.add(pid);
+    }
+  }
+  for (const pid of suspended) signal(pid, 'SIGKILL');
+}
+
+/** Returns false if the process has exited or belongs to another user. */
+export function signal(pid: number, name: NodeJS.Signals): boolean {
+  try {
+    return process.kill(pid, name);
+  } catch {
+    return false;
+  }
+}
+
+function statusOf(pid: number): { state: string; parent: number; session: number } | undefined {
+  const text = read(pid, 'stat');
+  // The command's name comes before these fields, and may contain spaces and parentheses.
+  const [state, parent, , session] = text.slice(text.lastIndexOf(')') + 2).split(' ');
+  return state ? { state, parent: Number(parent), session: Number(session) } : undefined;
+}
+
+/** Returns an empty string if the process has exited or belongs to another user. */
+function read(pid: number, file: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/${file}`, 'latin1');
+  } catch {
+    return '';
+  }
+}
