@@ -23,6 +23,7 @@ import {
   type StepState,
   type TaskSpec,
 } from './wire/schema.js';
+import { waitingForTask } from './worker/capture.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
@@ -251,7 +252,8 @@ export class Client {
     for (;;) {
       const wait = Math.max(0, Math.min(WAIT_MAX, until - performance.now()));
       const ask = { id, run, timeout: Math.ceil(wait), includeExecution };
-      const { done, task, execution } = await this.#calls.ask(service.waitTask, ask, { signal, wait });
+      const answer = this.#calls.ask(service.waitTask, ask, { signal, wait });
+      const { done, task, execution } = await waitingForTask(answer);
       if (done && task?.lastRun) {
         if (run === undefined || task.lastRun.run === run) {
           return [runInfo(task.lastRun), task.broadcast, execution?.output];
