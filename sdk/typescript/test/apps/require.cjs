@@ -1,0 +1,1 @@
+void require('./program.cjs')(require('dtask'));
