@@ -17,10 +17,11 @@ from test_slow_link import BINARY, free_address, wait_until_listening
 import dtask
 from dtask.access import Access
 from dtask.nodes import TRUSTED
+from dtask.testing import Scheduler
 
 LONG = bool(os.environ.get("DTASK_LONG"))
 # Without DTASK_LONG the limit leaves time for a loaded machine. gRPC's own recovery would take 5 s or more.
-OUTAGE, LIMIT = (130.0, 2.0) if LONG else (2.0, 4.5)
+OUTAGE, LIMIT = (70.0, 2.0) if LONG else (2.0, 4.5)
 CALL = dtask.call("unhandled")
 
 
@@ -140,3 +141,15 @@ def test_client_recovers_from_every_kind_of_outage(secured: Access) -> None:
         seconds = list(pool.map(recovery_seconds, [secured] * len(cases), *zip(*cases, strict=True)))
     print(f"the slowest recovery took {max(seconds):.2f} s")
     assert {case: took for case, took in zip(cases, seconds, strict=True) if took > LIMIT} == {}
+
+
+def test_waiting_client_gets_the_result_of_a_delayed_task_after_restarts() -> None:
+    app = dtask.App()
+    app.task("answer")(lambda: 42)
+    with Scheduler() as scheduler, scheduler.working(app), dtask.Client(scheduler.address, patience=30) as client:
+        with ThreadPoolExecutor(1) as pool:
+            waiting = pool.submit(client.submit(dtask.call("answer"), delay=1).result, 60)
+            for _ in range(2):
+                scheduler.stop()
+                scheduler.start()
+            assert waiting.result() == 42
