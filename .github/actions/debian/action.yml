@@ -3,7 +3,12 @@ description: Prepares the Rust container image for the tests and the packages
 runs:
   using: composite
   steps:
-    # Debian 12 has Node.js 18, and the TypeScript SDK needs 20.
+    # Debian 12 has Node.js 18, and the TypeScript SDK is tested on 20 and 24.
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 24
+    - shell: bash
+      run: echo "DTASK_NODE_24=$(command -v node)" >> "$GITHUB_ENV"
     - uses: actions/setup-node@v4
       with:
         node-version: 20

@@ -92,6 +92,8 @@ export const CASES: Record<string, Case> = {
     keepsWriting: true,
   },
 
+  'closing stdout': { run: () => Boolean(process.stdout.end()) },
+
   'SIGTERM to a subprocess': { run: () => endsBy(spawn('sleep', ['60']), 'SIGTERM') },
   'SIGINT to a fork': { run: () => endsBy(fork(join(import.meta.dirname, 'unruly.js')), 'SIGINT') },
   "SIGKILL to a subprocess's group": {

@@ -59,11 +59,11 @@ function look(): void {
   // What was said comes before the deadline: this process may have been the one that stood still.
   setImmediate(() => {
     if (now() < until || process.ppid !== worker) return;
+    // PID 1 ignores SIGKILL. Its watchdog thread ends it, but cannot run while the process is suspended.
+    if (worker === 1) return void signal(worker, 'SIGCONT');
     // Subprocesses with an environment of their own can be found only while the worker is their ancestor.
     const family = findProcesses({ session, marker, roots: [worker] });
     signal(worker, 'SIGKILL');
-    // PID 1 ignores that signal. Its watchdog thread ends it, but not while the process is suspended.
-    if (worker === 1) signal(worker, 'SIGCONT');
     killProcesses({ session, marker, roots: family });
   });
 }
