@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ import dtask
 
 app = dtask.App()
 FORK = multiprocessing.get_context("fork")
+shared_thread, shared_process = ThreadPoolExecutor(1), ProcessPoolExecutor(1, FORK)
 leaked: list[object] = []
 loaded_on: list[asyncio.AbstractEventLoop] = []
 
@@ -265,15 +266,41 @@ async def waits_for_a_subprocess_async(trace: str) -> None:
     await (await asyncio.create_subprocess_exec(*ticking(trace))).wait()
 
 
+def tick(trace: str) -> None:
+    with open(trace, "ab", buffering=0) as file:
+        while True:
+            file.write(b".")
+            time.sleep(0.02)
+
+
+@app.task
+def waits_for_a_fork(trace: str) -> None:
+    try:
+        started(tick, trace).join()
+    finally:
+        raise ValueError("raised while the handler is being stopped")
+
+
 @app.task
 async def waits_for_a_thread_async(trace: str) -> None:
-    def tick() -> None:
-        with open(trace, "ab", buffering=0) as file:
-            while True:
-                file.write(b".")
-                time.sleep(0.02)
+    await asyncio.get_running_loop().run_in_executor(shared_thread, tick, trace)
 
-    await asyncio.to_thread(tick)
+
+@app.task
+def waits_for_a_shared_pool(trace: str, context: dtask.Context) -> None:
+    shared_process.submit(abs, 1).result()
+    Path(trace).touch()
+    context.sleep(60)
+
+
+@app.task
+def uses_shared_pools() -> list[int]:
+    return [pool.submit(abs, -1).result() for pool in (shared_thread, shared_process)]
+
+
+@case
+def passes_stdout_on() -> int:
+    return subprocess.run(["echo"], stdout=sys.stdout, stderr=sys.stderr).returncode
 
 
 @case

@@ -10,7 +10,7 @@ import sys
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -72,7 +72,12 @@ def started(
     line = ["-m", "containment_tasks"] if embedded else ["-m", "dtask", "work", "containment_tasks:app"]
     settings = {"DTASK_SLOTS": "2", "DTASK_PROCESSES": "auto" if mode == "pool" else "0", **variables}
     with start(scheduler, folder, *line, launcher=launcher, **settings) as worker:
-        yield Subject(worker, mode, pid_1)
+        try:
+            yield Subject(worker, mode, pid_1)
+        finally:
+            # The watchdog of an idle worker leaves its subprocesses alone.
+            with suppress(ProcessLookupError):
+                os.killpg(worker.process.pid, signal.SIGKILL)
 
 
 @pytest.fixture(
@@ -110,6 +115,7 @@ RESULTS = [
     *[("process_pool", {"method": it}, [1, 2]) for it in ("fork", *["spawn", "forkserver"] * LONG)],
     *[("child_leaves_the_handler", {"by": by}, status) for by, status in (("return", 0), ("exit", 7), ("raise", 1))],
     ("child_submits", {}, 0),
+    ("passes_stdout_on", {}, 0),
     ("terminates_children", {}, [-signal.SIGTERM]),
 ]
 
@@ -158,7 +164,8 @@ def test_cases_of_one_kind_of_handler(subject: Subject) -> None:
 
 def test_work_of_a_stopped_attempt_is_dead_before_it_is_reported(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
     kinds = ["waits_for_a_subprocess", "waits_for_a_subprocess_async", "waits_for_a_thread_async"]
-    with started(dtask_scheduler, tmp_path, "threads", DTASK_SLOTS="4") as it, it.unaffected():
+    kinds += ["waits_for_a_fork", "waits_for_a_shared_pool"]
+    with started(dtask_scheduler, tmp_path, "threads", DTASK_SLOTS="6") as it, it.unaffected():
         jobs = {kind: it.submit(kind, {"trace": kind}) for kind in kinds}
         for kind, job in jobs.items():
             wait_until((tmp_path / kind).exists)
@@ -167,6 +174,7 @@ def test_work_of_a_stopped_attempt_is_dead_before_it_is_reported(dtask_scheduler
             with pytest.raises(dtask.TaskCancelled):
                 job.result(30)
         assert not [kind for kind in kinds if is_growing(tmp_path / kind)]
+        assert it.submit("uses_shared_pools").result(30) == [1, 1]
 
 
 def test_pid_1_reaps_orphans(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
@@ -201,7 +209,10 @@ def test_blocked_handler_does_not_outlive_its_lease(
         with pytest.raises(dtask.TaskFailed):
             job.result(60)
         assert not is_growing(tmp_path / "trace")
-        assert (it.worker.process.poll() is None) == (mode == "pool")
+        if mode == "pool":
+            it.submit("talk").result(30)
+        else:
+            assert it.worker.process.wait(30) in (70, 137, 64, -signal.SIGKILL)
 
 
 @long

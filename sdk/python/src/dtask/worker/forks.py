@@ -25,12 +25,15 @@ log = logging.getLogger("dtask.worker")
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 _GRPC_VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
+# A process starts within milliseconds. One that takes longer must not block the other attempts.
+_START_WAIT = 1.0
 
 is_child = False
 """Whether this process was forked from one that runs handlers."""
 _signal_handlers: list[dict[int, Any]] = []
 """For each active `separated` block, the signal handlers that were installed at its start."""
 _forking = threading.local()
+_start_lock = threading.RLock()
 
 
 @cache
@@ -80,6 +83,18 @@ def separated() -> Iterator[None]:
         _signal_handlers.remove(handlers)
 
 
+@contextmanager
+def starting_process() -> Iterator[None]:
+    """Delays forks by other threads. Their children would inherit the pipe whose closing the start waits for."""
+    lock = _start_lock
+    locked = lock.acquire(timeout=_START_WAIT)
+    try:
+        yield
+    finally:
+        if locked and lock is _start_lock:
+            lock.release()
+
+
 def exit_if_child(outcome: Ending | BaseException | None) -> None:
     """Ends a forked child that has left its handler, with the status that a script would have."""
     if not is_child:
@@ -104,6 +119,7 @@ def exit_if_child(outcome: Ending | BaseException | None) -> None:
 
 
 def _before_fork() -> None:
+    _forking.locked = bool(_signal_handlers) and _start_lock.acquire(timeout=_START_WAIT)
     # Until the child has reset its handlers, a signal for it would reach the worker through asyncio's wakeup socket.
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS) if _signal_handlers else None
     _forking.loop = asyncio._get_running_loop() if _signal_handlers else None
@@ -112,13 +128,16 @@ def _before_fork() -> None:
 
 def _after_fork() -> None:
     mask = getattr(_forking, "mask", None)
+    if getattr(_forking, "locked", False):
+        _start_lock.release()
     vars(_forking).clear()
     if mask is not None:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _after_fork_in_child() -> None:
-    global is_child
+    global is_child, _start_lock
+    _start_lock, _forking.locked = threading.RLock(), False
     try:
         if not _signal_handlers:
             return

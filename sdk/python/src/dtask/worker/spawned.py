@@ -1,8 +1,9 @@
 """Tracks the work that a thread or coroutine handler starts elsewhere, so that it stops when the attempt is stopped.
 
-That is each `subprocess.Popen`, which asyncio's subprocesses also use, and each call in a `ThreadPoolExecutor`, as by
-`asyncio.to_thread`. Neither class has a hook, so `install` wraps a method of each. Plain threads, asyncio tasks and
-`multiprocessing` children are not tracked: libraries start them on first use and then share them between attempts.
+That is each `subprocess.Popen`, which asyncio's subprocesses also use, each `multiprocessing.Process`, and each call in
+a `ThreadPoolExecutor`, as by `asyncio.to_thread`. These classes have no hooks, so `install` wraps a method of each.
+Plain threads, asyncio tasks and the members of process pools are not tracked, because libraries start them on first use
+and then share them between attempts.
 """
 
 from __future__ import annotations
@@ -10,17 +11,21 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import cache, partial, wraps
+from multiprocessing.process import BaseProcess
 from typing import Any
 
 from dtask.errors import Cancelled
-from dtask.worker import watchdog
+from dtask.worker import forks, watchdog
 from dtask.worker.threads import raise_in_thread
+
+_POOL_PACKAGES = ("multiprocessing", "concurrent", "joblib", "loky")
 
 current: ContextVar[Spawned | None] = ContextVar("dtask_spawned", default=None)
 
@@ -100,15 +105,25 @@ class _Call:
 
 @cache
 def install() -> None:
-    """Starts the tracking. Outside of an attempt, the wrapped methods do nothing more than before."""
-    init = subprocess.Popen.__init__
+    """Starts the tracking, which lasts as long as the process."""
+    init, start = subprocess.Popen.__init__, BaseProcess.start
     submit: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
 
     @wraps(init)
     def tracked_init(process: subprocess.Popen[Any], *arguments: Any, **named: Any) -> None:
-        init(process, *arguments, **named)
+        with forks.starting_process():
+            init(process, *arguments, **named)
         if spawned := current.get():
             spawned.add_process(process)
+
+    @wraps(start)
+    def tracked_start(process: BaseProcess) -> None:
+        with forks.starting_process():
+            start(process)
+        caller = sys._getframe(1).f_globals.get("__name__", "")
+        if (spawned := current.get()) and caller.partition(".")[0] not in _POOL_PACKAGES:
+            # Like a subprocess.Popen, this object has `pid` and `returncode`.
+            spawned.add_process(process._popen)  # type: ignore[attr-defined]
 
     @wraps(submit)
     def tracked_submit(executor: ThreadPoolExecutor, function: Any, /, *arguments: Any, **named: Any) -> Future[Any]:
@@ -119,4 +134,5 @@ def install() -> None:
         return spawned.submit(partial(submit, executor), lambda: function(*arguments, **named))
 
     subprocess.Popen.__init__ = tracked_init  # type: ignore[method-assign, assignment]
+    BaseProcess.start = tracked_start  # type: ignore[method-assign, assignment]
     ThreadPoolExecutor.submit = tracked_submit  # type: ignore[method-assign, assignment]
