@@ -86,10 +86,11 @@ class Streams:
         self._running -= 1
         if not self._running:
             sys.stdout, sys.stderr = self._original
-        # A stream is closed, for example, after `with open(path, "w") as sys.stdout`.
-        for name, original in zip(("stdout", "stderr"), self._original):
-            if getattr(getattr(sys, name), "closed", False):
-                setattr(sys, name, original)
+        elif (sys.stdout, sys.stderr) != self._original:
+            # A stream is closed, for example, after `with open(path, "w") as sys.stdout`.
+            for name, original in zip(("stdout", "stderr"), self._original):
+                if getattr(getattr(sys, name), "closed", False):
+                    setattr(sys, name, original)
 
 
 class _Logged(logging.Handler):
