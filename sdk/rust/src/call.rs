@@ -76,7 +76,7 @@ impl<R> Call<R> {
         self.option("every", duration_text(period))
     }
 
-    /// Runs the task at or after `time`. [`Call::delay`] takes precedence.
+    /// Runs the task at or after `time`. It cannot be combined with [`Call::delay`].
     pub fn at(self, time: SystemTime) -> Self {
         self.option("at", timestamp(time).to_string())
     }
@@ -223,7 +223,7 @@ impl<R> Call<R> {
     /// For example: `option("priority", 9)`, `option("key", "customer-7")` or
     /// `option("backoff_base", "10s")`.
     pub fn option(mut self, field: &str, value: impl Into<Value>) -> Self {
-        self.task.set_option(field, value);
+        self.task.fields.insert(field.to_owned(), value.into());
         self
     }
 }

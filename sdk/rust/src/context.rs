@@ -9,9 +9,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::json::read;
+use crate::json::{read, to_vec};
 use crate::time::system_time;
-use crate::{CancellationToken, Failure};
+use crate::{CancellationToken, Client, Failure};
 
 /// Gives a handler information about its attempt, and lets it log, report progress and save
 /// checkpoints.
@@ -136,7 +136,7 @@ impl Context {
     /// # Errors
     /// A non-retryable failure if `data` cannot be serialized or exceeds 16 KiB as JSON.
     pub async fn save(&self, data: &impl Serialize) -> Result<(), Failure> {
-        let json = serde_json::to_vec(data).map_err(Failure::for_good)?;
+        let json = to_vec(data).map_err(Failure::for_good)?;
         if json.len() > SAVED_BYTES_MAX {
             return Err(Failure::for_good(format!(
                 "SAVED_TOO_LARGE: the saved data exceeds {SAVED_BYTES_MAX} bytes; store it \
@@ -167,7 +167,8 @@ impl Context {
     }
 
     /// Returns the result of a step or task that this one depends on, or `None` if it did not
-    /// succeed. `name` is a step name or a task id.
+    /// succeed. `name` is a step name or a task id. For a workflow, this is the table of its steps;
+    /// see [`Context::upstream_result`].
     ///
     /// # Errors
     /// - A non-retryable failure if there is no such dependency, or its result was too large to be
@@ -179,11 +180,38 @@ impl Context {
         let result = output.map(|output| read(output.as_bytes())).transpose();
         result.map_err(|error| format!("cannot read upstream {name}: {error}").into())
     }
+
+    /// Like [`Context::upstream`], but for a workflow or a broadcast this returns what
+    /// [`Client::workflow_result`] does, for the run that this attempt waited for.
+    ///
+    /// `client` is used only for those, and for a result that was too large to be passed to this
+    /// attempt. On a secured cluster it needs the role `read`, which a worker's token lacks.
+    ///
+    /// # Errors
+    /// - A non-retryable failure if there is no such dependency.
+    /// - A retryable failure if a request fails, or the result cannot be deserialized as a `T`.
+    pub async fn upstream_result<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        client: &Client,
+    ) -> Result<Option<T>, Failure> {
+        let upstream = find(&self.handle.assignment.upstreams, name)
+            .map_err(|why| Failure::for_good(format!("cannot read upstream {name}: {why}")))?;
+        if upstream["status"] != "succeeded" {
+            return Ok(None);
+        }
+        let execution = upstream["execution"].as_u64().unwrap_or_default();
+        Ok(Some(client.result_of_execution(name, execution, upstream["output"].as_str()).await?))
+    }
+}
+
+fn find(upstreams: &[u8], name: &str) -> Result<Value, String> {
+    let mut all: Value = read(upstreams).map_err(|error| error.to_string())?;
+    Ok(all.get_mut(name).ok_or("this task has no dependency with that name")?.take())
 }
 
 fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> {
-    let all: Value = read(upstreams).map_err(|error| error.to_string())?;
-    let one = all.get(name).ok_or("this task has no dependency with that name")?;
+    let one = find(upstreams, name)?;
     if one["status"] != "succeeded" {
         return Ok(None);
     }

@@ -1,13 +1,71 @@
 //! The JSON encoding of payloads, results and checkpoints.
 
+mod finite;
+
+use std::io;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::ser::{Formatter, Serializer};
 
+use self::finite::Finite;
 use crate::Error;
 
+/// `serde_json` cannot read arrays and objects that are nested more deeply.
+const DEPTH_MAX: usize = 127;
+
+/// Serializes a payload, a result or a checkpoint, unless it would be read as another value or not
+/// at all. The error names the field.
+pub(crate) fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let mut serializer = Serializer::with_formatter(Vec::with_capacity(128), DepthLimit(0));
+    match serde_path_to_error::serialize(&Finite(value), &mut serializer) {
+        Ok(()) => Ok(serializer.into_inner()),
+        // The depth limit is the only I/O error, and its path would fill the message.
+        Err(error) if error.inner().is_io() => Err(error.into_inner()),
+        Err(error) => Err(serde::ser::Error::custom(error)),
+    }
+}
+
+/// Writes compact JSON, and counts the open arrays and objects.
+struct DepthLimit(usize);
+
+impl DepthLimit {
+    fn open(&mut self, to: &mut (impl io::Write + ?Sized), bracket: &[u8]) -> io::Result<()> {
+        self.0 += 1;
+        if self.0 > DEPTH_MAX {
+            let why = format!("it is nested more than {DEPTH_MAX} levels deep; flatten it");
+            return Err(io::Error::other(why));
+        }
+        to.write_all(bracket)
+    }
+
+    fn close(&mut self, to: &mut (impl io::Write + ?Sized), bracket: &[u8]) -> io::Result<()> {
+        self.0 -= 1;
+        to.write_all(bracket)
+    }
+}
+
+impl Formatter for DepthLimit {
+    fn begin_array<W: io::Write + ?Sized>(&mut self, to: &mut W) -> io::Result<()> {
+        self.open(to, b"[")
+    }
+
+    fn end_array<W: io::Write + ?Sized>(&mut self, to: &mut W) -> io::Result<()> {
+        self.close(to, b"]")
+    }
+
+    fn begin_object<W: io::Write + ?Sized>(&mut self, to: &mut W) -> io::Result<()> {
+        self.open(to, b"{")
+    }
+
+    fn end_object<W: io::Write + ?Sized>(&mut self, to: &mut W) -> io::Result<()> {
+        self.close(to, b"}")
+    }
+}
+
 pub(crate) fn write(payload: &impl Serialize) -> Result<Bytes, Error> {
-    serde_json::to_vec(payload).map(Bytes::from).map_err(|error| {
+    to_vec(payload).map(Bytes::from).map_err(|error| {
         Error::new("JSON_INVALID", format!("cannot serialize the payload: {error}"))
     })
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_client::api::json;
+use dtask_client::api::{ApiError, json};
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -63,9 +63,14 @@ impl NewTask {
         self.insert("tags", name, value);
     }
 
-    /// Sets a task field by its JSON name, such as `queue`, `priority` or `traceparent`.
+    /// Sets a task field by its JSON name, such as `queue`, `priority` or `traceparent`. The field
+    /// `at` replaces a delay.
     pub fn set_option(&mut self, field: &str, value: impl Into<Value>) {
-        self.fields.insert(field.to_owned(), value.into());
+        let value = value.into();
+        if field == "at" && !value.is_null() {
+            self.delay = None;
+        }
+        self.fields.insert(field.to_owned(), value);
     }
 
     /// Adds an entry to a field that is a map. A value of another type is left for validation.
@@ -90,6 +95,7 @@ impl NewTask {
     }
 
     pub(crate) fn into_spec(mut self, now: Timestamp) -> Result<v1::TaskSpec, Error> {
+        self.check_conflicts()?;
         self.ensure_id();
         let mut spec: v1::TaskSpec = read_fields(self.fields)?;
         spec.payload = self.payload?;
@@ -98,6 +104,26 @@ impl NewTask {
             spec.steps = workflow.into_steps()?;
         }
         Ok(spec)
+    }
+
+    /// Refuses the options that the SDK or the cluster would drop without an error.
+    pub(crate) fn check_conflicts(&self) -> Result<(), Error> {
+        let has = |field| self.option(field).is_some_and(|value| !value.is_null());
+        let has_zone = self.text("timezone").is_some_and(|zone| zone != "UTC");
+        let (field, detail, hint) = if has("at") && self.delay.is_some() {
+            ("at", "cannot be combined with a delay", "set only one of them")
+        } else if self.option("cron_expr").is_some_and(|expression| expression == "") {
+            ("cron_expr", "must not be empty", "use an expression such as `0 2 * * *`")
+        } else if has_zone && !has("cron_expr") {
+            ("timezone", "has no effect without a cron expression", "use `cron`, or remove it")
+        } else if has("payload") {
+            ("payload", "is not an option", "pass it to `Task::with`")
+        } else if has("steps") && self.workflow.is_some() {
+            ("steps", "is not an option of a workflow", "use `Workflow::step`")
+        } else {
+            return Ok(());
+        };
+        Err(Error::refused(ApiError::invalid(field, detail, hint)))
     }
 
     fn text(&self, field: &str) -> Option<&str> {

@@ -4,9 +4,11 @@ mod connections;
 mod dependencies;
 mod middleware;
 mod operations;
+mod options;
 mod resends;
 #[cfg(feature = "opentelemetry-tests")]
 mod telemetry;
+mod values;
 mod workflows;
 
 use std::sync::mpsc;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, json};
 use dtask_proto::v1::{self, OnUpstreamFailure};
 
 use crate::middleware::NewTask;
@@ -81,6 +81,7 @@ impl Workflow {
 }
 
 fn to_step(task: NewTask) -> Result<v1::Step, Error> {
+    task.check_conflicts()?;
     if task.workflow.is_some() {
         let hint = "add its steps to the outer workflow";
         return Err(Error::refused(ApiError::invalid("steps", "workflows cannot be nested", hint)));
@@ -92,6 +93,21 @@ fn to_step(task: NewTask) -> Result<v1::Step, Error> {
         return Err(Error::refused(ApiError::invalid(field, "is not an option of a step", hint)));
     }
     Ok(v1::Step { payload: task.payload?, ..read_fields(task.fields)? })
+}
+
+/// Reads the output of a workflow's attempt. Returns `None` for any other output, including a table
+/// that a handler has returned, whose task ids belong to another execution.
+pub(crate) fn steps_in_table(output: &[u8], id: &str, execution: u64) -> Option<Vec<StepInfo>> {
+    let graph: v1::Graph = json::read(output).ok()?;
+    let convert = |mut step: v1::StepState| {
+        if !step.task_id.is_empty() {
+            let suffix = format!("~{execution}~{}", step.name);
+            // The table has the id with its namespace, which the client adds itself.
+            step.task_id = step.task_id.ends_with(&suffix).then(|| format!("{id}{suffix}"))?;
+        }
+        Some(StepInfo::new(step))
+    };
+    graph.steps.into_iter().map(convert).collect::<Option<Vec<_>>>().filter(|it| !it.is_empty())
 }
 
 /// Selects the steps that provide the result of a run. `steps` is in topological order.

@@ -71,17 +71,7 @@ impl Client {
     pub async fn workflow_result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
         let (task, _) = self.wait_for(id, None, false).await?;
         let steps = self.steps(id, Some(succeeded_run(&task)?)).await?;
-        let finals = workflow::final_steps(steps, &task.steps);
-        let outputs = stream::iter(finals).map(|step| self.step_output(id, step));
-        let outputs: BTreeMap<_, _> =
-            outputs.buffer_unordered(OUTPUTS_AT_ONCE).try_collect().await?;
-        let json = match outputs.values().next() {
-            Some(only) if outputs.len() == 1 && !task.broadcast => only.get().into(),
-            Some(_) | None => {
-                serde_json::to_vec(&outputs).map_err(|error| Error::new("INTERNAL", error))?
-            }
-        };
-        parse(&json, format_args!("the result of workflow {id}"))
+        self.result_of_steps(id, &task, steps).await
     }
 
     /// Returns the steps of a workflow run, each after the steps that it depends on. `None` selects
@@ -113,6 +103,46 @@ impl Client {
     pub(crate) async fn fetch(&self, id: &str) -> Result<v1::Task, Error> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
         self.call(ResendPolicy::Read, async |mut to| to.tasks.get_task(request.clone()).await).await
+    }
+
+    /// Returns the result of the run of task `id` that ended with `execution`, whose `output` the
+    /// caller may have already.
+    pub(crate) async fn result_of_execution<R: DeserializeOwned>(
+        &self,
+        id: &str,
+        execution: u64,
+        output: Option<&str>,
+    ) -> Result<R, Error> {
+        let output = match output {
+            Some(text) => Bytes::copy_from_slice(text.as_bytes()),
+            None => self.raw_output(execution).await?,
+        };
+        if let Some(steps) = workflow::steps_in_table(&output, id, execution) {
+            let task = self.fetch(id).await?;
+            if task.broadcast || !task.steps.is_empty() {
+                return self.result_of_steps(id, &task, steps).await;
+            }
+        }
+        parse(&output, format_args!("the result of {id}"))
+    }
+
+    async fn result_of_steps<R: DeserializeOwned>(
+        &self,
+        id: &str,
+        task: &v1::Task,
+        steps: Vec<StepInfo>,
+    ) -> Result<R, Error> {
+        let finals = workflow::final_steps(steps, &task.steps);
+        let outputs = stream::iter(finals).map(|step| self.step_output(id, step));
+        let outputs: BTreeMap<_, _> =
+            outputs.buffer_unordered(OUTPUTS_AT_ONCE).try_collect().await?;
+        let json = match outputs.values().next() {
+            Some(only) if outputs.len() == 1 && !task.broadcast => only.get().into(),
+            Some(_) | None => {
+                serde_json::to_vec(&outputs).map_err(|error| Error::new("INTERNAL", error))?
+            }
+        };
+        parse(&json, format_args!("the result of workflow {id}"))
     }
 
     async fn step_output(

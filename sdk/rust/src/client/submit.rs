@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use prost::Message as _;
@@ -73,6 +74,10 @@ impl Client {
     /// - `TERMINAL` if the schedule was cancelled, or has ended and `call` has different fire
     ///   times.
     pub async fn schedule<R>(&self, id: &str, call: Call<R>) -> Result<(), Error> {
+        if !["", id].contains(&call.task.id()) {
+            let detail = format!("is {:?}, but the schedule's id is {id:?}", call.task.id());
+            return Err(Error::refused(ApiError::invalid("id", detail, "remove it from the call")));
+        }
         let spec = call.id(id).task.into_spec(self.now())?;
         if spec.cron_expr.is_empty() && spec.every.is_none() {
             let remedy = "a schedule requires cron() or every(); use submit() for a one-off task";

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::json::read;
+use crate::json::{read, to_vec};
 use crate::{Context, Failure};
 
 /// The result of a handler, as JSON.
@@ -27,7 +27,7 @@ impl Output {
     /// # Errors
     /// A non-retryable failure if `result` cannot be serialized.
     pub fn new(result: &impl Serialize) -> Result<Self, Failure> {
-        let json = serde_json::to_vec(result)
+        let json = to_vec(result)
             .map_err(|error| json_failure(TaskError::fatal, "serialize the result", &error))?;
         Ok(Self { json: json.into() })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,6 +16,7 @@ use crate::{Client, Context, Error, Filter, Task, Worker};
 #[derive(Default)]
 struct Faults {
     discard_responses: AtomicBool,
+    refuse: AtomicBool,
     disconnect: Notify,
 }
 
@@ -34,7 +35,9 @@ impl Proxy {
         tasks.spawn(async move {
             loop {
                 let (caller, _) = listener.accept().await?;
-                tokio::spawn(relay(caller, TcpStream::connect(&node).await?, shared.clone()));
+                if !shared.refuse.load(Ordering::SeqCst) {
+                    tokio::spawn(relay(caller, TcpStream::connect(&node).await?, shared.clone()));
+                }
             }
         });
         Ok(Self {
@@ -86,6 +89,26 @@ async fn relay(
         ended = responses => ended,
         ended = tokio::io::copy(&mut from_caller, &mut to_node) => ended.map(drop),
     }
+}
+
+#[tokio::test]
+async fn client_works_again_soon_after_an_outage() -> Result<(), Error> {
+    // The short form leaves time for a loaded machine.
+    let (outage, limit) = if std::env::var_os("DTASK_LONG").is_some() { (70, 2) } else { (2, 5) };
+    let (kit, _ran) = start(NEW_YEAR).await?;
+    let proxy = Proxy::start(&kit).await?;
+    proxy.client.submit(HALVE.with(2)).await?;
+    proxy.faults.refuse.store(true, Ordering::SeqCst);
+    proxy.faults.disconnect.notify_waiters();
+    let restore = async {
+        tokio::time::sleep(Duration::from_secs(outage)).await;
+        proxy.faults.refuse.store(false, Ordering::SeqCst);
+        Instant::now()
+    };
+    let submit = async { while proxy.client.submit(HALVE.with(2)).await.is_err() {} };
+    let took = tokio::join!(restore, submit).0.elapsed();
+    assert!(took < Duration::from_secs(limit), "{took:?}");
+    Ok(())
 }
 
 #[tokio::test]

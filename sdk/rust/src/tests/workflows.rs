@@ -1,15 +1,15 @@
 //! Workflows, broadcasts and their results.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use serde_json::{Value, json};
 
 use super::{HALVE, HOUR, NEW_YEAR, halve};
 use crate::options::OnUpstreamFailure::{Only, Run};
 use crate::testing::Scheduler;
-use crate::{Context, Error, ErrorKind, Failure, Status, Task, Worker, Workflow};
+use crate::{Client, Context, Error, ErrorKind, Failure, Status, Task, Worker, Workflow};
 
 /// Adds up the results of its dependencies.
 const SUM: Task<(), u32> = Task::new("sum");
@@ -61,6 +61,37 @@ async fn result_comes_from_the_final_steps() -> Result<(), Error> {
     let plain = client.submit(HALVE.with(2)).await?;
     let error = client.workflow_result::<u32>(plain.id()).await.expect_err("no steps");
     assert!(error.to_string().contains("not a workflow"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn upstream_result_equals_the_result_of_the_submitted_task() -> Result<(), Error> {
+    const READ: Task<String, Value> = Task::new("read");
+    const FORWARD: Task<String, Value> = Task::new("forward");
+    const LARGE: Task<(), Value> = Task::new("large");
+    let client = Arc::new(OnceLock::new());
+    let shared = client.clone();
+    let worker = worker()
+        .handle(READ, move |id, context| {
+            let client = Client::clone(shared.wait());
+            async move { Ok(context.upstream_result(&id, &client).await?.unwrap_or_default()) }
+        })
+        .handle(FORWARD, async |id, context| Ok(context.upstream(&id)?.unwrap_or_default()))
+        .handle(LARGE, async |(), _| Ok("x".repeat(100_000).into()));
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    let client = client.get_or_init(|| kit.client().clone());
+    let total = two_steps().step("total", &["a", "b"], SUM.with(()));
+    let undo = HALVE.with(100).on_upstream_failure(Only);
+    for call in [
+        total.step("undo", &["total"], undo).returning::<Value>(),
+        two_steps().returning().id("flow"),
+        FORWARD.with("flow".into()).after_task("flow"),
+        LARGE.with(()),
+    ] {
+        let task = client.submit(call).await?;
+        let reader = client.submit(READ.with(task.id().into()).after_task(task.id())).await?;
+        assert_eq!(reader.result().await?, task.result().await?);
+    }
     Ok(())
 }
 
