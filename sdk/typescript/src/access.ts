@@ -1,5 +1,8 @@
 // Where a cluster is, whom to believe there, and the token that opens it.
 import { readFileSync } from 'node:fs';
+import { isIPv6 } from 'node:net';
+import { TomlError, parse } from 'smol-toml';
+import { checkOptions, type Known } from './options.js';
 
 /** Whoever connects says this. What is left out comes from `DTASK_SERVER` and `DTASK_ACCESS`. */
 export interface Connect {
@@ -23,17 +26,25 @@ export interface Cluster {
   access: Access | undefined;
 }
 
+export const CONNECT: Known<Connect> = { servers: true, access: true };
+/** The other properties of a test's `Scheduler`, which is passed as options, as in `new Client(scheduler)`. */
+export const OF_SCHEDULER = ['page', 'skip', 'stop'];
+const ACCESS: Known<Access> = { servers: '["10.0.0.1:7100"]', token: true, authority: true };
+
 /** What the options say, or else the environment. */
 export function clusterOf({ servers, access }: Connect): Cluster {
   const named = access ?? (process.env['DTASK_ACCESS'] || undefined);
   const opened = typeof named === 'string' ? readAccess(named) : named;
+  checkOptions('access', opened, ACCESS);
   const asked = servers ?? (process.env['DTASK_SERVER'] || undefined);
   const list =
     typeof asked === 'string' ? asked.split(',') : (asked ?? opened?.servers ?? ['127.0.0.1:7100']);
   const trimmed = list.map((server) => server.trim()).filter(Boolean);
   for (const server of trimmed) {
-    if (!/^[^/]+:\d+$/.test(server))
-      throw new TypeError(`invalid server address ${server}; expected HOST:PORT`);
+    const [, ipv6, port] = /^(?:\[(.+)]|[^/[\]\s]+):(\d+)$/.exec(server) ?? [];
+    // In an IPv6 address without brackets, gRPC takes the port for a part of the address.
+    if (!port || Number(port) > 65_535 || isIPv6(server) || (ipv6 && !isIPv6(ipv6)))
+      throw new TypeError(`invalid server address ${server}; expected HOST:PORT, or [ADDRESS]:PORT for IPv6`);
   }
   if (trimmed.length === 0)
     throw new TypeError('no server address given; set DTASK_SERVER or the `servers` option');
@@ -41,24 +52,23 @@ export function clusterOf({ servers, access }: Connect): Cluster {
 }
 
 function readAccess(path: string): Access {
-  const text = readFileSync(path, 'utf8');
-  const fields = readToml(text);
+  const invalid = (why: string) =>
+    new TypeError(`${path} is not a valid access file: ${why}; create one with \`dtask token create\``);
+  const bytes = readFileSync(path);
+  // Windows PowerShell 5 redirects output as UTF-16. The decoder removes a byte order mark.
+  const text = new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf-16le' : 'utf-8').decode(bytes);
+  let fields: Record<string, unknown>;
+  try {
+    fields = parse(text.replaceAll('\r\n', '\n'));
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error;
+    // The parser's message quotes the lines around the error, which may hold the access token.
+    throw invalid(`invalid TOML at line ${error.line}, column ${error.column}`);
+  }
   const { servers, token, authority } = fields;
-  if (!Array.isArray(servers) || typeof token !== 'string' || typeof authority !== 'string') {
-    throw new TypeError(`${path} is not a valid access file; create one with \`dtask token create\``);
-  }
+  if (!Array.isArray(servers) || servers.some((it) => typeof it !== 'string'))
+    throw invalid('`servers` must be an array of strings');
+  if (typeof token !== 'string' || !token) throw invalid('`token` must be a string that is not empty');
+  if (typeof authority !== 'string') throw invalid('`authority` must be a string');
   return { servers, token, authority };
-}
-
-/** The part of TOML that access files use: strings and lists of strings. */
-function readToml(text: string): Record<string, string | string[]> {
-  const fields: Record<string, string | string[]> = {};
-  const entry = /^(\w+)\s*=\s*(?:"""\n?([^]*?)"""|'''\n?([^]*?)'''|(".*")|'(.*)'|(\[[^\]]*\]))\s*$/gm;
-  for (const [, key, long, longLiteral, short, literal, list] of text.matchAll(entry)) {
-    if (!key) continue;
-    if (list) fields[key] = JSON.parse(list.replace(/,\s*\]$/, ']')) as string[];
-    else if (short) fields[key] = JSON.parse(short) as string;
-    else fields[key] = long ?? longLiteral ?? literal ?? '';
-  }
-  return fields;
 }

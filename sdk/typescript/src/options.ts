@@ -1,0 +1,55 @@
+// Checks the options of a call, for programs whose types nobody has checked. No option is ever dropped.
+import { inspect } from 'node:util';
+
+/** The name of each option of a type. The compiler checks that none is missing. */
+export type Known<Options> = Record<Options extends unknown ? keyof Options : never, Shape>;
+
+/** `true` for any value, or an example of the array or object that the option takes. */
+type Shape = true | `[${string}]` | `{${string}}`;
+
+/**
+ * Throws if `options` has an option that `call` does not take, or one of the wrong shape. An option that is
+ * `undefined` counts as not given. The names in `alsoAccepted` are not advertised in the error.
+ */
+export function checkOptions(
+  call: string,
+  options: unknown,
+  known: Record<string, Shape>,
+  alsoAccepted: readonly string[] = [],
+): void {
+  if (options === undefined || options === null) return;
+  // A handler's context and a Request can serve as options, because they have a signal.
+  if (known['signal'] && options.constructor !== Object && Object(options).signal) return;
+  if (!isRecord(options))
+    throw new TypeError(`${call}: the options must be an object, got ${brief(options)}`);
+  for (const name of Object.keys(options)) {
+    const value = options[name];
+    if (value === undefined || alsoAccepted.includes(name)) continue;
+    if (!Object.hasOwn(known, name)) {
+      throw new TypeError(
+        `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`,
+      );
+    }
+    const shape = known[name]!;
+    if (shape === true || value === null) continue;
+    const isList = shape.startsWith('[');
+    if (isList ? typeof value !== 'object' || !(Symbol.iterator in value) : !isRecord(value)) {
+      throw new TypeError(`${call}: ${name} must be an ${isList ? 'array' : 'object'} such as ${shape}`);
+    }
+  }
+}
+
+/** A copy without the properties that are `undefined`, so that they do not override a default. */
+export function defined<Options extends object>(options: Options | undefined): Options {
+  return Object.fromEntries(Object.entries(options ?? {}).filter((it) => it[1] !== undefined)) as Options;
+}
+
+/** Whether a value keeps its content in properties, unlike an array, a Map, a Date or an AbortSignal. */
+function isRecord(value: unknown): value is Record<string, unknown> {
+  return /^\[object (Object|Module)]$/.test(Object.prototype.toString.call(value));
+}
+
+/** Describes a value without its text, which may be an access token or a URL with a password. */
+function brief(value: unknown): string {
+  return typeof value === 'string' ? 'a string' : inspect(value, { depth: -1 });
+}
