@@ -9,6 +9,7 @@ import type {
   ServiceError,
 } from '@grpc/grpc-js';
 import type { Access } from './access.js';
+import { outageEnds } from './outage.js';
 import type { Draft, Method } from './wire/message.js';
 
 /** Every node's certificate has this name, whatever its address. */
@@ -48,16 +49,25 @@ export class Connection {
     const connection = new Connection(address, access, options);
     const close = () => connection.close();
     signal?.addEventListener('abort', close);
+    const done = new AbortController();
+    // After an outage, a new attempt is faster than one that waits to send its first packet again.
+    let isOvertaken = false;
+    void outageEnds(address, done.signal).then((hasEnded) => {
+      isOvertaken = hasEnded && !connection.#handshakes.hasBegun;
+      if (isOvertaken) close();
+    });
     try {
       await connection.#stand(address, Date.now() + within);
       return connection;
     } catch (error) {
       connection.close();
       connection.#handshakes.abandon();
-      throw error;
+      if (!isOvertaken || signal?.aborted) throw error;
     } finally {
+      done.abort();
       signal?.removeEventListener('abort', close);
     }
+    return Connection.open(address, access, within, options, signal);
   }
 
   private constructor(address: string, access: Access | undefined, options: ChannelOptions) {
@@ -182,6 +192,11 @@ export class Connection {
 class Handshakes {
   #socket: Socket | undefined;
   #isAbandoned = false;
+
+  /** Whether the TCP connection is established. */
+  get hasBegun(): boolean {
+    return this.#socket !== undefined;
+  }
 
   observe(secured: ChannelCredentials): ChannelCredentials {
     const create = secured._createSecureConnector?.bind(secured);

@@ -6,11 +6,14 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from './access.js';
 import { Connection } from './connection.js';
+import { outageEnds } from './outage.js';
 
 /** Milliseconds of silence before a node gets a health check, and the least time that it has to answer. */
 const QUIET = 200;
 /** The other nodes get their health check this much later, so that connecting to them overlaps the wait. */
 const HEAD_START = 100;
+/** Milliseconds of silence before the network is suspected. */
+const OUTAGE_QUIET = 1_000;
 /** The timeouts for connecting and for a health check. */
 const CONNECT_WAIT = 3_000;
 const CHECK_WAIT = 10_000;
@@ -34,8 +37,13 @@ interface Node {
   bytes: number;
   /** When the node last answered, or got a call while it was idle. */
   quietSince: number;
+  /** How many calls it has answered. */
+  answers: number;
   isConnected: boolean;
   isWatched: boolean;
+  isNetworkWatched: boolean;
+  /** Ends the check of the network, which would keep the process alive after the last call. */
+  networkCheck?: AbortController;
 }
 
 /** One call's use of a node. */
@@ -68,10 +76,14 @@ export class Nodes {
     if (node.calls++ === 0) node.quietSince = performance.now();
     node.bytes += bytes;
     if (!node.isWatched && this.#servers.length > 1) void this.#watch(node);
+    if (!node.isNetworkWatched) void this.#watchNetwork(node);
     const end = (isAnswered: boolean): void => {
       node.calls -= 1;
       node.bytes -= bytes;
-      if (isAnswered) node.quietSince = performance.now();
+      if (node.calls === 0) node.networkCheck?.abort();
+      if (!isAnswered) return;
+      node.quietSince = performance.now();
+      node.answers += 1;
     };
     return { connection: node.connection, end };
   }
@@ -99,8 +111,10 @@ export class Nodes {
       calls: 0,
       bytes: 0,
       quietSince: 0,
+      answers: 0,
       isConnected: false,
       isWatched: false,
+      isNetworkWatched: false,
     };
     connection.then(() => (node.isConnected = true)).catch(() => {});
     this.#nodes.set(server, node);
@@ -129,6 +143,28 @@ export class Nodes {
       node.quietSince = performance.now();
     }
     node.isWatched = false;
+  }
+
+  /** Replaces a connection that stays silent after a network outage, because it waits to resend its packets. */
+  async #watchNetwork(node: Node): Promise<void> {
+    node.isNetworkWatched = true;
+    while (node.calls > 0 && !node.closing.signal.aborted) {
+      const { answers } = node;
+      await pause(OUTAGE_QUIET);
+      if (node.calls === 0 || !node.isConnected || node.answers !== answers) continue;
+      const done = (node.networkCheck = new AbortController());
+      const { signal } = done;
+      const checked = node.connection
+        .then((it) => it.answers({ signal }))
+        .then(
+          () => false,
+          () => false,
+        );
+      const isStale = await Promise.race([checked, outageEnds(node.server, signal)]);
+      done.abort();
+      if (isStale) this.#failOver(node, this.current);
+    }
+    node.isNetworkWatched = false;
   }
 
   /** Returns a node that answers, if this one stays silent. `signal` cancels the remaining health checks. */
