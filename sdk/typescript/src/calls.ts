@@ -8,6 +8,7 @@ import type { Cluster } from './access.js';
 import { Unreachable } from './connection.js';
 import { DTaskError, refusalOf } from './errors.js';
 import { BYTES_PER_MS, Nodes } from './nodes.js';
+import type { Known } from './options.js';
 import type { Draft, Method } from './wire/message.js';
 
 /** How long a call may take altogether, in milliseconds: several elections. */
@@ -29,6 +30,8 @@ export interface CallOptions {
   /** Ends the call. What it asked for may be done all the same. */
   signal?: AbortSignal | undefined;
 }
+
+export const CALL: Known<CallOptions> = { signal: true };
 
 export class Calls {
   readonly #nodes: Nodes;

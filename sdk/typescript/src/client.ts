@@ -1,35 +1,33 @@
 // What can be asked of a cluster: submit and schedule tasks, look at them, stop them, have their results.
 import { randomUUID } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { clusterOf, type Connect } from './access.js';
-import { Calls, type CallOptions } from './calls.js';
+import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
+import { CALL, Calls, type CallOptions } from './calls.js';
 import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
-import { finalSteps } from './final-steps.js';
-import { inputError } from './input.js';
-import { toBytes, type Json } from './json.js';
+import { outputOf, workflowResult } from './final-steps.js';
+import { checkInput } from './input.js';
+import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
-import { declareSchedule, ignore } from './schedules.js';
-import { specOf, type Policies, type When } from './spec.js';
+import { checkOptions, defined, type Known } from './options.js';
+import { declareSchedule } from './schedules.js';
+import { POLICIES, checkWhen, specOf, type Policies, type When } from './spec.js';
 import type { Steps } from './steps.js';
 import type { Task } from './task.js';
 import { micros, millis, optional, type Duration, type Moment } from './times.js';
-import { executionInfo, runInfo, stepInfo, taskInfo, valueOf } from './views.js';
+import { encode, serialize, type Place } from './values.js';
+import { executionInfo, resultOf, runInfo, stepInfo, taskInfo } from './views.js';
 import type { Execution, RunInfo, StepInfo, TaskInfo, TaskStatus } from './views.js';
 import type { Draft } from './wire/message.js';
 import {
   TaskService as service,
   type ListTasksRequest,
-  type StepState,
+  type Task as StoredTask,
   type TaskSpec,
 } from './wire/schema.js';
 import { waitingForTask } from './worker/capture.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
-/** A result that is in neither memory nor history may be on its way between the two. */
-const HISTORY_TRIES = 10;
-const HISTORY_PAUSE = 300;
 
 export interface ClientOptions extends Connect {
   /** Wraps each submit, inside the middleware of `use`. The first entry is the outermost. */
@@ -80,6 +78,29 @@ export interface Filter extends CallOptions {
   withInput?: boolean;
 }
 
+const CLIENT: Known<ClientOptions> = { ...CONNECT, middleware: '[tracing()]' };
+const SCHEDULE: Known<ScheduleOptions> = { ...POLICIES, ...CALL };
+const BATCH: Known<BatchOptions> = { ...SCHEDULE, traceparent: true, tracestate: true };
+const SUBMIT: Known<SubmitOptions> = { id: true, at: true, in: true, ...BATCH };
+const RESULT: Known<ResultOptions> = { run: true, timeout: true, ...CALL };
+const FILTER: Known<Filter> = {
+  status: true,
+  type: true,
+  queue: true,
+  name: true,
+  owner: true,
+  tags: POLICIES.tags,
+  prefix: true,
+  createdAfter: true,
+  createdBefore: true,
+  recurring: true,
+  failing: true,
+  withInput: true,
+  ...CALL,
+};
+/** Fields of the request that `list` passes on, although its types do not offer them. */
+const LIST_FIELDS = ['orderBy', 'pageSize', 'stale'];
+
 /** An accepted task. */
 export class Submitted<Output = unknown> {
   readonly id: string;
@@ -113,6 +134,7 @@ export class Client {
   readonly #middleware: readonly Middleware[];
 
   constructor(options: ClientOptions = {}) {
+    checkOptions('Client', options, CLIENT, OF_SCHEDULER);
     this.#calls = new Calls(clusterOf(options));
     this.#middleware = checkMiddleware(options.middleware);
   }
@@ -123,17 +145,20 @@ export class Client {
     input: Input,
     given: SubmitOptions = {},
   ): Promise<Submitted<Json<Output>>> {
+    checkOptions('submit', given, SUBMIT);
     // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
     const generatedId = randomUUID();
     const request = { type: nameOf(type), inputs: [input], options: withDefaults(type, given), generatedId };
     return submit(withRegistered(this.#middleware), request, async (options) => {
       const { id = generatedId, at, in: delay, signal, traceparent, tracestate, ...policies } = options;
-      const when = at !== undefined ? { at } : delay !== undefined ? { in: delay } : undefined;
-      const task = Object.assign(draft(type, input, policies, when), { id, traceparent, tracestate });
-      const error = hasSchema(type) && (await refusal(type, input, task));
+      const isNow = (at ?? delay ?? undefined) === undefined;
+      const when = isNow ? undefined : checkWhen('submit', { at, in: delay });
+      const place = { type: request.type, name: 'input' };
+      const task = Object.assign(draft(type, input, place, policies, when), { id, traceparent, tracestate });
+      const error = hasSchema(type) && (await refusal(type, input, place, task));
       if (error) throw error;
       // With the delay itself, the cluster recognizes a repeat although its start time is later.
-      const ask = { task, delay: at === undefined ? optional(millis, delay) : undefined };
+      const ask = { task, delay: optional(millis, delay ?? undefined) };
       return new Submitted<Json<Output>>(this, await this.#calls.ask(service.submitTask, ask, { signal }));
     });
   }
@@ -144,13 +169,17 @@ export class Client {
     inputs: Input[],
     given: BatchOptions = {},
   ): Promise<(Submitted<Json<Output>> | DTaskError)[]> {
+    checkOptions('submitMany', given, BATCH);
     const requestId = randomUUID();
     const request = { type: nameOf(type), inputs, options: withDefaults(type, given) };
     return submit(withRegistered(this.#middleware), request, async (options) => {
       const { signal, traceparent, tracestate, ...policies } = options;
-      const specs = inputs.map((it) => Object.assign(draft(type, it, policies), { traceparent, tracestate }));
+      const place = (index: number) => ({ type: request.type, name: 'input', index });
+      const specs = inputs.map((it, at) =>
+        Object.assign(draft(type, it, place(at), policies), { traceparent, tracestate }),
+      );
       const errors = hasSchema(type)
-        ? await Promise.all(specs.map((it, at) => refusal(type, inputs[at]!, it)))
+        ? await Promise.all(specs.map((it, at) => refusal(type, inputs[at]!, place(at), it)))
         : [];
       const tasks = specs.filter((_, at) => !errors[at]);
       if (tasks.length === 0 && specs.length > 0) return errors as DTaskError[];
@@ -175,32 +204,32 @@ export class Client {
     when: When,
     type: TypeOf<Input, Output>,
     input: Input,
-    { signal, ...policies }: ScheduleOptions = {},
+    options: ScheduleOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    const task = { ...draft(type, input, withDefaults(type, policies), when), id };
-    const error = await refusal(type, input, task);
+    checkOptions('schedule', options, SCHEDULE);
+    const { signal, ...policies } = options;
+    const place = { type: nameOf(type), name: 'input' };
+    const times = checkWhen(`schedule ${id}`, when);
+    const task = { ...draft(type, input, place, withDefaults(type, policies), times), id };
+    const error = hasSchema(type) && (await refusal(type, input, place, task));
     if (error) throw error;
     return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
   }
 
   /** Waits for a run's end: what the function returned, or `TaskFailed`. */
   async result<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
+    checkOptions('result', options, RESULT);
     const { signal } = options;
-    const [{ status, reason, run }, isBroadcast, output] = await this.#ended(id, options, true);
+    const [{ status, reason, run }, task, output] = await this.#ended(id, options, true);
     if (status !== 'succeeded') {
       throw new TaskFailed(id, run, status as TaskFailed['status'], reason);
     }
-    if (isBroadcast) {
-      const advice = 'use client.wait(id), then client.steps(id) and client.output(step.execution)';
-      throw new TypeError(
-        `task ${id} succeeded, but it is a broadcast and has one result per worker; ${advice}`,
-      );
-    }
+    if (task.broadcast) throw new TypeError(noSingleResult(id));
     // Older nodes do not return the output with the wait.
-    if (output) return valueOf(output) as Output;
+    if (output) return resultOf(output, task.type) as Output;
     const ask = { taskId: id, run, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
     const read = async () => (await this.#calls.ask(service.listExecutions, ask, { signal })).executions[0];
-    return (await outputOf(id, read)) as Output;
+    return resultOf(await outputOf(id, read), task.type) as Output;
   }
 
   /**
@@ -209,36 +238,19 @@ export class Client {
    * succeed has the result `undefined`. For a task without steps, this is the same as `result`.
    */
   async lastResult<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
+    checkOptions('lastResult', options, RESULT);
     const { signal } = options;
     const [{ status, reason, run }] = await this.#ended(id, options);
     if (status !== 'succeeded') throw new TaskFailed(id, run, status as TaskFailed['status'], reason);
     const task = await this.#calls.ask(service.getTask, { id }, { signal });
     if (task.steps.length === 0) return this.result<Output>(id, { run, signal });
     const graph = await this.#calls.ask(service.getGraph, { id, run }, { signal });
-    const results = await Promise.all(
-      finalSteps(graph.steps, task.steps).map(async (step) => {
-        const read = () => this.#succeeded(step, { signal });
-        return [step.name, step.status === 'succeeded' ? await outputOf(id, read) : undefined] as const;
-      }),
-    );
-    return (results.length === 1 ? results[0]![1] : Object.fromEntries(results)) as Output;
-  }
-
-  /** The execution with which a step succeeded, or `undefined` while the node cannot read that yet. */
-  async #succeeded(
-    { taskId, executionId }: StepState,
-    options: CallOptions,
-  ): Promise<{ output: Uint8Array } | undefined> {
-    // Listing also works without a history database, but a step that a retry reused has no task.
-    const ask = { taskId, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
-    const execution = taskId
-      ? (await this.#calls.ask(service.listExecutions, ask, options)).executions[0]
-      : await this.#calls.ask(service.getExecution, { id: executionId }, options).catch(ignore('NOT_FOUND'));
-    return execution?.status === 'succeeded' ? execution : undefined;
+    return (await workflowResult(this.#calls, { id, steps: task.steps }, graph.steps, { signal })) as Output;
   }
 
   /** Waits for a run's end, however it ends. */
   async wait(id: string, options: ResultOptions = {}): Promise<RunInfo> {
+    checkOptions('wait', options, RESULT);
     const [run] = await this.#ended(id, options);
     return run;
   }
@@ -247,7 +259,7 @@ export class Client {
     id: string,
     { run, timeout, signal }: ResultOptions,
     includeExecution = false,
-  ): Promise<[run: RunInfo, isBroadcast: boolean, output?: Uint8Array | undefined]> {
+  ): Promise<[run: RunInfo, task: StoredTask, output?: Uint8Array | undefined]> {
     const until = timeout === undefined ? Infinity : performance.now() + millis(timeout);
     for (;;) {
       const wait = Math.max(0, Math.min(WAIT_MAX, until - performance.now()));
@@ -256,9 +268,9 @@ export class Client {
       const { done, task, execution } = await waitingForTask(answer);
       if (done && task?.lastRun) {
         if (run === undefined || task.lastRun.run === run) {
-          return [runInfo(task.lastRun), task.broadcast, execution?.output];
+          return [runInfo(task.lastRun), task, execution?.output];
         }
-        for await (const it of this.runs(id, { signal })) if (it.run === run) return [it, task.broadcast];
+        for await (const it of this.runs(id, { signal })) if (it.run === run) return [it, task];
       }
       if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'the task never ran');
       if (performance.now() >= until) throw new WaitTimeout(`timed out waiting for task ${id} to finish`);
@@ -266,17 +278,21 @@ export class Client {
   }
 
   async get(id: string, options?: CallOptions): Promise<TaskInfo> {
+    checkOptions('get', options, CALL);
     return taskInfo(await this.#calls.ask(service.getTask, { id }, options));
   }
 
   /** Ends a task, or one run of a schedule. What runs is asked to end; this does not wait for that. */
-  async cancel(id: string, { run, signal }: CallOptions & { run?: number } = {}): Promise<TaskInfo> {
+  async cancel(id: string, options: CallOptions & { run?: number } = {}): Promise<TaskInfo> {
+    checkOptions('cancel', options, { run: true, ...CALL });
+    const { run, signal } = options;
     const ask = { id, run, requestId: randomUUID() };
     return taskInfo(await this.#calls.ask(service.cancelTask, ask, { signal }));
   }
 
   /** Runs a task now, beside its schedule. The answer's `lastRun` is the new run. */
   async trigger(id: string, options?: CallOptions): Promise<TaskInfo> {
+    checkOptions('trigger', options, CALL);
     return taskInfo(await this.#calls.ask(service.triggerTask, { id, requestId: randomUUID() }, options));
   }
 
@@ -286,48 +302,53 @@ export class Client {
    */
   async retry(
     id: string,
-    {
-      run,
-      allSteps,
-      payload,
-      signal,
-    }: CallOptions & { run?: number; allSteps?: boolean; payload?: unknown } = {},
+    options: CallOptions & { run?: number; allSteps?: boolean; payload?: unknown } = {},
   ): Promise<TaskInfo> {
-    const ask = { id, run, allSteps, payload: toBytes(payload), requestId: randomUUID() };
+    checkOptions('retry', options, { run: true, allSteps: true, payload: true, ...CALL });
+    const { run, allSteps, signal } = options;
+    const payload = encode(options.payload, { type: '', name: 'payload' });
+    const ask = { id, run, allSteps, payload, requestId: randomUUID() };
     return taskInfo(await this.#calls.ask(service.retryTask, ask, { signal }));
   }
 
   /** Holds a task's runs and stops its clock, until `resume`. What runs goes on. */
-  async pause(id: string, { note, signal }: CallOptions & { note?: string } = {}): Promise<TaskInfo> {
+  async pause(id: string, options: CallOptions & { note?: string } = {}): Promise<TaskInfo> {
+    checkOptions('pause', options, { note: true, ...CALL });
+    const { note, signal } = options;
     return taskInfo(await this.#calls.ask(service.pauseTask, { id, note }, { signal }));
   }
 
   /** Lets a task go on. Fire times that passed are skipped, or judged by its `misfire`. */
-  async resume(
-    id: string,
-    { missed, signal }: CallOptions & { missed?: 'skip' | 'run' } = {},
-  ): Promise<TaskInfo> {
+  async resume(id: string, options: CallOptions & { missed?: 'skip' | 'run' } = {}): Promise<TaskInfo> {
+    checkOptions('resume', options, { missed: true, ...CALL });
+    const { missed, signal } = options;
     return taskInfo(await this.#calls.ask(service.resumeTask, { id, missed }, { signal }));
   }
 
   /** Removes a task; its id is free from then on. One that runs only with `cancel`. */
-  async delete(id: string, { cancel, signal }: CallOptions & { cancel?: boolean } = {}): Promise<void> {
+  async delete(id: string, options: CallOptions & { cancel?: boolean } = {}): Promise<void> {
+    checkOptions('delete', options, { cancel: true, ...CALL });
+    const { cancel, signal } = options;
     await this.#calls.ask(service.deleteTask, { id, cancel }, { signal }).catch((error) => {
       if (!(error instanceof DTaskError && error.reason === 'NOT_FOUND' && error.isRepeat)) throw error;
     });
   }
 
   /** Tasks that match, the newest first. */
-  async *list({ signal, ...filter }: Filter = {}): AsyncGenerator<TaskInfo, void> {
+  async *list(options: Filter = {}): AsyncGenerator<TaskInfo, void> {
+    checkOptions('list', options, FILTER, LIST_FIELDS);
+    const { signal, ...filter } = options;
+    if (filter.recurring === false && filter.failing)
+      throw new TypeError('list: failing selects only schedules, but recurring is false; pass only one');
     const { status = [], tags = {}, createdAfter, createdBefore, withInput, ...others } = filter;
     const ask: Draft<ListTasksRequest> = {
       ...others,
       status: [status].flat(),
-      tag: Object.entries(tags).map(([name, value]) => `${name}=${value}`),
+      tag: Object.entries(defined(tags)).map(([name, value]) => `${name}=${value}`),
       createdAfter: optional(micros, createdAfter),
       createdBefore: optional(micros, createdBefore),
       view: withInput ? 'full' : 'brief',
-      oneOff: filter.recurring === false && !filter.failing,
+      oneOff: filter.recurring === false,
     };
     yield* pages(async (pageToken) => {
       const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
@@ -339,6 +360,7 @@ export class Client {
 
   /** The runs of a task, the latest first. */
   async *runs(id: string, options?: CallOptions): AsyncGenerator<RunInfo, void> {
+    checkOptions('runs', options, CALL);
     yield* pages(async (pageToken) => {
       const ask = { taskId: id, orderBy: 'run desc', pageToken };
       const page = await this.#calls.ask(service.listRuns, ask, options);
@@ -348,6 +370,7 @@ export class Client {
 
   /** The attempts of a task, the latest first. */
   async *executions(id: string, options?: CallOptions): AsyncGenerator<Execution, void> {
+    checkOptions('executions', options, CALL);
     yield* pages(async (pageToken) => {
       const ask = { taskId: id, orderBy: 'id desc', pageToken, view: 'full' as const };
       const page = await this.#calls.ask(service.listExecutions, ask, options);
@@ -356,17 +379,17 @@ export class Client {
   }
 
   /** The steps of the latest run, or of a certain one, by their names. */
-  async steps(
-    id: string,
-    { run, signal }: CallOptions & { run?: number } = {},
-  ): Promise<Record<string, StepInfo>> {
+  async steps(id: string, options: CallOptions & { run?: number } = {}): Promise<Record<string, StepInfo>> {
+    checkOptions('steps', options, { run: true, ...CALL });
+    const { run, signal } = options;
     const { steps } = await this.#calls.ask(service.getGraph, { id, run }, { signal });
     return Object.fromEntries(steps.map((step) => [step.name, stepInfo(step)]));
   }
 
   /** What one attempt returned. */
   async output(execution: number, options?: CallOptions): Promise<unknown> {
-    return valueOf((await this.#calls.ask(service.getExecution, { id: execution }, options)).output);
+    checkOptions('output', options, CALL);
+    return resultOf((await this.#calls.ask(service.getExecution, { id: execution }, options)).output);
   }
 
   /** What an attempt has written, piece by piece; with `follow` until it ends. */
@@ -387,10 +410,22 @@ export function sharedClient(): Client {
   return (shared ??= new Client());
 }
 
-function draft<Input, Output>(type: TypeOf<Input, Output>, input: Input, policies: Policies, when?: When) {
-  if (typeof type === 'string') return specOf(type, input, policies, when);
-  if ('steps' in type) return { ...specOf('steps', input, policies, when), steps: type.steps };
-  return specOf(type.type, input, policies, when);
+export function noSingleResult(id: string): string {
+  const advice = 'use client.wait(id), then client.steps(id) and client.output(step.execution)';
+  return `task ${id} succeeded, but it is a broadcast and has one result per worker; ${advice}`;
+}
+
+function draft<Input, Output>(
+  type: TypeOf<Input, Output>,
+  input: Input,
+  place: Place,
+  policies: Policies,
+  when?: When,
+): Draft<TaskSpec> {
+  // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
+  const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
+  const spec = specOf(place.type, payload, policies, when);
+  return typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec;
 }
 
 function nameOf<Input, Output>(type: TypeOf<Input, Output>): string {
@@ -401,7 +436,7 @@ function withDefaults<Input, Output, Options extends Policies>(
   type: TypeOf<Input, Output>,
   options: Options,
 ): Options {
-  return typeof type === 'string' || 'steps' in type ? options : { ...type.policies, ...options };
+  return typeof type === 'string' || 'steps' in type ? options : { ...type.policies, ...defined(options) };
 }
 
 function hasSchema<Input, Output>(type: TypeOf<Input, Output>): boolean {
@@ -412,25 +447,12 @@ function hasSchema<Input, Output>(type: TypeOf<Input, Output>): boolean {
 async function refusal<Input, Output>(
   type: TypeOf<Input, Output>,
   input: Input,
+  place: Place,
   { payload }: Draft<TaskSpec>,
 ): Promise<DTaskError | undefined> {
   if (typeof type === 'string') return undefined;
   if ('steps' in type) return (await Promise.all(type.checks?.map((check) => check()) ?? [])).find(Boolean);
-  return type.schema && inputError(type.type, type.schema, input, payload!);
-}
-
-/** The result of the execution that `read` finds. It is called again while the execution is missing. */
-async function outputOf(
-  id: string,
-  read: () => Promise<{ output: Uint8Array } | undefined>,
-): Promise<unknown> {
-  for (let tries = 0; tries < HISTORY_TRIES; tries++) {
-    const execution = await read();
-    if (execution) return valueOf(execution.output);
-    await sleep(HISTORY_PAUSE);
-  }
-  const detail = `task ${id} succeeded, but its result cannot be read from the history database; try again later`;
-  throw new DTaskError('HISTORY_UNAVAILABLE', detail);
+  return checkInput(place, type.schema, input, payload!);
 }
 
 /** The items of all pages. It warns after the last one if some may be missing. */

@@ -22,6 +22,8 @@ export type { StepOptions, Steps } from './steps.js';
 export { Stopped, Task, task } from './task.js';
 export type { Context, Run, Runnable, TaskOptions, Upstream } from './task.js';
 export type { Duration, Moment } from './times.js';
+export { ValueRefused, configure } from './values.js';
+export type { Configuration } from './values.js';
 export type { Execution, ExecutionStatus, RunInfo, StepInfo, TaskInfo, TaskStatus } from './views.js';
 export { Worker } from './worker/worker.js';
 export type { WorkerOptions } from './worker/options.js';

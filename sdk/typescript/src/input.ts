@@ -1,7 +1,9 @@
 // Validates a task's input with a Standard Schema, such as one of Zod, Valibot or ArkType.
 import type { StandardSchemaV1 as Schema } from '@standard-schema/spec';
+import { changesOf, differencesOf } from './changes.js';
 import { DTaskError } from './errors.js';
-import { fromBytes } from './json.js';
+import { partAt, pathText, withPart } from './paths.js';
+import { mayChange, parse, report, reportRounded, type Parsed, type Place } from './values.js';
 
 /** The form in which JSON.stringify writes a Date. */
 const DATE = /^(\d{4}|[+-]\d{6})-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/;
@@ -17,55 +19,94 @@ export function checkSchema(type: string, schema: Schema | undefined): void {
 }
 
 /** Returns the handler's argument for an input that was read from JSON, or throws `FIELD_INVALID`. */
-export async function parseInput(type: string, schema: Schema, json: unknown): Promise<unknown> {
+export async function parseInput(place: Place, schema: Schema, json: Parsed): Promise<unknown> {
   const result = await validateJson(schema, json);
-  if (result.issues) throw mismatch(type, result.issues, '');
+  if (result.issues) throw mismatch(place, result.issues, '');
+  reportRounded(
+    json.integers.filter(({ path }) => typeof partAt(json.value, path) === 'number'),
+    place,
+  );
   return result.value;
 }
 
-/** Returns the error with which a worker would refuse `payload`, the JSON form of `input`, if there is one. */
-export async function inputError(
-  type: string,
-  schema: Schema,
+/**
+ * Returns the error with which a worker would refuse `payload`, the JSON form of `input`, if there is one.
+ * Otherwise it reports the parts of the input that JSON changes and the schema does not restore.
+ */
+export async function checkInput(
+  place: Place,
+  schema: Schema | undefined,
   input: unknown,
   payload: Uint8Array,
 ): Promise<DTaskError | undefined> {
-  const { issues } = await validateJson(schema, fromBytes(payload));
-  if (!issues) return undefined;
-  const original = await schema['~standard'].validate(input);
-  return original.issues ? mismatch(type, original.issues, '') : mismatch(type, issues, NOT_JSON);
+  const mayDiffer = mayChange(input, place);
+  if (!schema) return void (mayDiffer && report(changesOf(input), input, place));
+  const arrived = await validateJson(schema, parse(payload));
+  if (arrived.issues) {
+    const original = await schema['~standard'].validate(input);
+    return original.issues ? mismatch(place, original.issues, '') : mismatch(place, arrived.issues, NOT_JSON);
+  }
+  if (!mayDiffer) return undefined;
+  let original: Schema.Result<unknown> | undefined;
+  try {
+    original = await schema['~standard'].validate(input);
+  } catch {
+    // The schema can convert only the JSON form, so the handler does not get the input as it was sent.
+  }
+  const changes =
+    original && !original.issues ? differencesOf(input, original.value, arrived.value) : changesOf(input);
+  return void report(changes, input, place);
 }
 
-/** JSON has no dates, so a serialized Date that the schema refuses as a string is offered again as a Date. */
-async function validateJson(schema: Schema, json: unknown): Promise<Schema.Result<unknown>> {
-  const root = { json };
+/** JSON has no Date and no bigint, so they are restored in `json` wherever the schema asks for them. */
+async function validateJson(schema: Schema, json: Parsed): Promise<Schema.Result<unknown>> {
+  const digits = new Map(json.integers.map((it) => [pathText('', it.path), it.digits]));
   for (;;) {
-    const result = await schema['~standard'].validate(root.json);
-    const revived = result.issues?.filter((issue) => reviveDate(root, ['json', ...keysOf(issue)]));
-    if (!revived?.length) return result;
+    const result = await schema['~standard'].validate(json.value);
+    // A schema that coerces a large number to a bigint has converted the rounded value.
+    const coerced = result.issues
+      ? []
+      : json.integers.filter(({ path }) => typeof partAt(result.value, path) === 'bigint');
+    const wanted = result.issues?.map((issue) => ({ path: keysOf(issue), isBigint: expectsBigint(issue) }));
+    let isRestored = false;
+    for (const { path, isBigint } of wanted ?? coerced.map((it) => ({ path: it.path, isBigint: true }))) {
+      const part = partAt(json.value, path);
+      const restored = isBigint ? bigintOf(part, digits.get(pathText('', path))) : dateOf(part);
+      if (restored === undefined) continue;
+      json.value = withPart(json.value, path, restored);
+      isRestored = true;
+    }
+    if (!isRestored) return result;
   }
 }
 
-/** Returns true if the value at `path` was a serialized Date and has been replaced. */
-function reviveDate(parent: unknown, [key, ...rest]: PropertyKey[]): boolean {
-  if (typeof parent !== 'object' || parent === null || !Object.hasOwn(parent, key!)) return false;
-  const value: unknown = Reflect.get(parent, key!);
-  if (rest.length > 0) return reviveDate(value, rest);
-  if (typeof value !== 'string' || !DATE.test(value)) return false;
-  const date = new Date(value);
-  return date.toJSON() === value && Reflect.set(parent, key!, date);
+/** Standard Schema does not define `expected`, but Zod, Valibot and ArkType all set it. */
+function expectsBigint(issue: Schema.Issue): boolean {
+  return 'expected' in issue && /^(a )?bigint$/.test(String(issue.expected));
+}
+
+function bigintOf(part: unknown, digits: string | undefined): bigint | undefined {
+  if (typeof part !== 'number') return undefined;
+  return digits !== undefined || Number.isSafeInteger(part) ? BigInt(digits ?? part) : undefined;
+}
+
+function dateOf(part: unknown): Date | undefined {
+  if (typeof part !== 'string' || !DATE.test(part)) return undefined;
+  const date = new Date(part);
+  return date.toJSON() === part ? date : undefined;
 }
 
 function keysOf({ path = [] }: Schema.Issue): PropertyKey[] {
   return Array.from(path, (segment) => (typeof segment === 'object' ? segment.key : segment));
 }
 
-function mismatch(type: string, issues: readonly Schema.Issue[], hint: string): DTaskError {
+function mismatch({ type, step }: Place, issues: readonly Schema.Issue[], hint: string): DTaskError {
   const fields = issues.map((issue) => {
     const path = keysOf(issue).map((key) => (typeof key === 'number' ? `[${key}]` : `.${String(key)}`));
     return { field: `input${path.join('')}`, detail: issue.message, hint };
   });
   const named = fields.slice(0, NAMED_MAX).map(({ field, detail }) => `${field}: ${detail}`);
   if (fields.length > NAMED_MAX) named.push(`and ${fields.length - NAMED_MAX} more`);
-  return new DTaskError('FIELD_INVALID', `invalid input for task ${type}: ${named.join('; ')}`, fields);
+  const task = step === undefined ? type : `${type} in step ${step}`;
+  return new DTaskError('FIELD_INVALID', `invalid input for task ${task}: ${named.join('; ')}`, fields);
 }

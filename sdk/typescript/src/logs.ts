@@ -1,5 +1,6 @@
 // What an attempt has written: kept, or as it is written. Another node goes on where one was lost.
-import type { Calls, CallOptions } from './calls.js';
+import { CALL, type Calls, type CallOptions } from './calls.js';
+import { checkOptions, type Known } from './options.js';
 import { TaskService } from './wire/schema.js';
 
 export interface LogOptions extends CallOptions {
@@ -9,11 +10,15 @@ export interface LogOptions extends CallOptions {
   run?: number;
 }
 
+const LOG: Known<LogOptions> = { follow: true, run: true, ...CALL };
+
 export async function* readLog(
   calls: Calls,
   taskId: string,
-  { follow, run, signal }: LogOptions = {},
+  options: LogOptions = {},
 ): AsyncGenerator<string, void> {
+  checkOptions('logs', options, LOG);
+  const { follow, run, signal } = options;
   const text = new TextDecoder();
   let offset = 0;
   let executionId: number | undefined;

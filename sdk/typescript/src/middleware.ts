@@ -25,7 +25,10 @@ export type SubmitResult = Submitted | (Submitted | DTaskError)[];
 export interface Middleware {
   /** Wraps each submit of a task, a batch or a workflow. It does not wrap `schedule`. */
   submit?(submission: Submission, next: () => Promise<SubmitResult>): Promise<SubmitResult>;
-  /** Wraps each attempt. `next` resolves to the handler's return value or rejects with its error. */
+  /**
+   * Wraps each attempt. `next` resolves to the handler's return value or rejects with its error. For a result
+   * that cannot be written, it rejects with `ValueRefused`, whose `value` you can convert and return.
+   */
   execute?(context: Context, next: () => Promise<unknown>): unknown;
 }
 
@@ -56,17 +59,24 @@ export function withRegistered(own: readonly Middleware[]): readonly Middleware[
   return registered.length === 0 ? own : [...registered, ...own];
 }
 
-/** Calls `handler` through the `execute` methods of `list`. */
+/** Calls `handler` through the `execute` methods of `list`. `check` sees each new result of a `next`. */
 export function execute(
   list: readonly Middleware[],
   context: Context,
   handler: () => Promise<unknown>,
+  check: (result: unknown) => void,
 ): unknown {
   if (list.length === 0) return handler();
+  let checked: unknown;
   const from = async (index: number): Promise<unknown> => {
     const layer = list[index];
     if (!layer) return handler();
-    return layer.execute ? layer.execute(context, () => from(index + 1)) : from(index + 1);
+    if (!layer.execute) return from(index + 1);
+    return layer.execute(context, async () => {
+      const result = await from(index + 1);
+      if (result === undefined || result !== checked) check(result);
+      return (checked = result);
+    });
   };
   return from(0);
 }

@@ -16,6 +16,7 @@ import {
 import type { TraceContext } from './client.js';
 import { Again, DTaskError } from './errors.js';
 import type { Middleware } from './middleware.js';
+import { checkOptions } from './options.js';
 
 const TRACEPARENT = /^[\da-f]{2}-([\da-f]{32})-([\da-f]{16})-([\da-f]{2})/;
 /** The scheduler refuses a longer `tracestate`. */
@@ -31,8 +32,9 @@ export interface TracingOptions {
  * with `use(tracing())` in clients and workers. A `traceparent` that you pass to a submit is stored as it is,
  * and the producer span links to it.
  */
-export function tracing({ tracerProvider }: TracingOptions = {}): Middleware {
-  const tracer = (tracerProvider ?? trace).getTracer('dtask');
+export function tracing(given: TracingOptions = {}): Middleware {
+  checkOptions('tracing', given, { tracerProvider: true });
+  const tracer = (given.tracerProvider ?? trace).getTracer('dtask');
   return {
     submit(submission, next) {
       const { type, queue, id, isBatch, inputs, options } = submission;

@@ -1,5 +1,5 @@
 // What a task may say of itself, and the wire's words for it.
-import { toBytes } from './json.js';
+import { checkOptions, defined, type Known } from './options.js';
 import { micros, millis, optional, type Duration, type Moment } from './times.js';
 import type { Draft } from './wire/message.js';
 import type {
@@ -104,44 +104,35 @@ interface Recurring {
   pauseAfterFailures?: number;
 }
 
-/** Each option of these types: the compiler sees to it that none is missing. */
-type Known<Options> = Record<Options extends unknown ? keyof Options : never, true>;
-
-const POLICIES: Known<Policies> = {
+export const STEP_POLICIES: Known<StepPolicies> = {
   queue: true,
   priority: true,
   retries: true,
   timeout: true,
-  backoff: true,
+  backoff: '{ kind: "fixed", base: "5s" }',
   key: true,
   queueTimeout: true,
   delivery: true,
-  require: true,
-  prefer: true,
+  require: '{ gpu: "a100" }',
+  prefer: '{ zone: "b" }',
   slots: true,
   onUpstreamFailure: true,
+};
+export const POLICIES: Known<Policies> = {
+  ...STEP_POLICIES,
   deadline: true,
   broadcast: true,
-  afterTask: true,
-  notify: true,
+  afterTask: '["import-42"]',
+  notify: '{ failure: "https://hooks.example/ops" }',
   lateAfter: true,
   retain: true,
   name: true,
   owner: true,
-  tags: true,
+  tags: '{ team: "shop" }',
   overlap: true,
 };
 const BACKOFF: Known<Policies['backoff']> = { kind: true, base: true, max: true };
-const WHEN: Known<When> = {
-  at: true,
-  in: true,
-  every: true,
-  from: true,
-  cron: true,
-  timezone: true,
-  except: true,
-  dstGap: true,
-  dstFold: true,
+const RECURRING: Known<Recurring> = {
   startsAt: true,
   endsAt: true,
   maxRuns: true,
@@ -150,39 +141,42 @@ const WHEN: Known<When> = {
   catchUp: true,
   pauseAfterFailures: true,
 };
-const SHAPES = {
-  backoff: '{ kind: "fixed", base: "5s" }',
-  require: '{ gpu: "a100" }',
-  prefer: '{ zone: "b" }',
-  notify: '{ failure: "https://hooks.example/ops" }',
-  tags: '{ team: "shop" }',
-};
+/** The options of each kind of `When`, by the option that selects it. */
+const KINDS = {
+  at: { at: true },
+  in: { in: true },
+  every: { every: true, from: true, ...RECURRING },
+  cron: { cron: true, timezone: true, except: '["12-25"]', dstGap: true, dstFold: true, ...RECURRING },
+} as const;
+const WHEN: Known<When> = { ...KINDS.at, ...KINDS.in, ...KINDS.every, ...KINDS.cron };
 
-/** For programs whose types nobody has checked. */
-function check(policies: Policies, when?: When): void {
-  for (const [option, shape] of Object.entries(SHAPES)) {
-    const given = policies[option as keyof typeof SHAPES] ?? {};
-    if (typeof given !== 'object' || Array.isArray(given))
-      throw new TypeError(`${option} must be an object such as ${shape}`);
+/** Returns the options that are given, or throws unless they describe exactly one kind of `When`. */
+export function checkWhen(call: string, when: unknown): When {
+  checkOptions(call, when, WHEN);
+  // A configuration file has `null` for an option that is not set.
+  const given = Object.entries(when ?? {}).filter(([, value]) => value !== undefined && value !== null);
+  const names = given.map(([name]) => name);
+  const [kind, second] = names.filter((name) => Object.hasOwn(KINDS, name)) as (keyof typeof KINDS)[];
+  if (!kind) throw new TypeError(`${call}: no time is given; pass one of at, in, every or cron`);
+  if (second) throw new TypeError(`${call}: ${kind} and ${second} contradict each other; pass only one`);
+  const unused = names.find((name) => !Object.hasOwn(KINDS[kind], name));
+  if (unused) {
+    const kinds = Object.entries(KINDS).flatMap(([name, options]) => (unused in options ? [name] : []));
+    throw new TypeError(
+      `${call}: ${unused} has no effect with ${kind}; remove it, or use ${kinds.join(' or ')}`,
+    );
   }
-  refuseUnknown(policies, POLICIES);
-  refuseUnknown(policies.backoff ?? {}, BACKOFF);
-  refuseUnknown(when ?? {}, WHEN);
-}
-
-function refuseUnknown(given: object, known: object): void {
-  const unknown = Object.keys(given).find((option) => !Object.hasOwn(known, option));
-  if (unknown)
-    throw new TypeError(`unknown option ${unknown}; expected one of ${Object.keys(known).join(', ')}`);
+  return Object.fromEntries(given) as When;
 }
 
 /** The wire's word for a task of this type. */
-export function specOf(type: string, input: unknown, policies: Policies, when?: When): Draft<TaskSpec> {
-  check(policies, when);
+export function specOf(type: string, payload: Buffer, policies: Policies, when?: When): Draft<TaskSpec> {
+  checkOptions(`task ${type}`, policies, POLICIES);
+  checkOptions(`backoff of task ${type}`, policies.backoff, BACKOFF);
   const { queue, priority, retries, timeout, backoff, key, name, owner, tags, overlap } = policies;
   return {
     type,
-    payload: toBytes(input),
+    payload,
     queue,
     priority,
     maxRetries: retries,
@@ -193,20 +187,20 @@ export function specOf(type: string, input: unknown, policies: Policies, when?: 
     key,
     name,
     owner,
-    tags,
+    tags: optional(defined, tags),
     overlap,
     queueTimeout: optional(millis, policies.queueTimeout),
     deadline: optional(millis, policies.deadline),
     lateAfter: optional(millis, policies.lateAfter),
     retain: policies.retain === 'forever' ? -1 : optional(millis, policies.retain),
     delivery: policies.delivery,
-    require: policies.require,
-    prefer: policies.prefer,
+    require: optional(defined, policies.require),
+    prefer: optional(defined, policies.prefer),
     slots: policies.slots,
     onUpstreamFailure: policies.onUpstreamFailure,
     broadcast: policies.broadcast,
     afterTask: policies.afterTask,
-    notify: policies.notify,
+    notify: optional(defined, policies.notify),
     ...(when && schedule(when)),
   };
 }

@@ -1,9 +1,11 @@
 // A task that is made of others, each of which begins when those before it have ended.
 import { sharedClient, type ScheduleOptions, type SubmitOptions, type Submitted } from './client.js';
 import type { DTaskError } from './errors.js';
-import { inputError } from './input.js';
-import { specOf, type Policies, type StepPolicies, type When } from './spec.js';
+import { checkInput } from './input.js';
+import { checkOptions, defined } from './options.js';
+import { STEP_POLICIES, specOf, type Policies, type StepPolicies, type When } from './spec.js';
 import type { Task } from './task.js';
+import { serialize } from './values.js';
 import type { Draft } from './wire/message.js';
 import type { Step } from './wire/schema.js';
 
@@ -17,6 +19,9 @@ const OF_THE_WHOLE = [
   'overlap',
 ] as const;
 
+/** A step has those of its workflow. Its task type may have them, for when it is submitted alone. */
+const LABELS = ['name', 'owner', 'tags'];
+
 export interface StepOptions<Name extends string> extends StepPolicies {
   /** Steps that must have ended first. */
   after?: Name[];
@@ -26,7 +31,7 @@ export interface StepOptions<Name extends string> extends StepPolicies {
 export class Steps<Name extends string = never> {
   constructor(
     readonly steps: Draft<Step>[],
-    /** Validate the inputs of the steps that have a schema. They run at submit, because a schema may be async. */
+    /** Check the inputs of the steps. They run at submit, because a schema may be async. */
     readonly checks: (() => Promise<DTaskError | undefined>)[] = [],
   ) {}
 
@@ -35,19 +40,22 @@ export class Steps<Name extends string = never> {
     name: Next,
     type: Task<Input, Output, never> | string,
     input: Input,
-    { after, ...options }: StepOptions<Name> = {},
+    given: StepOptions<Name> = {},
   ): Steps<Name | Next> {
+    const { after, ...options } = defined(given);
     const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
     const policies: Policies = { ...own.policies, ...options };
-    const whole = OF_THE_WHOLE.find((option) => policies[option] !== undefined);
+    const whole =
+      OF_THE_WHOLE.find((option) => policies[option] !== undefined) ??
+      LABELS.find((option) => option in options);
     if (whole)
       throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);
-    const spec = specOf(own.type, input, policies);
-    const { schema } = own;
-    const checks = schema
-      ? [() => inputError(`${own.type} in step ${name}`, schema, input, spec.payload!)]
-      : [];
-    return new Steps([...this.steps, { ...spec, name, after }], [...this.checks, ...checks]);
+    checkOptions(`step ${name}`, given, { ...STEP_POLICIES, after: '["first"]' });
+    const place = { type: own.type, name: 'input', step: name };
+    const payload = serialize(input, place);
+    const step = { ...specOf(own.type, payload, policies), name, after };
+    const check = () => checkInput(place, own.schema, input, payload);
+    return new Steps([...this.steps, step], [...this.checks, check]);
   }
 
   /** Has the cluster run them, as one task. */

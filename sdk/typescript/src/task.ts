@@ -4,7 +4,10 @@ import type { Client, ScheduleOptions, SubmitOptions, Submitted } from './client
 import { sharedClient } from './client.js';
 import { checkSchema } from './input.js';
 import type { Json } from './json.js';
-import type { Policies, When } from './spec.js';
+import { checkOptions } from './options.js';
+import { POLICIES, type Policies, type When } from './spec.js';
+
+const SUBMIT_ONLY = ['id', 'at', 'in', 'signal', 'traceparent', 'tracestate'];
 
 /** What a function learns about the attempt that it is. */
 export interface Context {
@@ -129,8 +132,11 @@ export function task<Input = void, Output = void>(
 export function task(
   type: string,
   run: Run<unknown, unknown>,
-  { client, schema, ...policies }: TaskOptions & { schema?: StandardSchemaV1 } = {},
+  options: TaskOptions & { schema?: StandardSchemaV1 } = {},
 ): Task<unknown, unknown> {
+  // The options of a submit work as defaults too, although the types do not offer them.
+  checkOptions(`task ${type}`, options, { ...POLICIES, client: true, schema: true }, SUBMIT_ONLY);
+  const { client, schema, ...policies } = options;
   checkSchema(type, schema);
   return new Task(type, run, policies, client, schema);
 }

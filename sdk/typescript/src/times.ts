@@ -23,10 +23,16 @@ export function millis(duration: Duration): number {
 /** In microseconds since 1970. */
 export function micros(moment: Moment): number {
   const isText = typeof moment === 'string';
-  const at = isText && !MOMENT.test(moment) ? NaN : new Date(moment).getTime();
+  const at =
+    isText && !(MOMENT.test(moment) && isDay(moment.slice(0, 10))) ? NaN : new Date(moment).getTime();
   if (Number.isNaN(at))
     throw new TypeError(`invalid time ${String(moment)}; use a value such as 2026-03-01T09:00:00+01:00`);
   return at * 1_000;
+}
+
+/** Whether a date exists. `Date` would turn February 30 into a day in March. */
+function isDay(day: string): boolean {
+  return new Date(day).toJSON()?.startsWith(day) ?? false;
 }
 
 /** The Date of so many microseconds since 1970. */

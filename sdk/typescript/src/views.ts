@@ -1,6 +1,6 @@
 // Tasks, runs and executions as the cluster tells them, in JavaScript's types.
-import { fromBytes } from './json.js';
 import { date } from './times.js';
+import { decode, type Place } from './values.js';
 import type * as wire from './wire/schema.js';
 
 type Word<Enum> = Exclude<Enum, 'unspecified'>;
@@ -98,7 +98,7 @@ export function taskInfo(task: wire.Task): TaskInfo {
     priority: task.priority,
     retries: task.maxRetries,
     timeout: task.timeout,
-    input: valueOf(task.payload),
+    input: valueOf(task.payload, { type: task.type, name: 'input' }),
     ...(task.cronExpr && { cron: task.cronExpr }),
     timezone: task.timezone,
     ...(task.every && { every: task.every }),
@@ -133,7 +133,7 @@ export function executionInfo(execution: wire.Execution): Execution {
     attempt: execution.attempt,
     worker: execution.workerId,
     status: execution.status as ExecutionStatus,
-    output: valueOf(execution.output),
+    output: resultOf(execution.output),
     error: execution.error,
     ...(execution.progress && {
       progress: { percent: execution.progress.percent, note: execution.progress.note },
@@ -151,12 +151,17 @@ function waitInfo({ code, message, until }: wire.Wait): NonNullable<TaskInfo['wa
 }
 
 /** JSON as its value, anything else as its text: other programs' results need not be JSON. */
-export function valueOf(bytes: Uint8Array): unknown {
+export function valueOf(bytes: Uint8Array, place: Place = { type: '', name: 'result' }): unknown {
   try {
-    return fromBytes(bytes);
+    return decode(bytes, place);
   } catch {
     return Buffer.from(bytes).toString();
   }
+}
+
+/** The result of a task of this type. An execution does not name its type. */
+export function resultOf(bytes: Uint8Array, type = ''): unknown {
+  return valueOf(bytes, { type, name: 'result' });
 }
 
 /** Those that are known, as Dates. */

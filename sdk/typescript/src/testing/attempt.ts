@@ -2,11 +2,16 @@
 // and the context is the real one.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TaskFailed } from '../errors.js';
-import { toBytes, type Json } from '../json.js';
+import { checkInput } from '../input.js';
+import type { Json } from '../json.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
+import { checkOptions, type Known } from '../options.js';
+import { pathText } from '../paths.js';
+import { POLICIES } from '../spec.js';
 import type { Task } from '../task.js';
 import { millis, type Duration } from '../times.js';
-import { valueOf } from '../views.js';
+import { encode, mayChange, serialize } from '../values.js';
+import { resultOf } from '../views.js';
 import type { AttemptOutcome } from '../wire/schema.js';
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
@@ -49,6 +54,29 @@ export interface AttemptOptions extends Omit<RunOptions, 'retries'> {
   timezone?: string;
 }
 
+const SHARED: Known<Omit<RunOptions, 'retries'>> = {
+  taskId: true,
+  queue: true,
+  tags: POLICIES.tags,
+  traceparent: true,
+  tracestate: true,
+  middleware: '[tracing()]',
+  timeout: true,
+  signal: true,
+  saved: true,
+  upstreams: '{ read: 120 }',
+  captureConsole: true,
+  catchUnhandled: true,
+};
+const RUN: Known<RunOptions> = { ...SHARED, retries: true };
+const ATTEMPT: Known<AttemptOptions> = {
+  ...SHARED,
+  attempt: true,
+  run: true,
+  scheduledFor: true,
+  timezone: true,
+};
+
 /** How one attempt ended. */
 export interface Attempted<Output> {
   outcome: Exclude<AttemptOutcome, 'unspecified'>;
@@ -71,11 +99,19 @@ export async function attempt<Input, Output, Parsed = Input>(
   input: Input,
   options: AttemptOptions = {},
 ): Promise<Attempted<Output>> {
+  checkOptions('attempt', options, ATTEMPT);
+  const place = { type: task.type, name: 'input' };
+  const payload = serialize(input, place);
+  // An input that does not fit the schema is not refused here, because it fails the attempt as in a worker.
+  if (mayChange(input, place)) await checkInput(place, task.schema, input, payload);
   const { signal, scheduledFor = new Date(), taskId = 'test' } = options;
   const timeout = millis(options.timeout ?? task.policies.timeout ?? '1d');
   const before = Object.entries(options.upstreams ?? {}).map(([name, value]) => [
     name,
-    { status: 'succeeded', output: toBytes(value).toString() },
+    {
+      status: 'succeeded',
+      output: encode(value, { type: task.type, name: pathText('upstreams', [name]) }).toString(),
+    },
   ]);
   const assignment = {
     token: ++token,
@@ -84,7 +120,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     run: options.run ?? 1,
     attempt: options.attempt ?? 1,
     kind: task.type,
-    payload: toBytes(input),
+    payload,
     scheduledForUs: scheduledFor.getTime() * 1_000,
     runTimeoutMs: timeout,
     step: '',
@@ -93,8 +129,8 @@ export async function attempt<Input, Output, Parsed = Input>(
     traceparent: options.traceparent ?? '',
     tracestate: options.tracestate ?? '',
     timezone: options.timezone ?? '',
-    saved: toBytes(options.saved),
-    upstreams: toBytes(Object.fromEntries(before)),
+    saved: encode(options.saved, { type: task.type, name: 'saved' }),
+    upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
   };
   const tried = new Attempt(assignment, 0, 0, 0);
   const done = new AbortController();
@@ -124,7 +160,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     );
     return {
       outcome: outcome as Attempted<Output>['outcome'],
-      output: output && (valueOf(output) as Json<Output>),
+      output: output && (resultOf(output, task.type) as Json<Output>),
       error: error ?? '',
       isFinal: outcome === 'succeeded' || notRetryable === true,
       log: tail ? Buffer.from(tail).toString() : '',
@@ -142,8 +178,11 @@ export async function attempt<Input, Output, Parsed = Input>(
 export async function run<Input, Output, Parsed = Input>(
   task: Task<Input, Output, Parsed>,
   input: Input,
-  { retries = task.policies.retries ?? 3, taskId = 'test', ...options }: RunOptions = {},
+  given: RunOptions = {},
 ): Promise<Json<Output>> {
+  // The other options of an attempt work too, although the types do not offer them.
+  checkOptions('run', given, RUN, ['run', 'scheduledFor', 'timezone']);
+  const { retries = task.policies.retries ?? 3, taskId = 'test', ...options } = given;
   for (let number = 1, agains = 0; ; number++) {
     const tried = await attempt(task, input, { ...options, taskId, attempt: number });
     if (tried.outcome === 'succeeded') return tried.output as Json<Output>;

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Middleware } from '../middleware.js';
+import { checkOptions, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
 import { date, micros, millis, type Duration, type Moment } from '../times.js';
 import { Worker } from '../worker/worker.js';
@@ -27,6 +28,14 @@ export interface SchedulerOptions {
   middleware?: Middleware[];
 }
 
+const SCHEDULER: Known<SchedulerOptions> = {
+  binary: true,
+  nodes: true,
+  clock: true,
+  tasks: '[resize]',
+  middleware: '[tracing()]',
+};
+
 export interface Scheduler {
   /** gRPC addresses, for the option `servers`. */
   servers: string[];
@@ -39,13 +48,11 @@ export interface Scheduler {
 }
 
 /** Starts a scheduler. It ends with `stop`, or with this process. */
-export async function startScheduler({
-  binary,
-  nodes = 1,
-  clock,
-  tasks,
-  middleware = [],
-}: SchedulerOptions = {}): Promise<Scheduler> {
+export async function startScheduler(given: SchedulerOptions = {}): Promise<Scheduler> {
+  checkOptions('startScheduler', given, SCHEDULER);
+  const { binary, nodes = 1, clock, tasks, middleware = [] } = given;
+  if (middleware.length > 0 && !tasks)
+    throw new TypeError('startScheduler: middleware has no effect without tasks; pass it to your Worker');
   const program = binary ?? (process.env['DTASK_BIN'] || 'dtask');
   const dir = await mkdtemp(join(tmpdir(), 'dtask-test-'));
   const options = ['--dir', dir, '--nodes', String(nodes), '--workers', '0'];

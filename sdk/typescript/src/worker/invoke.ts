@@ -1,8 +1,8 @@
 // Runs the function of a task: its payload as a value, and whatever it returns or throws as an ending.
 import { parseInput } from '../input.js';
-import { fromBytes, toBytes } from '../json.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
 import type { Context, Runnable } from '../task.js';
+import { checkEncodable, encode, parse, reportRounded, type Parsed, type Place } from '../values.js';
 import type { Scope } from './scope.js';
 import { describeThrown } from './thrown.js';
 
@@ -30,30 +30,39 @@ export async function invoke(
   // An input that does not fit is retried, because another worker for this type may be able to read it.
   const handler = async () => {
     const json = read(scope.attempt.assignment.payload);
-    return await task.run(task.schema ? await parseInput(task.type, task.schema, json) : json, context);
+    const place = { type: task.type, name: 'input' };
+    if (task.schema) return await task.run(await parseInput(place, task.schema, json), context);
+    reportRounded(json.integers, place);
+    return await task.run(json.value, context);
   };
-  let output: unknown;
+  // While the latest result cannot be written, any error is final: middleware may have wrapped the original one.
+  let isUnwritable = false;
+  const write = <Written>(how: (value: unknown, place: Place) => Written, result: unknown): Written => {
+    isUnwritable = true;
+    const written = how(result, { type: task.type, name: 'result' });
+    isUnwritable = false;
+    return written;
+  };
   try {
-    output = await scope.run(() => execute(withRegistered(middleware), context, () => scope.guard(handler)));
+    const check = (result: unknown) => write(checkEncodable, result);
+    const result = await scope.run(() =>
+      execute(withRegistered(middleware), context, () => scope.guard(handler), check),
+    );
     if (scope.failure) throw scope.failure;
+    return { output: write(encode, result), isFinal: false };
   } catch (error) {
     const { message, details, stack, isFinal, againAfter } = describeThrown(error);
     if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
     context.log(details);
-    return { output: NOTHING, error: message, stack, isFinal };
+    return { output: NOTHING, error: message, stack, isFinal: isFinal || isUnwritable };
   } finally {
     scope.end();
   }
-  try {
-    return { output: toBytes(output), isFinal: false };
-  } catch (error) {
-    return { output: NOTHING, error: `cannot serialize the result as JSON: ${String(error)}`, isFinal: true };
-  }
 }
 
-function read(payload: Uint8Array): unknown {
+function read(payload: Uint8Array): Parsed {
   try {
-    return fromBytes(payload);
+    return parse(payload);
   } catch (error) {
     throw new Error(`the payload is not valid JSON: ${String(error)}`);
   }

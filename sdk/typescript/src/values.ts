@@ -1,0 +1,181 @@
+// Writes and reads inputs, results and saved data. A value arrives as it was sent, or it is reported: with a
+// warning by default, and with an error if `exactValues` is on. The bytes are always those of `JSON.stringify`.
+import { types } from 'node:util';
+import { changesOf, isPlain, obstacleOf, type Change } from './changes.js';
+import { largeIntegers, type LargeInteger } from './integers.js';
+import { checkOptions, type Known } from './options.js';
+import { pathText, withPart } from './paths.js';
+
+/** Settings for every client, worker and test of this process. */
+export interface Configuration {
+  /**
+   * Whether a value that JSON would change throws `ValueRefused`, and an integer that a number would round is
+   * read as a `bigint`. Default: false, which logs a warning for both.
+   */
+  exactValues?: boolean | undefined;
+}
+
+/** Which value this is. A warning is logged once for each type and name. */
+export interface Place {
+  /** The task type, or empty if the caller knows only an id. */
+  type: string;
+  /** The start of each path, such as `input` or `result`. */
+  name: string;
+  /** The position of an input in its batch. */
+  index?: number;
+  /** The step that an input belongs to. */
+  step?: string;
+}
+
+/** A value that JSON cannot write or, with `exactValues`, one that JSON would change. */
+export class ValueRefused extends TypeError {
+  override readonly name = 'ValueRefused';
+  /** The first part that is wrong, such as `input.lines[1].due`. */
+  readonly path: string;
+  readonly #value: unknown;
+
+  constructor(message: string, path: string, value: unknown, options?: ErrorOptions) {
+    super(message, options);
+    this.path = path;
+    this.#value = value;
+  }
+
+  /** The whole value, which middleware can convert. It is a getter so that logging the error omits it. */
+  get value(): unknown {
+    return this.#value;
+  }
+}
+
+const CONFIGURATION: Known<Configuration> = { exactValues: true };
+/** Task types may be generated, so only this many warnings are remembered. The oldest is forgotten first. */
+const WARNED_MAX = 1_000;
+/** A warning names this many rounded integers. */
+const NAMED_MAX = 5;
+
+let isExact = false;
+const warned = new Set<string>();
+
+/** Changes settings of this process. Call it in the module that defines your tasks. */
+export function configure(configuration: Configuration): void {
+  checkOptions('configure', configuration, CONFIGURATION);
+  const { exactValues = isExact } = configuration;
+  if (typeof exactValues !== 'boolean') {
+    throw new TypeError(`configure: exactValues must be true or false, got ${typeof exactValues}`);
+  }
+  isExact = exactValues;
+}
+
+/** Writes a value and reports the parts that JSON changes. */
+export function encode(value: unknown, place: Place): Buffer {
+  const bytes = serialize(value, place);
+  if (mayChange(value, place)) report(changesOf(value), value, place);
+  return bytes;
+}
+
+/** Throws if `encode` would, but logs no warning. */
+export function checkEncodable(value: unknown, place: Place): void {
+  if (isExact) encode(value, place);
+  else serialize(value, place);
+}
+
+/** Writes a value as JSON, or `undefined` as no bytes. It leaves changes for the caller to report. */
+export function serialize(value: unknown, place: Place): Buffer {
+  try {
+    const text: string | undefined = JSON.stringify(value);
+    return text === undefined ? Buffer.alloc(0) : Buffer.from(text);
+  } catch (cause) {
+    throw invalid([obstacleOf(value, cause)], value, place, { cause });
+  }
+}
+
+/** Whether a value that has been serialized needs a search for changes. */
+export function mayChange(value: unknown, place: Place): boolean {
+  return value !== undefined && !isPlain(value) && (isExact || !warned.has(keyOf(place, CHANGED)));
+}
+
+/** Throws or warns if there are changes. */
+export function report(changes: Change[], value: unknown, place: Place): void {
+  if (changes.length === 0) return;
+  const error = invalid(changes, value, place);
+  if (isExact) throw error;
+  warnOnce(place, CHANGED, `${error.message}. To make this an error, call configure({ exactValues: true })`);
+}
+
+/** Reads a value and reports the integers that are rounded. Throws if the bytes are not JSON. */
+export function decode(bytes: Uint8Array, place: Place): unknown {
+  const { value, integers } = parse(bytes);
+  reportRounded(integers, place);
+  return value;
+}
+
+/** A value that was read, and the large integers that it holds as numbers. */
+export interface Parsed {
+  value: unknown;
+  integers: LargeInteger[];
+}
+
+/** Reads JSON, or no bytes as `undefined`. It leaves rounded integers for the caller to report. */
+export function parse(bytes: Uint8Array): Parsed {
+  if (bytes.length === 0) return { value: undefined, integers: [] };
+  const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
+  let value: unknown = JSON.parse(text);
+  const integers = largeIntegers(text, value);
+  if (!isExact || integers.length === 0) return { value, integers };
+  for (const { path, digits, isRounded } of integers) {
+    if (isRounded) value = withPart(value, path, BigInt(digits));
+  }
+  return { value, integers: integers.filter((it) => !it.isRounded) };
+}
+
+export function reportRounded(integers: LargeInteger[], place: Place): void {
+  if (!integers.some((it) => it.isRounded)) return;
+  const named = integers
+    .filter((it) => it.isRounded)
+    .slice(0, NAMED_MAX)
+    .map(
+      ({ path, digits }) => `${pathText(place.name, path)} is ${digits}, but is read as ${Number(digits)}`,
+    );
+  const fix = 'send it as a string, or call configure({ exactValues: true }) to read it as a bigint';
+  warnOnce(place, ROUNDED, `${ownerOf(place)}${named.join('; ')} (${fix})`);
+}
+
+const CHANGED = 'DTASK_VALUE_CHANGED';
+const ROUNDED = 'DTASK_INTEGER_ROUNDED';
+
+function warnOnce(place: Place, code: string, message: string): void {
+  const key = keyOf(place, code);
+  if (warned.has(key)) return;
+  if (warned.size === WARNED_MAX) warned.delete(warned.values().next().value!);
+  warned.add(key);
+  process.emitWarning(message, { code });
+}
+
+function keyOf({ type, name }: Place, code: string): string {
+  return `${code} ${name} ${type}`;
+}
+
+function ownerOf({ type, step }: Place): string {
+  return type && `task ${type}${step === undefined ? '' : ` in step ${step}`}: `;
+}
+
+function invalid(changes: Change[], value: unknown, place: Place, options?: ErrorOptions): ValueRefused {
+  const root = place.index === undefined ? place.name : `inputs[${place.index}]`;
+  const problems = changes.map(({ path, problem }) => `${pathText(root, path)} ${problem}`);
+  const fixes = new Set(changes.map(({ sent }) => fixFor(sent, place)));
+  const message = `${ownerOf(place)}${problems.join('; ')} (${[...fixes].join('; ')})`;
+  return new ValueRefused(message, pathText(root, changes[0]!.path), value, options);
+}
+
+function fixFor(sent: unknown, { name }: Place): string {
+  if (types.isDate(sent)) {
+    const schema = name === 'input' ? ', or submit a task whose schema has z.date() for it' : '';
+    return `convert a Date with toISOString()${schema}`;
+  }
+  if (types.isSet(sent)) return 'convert a Set with [...set]';
+  if (types.isMap(sent)) return 'convert a Map with Object.fromEntries(map)';
+  if (ArrayBuffer.isView(sent) || types.isAnyArrayBuffer(sent)) return 'convert binary data to base64';
+  if (types.isPromise(sent)) return 'await the promise';
+  if (types.isNativeError(sent)) return "use an error's message";
+  if (typeof sent === 'bigint') return 'convert a BigInt with String()';
+  return 'use only plain objects, arrays, strings, finite numbers, booleans and null';
+}

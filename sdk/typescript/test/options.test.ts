@@ -1,0 +1,124 @@
+// An unknown, contradictory or inapplicable option is an error, and `undefined` means not given.
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { Client, steps, task } from 'dtask';
+import { tracing } from 'dtask/opentelemetry';
+import { attempt, run, startScheduler } from 'dtask/testing';
+
+const echo = task('echo', (value: number) => value, { queue: 'mail', retries: 7 });
+const scheduler = await startScheduler({ tasks: [echo] });
+const client = new Client(scheduler);
+after(() => scheduler.stop());
+
+/** Gets options past the compiler, as in a JavaScript program. */
+const untyped = (options: unknown) => options as never;
+const cron = '0 2 * * *';
+const at = '2031-05-01T00:00:00Z';
+
+test('a schedule takes exactly one kind of time, and only the options of that kind', async () => {
+  const cases: [unknown, RegExp][] = [
+    [{ every: '1h', cron }, /every and cron contradict/],
+    [{ in: '1h', every: '1h' }, /in and every contradict/],
+    [{ at, cron }, /at and cron contradict/],
+    [{ every: '1h', except: ['12-25'] }, /except has no effect with every/],
+    [{ every: '1h', timezone: 'Europe/Paris' }, /timezone has no effect with every/],
+    [{ cron, from: 'finish' }, /from has no effect with cron/],
+    [{ at, maxRuns: 3 }, /maxRuns has no effect with at/],
+    [{ cron: undefined }, /no time is given/],
+    [undefined, /no time is given/],
+    [{ at: '2031-02-30T00:00:00Z' }, /invalid time/],
+  ];
+  for (const [when, message] of cases) {
+    await assert.rejects(client.schedule('refused', untyped(when), echo, 1), message);
+  }
+  await assert.rejects(client.submit(echo, 1, { id: 'refused', at, in: '1h' }), /at and in contradict/);
+  assert.equal((await client.submit(echo, 1, { id: 'refused' })).created, true);
+});
+
+test('an undefined option is not given, so it overrides no default', async () => {
+  const unset = untyped({ queue: undefined, retries: undefined, other: undefined, tags: { a: undefined } });
+  await client.schedule('nightly', untyped({ at: undefined, every: undefined, cron }), echo, 1, unset);
+  for (const id of ['nightly', (await client.submit(echo, 1, unset)).id]) {
+    const { queue, retries, tags } = await client.get(id);
+    assert.deepEqual([queue, retries, tags], ['mail', 7, {}]);
+  }
+  assert.equal((await client.get('nightly')).cron, cron);
+  assert.equal(steps().add('a', echo, 1, untyped({ queue: undefined })).steps[0]?.queue, 'mail');
+});
+
+test('a submit option overrides the default of its task', async () => {
+  assert.equal((await client.get((await client.submit(echo, 1, { retries: 0 })).id)).retries, 0);
+});
+
+test('every call refuses an unknown option', async () => {
+  const { id } = await client.submit(echo, 1);
+  const wrong = untyped({ delay: 5 });
+  const byId = [
+    'result',
+    'lastResult',
+    'wait',
+    'get',
+    'steps',
+    'trigger',
+    'retry',
+    'pause',
+    'resume',
+    'cancel',
+    'delete',
+  ] as const;
+  const calls = [
+    ...byId.map((name) => () => client[name](id, wrong)),
+    ...(['runs', 'executions', 'logs'] as const).map((name) => () => client[name](id, wrong).next()),
+    () => client.list(wrong).next(),
+    () => client.output(1, wrong),
+    () => client.submit(echo, 1, wrong),
+    () => client.submit(echo, 1, { backoff: wrong }),
+    () => client.submitMany(echo, [], wrong),
+    () => client.schedule('wrong', { cron }, echo, 1, wrong),
+    () => new Client({ servers: scheduler.servers, ...(wrong as object) }),
+    () => new Client({ servers: scheduler.servers, access: wrong }),
+    () => task('wrong', () => {}, wrong),
+    () => steps().add('a', echo, 1, wrong),
+    () => tracing(wrong),
+    () => run(echo, 1, wrong),
+    () => attempt(echo, 1, wrong),
+    () => startScheduler(wrong).then((it) => it.stop()),
+  ];
+  for (const call of calls) await assert.rejects(async () => call(), /unknown option delay/, String(call));
+});
+
+test('an option that would have no effect is refused', async () => {
+  const cases: [() => unknown, RegExp][] = [
+    [() => steps().add('a', echo, 1, untyped({ tags: { a: 'b' } })), /tags is not a step option/],
+    [() => client.submit(steps().add('a', echo, 1), 5), /payload/],
+    [() => client.list({ recurring: false, failing: true }).next(), /failing selects only schedules/],
+    [() => client.submit(echo, 1, untyped({ tags: new Map([['a', 'b']]) })), /tags must be an object/],
+    [() => client.submit(echo, 1, untyped({ afterTask: 'import' })), /afterTask must be an array/],
+    [() => client.cancel('nightly', untyped(3)), /options must be an object, got 3/],
+    [() => client.get('nightly', untyped(AbortSignal.abort())), /options must be an object/],
+    [() => startScheduler({ middleware: [tracing()] }).then((it) => it.stop()), /no effect without tasks/],
+  ];
+  for (const [call, message] of cases) await assert.rejects(async () => call(), message);
+});
+
+test('options that have an effect keep working, even where the types do not offer them', async () => {
+  const tagged = task('echo', (value: number) => value, { tags: { team: 'shop' }, owner: 'shop' });
+  assert.equal(await (await client.submit(steps().add('a', tagged, 1), undefined)).lastResult(), 1);
+  const { id } = await client.submit(
+    task('later', () => {}, untyped({ in: '1h' })),
+    undefined,
+  );
+  assert.ok((await client.get(id)).at! > new Date());
+  assert.equal(
+    await run(
+      task('reads', async (_: void, context) => (await client.get(id, context)).id),
+      undefined,
+    ),
+    id,
+  );
+  assert.equal(
+    (await client.list(untyped({ orderBy: 'created_at desc', pageSize: 1 })).next()).value?.id,
+    id,
+  );
+  new Client({ ...scheduler, middleware: [] }).close();
+});
