@@ -137,6 +137,8 @@ for (const [name, [make, error]] of Object.entries(THROWABLES)) {
   };
   CASES[`throwing ${name}`] = { run: raise, error };
   CASES[`throwing ${name} in a timer`] = { run: () => (setTimeout(raise, 1), sleep(50)), error: /uncaught/ };
+  // Node.js itself throws when it examines this reason, and then drops other unhandled rejections.
+  if (name === 'a revoked proxy') continue;
   CASES[`an unhandled rejection with ${name}`] = {
     run: () => void Promise.reject(make()),
     error: /unhandled|uncaught/,

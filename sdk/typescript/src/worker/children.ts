@@ -13,7 +13,7 @@ import { findProcesses, killProcesses, sessionOf, signal, type Selection } from 
 export const MARKER = `DTASK_PARENT_${randomBytes(6).toString('hex').toUpperCase()}`;
 
 /** How often to check whether the subprocesses have exited, in milliseconds. */
-const POLL_INTERVAL = 50;
+const POLL_INTERVAL = 100;
 
 let lastId = 0;
 
@@ -62,7 +62,8 @@ export class Children {
     const alive = () => new Set([...this.#processes.keys(), ...findProcesses(selection())]);
     // Many programs skip their cleanup after a second signal.
     for (const pid of alive()) if (!this.#processes.get(pid)?.killed) signal(pid, 'SIGTERM');
-    while (alive().size > 0 && !isOverdue()) await sleep(POLL_INTERVAL);
+    // Reading /proc blocks the event loop, so it is left until the direct children have exited.
+    while (!isOverdue() && (this.#processes.size > 0 || alive().size > 0)) await sleep(POLL_INTERVAL);
     killProcesses(selection());
     // This also covers systems without /proc.
     for (const pid of this.#processes.keys()) signal(pid, 'SIGKILL');

@@ -5,7 +5,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 
 /** Read once, so that a test's fake timers do not replace them. */
-const { clearTimeout, setTimeout } = timers;
+const { clearTimeout, setImmediate, setTimeout } = timers;
 
 /** A collection pauses the process, so the interval doubles from the first value to the second. */
 const INTERVAL_MIN = 500;
@@ -29,6 +29,14 @@ let collect: (() => void) | undefined = globalThis.gc;
 export function whenUnreachable(promise: Promise<unknown>, watcher: Watcher): void {
   watches.add({ ...watcher, promise: new WeakRef(promise) });
   if (interval > INTERVAL_MIN) schedule(INTERVAL_MIN);
+}
+
+/** Looks for unreachable promises without delay, and resolves once their watchers have had time to react. */
+export async function sweepNow(): Promise<void> {
+  // A `WeakRef` keeps its target alive for the rest of the event loop's callback that created or read it.
+  await new Promise((resolve) => setImmediate(resolve));
+  sweep();
+  await new Promise((resolve) => setImmediate(resolve));
 }
 
 function schedule(after: number): void {

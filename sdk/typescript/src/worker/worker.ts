@@ -26,6 +26,7 @@ import {
   STOP_GRACE,
   fenceOf,
 } from './timings.js';
+import { sweepNow } from './unreachable.js';
 import { Watchdog } from './watchdog.js';
 
 /** The exit code of a process that only its end could free of a function. */
@@ -339,8 +340,13 @@ export class Worker {
   }
 
   /** A function that must be dead still runs: nothing but the end of the process ends it. */
-  async #perish(dead: Attempt[]): Promise<void> {
+  async #perish(overdue: Attempt[]): Promise<void> {
     this.#isPerishing = true;
+    // On a busy machine, the grace period can pass before a handler that cannot resume has been detected.
+    await sweepNow();
+    const dead = overdue.filter(({ token }) => this.#attempts.running.has(token));
+    this.#isPerishing = dead.length > 0;
+    if (!this.#isPerishing) return;
     const names = dead.map(
       ({ assignment, halt }) => `${assignment.kind} of task ${assignment.taskId} (${halt})`,
     );

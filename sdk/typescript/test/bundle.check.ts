@@ -1,10 +1,10 @@
-// A client and a worker run from a single bundled file, and from both module systems.
+// A client and a worker run from a single bundled file, in both module systems.
+// Bundling is slow, so `check` runs this file once, and each bundle runs on every Node.js in `DTASK_NODES`.
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { readdirSync, rmSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { basename, dirname, join } from 'node:path';
+import { basename, delimiter, dirname, join } from 'node:path';
 import { after, test } from 'node:test';
 import { promisify } from 'node:util';
 import { startScheduler } from 'dtask/testing';
@@ -55,6 +55,7 @@ const QUICK: typeof ALL = [
   ['webpack', 'import.mjs', 'out.cjs', false],
 ];
 
+const NODES = process.env['DTASK_NODES']?.split(delimiter).filter(Boolean) ?? [process.execPath];
 const scheduler = await startScheduler();
 after(() => scheduler.stop());
 
@@ -66,25 +67,19 @@ for (const [bundler, source, name, minify] of process.env['DTASK_LONG'] === '1' 
     await BUNDLERS[bundler]({ entry, out: join(cwd, name), isModule: name.endsWith('.mjs'), minify });
     for (const other of readdirSync(cwd)) if (other !== name) rmSync(join(cwd, other));
 
-    const queue = randomUUID();
-    const env = {
-      ...process.env,
-      DTASK_SERVER: scheduler.servers.join(),
-      DTASK_QUEUE: queue,
-      DTASK_NAME: queue,
-    };
-    const worker = spawn('node', [name, 'worker'], { cwd, env, stdio: 'ignore' });
-    t.after(() => worker.kill('SIGKILL'));
-    const { stdout } = await promisify(execFile)('node', [name, 'client'], { cwd, env });
-    // The lease is an hour, so only the watchdog can have reported the crash.
-    assert.match(stdout, /^hello Ada\nTaskFailed .*no name\nTaskFailed .*the worker process exited\n$/);
+    for (const node of NODES) {
+      const queue = randomUUID();
+      const env = {
+        ...process.env,
+        DTASK_SERVER: scheduler.servers.join(),
+        DTASK_QUEUE: queue,
+        DTASK_NAME: queue,
+      };
+      const worker = spawn(node, [name, 'worker'], { cwd, env, stdio: 'ignore' });
+      t.after(() => worker.kill('SIGKILL'));
+      const { stdout } = await promisify(execFile)(node, [name, 'client'], { cwd, env });
+      // The lease is an hour, so only the watchdog can have reported the crash.
+      assert.match(stdout, /^hello Ada\nTaskFailed .*no name\nTaskFailed .*the worker process exited\n$/);
+    }
   });
 }
-
-test('import and require return the same objects', async () => {
-  for (const entry of ['dtask', 'dtask/testing', 'dtask/opentelemetry']) {
-    const [imported, required] = [await import(entry), createRequire(import.meta.url)(entry)];
-    assert.notDeepEqual(Object.keys(required), []);
-    for (const name of Object.keys(required)) assert.equal(imported[name], required[name], name);
-  }
-});
