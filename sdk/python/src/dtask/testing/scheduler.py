@@ -65,7 +65,7 @@ class Scheduler:
                         self.close()
                         raise RuntimeError(f"the scheduler did not start: {error}\n{said}") from None
                     # On a busy machine, a scheduler that has started may need longer to answer.
-                    patience = min(1.5 * patience, 2)
+                    patience = min(1.5 * patience, START_SECONDS / 3)
                     time.sleep(0.05)
 
     @contextmanager
