@@ -129,9 +129,16 @@ export class Submitted<Output = unknown> {
 type TypeOf<Input, Output> =
   Task<Input, Output, never> | string | (Pick<Steps, 'steps'> & Partial<Pick<Steps, 'checks'>>);
 
+/** The connections of a client, for the SDK's own requests. */
+export let callsOf: (client: Client) => Calls;
+
 export class Client {
   readonly #calls: Calls;
   readonly #middleware: readonly Middleware[];
+
+  static {
+    callsOf = (client) => client.#calls;
+  }
 
   constructor(options: ClientOptions = {}) {
     checkOptions('Client', options, CLIENT, OF_SCHEDULER);

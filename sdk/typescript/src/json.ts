@@ -12,13 +12,3 @@ export type Json<T> = unknown extends T
         : T extends void
           ? undefined
           : { [Key in keyof T as T[Key] extends (...args: never[]) => unknown ? never : Key]: Json<T[Key]> };
-
-export function toBytes(value: unknown): Buffer {
-  const text = JSON.stringify(value);
-  return text === undefined ? Buffer.alloc(0) : Buffer.from(text);
-}
-
-export function fromBytes(bytes: Uint8Array): unknown {
-  if (bytes.length === 0) return undefined;
-  return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString());
-}

@@ -1,5 +1,6 @@
 // A task type as a function: whoever has it can run it, submit it and schedule it.
 import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { CallOptions } from './calls.js';
 import type { Client, ScheduleOptions, SubmitOptions, Submitted } from './client.js';
 import { sharedClient } from './client.js';
 import { checkSchema } from './input.js';
@@ -56,6 +57,12 @@ export interface Upstream {
   execution: number | undefined;
   /** What it returned. Throws `Fail` when that was too large to be handed on: `client.output` reads it then. */
   readonly value: unknown;
+  /**
+   * Like `value`, but for a workflow it is the result that `client.lastResult` returns, not the status of each
+   * step. It uses `client` only to read that, or a result that was too large to be passed to this attempt.
+   * Workers and the test kit always set it. It is optional so that a test can build a context without it.
+   */
+  result?<Output = unknown>(client: Client, options?: CallOptions): Promise<Output>;
 }
 
 /** Why a function is asked to end. */

@@ -151,7 +151,7 @@ function waitInfo({ code, message, until }: wire.Wait): NonNullable<TaskInfo['wa
 }
 
 /** JSON as its value, anything else as its text: other programs' results need not be JSON. */
-export function valueOf(bytes: Uint8Array, place: Place = { type: '', name: 'result' }): unknown {
+export function valueOf(bytes: Uint8Array, place: Place): unknown {
   try {
     return decode(bytes, place);
   } catch {

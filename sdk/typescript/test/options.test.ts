@@ -1,7 +1,7 @@
 // An unknown, contradictory or inapplicable option is an error, and `undefined` means not given.
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { Client, steps, task } from 'dtask';
+import { Client, Worker, steps, task } from 'dtask';
 import { tracing } from 'dtask/opentelemetry';
 import { attempt, run, startScheduler } from 'dtask/testing';
 
@@ -99,6 +99,14 @@ test('an option that would have no effect is refused', async () => {
     [() => startScheduler({ middleware: [tracing()] }).then((it) => it.stop()), /no effect without tasks/],
   ];
   for (const [call, message] of cases) await assert.rejects(async () => call(), message);
+});
+
+test('a worker refuses an option that it would ignore', () => {
+  const worker = (options: object) => () => new Worker({ ...scheduler, tasks: [echo], ...options });
+  assert.throws(worker({ concurrency: 5 }), /unknown option concurrency; expected one of .*slots/);
+  assert.throws(worker({ queues: 'mail' }), /queues must be an array/);
+  assert.throws(worker({ labels: { gpu: 'a100' } }), /labels must be an array/);
+  assert.doesNotThrow(worker({ slots: undefined }));
 });
 
 test('options that have an effect keep working, even where the types do not offer them', async () => {

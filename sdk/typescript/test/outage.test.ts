@@ -27,6 +27,7 @@ if (process.env['DTASK_LONG']) {
     for (const [kind, ...seconds] of [
       ['drop', '3.5', '6.8', '12', '22'],
       ['drop', '24', '27'],
+      ['unreachable', '15', '16', '17'],
       ['freeze', '8', '30'],
     ]) {
       test(`${kind} for ${seconds.join(', ')} s`, async (t) => {

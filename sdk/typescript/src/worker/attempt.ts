@@ -1,9 +1,8 @@
 // One attempt that runs: when it is asked to end, when it must be dead, and what its function sees of it.
 import { inspect } from 'node:util';
-import { Fail } from '../errors.js';
-import { fromBytes } from '../json.js';
 import { Stopped, type Context, type Upstream } from '../task.js';
-import { valueOf } from '../views.js';
+import { upstreamsOf } from '../upstreams.js';
+import { decode } from '../values.js';
 import type { Draft } from '../wire/message.js';
 import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/schema.js';
 import type { Ending } from './invoke.js';
@@ -205,16 +204,18 @@ export class AttemptContext implements Context {
     return this.#attempt.assignment.step;
   }
   get upstreams(): Record<string, Upstream> {
-    const ended = (fromBytes(this.#attempt.assignment.upstreams) ?? {}) as Record<string, Handed>;
-    return Object.fromEntries(Object.entries(ended).map(([name, it]) => [name, upstream(it)]));
+    return upstreamsOf(this.#attempt.assignment.upstreams, this.type);
   }
   get saved(): unknown {
-    return fromBytes(this.#attempt.notes.saved ?? this.#attempt.assignment.saved);
+    return decode(this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {
+      type: this.type,
+      name: 'saved',
+    });
   }
 
   // Bound, so that each can be handed on by itself.
   readonly save = (value: unknown): void => {
-    this.#attempt.notes.save(value);
+    this.#attempt.notes.save(value, this.type);
     this.#saving();
   };
   readonly progress = (percent: number, note = ''): void => this.#attempt.notes.progress(percent, note);
@@ -222,22 +223,5 @@ export class AttemptContext implements Context {
     const words = values.map((it) => (typeof it === 'string' ? it : inspect(it)));
     this.#attempt.output.write(`${words.join(' ')}\n`);
     this.#written();
-  };
-}
-
-/** An upstream as an assignment has it. */
-type Handed = Omit<Upstream, 'value'> & { output?: string };
-
-function upstream({ status, execution, output }: Handed): Upstream {
-  return {
-    status,
-    execution,
-    get value() {
-      if (output !== undefined) return valueOf(Buffer.from(output));
-      if (status !== 'succeeded') return undefined;
-      throw new Fail(
-        `the upstream result was not passed to this attempt, for example because it is too large; read it with client.output(${execution})`,
-      );
-    },
   };
 }

@@ -1,6 +1,6 @@
 // What a function says while it runs, and how much of that the leader has been told.
 import { Fail } from '../errors.js';
-import { toBytes } from '../json.js';
+import { encode } from '../values.js';
 
 const SAVED_MAX = 16 << 10;
 const NOTE_MAX = 1_000;
@@ -15,8 +15,8 @@ export class Notes {
   #progress: { percent: number; note: string } | undefined;
   #isProgressSent = false;
 
-  save(value: unknown): void {
-    const data = toBytes(value);
+  save(value: unknown, type: string): void {
+    const data = encode(value, { type, name: 'saved' });
     if (data.length > SAVED_MAX) {
       throw new Fail(
         `SAVED_TOO_LARGE: the saved data exceeds ${SAVED_MAX} bytes; store it elsewhere and save a reference to it`,

@@ -1,7 +1,8 @@
 // What a worker is told at its start. What the program leaves out comes from the variables of `dtask work`.
 import { hostname } from 'node:os';
-import type { Connect } from '../access.js';
+import { CONNECT, OF_SCHEDULER, type Connect } from '../access.js';
 import type { Middleware } from '../middleware.js';
+import { checkOptions, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
 import { millis, type Duration } from '../times.js';
 import type { CaptureOptions } from './capture.js';
@@ -27,6 +28,21 @@ export interface WorkerOptions extends Connect, CaptureOptions {
   middleware?: Middleware[];
 }
 
+const WORKER: Known<WorkerOptions> = {
+  tasks: '[resize]',
+  name: true,
+  slots: true,
+  queues: '["images"]',
+  labels: '["gpu=a100"]',
+  lease: true,
+  drainTimeout: true,
+  notify: true,
+  middleware: '[tracing()]',
+  captureConsole: true,
+  catchUnhandled: true,
+  ...CONNECT,
+};
+
 export interface Settings {
   name: string;
   slots: number;
@@ -38,6 +54,7 @@ export interface Settings {
 }
 
 export function settingsOf(options: WorkerOptions): Settings {
+  checkOptions('Worker', options, WORKER, OF_SCHEDULER);
   const { name, slots, queues, labels, lease, drainTimeout, notify } = options;
   const list = (variable: string) => process.env[variable]?.split(',').filter(Boolean) ?? [];
   const settings = {

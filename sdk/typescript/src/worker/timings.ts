@@ -33,7 +33,7 @@ export const SILENCE_MAX = 4_000;
 export const PAUSE_MIN = 50;
 export const PAUSE_QUICK_MAX = 150;
 export const QUICK_TRIES = 25;
-export const PAUSE_MAX = 2_000;
+export const PAUSE_MAX = 500;
 
 /** How long a drained worker waits for its last results to be acknowledged. */
 export const FAREWELL_WAIT = 10_000;
