@@ -261,25 +261,34 @@ def test_variadic_arguments_are_checked_by_name():
 
 
 @pytest.mark.parametrize(("annotation", "result"), [(Any, object()), (Any, float("inf")), (Charge | Refund, Refund(1))])
-def test_wrong_result_fails_once_and_middleware_sees_it(annotation, result):
-    app, seen = dtask.App(), []
+@pytest.mark.parametrize("exact", [False, True])
+def test_wrong_result_fails_once_and_middleware_sees_it(annotation, result, exact):
+    app, seen = dtask.App(exact_values=exact), []
 
     @app.task
     def send() -> annotation:
+        seen.append("handler")
         return result
 
-    ended = run(send)
-    assert (ended.outcome, ended.attempts) == ("failed", 1) and "send: result: " in ended.error
-
     @app.execution_middleware
-    def convert(context, call_next):
+    def watch(context, call_next):
         try:
-            return call_next()
+            value = call_next()
         except dtask.ResultRefused as error:
             seen.append(error.value)
-            return str(error.value)
+            raise
+        seen.append("success")
+        return value
 
-    assert send.signature.call(context()).output.decode() == f'"{result}"' and seen == [result]
+    ending = send.signature.call(context())
+    assert not ending.succeeded and not ending.retryable and "send: result: " in ending.error
+    assert seen == (["handler", result] if exact else ["handler", "success", result])
+
+
+def test_middleware_can_convert_a_result_that_has_no_json_form():
+    app = dtask.App()
+    app.execution_middleware(lambda context, call_next: str(call_next()))
+    assert run(app.task(lambda: 1j)).value == "1j"
 
 
 def context():

@@ -65,6 +65,10 @@ export function configure(configuration: Configuration): void {
   isExact = exactValues;
 }
 
+export function hasExactValues(): boolean {
+  return isExact;
+}
+
 /** Writes a value and reports the parts that JSON changes. */
 export function encode(value: unknown, place: Place): Buffer {
   const bytes = serialize(value, place);

@@ -152,7 +152,21 @@ test('a circular result fails the task after one attempt', async () => {
   assert.equal(calls, 1);
 });
 
-test('middleware sees an unwritable result as an error, and can convert it', async () => {
+test('middleware can convert an unwritable result, and sees the failure if it does not', async () => {
+  let runs = 0;
+  const count = task('count', () => BigInt(++runs));
+  const seen: unknown[] = [];
+  const watch: Middleware = {
+    execute: (_, next) => next().catch((error) => (seen.push(error.name), Promise.reject(error))),
+  };
+  const convert: Middleware = { execute: async (_, next) => String(await next()) };
+  assert.equal((await attempt(count, undefined, { middleware: [watch, convert] })).output, '1');
+  const { outcome, isFinal } = await attempt(count, undefined, { middleware: [watch] });
+  assert.deepEqual([outcome, isFinal, runs, seen], ['failed', true, 2, ['ValueRefused']]);
+});
+
+test('with exactValues, middleware sees an unwritable result only as an error', async () => {
+  configure({ exactValues: true });
   const count = task('count', () => ({ count: 5n }));
   const tried = (...middleware: Middleware[]) => attempt(count, undefined, { middleware });
   const convert: Middleware = {

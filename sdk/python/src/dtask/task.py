@@ -6,6 +6,7 @@ import inspect
 import traceback
 import typing
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, lru_cache
 from types import GenericAlias, UnionType
 from typing import Any, NamedTuple
@@ -218,14 +219,25 @@ class Signature:
 
         async def handler() -> Any:
             returned.append(await self._invoke(context) if self.is_async else self._invoke(context))
-            # Middleware must see that the attempt fails.
-            self._output(returned[-1])
+            # Without exact values, middleware receives even a result that is refused, because it may convert it.
+            if self.exact:
+                self._output(returned[-1])
             return returned[-1]
+
+        async def refused() -> Any:
+            raise refusal
 
         value = await middleware.wrap(self.middleware, context, handler, blocking=not self.is_async)
         # The function's annotation does not describe a result that middleware has replaced.
         is_own = any(value is one for one in returned)
-        return self._output(value, None if is_own else lambda it: values.to_json(it, "result of the middleware"))
+        try:
+            return self._output(value, None if is_own else lambda it: values.to_json(it, "result of the middleware"))
+        except ResultRefused as error:
+            refusal = error
+        # The middleware has seen a success, so it runs once more, without the handler, to see the failure.
+        with suppress(Exception):
+            await middleware.wrap(self.middleware, context, refused, blocking=not self.is_async)
+        raise refusal
 
     def call(self, context: Context) -> Ending:
         """Runs a plain function."""

@@ -2,7 +2,15 @@
 import { parseInput } from '../input.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
 import type { Context, Runnable } from '../task.js';
-import { checkEncodable, encode, parse, reportRounded, type Parsed, type Place } from '../values.js';
+import {
+  checkEncodable,
+  encode,
+  hasExactValues,
+  parse,
+  reportRounded,
+  type Parsed,
+  type Place,
+} from '../values.js';
 import type { Scope } from './scope.js';
 import { describeThrown } from './thrown.js';
 
@@ -45,11 +53,21 @@ export async function invoke(
   };
   try {
     const check = (result: unknown) => write(checkEncodable, result);
+    const chain = withRegistered(middleware);
+    // Without exactValues, middleware receives even a result that cannot be written, because it may convert it.
     const result = await scope.run(() =>
-      execute(withRegistered(middleware), context, () => scope.guard(handler), check),
+      execute(chain, context, () => scope.guard(handler), hasExactValues() ? check : () => {}),
     );
     if (scope.failure) throw scope.failure;
-    return { output: write(encode, result), isFinal: false };
+    try {
+      return { output: write(encode, result), isFinal: false };
+    } catch (error) {
+      if (hasExactValues()) throw error;
+      // The middleware has seen a success, so it runs once more, without the handler, to see the failure.
+      await scope.run(() => execute(chain, context, async () => result, check));
+      isUnwritable = true;
+      throw error;
+    }
   } catch (error) {
     const { message, details, stack, isFinal, againAfter } = describeThrown(error);
     if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
