@@ -12,7 +12,8 @@ use anyhow::{Context as _, Result};
 use crate::stages::check;
 
 /// The commit of each release, and whether it has SDKs.
-const RELEASES: [(&str, bool); 3] = [("a33e213", false), ("e756e8d6", true), ("dc315614", true)];
+pub(crate) const RELEASES: [(&str, bool); 3] =
+    [("a33e213", false), ("e756e8d6", true), ("dc315614", true)];
 
 /// Prepares the releases, and passes `words` on to `dtask-compat`.
 pub(crate) fn run(words: &[&str]) -> Result<()> {
@@ -76,7 +77,7 @@ fn install_sdks(release: &str, folder: &Path) -> Result<()> {
 }
 
 /// Extracts the release's sources, and returns their directory.
-fn export(release: &str, folder: &Path) -> Result<PathBuf> {
+pub(crate) fn export(release: &str, folder: &Path) -> Result<PathBuf> {
     let (archive, source) = (folder.join("source.tar"), folder.join("source"));
     let mut git = command("git", &["archive", release, "--output"]);
     git.arg(&archive);

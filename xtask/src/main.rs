@@ -10,6 +10,7 @@ mod lint;
 mod package;
 mod packages;
 mod schedule;
+mod semver;
 mod stages;
 mod suites;
 mod sweep;
@@ -44,6 +45,8 @@ Commands:
   compat [CASE…]            Build the earlier releases and test upgrades of real clusters
       --list                  List the cases
       --fixtures [RELEASE…]   Regenerate the archives in tests/releases
+  semver                    Compare the Rust SDK's API with each release (requires
+                            cargo-semver-checks). With DTASK_LONG=1, `test sdk` does this too
   screens                   Save a screenshot of each web UI page in target/screens
       --picture               Regenerate the screenshot in README.md instead
   fuzz [TARGET…]            Fuzz all or the named targets (requires nightly Rust and cargo-fuzz)
@@ -87,6 +90,8 @@ fn run() -> Result<()> {
         ["sweep", words @ ..] => sweep::run(words),
         ["screens", words @ ..] => stages::screens(words),
         ["compat", words @ ..] => compat::run(words),
+        ["semver"] => semver::run(),
+        ["semver", extra, ..] => anyhow::bail!("unexpected argument `{extra}` for `semver`"),
         ["fuzz", words @ ..] => fuzz::run(words),
         [] | ["help" | "-h" | "--help"] => {
             println!("{HELP}");

@@ -10,7 +10,7 @@ use crate::command::{Lane, cargo, command, succeeds};
 use crate::schedule::Step::{Background, First, Foreground};
 use crate::schedule::{self, Stage};
 use crate::suites::{self, Group, WORKSPACE};
-use crate::{lint, package, packages};
+use crate::{lint, package, packages, semver};
 
 /// The flags that turn the workspace into its madsim build. A `RUSTFLAGS` variable would override
 /// them, so it is removed.
@@ -217,6 +217,9 @@ fn prepare_sdk() -> Result<()> {
 /// Builds and installs each SDK as a user would, tests it against the release binary, and tests
 /// each worker against a misbehaving leader. Then runs the examples with the installed SDKs.
 fn sdk() -> Result<()> {
+    if std::env::var_os("DTASK_LONG").is_some_and(|it| !it.is_empty()) {
+        semver::run()?;
+    }
     for script in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {
         check(Command::new(script))?;
     }
