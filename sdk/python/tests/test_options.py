@@ -68,6 +68,7 @@ def test_unambiguous_values_are_converted() -> None:
         (lambda client: client.schedule("s", job.options(at=LATER).call(), every="1d"), "'at'"),
         (lambda client: client.schedule("s", job.options(id="t").call(), every="1d"), "'id'"),
         (lambda client: client.schedule("s", job.call(), cron=""), "option cron"),
+        (lambda client: job.options(delay=5).schedule("s", every="1d"), "'delay'"),
         (lambda client: client.submit(job.call(), jitter="1m"), "jitter"),
         (lambda client: dtask.step("a", job.options(id="t").call()), "'id' is not a step option"),
         (lambda client: dtask.step("a", job.options(tags={"a": "b"}).call()), "'tags' is not a step option"),

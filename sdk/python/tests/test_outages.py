@@ -1,4 +1,4 @@
-"""An existing client works again within 2 seconds after an outage."""
+"""An existing client or worker works again within 2 seconds after an outage."""
 
 import asyncio
 import os
@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from test_slow_link import BINARY, free_address, wait_until_listening
@@ -77,15 +78,21 @@ class Link:
 
 
 @pytest.fixture(scope="module")
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Access]:
-    folder, address, key = tmp_path_factory.mktemp("outage"), free_address(), ("--cluster-key", "cluster.key")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("outage")
+
+
+@pytest.fixture(scope="module")
+def secured(folder: Path) -> Iterator[Access]:
+    address, key = free_address(), ("--cluster-key", "cluster.key")
     subprocess.run([BINARY, "cluster", "key", "cluster.key"], check=True, cwd=folder, timeout=30)
     serve = [BINARY, "serve", "--id", "1", "--data", "data", "--grpc", address, "--http", free_address()]
     with subprocess.Popen([*serve, "--peer", f"1={address}", *key], cwd=folder) as node:
         try:
             wait_until_listening(node, address)
-            create = [BINARY, "token", "create", "submit", "--role", "submit", "--out", "submit.access"]
-            subprocess.run([*create, *key, "--server", address], check=True, cwd=folder, timeout=30)
+            for role in ("submit", "worker"):
+                create = [BINARY, "token", "create", role, "--role", role, "--out", f"{role}.access"]
+                subprocess.run([*create, *key, "--server", address], check=True, cwd=folder, timeout=30)
             yield Access.read(folder / "submit.access")
         finally:
             node.kill()
@@ -127,6 +134,37 @@ def recovery_seconds(secured: Access, connect: Callable, outage: str, addresses:
                 break
         assert links[-1].attempts < 20 + 5 * OUTAGE, "the client floods the node with connections"
         return time.monotonic() - restored_at
+
+
+def test_worker_recovers_from_every_kind_of_outage(secured: Access, folder: Path) -> None:
+    async def recovery_seconds(outage: str, addresses: int) -> float:
+        app, queue, links = dtask.App(), f"{outage}-{addresses}", [Link(secured.servers[0]) for _ in range(addresses)]
+        app.task("ping")(lambda: None)
+        for link in links:
+            link.cut(outage)
+        servers = [it.address for it in links]
+        worker = dtask.Worker(app, server=servers, access=folder / "worker.access", queues=[queue], name=queue)
+        serving = asyncio.create_task(worker.serve())
+        try:
+            # A worker waits longer and longer for a silent node, starting at 1 s.
+            await asyncio.sleep(OUTAGE if LONG else 7.5)
+            links[-1].restore()
+            restored_at = time.monotonic()
+            async with dtask.AsyncClient(access=secured) as client:
+                await client.result(await client.submit(dtask.call("ping"), queue=queue), 40)
+            return time.monotonic() - restored_at
+        finally:
+            worker.drain(0)
+            await serving
+            for link in links:
+                link.close()
+
+    async def run() -> list[float]:
+        return await asyncio.gather(*(recovery_seconds(it, n) for it in ("refusing", "silent") for n in (1, 3)))
+
+    seconds = asyncio.run(run())
+    print(f"the slowest recovery took {max(seconds):.2f} s")
+    assert max(seconds) < LIMIT, seconds
 
 
 def test_client_recovers_from_every_kind_of_outage(secured: Access) -> None:

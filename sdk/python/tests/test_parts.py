@@ -76,4 +76,4 @@ def test_route_does_not_ask_the_silent_one_next() -> None:
 def test_route_waits_longer_with_each_failure() -> None:
     route = Route(["a"])
     waits = [route.failed("a") for _ in range(40)]
-    assert waits[0] == 0 and max(waits[1:20]) <= 0.15 and 1 <= waits[-1] <= 2
+    assert waits[0] == 0 and max(waits[1:20]) <= 0.15 and 0.5 <= waits[-1] <= 1

@@ -248,6 +248,5 @@ class TaskFunction(Generic[P, Returned, R]):
     ) -> Task:
         """Runs it again and again, with the same arguments; changes the schedule of that id if there is one."""
         positional, named = self.signature.split(arguments or {})
-        body = self.signature.payload(tuple(positional), named)
-        call: Call[R] = Call(self.type, body, self._options, self.signature.result)
+        call = self.call(*positional, **named)
         return self.app.client.schedule(id, call, cron=cron, every=every, **options)

@@ -172,16 +172,15 @@ class Host:
             await self._pool.open()
         timeouts = Timeouts()
         while True:
-            server = self._route.server()
-            session = Session(self._config.access, server, timeouts)
+            session = Session(self._config.access, self._route.server(), timeouts)
             try:
                 await self._converse(session)
             except NotLeader as error:
                 wait = self._route.redirected(error.leader)
             except Parted as error:
                 level = logging.WARNING if self._session is session else logging.DEBUG
-                log.log(level, "not connected to %s: %s", server, error)
-                wait = self._route.failed(server)
+                log.log(level, "not connected to %s: %s", session.server, error)
+                wait = self._route.failed(session.server)
             finally:
                 self._session = None
                 self._marker = 0

@@ -9,7 +9,8 @@ BACKOFF_MIN = 0.05
 # While an election lasts, every wait is added to the pause that users see.
 BACKOFF_QUICK_MAX = 0.15
 QUICK_TRIES = 25
-BACKOFF_MAX = 2.0
+# For a round over all nodes, because only one of them may return.
+BACKOFF_MAX = 1.0
 # Hints followed without a wait: the second one may be right when the first was stale.
 HOPS_MAX = 2
 
@@ -57,7 +58,7 @@ class Route:
         failures, self._failures = self._failures, self._failures + 1
         if failures == 0:
             return 0.0
-        most = BACKOFF_QUICK_MAX if failures <= QUICK_TRIES else BACKOFF_MAX
+        most = BACKOFF_QUICK_MAX if failures <= QUICK_TRIES else BACKOFF_MAX / len(self._servers)
         return min(BACKOFF_MIN * 2 ** min(failures - 1, 8), most) * random.uniform(0.5, 1)
 
     def _turn(self) -> str:

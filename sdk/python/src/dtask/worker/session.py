@@ -47,15 +47,10 @@ class Timeouts:
     """The timeouts of a worker's sessions, which adapt to the link."""
 
     def __init__(self) -> None:
-        self.connect = CONNECT_WAIT
         self.silence = SILENCE_MAX
         """How long a heartbeat may stay unanswered, apart from the time for uploads."""
         self.went_silent = ""
         """The node whose silence ended the last session."""
-
-    def connect_took(self, seconds: float) -> None:
-        """The next attempt gets twice as long. A node that connects quickly resets the timeout."""
-        self.connect = min(max(2 * seconds, CONNECT_WAIT), CONNECT_WAIT_MAX)
 
     def welcomed(self, server: str, lease_seconds: float) -> None:
         """A node that went silent and still leads was only slow, for example to send a large payload."""
@@ -127,20 +122,29 @@ class Session:
         return frame.welcome  # type: ignore[no-any-return]
 
     async def _connect(self) -> None:
-        begun = lease.now()
+        """Connects to `server`. While it is silent, all nodes are tried each second, and the first to answer wins."""
+        attempts = {asyncio.create_task(_is_ready(self._channel)): (self.server, self._channel)}
+        retry_at = lease.now() + CONNECT_WAIT
         try:
-            await asyncio.wait_for(self._ready(), self._timeouts.connect)
-        except asyncio.TimeoutError:
-            self._timeouts.connect_took(self._timeouts.connect)
-            raise
-        self._timeouts.connect_took(lease.now() - begun)
-
-    async def _ready(self) -> None:
-        # Unlike `channel_ready`, this tells a refused connection from a slow one.
-        while (state := self._channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
-            if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-                raise Parted("cannot connect")
-            await self._channel.wait_for_state_change(state)
+            while attempts:
+                left = retry_at - lease.now()
+                done, _ = await asyncio.wait(attempts, timeout=left, return_when=asyncio.FIRST_COMPLETED)
+                for attempt in done:
+                    server, channel = attempts.pop(attempt)
+                    if attempt.result():
+                        self.server, self._channel = server, channel
+                        return
+                    await channel.close()
+                if lease.now() >= retry_at:
+                    retry_at = lease.now() + CONNECT_WAIT
+                    for server in {self.server, *self._access.servers}:
+                        channel = self._access.channel(server, grpc.aio, keepalive=False)
+                        attempts[asyncio.create_task(_is_ready(channel))] = (server, channel)
+            raise Parted("cannot connect")
+        finally:
+            for attempt, (_, channel) in attempts.items():
+                attempt.cancel()
+                await channel.close()
 
     async def listen(self, hear: Callable[[w.LeaderToWorker], None]) -> None:
         """Hands over each frame until the stream ends, which is an exception."""
@@ -206,6 +210,20 @@ class Session:
         if self._call is not None:
             self._call.cancel()
         await self._channel.close()
+
+
+async def _is_ready(channel: Any) -> bool:
+    """Waits until a channel has connected, for at most CONNECT_WAIT_MAX."""
+    until = lease.now() + CONNECT_WAIT_MAX
+    # Unlike `channel_ready`, this tells a refused connection from a slow one.
+    while (state := channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
+        if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+            return False
+        try:
+            await asyncio.wait_for(channel.wait_for_state_change(state), until - lease.now())
+        except asyncio.TimeoutError:
+            return False
+    return True
 
 
 def _why(error: BaseException) -> str:
