@@ -63,7 +63,7 @@ def test_other_schedules_are_never_changed(dtask_client: dtask.Client) -> None:
 @pytest.mark.parametrize(
     "options",
     [
-        {"every": "1h", "timezone": "UTC", "delivery": "at_most_once", "retry_delay": "1h", "slots": 1},
+        {"every": "1h", "timezone": "Europe/Paris", "delivery": "at_most_once", "retry_delay": "1h", "slots": 1},
         {"cron": "0  2 * * mon", "misfire": "fire_all", "except_dates": ["12-25", "01-01"], "retain": "forever"},
         {"every": "1d", "starts_at": datetime(2100, 1, 1, tzinfo=timezone.utc), "retries": 0, "priority": 0},
         {"every": "1d", "notify": {"late": "https://hooks.example/a"}, "late_after": "10m", "jitter": 0},

@@ -39,7 +39,6 @@ class Queue(str, Enum):
         ("after_task", [7]),
         ("backoff", True),
         ("id", 0),
-        ("timezone", "Europe/Paris"),
     ],
 )
 def test_value_that_would_change_its_meaning_is_refused(dtask_client: dtask.Client, option: str, value: Any) -> None:
@@ -63,7 +62,6 @@ def test_unambiguous_values_are_converted() -> None:
         (lambda client: job.options(at=LATER, delay="1h"), "at= and delay="),
         (lambda client: client.submit(dtask.Call("job", options={"at": LATER, "delay": 1})), "at= and delay="),
         (lambda client: client.schedule("s", job.call(), cron="@daily", every="1h"), "exactly one"),
-        (lambda client: client.schedule("s", job.call(), every="1d", timezone="Europe/Paris"), "without cron="),
         (lambda client: client.schedule("s", job.options(delay=5).call(), every="1d"), "'delay'"),
         (lambda client: client.schedule("s", job.options(at=LATER).call(), every="1d"), "'at'"),
         (lambda client: client.schedule("s", job.options(id="t").call(), every="1d"), "'id'"),
@@ -104,3 +102,8 @@ def test_later_start_time_replaces_an_earlier_one(dtask_client: dtask.Client) ->
 def test_iterator_applies_to_every_call() -> None:
     after = job.options(after_task=(id for id in "ab"))
     assert [after.call().spec("").after_task for _ in range(2)] == [["a", "b"]] * 2
+
+
+def test_time_zone_of_an_interval_is_accepted_with_a_warning(dtask_client: dtask.Client) -> None:
+    with pytest.warns(UserWarning, match="has no effect without cron="):
+        dtask_client.schedule("zoned", job.call(), every="1d", timezone="Europe/Paris")

@@ -76,7 +76,7 @@ impl<R> Call<R> {
         self.option("every", duration_text(period))
     }
 
-    /// Runs the task at or after `time`. It cannot be combined with [`Call::delay`].
+    /// Runs the task at or after `time`. [`Call::delay`] takes precedence.
     pub fn at(self, time: SystemTime) -> Self {
         self.option("at", timestamp(time).to_string())
     }

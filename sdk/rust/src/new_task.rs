@@ -106,23 +106,20 @@ impl NewTask {
         Ok(spec)
     }
 
-    /// Refuses the options that the SDK or the cluster would drop without an error.
+    /// Refuses the options that the SDK or the cluster would drop without an error, unless the
+    /// documentation says so.
     pub(crate) fn check_conflicts(&self) -> Result<(), Error> {
         let has = |field| self.option(field).is_some_and(|value| !value.is_null());
-        let has_zone = self.text("timezone").is_some_and(|zone| zone != "UTC");
-        let (field, detail, hint) = if has("at") && self.delay.is_some() {
-            ("at", "cannot be combined with a delay", "set only one of them")
-        } else if self.option("cron_expr").is_some_and(|expression| expression == "") {
-            ("cron_expr", "must not be empty", "use an expression such as `0 2 * * *`")
-        } else if has_zone && !has("cron_expr") {
-            ("timezone", "has no effect without a cron expression", "use `cron`, or remove it")
-        } else if has("payload") {
-            ("payload", "is not an option", "pass it to `Task::with`")
-        } else if has("steps") && self.workflow.is_some() {
-            ("steps", "is not an option of a workflow", "use `Workflow::step`")
-        } else {
-            return Ok(());
-        };
+        let (field, detail, hint) =
+            if self.option("cron_expr").is_some_and(|expression| expression == "") {
+                ("cron_expr", "must not be empty", "use an expression such as `0 2 * * *`")
+            } else if has("payload") {
+                ("payload", "is not an option", "pass it to `Task::with`")
+            } else if has("steps") && self.workflow.is_some() {
+                ("steps", "is not an option of a workflow", "use `Workflow::step`")
+            } else {
+                return Ok(());
+            };
         Err(Error::refused(ApiError::invalid(field, detail, hint)))
     }
 

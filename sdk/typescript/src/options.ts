@@ -1,4 +1,4 @@
-// Checks the options of a call, for programs whose types nobody has checked. No option is ever dropped.
+// Checks the options of a call, for programs whose types nobody has checked. No option is dropped silently.
 import { inspect } from 'node:util';
 
 /** The name of each option of a type. The compiler checks that none is missing. */
@@ -26,9 +26,11 @@ export function checkOptions(
     const value = options[name];
     if (value === undefined || alsoAccepted.includes(name)) continue;
     if (!Object.hasOwn(known, name)) {
-      throw new TypeError(
-        `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`,
-      );
+      const message = `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`;
+      // Programs pass one configuration object to several constructors.
+      if (call !== 'Client' && call !== 'Worker') throw new TypeError(message);
+      warnIgnored(message);
+      continue;
     }
     const shape = known[name]!;
     if (shape === true || value === null) continue;
@@ -37,6 +39,14 @@ export function checkOptions(
       throw new TypeError(`${call}: ${name} must be an ${isList ? 'array' : 'object'} such as ${shape}`);
     }
   }
+}
+
+const warned = new Set<string>();
+
+/** Warns once about an option without effect that working programs pass. */
+export function warnIgnored(message: string): void {
+  if (!warned.has(message)) process.emitWarning(message, { code: 'DTASK_OPTION_IGNORED' });
+  warned.add(message);
 }
 
 /** A copy without the properties that are `undefined`, so that they do not override a default. */

@@ -1,5 +1,5 @@
 // What a task may say of itself, and the wire's words for it.
-import { checkOptions, defined, type Known } from './options.js';
+import { checkOptions, defined, warnIgnored, type Known } from './options.js';
 import { micros, millis, optional, type Duration, type Moment } from './times.js';
 import type { Draft } from './wire/message.js';
 import type {
@@ -159,7 +159,9 @@ export function checkWhen(call: string, when: unknown): When {
   const [kind, second] = names.filter((name) => Object.hasOwn(KINDS, name)) as (keyof typeof KINDS)[];
   if (!kind) throw new TypeError(`${call}: no time is given; pass one of at, in, every or cron`);
   if (second) throw new TypeError(`${call}: ${kind} and ${second} contradict each other; pass only one`);
-  const unused = names.find((name) => !Object.hasOwn(KINDS[kind], name));
+  const isZoneIgnored = kind !== 'cron' && names.includes('timezone');
+  if (isZoneIgnored) warnIgnored('timezone has no effect without cron; remove it, or use cron');
+  const unused = names.find((name) => name !== 'timezone' && !Object.hasOwn(KINDS[kind], name));
   if (unused) {
     const kinds = Object.entries(KINDS).flatMap(([name, options]) => (unused in options ? [name] : []));
     throw new TypeError(

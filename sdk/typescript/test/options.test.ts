@@ -4,6 +4,7 @@ import { after, test } from 'node:test';
 import { Client, Worker, steps, task } from 'dtask';
 import { tracing } from 'dtask/opentelemetry';
 import { attempt, run, startScheduler } from 'dtask/testing';
+import { warningsOf } from './warnings.js';
 
 const echo = task('echo', (value: number) => value, { queue: 'mail', retries: 7 });
 const scheduler = await startScheduler({ tasks: [echo] });
@@ -21,7 +22,6 @@ test('a schedule takes exactly one kind of time, and only the options of that ki
     [{ in: '1h', every: '1h' }, /in and every contradict/],
     [{ at, cron }, /at and cron contradict/],
     [{ every: '1h', except: ['12-25'] }, /except has no effect with every/],
-    [{ every: '1h', timezone: 'Europe/Paris' }, /timezone has no effect with every/],
     [{ cron, from: 'finish' }, /from has no effect with cron/],
     [{ at, maxRuns: 3 }, /maxRuns has no effect with at/],
     [{ cron: undefined }, /no time is given/],
@@ -75,7 +75,6 @@ test('every call refuses an unknown option', async () => {
     () => client.submit(echo, 1, { backoff: wrong }),
     () => client.submitMany(echo, [], wrong),
     () => client.schedule('wrong', { cron }, echo, 1, wrong),
-    () => new Client({ servers: scheduler.servers, ...(wrong as object) }),
     () => new Client({ servers: scheduler.servers, access: wrong }),
     () => task('wrong', () => {}, wrong),
     () => steps().add('a', echo, 1, wrong),
@@ -101,9 +100,18 @@ test('an option that would have no effect is refused', async () => {
   for (const [call, message] of cases) await assert.rejects(async () => call(), message);
 });
 
-test('a worker refuses an option that it would ignore', () => {
+test('an option without effect that working programs pass gives a warning', async () => {
+  const shared = { ...scheduler, tasks: [echo], concurrency: 5 };
+  const warnings = await warningsOf(async () => {
+    new Client(shared).close();
+    assert.ok(new Worker(shared));
+    await client.schedule('zoned', untyped({ every: '1h', timezone: 'Europe/Paris' }), echo, 1);
+  });
+  assert.match(warnings.join('\n'), /Client: unknown option tasks[^]*Worker: .* concurrency[^]*without cron/);
+});
+
+test('a worker refuses an option of the wrong shape', () => {
   const worker = (options: object) => () => new Worker({ ...scheduler, tasks: [echo], ...options });
-  assert.throws(worker({ concurrency: 5 }), /unknown option concurrency; expected one of .*slots/);
   assert.throws(worker({ queues: 'mail' }), /queues must be an array/);
   assert.throws(worker({ labels: { gpu: 'a100' } }), /labels must be an array/);
   assert.doesNotThrow(worker({ slots: undefined }));

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -78,7 +79,7 @@ class ScheduleOptions(Options, total=False):
     """When a schedule fires, beyond `cron` and `every`."""
 
     timezone: str
-    """The zone of `cron`, such as "Europe/Paris" ("UTC"). It is an error without `cron`."""
+    """The zone of `cron`, such as "Europe/Paris" ("UTC")."""
     starts_at: datetime
     ends_at: datetime
     except_dates: Sequence[str]
@@ -174,9 +175,9 @@ class Call(Generic[R]):
     def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
         """The protocol's form, with `options` instead of the call's own."""
         spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **fields(options))
-        # The cluster refuses the other options that have no effect, but it ignores this one.
+        # The cluster refuses the other options that have no effect, but it ignores this one, and programs pass it.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
-            raise ValueError(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron= or remove it")
+            warnings.warn(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron= or remove it")
         return spec
 
     def merged(self, given: Mapping[str, Any]) -> dict[str, Any]:

@@ -10,10 +10,7 @@ async fn contradictory_or_inapplicable_option_is_refused() -> Result<(), Error> 
     let step = |call| Workflow::new().step("a", &[], call).returning::<u32>();
     let mut errors = Vec::new();
     for (field, call) in [
-        ("at", call().at(later).delay(HOUR)),
-        ("at", call().delay(HOUR).at(later)),
         ("cron_expr", call().cron("", "UTC")),
-        ("timezone", call().option("timezone", "Europe/Paris")),
         ("jitter", call().jitter(HOUR)),
         ("max_retries", call().option("max_retries", 2.7)),
         ("broadcast", call().option("broadcast", "no")),
@@ -29,7 +26,6 @@ async fn contradictory_or_inapplicable_option_is_refused() -> Result<(), Error> 
         ("id", call().id("other")),
         ("every", call().delay(HOUR)),
         ("cron_expr", call().cron("@daily", "UTC")),
-        ("timezone", call().option("timezone", "Europe/Paris")),
     ] {
         errors.push((field, client.schedule("hourly", call.every(HOUR)).await.err()));
     }
