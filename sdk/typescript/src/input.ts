@@ -2,7 +2,7 @@
 import type { StandardSchemaV1 as Schema } from '@standard-schema/spec';
 import { changesOf, differencesOf } from './changes.js';
 import { DTaskError } from './errors.js';
-import { partAt, pathText, withPart } from './paths.js';
+import { partAt, pathText, withPart, type Path } from './paths.js';
 import { mayChange, parse, report, reportRounded, type Parsed, type Place } from './values.js';
 
 /** The form in which JSON.stringify writes a Date. */
@@ -63,21 +63,41 @@ async function validateJson(schema: Schema, json: Parsed): Promise<Schema.Result
   const digits = new Map(json.integers.map((it) => [pathText('', it.path), it.digits]));
   for (;;) {
     const result = await schema['~standard'].validate(json.value);
-    // A schema that coerces a large number to a bigint has converted the rounded value.
-    const coerced = result.issues
-      ? []
-      : json.integers.filter(({ path }) => typeof partAt(result.value, path) === 'bigint');
-    const wanted = result.issues?.map((issue) => ({ path: keysOf(issue), isBigint: expectsBigint(issue) }));
+    if (!result.issues) return withExactIntegers(schema, json, result);
     let isRestored = false;
-    for (const { path, isBigint } of wanted ?? coerced.map((it) => ({ path: it.path, isBigint: true }))) {
+    for (const issue of result.issues) {
+      const path = keysOf(issue);
       const part = partAt(json.value, path);
-      const restored = isBigint ? bigintOf(part, digits.get(pathText('', path))) : dateOf(part);
+      const restored = expectsBigint(issue) ? bigintOf(part, digits.get(pathText('', path))) : dateOf(part);
       if (restored === undefined) continue;
       json.value = withPart(json.value, path, restored);
       isRestored = true;
     }
     if (!isRestored) return result;
   }
+}
+
+/** A schema that makes a bigint of a large number has converted the rounded value, so it is offered the digits. */
+async function withExactIntegers(
+  schema: Schema,
+  json: Parsed,
+  rounded: Schema.SuccessResult<unknown>,
+): Promise<Schema.Result<unknown>> {
+  const typeAt = (value: unknown, path: Path) => typeof partAt(value, path);
+  let offered = json.integers.filter(
+    ({ path }) => typeAt(json.value, path) === 'number' && typeAt(rounded.value, path) === 'bigint',
+  );
+  while (offered.length > 0) {
+    for (const { path, digits } of offered) json.value = withPart(json.value, path, BigInt(digits));
+    const result = await schema['~standard'].validate(json.value);
+    if (!result.issues) return result;
+    for (const { path, digits } of offered) json.value = withPart(json.value, path, Number(digits));
+    // A field such as `z.number().transform(BigInt)` takes only the number.
+    const refused = new Set(result.issues.map((issue) => pathText('', keysOf(issue))));
+    const others = offered.filter(({ path }) => !refused.has(pathText('', path)));
+    offered = others.length < offered.length ? others : [];
+  }
+  return rounded;
 }
 
 /** Standard Schema does not define `expected`, but Zod, Valibot and ArkType all set it. */

@@ -229,3 +229,9 @@ test('configure refuses a setting that it would ignore', () => {
   assert.throws(() => configure({ exact: true } as never), /unknown option exact/);
   assert.throws(() => configure({ exactValues: 'false' } as never), /must be true or false/);
 });
+
+test('a schema that converts a large number to a bigint still gets the number', async () => {
+  const schema = z.object({ wei: z.number().transform(BigInt), id: z.coerce.bigint() });
+  const pay = task('pay', ({ wei, id }) => `${wei} ${id}`, { schema });
+  assert.equal(await run(pay, { wei: 1e18, id: 2 ** 60 }), '1000000000000000000 1152921504606847000');
+});
