@@ -152,7 +152,7 @@ export class Client {
     input: Input,
     given: SubmitOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    checkOptions('submit', given, SUBMIT);
+    checkOptions('submit', given, SUBMIT, this.#leftToMiddleware(given));
     // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
     const generatedId = randomUUID();
     const request = { type: nameOf(type), inputs: [input], options: withDefaults(type, given), generatedId };
@@ -176,7 +176,7 @@ export class Client {
     inputs: Input[],
     given: BatchOptions = {},
   ): Promise<(Submitted<Json<Output>> | DTaskError)[]> {
-    checkOptions('submitMany', given, BATCH);
+    checkOptions('submitMany', given, BATCH, this.#leftToMiddleware(given));
     const requestId = randomUUID();
     const request = { type: nameOf(type), inputs, options: withDefaults(type, given) };
     return submit(withRegistered(this.#middleware), request, async (options) => {
@@ -221,6 +221,11 @@ export class Client {
     const error = hasSchema(type) && (await refusal(type, input, place, task));
     if (error) throw error;
     return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
+  }
+
+  /** Middleware may remove an option of its own, so these options are checked only after it has run. */
+  #leftToMiddleware(options: object): string[] {
+    return withRegistered(this.#middleware).some((it) => it.submit) ? Object.keys(options ?? {}) : [];
   }
 
   /** Waits for a run's end: what the function returned, or `TaskFailed`. */

@@ -27,8 +27,9 @@ export function checkOptions(
     if (value === undefined || alsoAccepted.includes(name)) continue;
     if (!Object.hasOwn(known, name)) {
       const message = `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`;
-      // Programs pass one configuration object to several constructors.
-      if (call !== 'Client' && call !== 'Worker') throw new TypeError(message);
+      // Programs pass one object to several constructors, and the options of a wait to other calls.
+      const isShared = call === 'Client' || call === 'Worker' || (name === 'timeout' && known['signal']);
+      if (!isShared) throw new TypeError(message);
       warnIgnored(message);
       continue;
     }

@@ -1,7 +1,7 @@
 // An unknown, contradictory or inapplicable option is an error, and `undefined` means not given.
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { Client, Worker, steps, task } from 'dtask';
+import { Client, Worker, steps, task, type Middleware } from 'dtask';
 import { tracing } from 'dtask/opentelemetry';
 import { attempt, run, startScheduler } from 'dtask/testing';
 import { warningsOf } from './warnings.js';
@@ -137,4 +137,22 @@ test('options that have an effect keep working, even where the types do not offe
     id,
   );
   new Client({ ...scheduler, middleware: [] }).close();
+});
+
+test('the options of a wait can be passed to other calls, with a warning', async () => {
+  const options = { timeout: '1m', signal: AbortSignal.timeout(60_000) } as const;
+  const { id } = await client.submit(echo, 1);
+  const warnings = await warningsOf(async () => void (await client.get(id, options)));
+  assert.match(warnings.join(), /get: unknown option timeout/);
+});
+
+test('submit middleware can take an option of its own', async (t) => {
+  const takesTenant: Middleware = {
+    submit: ({ options }, next) => (Reflect.deleteProperty(options, 'tenant'), next()),
+  };
+  const own = new Client({ ...scheduler, middleware: [takesTenant] });
+  t.after(() => own.close());
+  await own.submit(echo, 1, untyped({ tenant: 'acme' }));
+  await own.submitMany(echo, [1], untyped({ tenant: 'acme' }));
+  await assert.rejects(own.submit(echo, 1, untyped({ delay: 5 })), /unknown option delay/);
 });
