@@ -2,13 +2,13 @@
 //
 // Every node answers every call. Each change carries an id under which the cluster does it once, so a
 // request whose answer was lost is sent again, marked as such.
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientReadableStream, ServiceError } from '@grpc/grpc-js';
 import type { Cluster } from './access.js';
 import { Unreachable } from './connection.js';
 import { DTaskError, refusalOf } from './errors.js';
 import { BYTES_PER_MS, Nodes } from './nodes.js';
 import type { Known } from './options.js';
+import { sleep } from './timers.js';
 import type { Draft, Method } from './wire/message.js';
 
 /** How long a call may take altogether, in milliseconds: several elections. */

@@ -1,8 +1,8 @@
 // Reads the result of a workflow, which is made of the results of its final steps.
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { CallOptions, Calls } from './calls.js';
 import { DTaskError } from './errors.js';
 import { ignore } from './schedules.js';
+import { sleep } from './timers.js';
 import { resultOf } from './views.js';
 import { TaskService as service, type Step, type StepState } from './wire/schema.js';
 

@@ -3,10 +3,10 @@
 // Silence alone does not show that a node is frozen: it may be far away, and a health check waits
 // behind the data on its connection. A node is therefore given up only when another node answers a
 // health check and it still does not.
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from './access.js';
 import { Connection } from './connection.js';
 import { outageEnds } from './outage.js';
+import { nextTurn, sleep } from './timers.js';
 
 /** Milliseconds of silence before a node gets a health check, and the least time that it has to answer. */
 const QUIET = 200;

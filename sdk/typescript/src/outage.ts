@@ -1,7 +1,7 @@
 // Notices the end of a network outage sooner than TCP does, which doubles its pause after each lost packet.
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { sleep } from './timers.js';
 
 /** Milliseconds before the first probe, and between two probes. */
 const FIRST_PROBE = 500;

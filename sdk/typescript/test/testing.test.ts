@@ -75,3 +75,12 @@ test('a result that cannot be JSON fails for good', async () => {
   assert.deepEqual([outcome, isFinal], ['failed', true]);
   assert.match(error, /BigInt/);
 });
+
+test("a test's fake timers do not time out the attempt", async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const waits = task('waits', () => new Promise((resolve) => setTimeout(resolve, 120_000)));
+  const tried = attempt(waits, undefined, { timeout: '1m' });
+  await new Promise(setImmediate);
+  t.mock.timers.tick(120_000);
+  assert.equal((await tried).outcome, 'succeeded');
+});

@@ -3,6 +3,7 @@ import { exec, execSync, fork, spawn, type ChildProcess } from 'node:child_proce
 import { EventEmitter, once } from 'node:events';
 import { createReadStream } from 'node:fs';
 import { join } from 'node:path';
+import { exit } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Worker as Thread } from 'node:worker_threads';
@@ -51,6 +52,7 @@ setInterval(() => outside.shift()?.(), 20).unref();
 
 export const CASES: Record<string, Case> = {
   'process.exit': { run: () => process.exit(0), error: /called process\.exit\(0\)/ },
+  'an imported exit': { run: () => exit(4), error: /called process\.exit\(4\)/ },
   'process.exit in a try block': {
     run: () =>
       sleep(1)
@@ -108,6 +110,11 @@ export const CASES: Record<string, Case> = {
     error: /ENOENT/,
   },
   'a failing execSync': { run: () => execSync('exit 3'), error: /Command failed/ },
+  'a subprocess that is awaited without the signal': {
+    run: (file) => promisify(exec)(writer(file)),
+    error: /timed out/,
+    timesOut: true,
+  },
   'an abandoned subprocess': abandons((file) =>
     spawn('/bin/sh', ['-c', writer(file)], { env: { PATH: '/bin' } }),
   ),

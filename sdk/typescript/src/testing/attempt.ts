@@ -1,6 +1,5 @@
 // Runs the function of a task as a worker would, without any scheduler: input and result go through JSON,
 // and the context is the real one.
-import { setTimeout as sleep } from 'node:timers/promises';
 import { TaskFailed } from '../errors.js';
 import { checkInput } from '../input.js';
 import type { Json } from '../json.js';
@@ -9,6 +8,7 @@ import { checkOptions, type Known } from '../options.js';
 import { pathText } from '../paths.js';
 import { POLICIES } from '../spec.js';
 import type { Task } from '../task.js';
+import { sleep } from '../timers.js';
 import { millis, type Duration } from '../times.js';
 import { encode, mayChange, serialize } from '../values.js';
 import { resultOf } from '../views.js';

@@ -5,10 +5,10 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
+import { sleep } from '../timers.js';
 import { date, micros, millis, type Duration, type Moment } from '../times.js';
 import { Worker } from '../worker/worker.js';
 

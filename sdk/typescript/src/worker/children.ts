@@ -5,8 +5,8 @@
 // them. A child is therefore spared once it has been `unref`ed or has received input from other code.
 import type { ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { Worker as Thread } from 'node:worker_threads';
+import { sleep } from '../timers.js';
 import { findProcesses, killProcesses, sessionOf, signal, type Selection } from './process-table.js';
 
 /** The environment variable that marks this process's subprocesses. Its value identifies their attempt. */

@@ -1,11 +1,11 @@
 // The way to the leader: which node is asked, when again, and which heartbeats are answered.
 //
 // Knows nothing of attempts.
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientDuplexStream, ServiceError } from '@grpc/grpc-js';
 import type { Cluster } from '../access.js';
 import { ConnectTimeout, Connection } from '../connection.js';
 import { refusalOf } from '../errors.js';
+import { sleep } from '../timers.js';
 import type { Draft } from '../wire/message.js';
 import { WorkerService, type LeaderToWorker, type WorkerHello, type WorkerToLeader } from '../wire/schema.js';
 import { now } from './clock.js';

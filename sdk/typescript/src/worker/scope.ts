@@ -1,15 +1,12 @@
 // The code of one attempt, and what happens when it leaves an error unhandled or calls `process.exit`.
 //
 // The attempt fails, but only after its handler has ended, because its retry must not run beside it.
-import timers from 'node:timers';
+import { setImmediate } from '../timers.js';
 import type { Attempt } from './attempt.js';
 import { currentOwner, type Capture, type Owner } from './capture.js';
 import { Children } from './children.js';
 import { describeThrown } from './thrown.js';
 import { whenUnreachable } from './unreachable.js';
-
-/** Read once, so that a test's fake timers do not replace it. */
-const { setImmediate } = timers;
 
 const ORIGINS = { unhandledRejection: 'unhandled rejection', uncaughtException: 'uncaught exception' };
 

@@ -1,11 +1,8 @@
 // Detects that a promise can never settle. Once the garbage collector has freed a pending promise, no timer,
 // socket or callback is left that could resume the function behind it.
-import timers from 'node:timers';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-
-/** Read once, so that a test's fake timers do not replace them. */
-const { clearTimeout, setImmediate, setTimeout } = timers;
+import { clearTimeout, nextTurn, setTimeout } from '../timers.js';
 
 /** A collection pauses the process, so the interval doubles from the first value to the second. */
 const INTERVAL_MIN = 500;
@@ -34,9 +31,9 @@ export function whenUnreachable(promise: Promise<unknown>, watcher: Watcher): vo
 /** Looks for unreachable promises without delay, and resolves once their watchers have had time to react. */
 export async function sweepNow(): Promise<void> {
   // A `WeakRef` keeps its target alive for the rest of the event loop's callback that created or read it.
-  await new Promise((resolve) => setImmediate(resolve));
+  await nextTurn();
   sweep();
-  await new Promise((resolve) => setImmediate(resolve));
+  await nextTurn();
 }
 
 function schedule(after: number): void {

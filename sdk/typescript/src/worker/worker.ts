@@ -2,10 +2,11 @@
 //
 // `link` finds the leader, `attempts` holds what runs and what is not acknowledged; here the two meet.
 import { randomBytes } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { syncBuiltinESMExports } from 'node:module';
 import { clusterOf } from '../access.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
+import { sleep } from '../timers.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
@@ -122,6 +123,8 @@ export class Worker {
     };
     process.on('SIGTERM', signalled).on('SIGINT', signalled);
     this.#capture.open();
+    // Otherwise `import { exit } from 'node:process'` would keep the function that the capture has wrapped.
+    if (this.#capture.errors === 'all') syncBuiltinESMExports();
     try {
       await this.#watchdog.start();
       const refused = await this.#link.run();
@@ -342,9 +345,14 @@ export class Worker {
   /** A function that must be dead still runs: nothing but the end of the process ends it. */
   async #perish(overdue: Attempt[]): Promise<void> {
     this.#isPerishing = true;
+    const stillRunning = () => overdue.filter(({ token }) => this.#attempts.running.has(token));
+    // A handler that awaits one of its subprocesses or threads ends when that is killed.
+    if (overdue.filter(({ scope }) => scope?.stopChildren(() => true)).length > 0) {
+      for (const end = now() + KILL_GRACE; stillRunning().length > 0 && now() < end;) await sleep(10);
+    }
     // On a busy machine, the grace period can pass before a handler that cannot resume has been detected.
     await sweepNow();
-    const dead = overdue.filter(({ token }) => this.#attempts.running.has(token));
+    const dead = stillRunning();
     this.#isPerishing = dead.length > 0;
     if (!this.#isPerishing) return;
     const names = dead.map(
