@@ -103,6 +103,31 @@ class Colour(str, enum.Enum):
     RED = "red"
 
 
+class Labelled(str, enum.Enum):
+    """Every member is the empty string, whatever its value."""
+
+    def __new__(cls, value):
+        member = str.__new__(cls)
+        member._value_ = value
+        return member
+
+    FIRST = "first"
+    SECOND = "second"
+
+
+class Folder(dict[str, "Folder"]):
+    pass
+
+
+class Branch(pydantic.BaseModel):
+    branches: "list[Branch]" = []
+    _parent: Any = None
+
+    def model_post_init(self, _):
+        for branch in self.branches:
+            branch._parent = self
+
+
 class Email(str):
     pass
 
@@ -166,6 +191,7 @@ def arrived(task, value):
         (dict[float | None, int], {1.5: 1, None: 2}),
         (collections.Counter[date], collections.Counter([DAY])),
         (Days, Days([DAY])),
+        (Folder, Folder(a=Folder())),
         (Tree, [DAY, [[DAY]]]),
         (datetime, datetime(2027, 1, 2, tzinfo=timezone.utc)),
         (..., {"a": [2**70, 1.0, None]}),
@@ -183,6 +209,7 @@ def test_value_arrives_unchanged(annotation, value):
         (dict[str, list[Charge]], {"a b": (Refund(1),)}, "it['a b'][0]: Refund would arrive as Charge"),
         (Order, Order(DAY, parts=[Order(datetime(2027, 1, 2))]), "it.parts[0].day: it does not fit its annotation"),
         (float, 2**60 + 1, "it: 1152921504606846977 would arrive as 1.15"),
+        (Labelled, Labelled.SECOND, "'second'> would arrive as <Labelled.FIRST"),
         (Taxed, Taxed(1), "it.cents: 2 would arrive as 4"),
         (Shouted, Shouted("a"), "it.text: 'a!' would arrive as 'a!!'"),
         (..., {DAY: 1}, "it (key datetime.date(2027, 1, 2)): date would arrive as str"),
@@ -222,6 +249,11 @@ def test_conversion_warns_once_or_is_refused_when_exact(annotation, value, conve
     with pytest.raises(dtask.ValueRefused) as error:
         run(echo(annotation, exact=True), {"it": value})
     assert message in str(error.value)
+
+
+def test_private_attribute_may_refer_to_the_enclosing_model():
+    got = arrived(echo(Branch), Branch(branches=[Branch(), Branch()]))
+    assert [branch._parent is got for branch in got.branches] == [True, True]
 
 
 def test_wrong_value_is_still_refused_after_a_warning():

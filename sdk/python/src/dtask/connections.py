@@ -48,11 +48,12 @@ class Connections:
         self._reset()
 
     def _reset(self) -> None:
-        self._pid, self._lock = os.getpid(), threading.Lock()
+        # A signal handler, or the finalizer of an abandoned stream, may run in a thread that holds the lock.
+        self._pid, self._lock = os.getpid(), threading.RLock()
         self._current: dict[str, Connection] = {}
         self._users: dict[Connection, int] = {}
 
-    def _locked(self) -> threading.Lock:
+    def _locked(self) -> threading.RLock:
         if self._pid != os.getpid():
             _inherited.append(self._users)
             self._reset()
@@ -61,15 +62,15 @@ class Connections:
     def acquire(self, server: str) -> Connection:
         """Returns the node's current connection, which the caller must release."""
         with self._locked():
-            if server not in self._current:
-                self._current[server] = Connection(server, self._open_channel(server))
-            return self._use(self._current[server])
+            if (connection := self._current.get(server)) is None:
+                connection = self._current[server] = Connection(server, self._open_channel(server))
+            return self._use(connection)
 
     def acquire_new(self, server: str, max_age: float) -> Connection:
         """Returns a connection that was opened at most `max_age` seconds ago, which the caller must release."""
         with self._locked():
             since = time.monotonic() - max_age
-            recent = (it for it in self._users if it.server == server and it.opened_at > since)
+            recent = (it for it in self._users.copy() if it.server == server and it.opened_at > since)
             return self._use(next(recent, None) or Connection(server, self._open_channel(server)))
 
     def _use(self, connection: Connection) -> Connection:
@@ -89,10 +90,8 @@ class Connections:
                 self._users[connection] -= 1
             if failed and self._current.get(connection.server) is connection:
                 del self._current[connection.server]
-            unused = [it for it, users in self._users.items() if not users and self._current.get(it.server) is not it]
-            for it in unused:
-                del self._users[it]
-            return unused
+            idle = [it for it, users in self._users.copy().items() if not users]
+            return [it for it in idle if self._current.get(it.server) is not it and self._users.pop(it, None) == 0]
 
     def clear(self) -> list[Connection]:
         """Forgets all connections, and returns them for the caller to close."""

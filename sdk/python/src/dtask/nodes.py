@@ -10,6 +10,8 @@ A new connection to the same node counts as another node, because an outage can 
 
 from __future__ import annotations
 
+import sys
+import threading
 import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -68,8 +70,9 @@ class Nodes:
             server, successor = self._servers[index], index + 1
             connection, failed = self._connections.acquire(server), False
             try:
-                if self._has_one_address and not takes and connection.answered_within(TRUSTED):
-                    # Watching a call doubles its CPU time, so a busy client of one node goes without.
+                # Watching a call doubles its CPU time, so a busy client of one node goes without.
+                is_trusted = self._has_one_address and not takes and connection.answered_within(TRUSTED)
+                if is_trusted or not _can_start_thread():
                     response = await self._transport.call(connection, method, request, answer, _timeout(until))
                 else:
                     response = await self._watched(connection, method, request, answer, until, scale)
@@ -211,6 +214,18 @@ class Silent(grpc.RpcError):  # type: ignore[misc]
     def __init__(self, server: str, successor: str) -> None:
         super().__init__(server)
         self.successor = successor
+
+
+def _can_start_thread() -> bool:
+    """False late in the interpreter's exit. gRPC needs a thread for a watched call, and hangs if it gets none."""
+    if sys.is_finalizing():
+        return False
+    if getattr(threading, "_SHUTTING_DOWN", False):
+        try:
+            threading.Thread().start()
+        except RuntimeError:
+            return False
+    return True
 
 
 def _timeout(until: float) -> float:

@@ -13,6 +13,9 @@ from typing import Any, NamedTuple
 
 from dtask.values.forms import in_order, is_pydantic, moving_zone, plain, shown, step_to
 
+Seen = set[tuple[int, int]]
+"""The ids of the pairs of models that have been compared. A private attribute may refer to an enclosing model."""
+
 _SEQUENCES = (list, tuple, collections.deque)
 
 
@@ -33,8 +36,8 @@ class Change(NamedTuple):
     harm: Harm
 
 
-def changes(sent: Any, got: Any, path: str = "") -> Iterator[Change]:
-    """Each difference in value or type, at any depth."""
+def changes(sent: Any, got: Any, seen: Seen, path: str = "") -> Iterator[Change]:
+    """Each difference in value or type, at any depth. `seen` starts empty."""
     if sent is got:
         return
     same_class = _class(sent) is _class(got)
@@ -44,19 +47,19 @@ def changes(sent: Any, got: Any, path: str = "") -> Iterator[Change]:
         for key, other in _pairs(sent, got):
             # Releases before 0.3.0 refused other keys, so no program relies on their conversion.
             is_old = key is None or isinstance(key, (str, int, float))
-            for change in changes(key, other, f"{path} (key {shown(key)})"):
+            for change in changes(key, other, seen, f"{path} (key {shown(key)})"):
                 yield change if is_old else change._replace(harm=Harm.SWAPPED)
-            yield from changes(sent[key], got[other], path + step_to(key))
+            yield from changes(sent[key], got[other], seen, path + step_to(key))
     elif isinstance(sent, (set, frozenset)) and isinstance(got, (set, frozenset, *_SEQUENCES)):
         for item, other in _pairs(in_order(sent), in_order(got)):
-            yield from changes(item, other, f"{path} (item {shown(item)})")
+            yield from changes(item, other, seen, f"{path} (item {shown(item)})")
     elif isinstance(sent, _SEQUENCES) and isinstance(got, _SEQUENCES):
         steps = [step_to(name) for name in getattr(sent, "_fields", ())]
         for place, (item, other) in enumerate(zip(sent, got, strict=False)):
-            yield from changes(item, other, path + (steps[place] if steps else f"[{place}]"))
+            yield from changes(item, other, seen, path + (steps[place] if steps else f"[{place}]"))
     else:
         if same_class:
-            yield from _of_one_class(sent, got, path)
+            yield from _of_one_class(sent, got, seen, path)
         return
     if len(sent) != len(got):
         yield Change(path, f"{len(sent)} items would arrive as {len(got)}", Harm.ALTERED)
@@ -112,18 +115,21 @@ def _is_hashable(value: Any) -> bool:
     return True
 
 
-def _of_one_class(sent: Any, got: Any, path: str) -> Iterator[Change]:
+def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change]:
     if isinstance(sent, enum.Enum):
         yield Change(path, f"{sent!r} would arrive as {got!r}", Harm.ALTERED)
     elif _is_model(sent):
+        if (id(sent), id(got)) in seen:
+            return
+        seen.add((id(sent), id(got)))
         fields = [name for name, field in type(sent).model_fields.items() if not field.exclude]
         names = [*fields, *(sent.__pydantic_extra__ or ()), *(sent.__pydantic_private__ or ())]
-        for change in _attributes(sent, got, names, path):
+        for change in _attributes(sent, got, seen, names, path):
             # A serializer of the model leaves the difference out of the JSON, so its author has chosen it.
             chosen = change.harm is Harm.ALTERED and plain(sent) == plain(got)
             yield change._replace(harm=Harm.CONVERTED) if chosen else change
     elif dataclasses.is_dataclass(sent):
-        yield from _attributes(sent, got, [field.name for field in dataclasses.fields(sent)], path)
+        yield from _attributes(sent, got, seen, [field.name for field in dataclasses.fields(sent)], path)
         for name in getattr(sent, "__dict__", {}).keys() - getattr(got, "__dict__", {}).keys():
             if not isinstance(getattr(type(sent), name, None), cached_property) and not name.startswith("__"):
                 yield Change(path + step_to(name), "this attribute would not arrive; make it a field", Harm.CONVERTED)
@@ -134,9 +140,9 @@ def _of_one_class(sent: Any, got: Any, path: str) -> Iterator[Change]:
         yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", Harm.ALTERED)
 
 
-def _attributes(sent: Any, got: Any, names: list[str], path: str) -> Iterator[Change]:
+def _attributes(sent: Any, got: Any, seen: Seen, names: list[str], path: str) -> Iterator[Change]:
     for name in names:
-        yield from changes(getattr(sent, name, None), getattr(got, name, None), path + step_to(name))
+        yield from changes(getattr(sent, name, None), getattr(got, name, None), seen, path + step_to(name))
 
 
 def _zone_name(value: datetime.datetime | datetime.time) -> str | None:

@@ -11,7 +11,7 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any, NamedTuple
 
 from dtask.values import containers, records
@@ -128,7 +128,9 @@ class Codecs:
     def _inherited_arguments(self, kind: type) -> list[Codec]:
         """The codecs of `int` for `class Ids(list[int])`."""
         arguments = next(filter(None, map(typing.get_args, getattr(kind, "__orig_bases__", ()))), ())
-        return [self.of(argument, Scope.of(kind)) for argument in arguments if argument is not Ellipsis]
+        # An argument may refer to the class itself.
+        makers = [partial(self.of, argument, Scope.of(kind)) for argument in arguments if argument is not Ellipsis]
+        return [self._deferred((kind, place), make) for place, make in enumerate(makers)]
 
     def _variable(self, allowed: Sequence[Any], scope: Scope) -> Codec:
         return self._deferred(tuple(map(repr, allowed)) + tuple(allowed), lambda: self._union([*allowed], scope))

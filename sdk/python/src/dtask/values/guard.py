@@ -84,7 +84,7 @@ class Guard:
             harm = Harm.CONVERTED if self._optional_reader else Harm.UNREADABLE
             return Change(wrong.path, f"it does not fit its annotation: {wrong.problem}", harm)
         first = None
-        for change in changes(value, got):
+        for change in changes(value, got, set()):
             if change.harm is not Harm.CONVERTED:
                 return change
             first = first or change

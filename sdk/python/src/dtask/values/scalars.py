@@ -123,7 +123,9 @@ def _enum(kind: type[enum.Enum]) -> Codec:
             # The member's value may be a tuple, a date or another type that JSON lacks.
             return _choice([*kind], value)
 
-    return Codec(read, lambda value: type(value) is kind and type(value._value_) in (str, int))
+    # A member that is a str or a number is written as that, and a custom `__new__` can make it differ from its value.
+    is_plain = all(one == one._value_ for one in kind if isinstance(one, (str, int, float)))
+    return Codec(read, lambda value: is_plain and type(value) is kind and type(value._value_) in (str, int))
 
 
 def literal(choices: Sequence[Any]) -> Codec:

@@ -9,7 +9,7 @@ import signal
 import sys
 import threading
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -83,16 +83,17 @@ def separated() -> Iterator[None]:
         _signal_handlers.remove(handlers)
 
 
-@contextmanager
-def starting_process() -> Iterator[None]:
-    """Delays forks by other threads. Their children would inherit the pipe whose closing the start waits for."""
-    lock = _start_lock
-    locked = lock.acquire(timeout=_START_WAIT)
+def start_process(start: Callable[[], None]) -> None:
+    """Delays forks by other threads during `start`. Their children would inherit a pipe whose closing it waits for."""
     try:
-        yield
+        _start_lock.acquire(timeout=_START_WAIT)
+        start()
     finally:
-        if locked and lock is _start_lock:
-            lock.release()
+        # Cancelled can arrive as `acquire` returns, so only the lock knows whether this thread holds it.
+        try:  # noqa: SIM105
+            _start_lock.release()
+        except RuntimeError:
+            pass
 
 
 def exit_if_child(outcome: Ending | BaseException | None) -> None:
@@ -119,7 +120,9 @@ def exit_if_child(outcome: Ending | BaseException | None) -> None:
 
 
 def _before_fork() -> None:
-    _forking.locked = bool(_signal_handlers) and _start_lock.acquire(timeout=_START_WAIT)
+    _forking.may_hold_lock = bool(_signal_handlers)
+    if _forking.may_hold_lock:
+        _start_lock.acquire(timeout=_START_WAIT)
     # Until the child has reset its handlers, a signal for it would reach the worker through asyncio's wakeup socket.
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS) if _signal_handlers else None
     _forking.loop = asyncio._get_running_loop() if _signal_handlers else None
@@ -128,8 +131,9 @@ def _before_fork() -> None:
 
 def _after_fork() -> None:
     mask = getattr(_forking, "mask", None)
-    if getattr(_forking, "locked", False):
-        _start_lock.release()
+    if getattr(_forking, "may_hold_lock", False):
+        with suppress(RuntimeError):
+            _start_lock.release()
     vars(_forking).clear()
     if mask is not None:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -137,7 +141,7 @@ def _after_fork() -> None:
 
 def _after_fork_in_child() -> None:
     global is_child, _start_lock
-    _start_lock, _forking.locked = threading.RLock(), False
+    _start_lock = threading.RLock()
     try:
         if not _signal_handlers:
             return

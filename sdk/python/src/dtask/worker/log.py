@@ -85,7 +85,10 @@ class Streams:
     def leave(self) -> None:
         self._running -= 1
         if not self._running:
-            sys.stdout, sys.stderr = self._original
+            for name, original in zip(("stdout", "stderr"), self._original):
+                # Any other stream was a redirection by a program that embeds the worker, and may have ended since.
+                if original is None or isinstance(original, _Shared):
+                    setattr(sys, name, original)
         elif (sys.stdout, sys.stderr) != self._original:
             # A stream is closed, for example, after `with open(path, "w") as sys.stdout`.
             for name, original in zip(("stdout", "stderr"), self._original):

@@ -63,7 +63,8 @@ class Spawned:
                 with suppress(OSError):
                     if os.getpgid(pid) == os.getpgrp():
                         os.kill(pid, signal.SIGKILL)
-        return not self._calls
+        # Cancelled may have kept `submit` from adding the callback that removes a call.
+        return all(future.done() for future in self._calls.copy())
 
     def kill(self) -> None:
         """Like `stop`, and raises Cancelled in the calls that are running."""
@@ -111,15 +112,13 @@ def install() -> None:
 
     @wraps(init)
     def tracked_init(process: subprocess.Popen[Any], *arguments: Any, **named: Any) -> None:
-        with forks.starting_process():
-            init(process, *arguments, **named)
+        forks.start_process(partial(init, process, *arguments, **named))
         if spawned := current.get():
             spawned.add_process(process)
 
     @wraps(start)
     def tracked_start(process: BaseProcess) -> None:
-        with forks.starting_process():
-            start(process)
+        forks.start_process(partial(start, process))
         caller = sys._getframe(1).f_globals.get("__name__", "")
         if (spawned := current.get()) and caller.partition(".")[0] not in _POOL_PACKAGES:
             # Like a subprocess.Popen, this object has `pid` and `returncode`.
