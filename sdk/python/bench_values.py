@@ -31,7 +31,7 @@ class Order:
     lines: list[Line]
 
 
-class Customer(BaseModel):
+class Customer(BaseModel):  # type: ignore[misc]
     id: int
     name: str
     since: datetime

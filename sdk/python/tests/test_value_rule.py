@@ -18,6 +18,7 @@ import pydantic
 import pytest
 
 import dtask
+from dtask import values
 from dtask.testing import run
 
 pytestmark = pytest.mark.filterwarnings("error::dtask.ValueWarning")
@@ -178,6 +179,7 @@ def arrived(task, value):
         (Decimal | int, 3),
         (Reasoned | Charge, Charge(1)),
         (Price, Price(Decimal("1.50"))),
+        (Price, Price(Decimal(1), 2.5)),
         (Scaled, Scaled(2, 3)),
         (Parsed, Parsed("a b")),
         (Page[Charge], Page([Charge(1)])),
@@ -210,6 +212,7 @@ def test_value_arrives_unchanged(annotation, value):
         (Order, Order(DAY, parts=[Order(datetime(2027, 1, 2))]), "it.parts[0].day: it does not fit its annotation"),
         (float, 2**60 + 1, "it: 1152921504606846977 would arrive as 1.15"),
         (Labelled, Labelled.SECOND, "'second'> would arrive as <Labelled.FIRST"),
+        (Price, Price(Decimal(1), datetime(2027, 1, 2)), "it[1]: it does not fit its annotation"),
         (Taxed, Taxed(1), "it.cents: 2 would arrive as 4"),
         (Shouted, Shouted("a"), "it.text: 'a!' would arrive as 'a!!'"),
         (..., {DAY: 1}, "it (key datetime.date(2027, 1, 2)): date would arrive as str"),
@@ -272,6 +275,11 @@ def test_time_zone_arrives_when_exact(moment, fold):
     assert (got.isoformat(), got.tzinfo) == (sent.isoformat(), PARIS)
     with pytest.warns(dtask.ValueWarning, match="without its time zone Europe/Paris"):
         assert echo(datetime).call(sent).payload.decode() == f'{{"it":"{sent.isoformat()}"}}'
+
+
+def test_forms_of_other_languages_choose_the_same_member_as_in_0_2_0():
+    assert values.read(datetime | str, "2027-01-02T00:00:00.000Z") == datetime(2027, 1, 2, tzinfo=timezone.utc)
+    assert values.read(Reasoned | dict, {"cents": 1}) == Reasoned(1)
 
 
 def test_int_for_a_float_is_a_float_unless_exact():

@@ -59,10 +59,14 @@ def undefined(error: NameError) -> TypeError:
 
 
 class Codecs:
-    """Makes codecs. With `exact`, an int for a float stays an int. With `lenient`, `Any` fits values that change."""
+    """Makes codecs.
+
+    With `exact`, an int for a float stays an int. With `lenient`, `Any` fits values that change, and a NamedTuple
+    takes items that contradict its annotations, as it did in 0.2.0.
+    """
 
     def __init__(self, *, exact: bool = False, lenient: bool = False) -> None:
-        self._exact = exact
+        self._exact, self._lenient = exact, lenient
         self._any = Codec(lambda value: value, has_text_keys if lenient else is_json, JSON_SCALARS)
         self._named: dict[tuple[Any, ...], Codec] = {}
 
@@ -144,7 +148,7 @@ class Codecs:
         # Pydantic chooses among models, because it knows their discriminators and which one fits best.
         if len(models := tuple(filter(_only_models, members))) > 1:
             members = [typing.Union[models] if one is models[0] else one for one in members]  # noqa: UP007
-        return containers.union([self.of(one, scope) for one in members], name, _keeps_fields)
+        return containers.union([self.of(one, scope) for one in members], name, _keeps_fields, self._exact)
 
     def _deferred(self, key: tuple[Any, ...], make: Callable[[], Codec]) -> Codec:
         """A codec that is made at its first use and only once, because a type may contain itself."""
@@ -166,7 +170,7 @@ class Codecs:
             defaults = {field.name: field.default for field in dataclasses.fields(kind)}
         hints = dict.fromkeys(defaults, (Any, Scope())) | hints
         fields = {name: self.field(hints[name][0], hints[name][1], default) for name, default in defaults.items()}
-        return records.named_tuple(kind, fields) if is_tuple else records.dataclass(kind, fields)
+        return records.named_tuple(kind, fields, self._lenient) if is_tuple else records.dataclass(kind, fields)
 
     def field(self, annotation: Any, scope: Scope, default: object) -> Codec:
         """The codec of a field or parameter. One whose default is None accepts None, whatever its annotation."""

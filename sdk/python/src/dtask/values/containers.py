@@ -112,21 +112,23 @@ def optional(member: Codec) -> Codec:
     return Codec(lambda it: None if it is None else read(it), lambda it: it is None or fits(it), kinds | {type(None)})
 
 
-def union(members: Sequence[Codec], name: str, keeps: Callable[[Any, Any], bool]) -> Codec:
+def union(members: Sequence[Codec], name: str, keeps: Callable[[Any, Any], bool], exact: bool) -> Codec:
     """The codec of a union. The first member that writes the JSON exactly as it came is the one that was sent.
 
     Other languages write other forms. Then it is the first member for which `keeps(result, json)` says that no field
-    was dropped, or else the first that can read the JSON at all.
+    was dropped, or else the first that can read the JSON at all. Unless `exact`, such a member also precedes a later
+    `str` or `dict`, so that JavaScript's form of a time is a datetime for `datetime | str`.
     """
 
     def read(value: Any) -> Any:
-        inexact = []
+        inexact: list[Any] = []
         for member in members:
             try:
                 found = member.read(value)
             except WrongValue:
                 continue
-            if found is value or _is_written_as(found, value):
+            is_last_resort = inexact and not exact and type(found) in (str, dict)
+            if not is_last_resort and (found is value or _is_written_as(found, value)):
                 return found
             inexact.append(found)
         if not inexact:

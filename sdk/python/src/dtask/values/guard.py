@@ -9,12 +9,15 @@ from __future__ import annotations
 import inspect
 import warnings
 from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
 from dtask.errors import ValueRefused, ValueWarning
 from dtask.values.changes import Change, Harm, changes
 from dtask.values.codecs import Codecs, Scope
 from dtask.values.forms import TOO_DEEP, WrongValue, encode, from_json, plain
+from dtask.values.scalars import Codec
 
 
 class Guard:
@@ -36,9 +39,22 @@ class Guard:
         self._field = annotation, Scope.of(self._function), default
         self._has_warned = False
         try:
-            self.read, self._fits, self._kinds = Codecs(exact=exact).field(*self._field)
+            self._read, self._fits, self._kinds = Codecs(exact=exact).field(*self._field)
         except TypeError as error:
             raise TypeError(self._message("", str(error), name)) from None
+
+    @cached_property
+    def _lenient(self) -> Codec:
+        return Codecs(lenient=True).field(*self._field)
+
+    def read(self, written: Any) -> Any:
+        """Turns a JSON value into the annotated type, or raises WrongValue."""
+        try:
+            return self._read(written)
+        except WrongValue:
+            if self._exact:
+                raise
+        return self._lenient.read(written)
 
     def prepare(self, value: Any, name: str = "") -> Any:
         """Returns the value in a form for `forms.encode`, or raises ValueRefused. `name` replaces the guard's own."""
@@ -76,10 +92,13 @@ class Guard:
 
     def _worst_change(self, value: Any, written: Any) -> Change | None:
         try:
-            got = self.read(written)
+            got = self._read(written)
         except RecursionError:
             raise
         except Exception as error:
+            with suppress(Exception):
+                if not any(changes(value, self.read(written), set())):
+                    return None
             wrong = error if isinstance(error, WrongValue) else WrongValue(f"{type(error).__name__}: {error}")
             harm = Harm.CONVERTED if self._optional_reader else Harm.UNREADABLE
             return Change(wrong.path, f"it does not fit its annotation: {wrong.problem}", harm)
@@ -97,7 +116,7 @@ class Guard:
         warnings.warn_explicit(message, ValueWarning, file, line, module=self._function.__module__)
         self._has_warned = True
         # Further conversions under `Any` need not be found, so a program that relies on them stays fast.
-        self._fits = Codecs(lenient=True).field(*self._field).fits
+        self._fits = self._lenient.fits
 
     def _message(self, path: str, problem: str, name: str) -> str:
         return f"{getattr(self._function, '__qualname__', self._function)}: {name}{path}: {problem}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Any
 
 from dtask.values.containers import read_each
@@ -45,17 +46,25 @@ def typed_dict(fields: Fields, required: frozenset[str]) -> Codec:
     return Codec(lambda value: _read_fields(fields, ordered, value), fits)
 
 
-def named_tuple(kind: Any, fields: Fields) -> Codec:
+def named_tuple(kind: Any, fields: Fields, lenient: bool) -> Codec:
     """A NamedTuple is written as a list, and may lack trailing fields that have defaults."""
     least = len(fields) - len(kind._field_defaults)
+    readers = [partial(_read_or_keep, field) if lenient else field.read for field in fields.values()]
 
     def read(value: Any) -> Any:
         if type(value) is not list or not least <= len(value) <= len(fields):
             raise wrong(f"a list of the {len(fields)} fields of {kind.__name__}", value)
-        found = read_each((field.read for field in fields.values()), value)
+        found = read_each(readers, value)
         return kind._make(found + [kind._field_defaults[name] for name in kind._fields[len(found) :]])
 
     return Codec(read, _attributes_fit(kind, fields))
+
+
+def _read_or_keep(field: Codec, value: Any) -> Any:
+    try:
+        return field.read(value)
+    except WrongValue:
+        return value
 
 
 def dataclass(kind: Any, fields: Fields) -> Codec:
