@@ -45,6 +45,7 @@ def test_environment_speaks_when_arguments_do_not(file: Path, monkeypatch: pytes
     [
         FILE.replace("\n", "\r\n").encode("utf-8-sig"),
         FILE.encode("utf-16"),
+        FILE.replace("\n", "\n  ").encode(),
         FILE.replace('"]', '", # "10.0.0.3:7100"\n]').replace('secret"', 'secret"  # expires in May').encode(),
         FILE.replace("token", '  "token"').replace("_secret", "\\u005fsecret").encode(),
     ],

@@ -231,7 +231,16 @@ def test_value_that_would_be_wrong_is_refused_with_its_field(annotation, value, 
     assert message in str(error.value)
 
 
+@dataclass
+class Cart:
+    def __post_init__(self):
+        self.discount = 0
+
+
+DISCOUNTED = Cart()
+DISCOUNTED.discount = 30
 CONVERSIONS = [
+    (Cart, DISCOUNTED, Cart(), "it.discount: this attribute would not arrive"),
     (..., Decimal("1.50"), "1.50", "it: Decimal would arrive as str; annotate it as Decimal"),
     (dict, {"ids": {1: 2}}, {"ids": {"1": 2}}, "it.ids (key 1): int would arrive as str"),
     (Any, [(1, 2)], [[1, 2]], "it[0]: tuple would arrive as list"),
@@ -346,6 +355,17 @@ def test_result_that_contradicts_its_annotation_succeeds_unless_exact():
         assert dtask.App().task(count).signature.call(context()).output == b"5"
     with pytest.raises(dtask.ResultRefused):
         run(dtask.App(exact_values=True).task(count))
+
+
+def test_result_of_a_subclass_arrives_as_its_base_with_a_warning():
+    class Secret(Meeting):
+        password: str
+
+    def find() -> Meeting:
+        return Secret(password="a")
+
+    with pytest.warns(dtask.ValueWarning, match="result: Secret would arrive as Meeting"):
+        assert run(dtask.App().task(find)).value == Meeting()
 
 
 def test_saved_data_follows_the_rule():

@@ -25,6 +25,7 @@ for (const [form, content] of Object.entries({
   'UTF-16': Buffer.from(`\ufeff${text}`, 'utf16le'),
   comments: `# token = "old"\n${text.replace(', ', ', # node [1]\n  ').replace('#1"', '#1" # "rotated"')}`,
   'indentation and other quotes': text.replace('"b:2"', "'b:2',").replace('token', '  "token"'),
+  'every line indented': text.replace(/^/gm, '  '),
   'an old token in a table': `${text}[old]\ntoken = "revoked"\n`,
 })) {
   test(`an access file with ${form} is read`, () => assert.deepEqual(read(content), access));

@@ -70,5 +70,6 @@ function readAccess(path: string): Access {
     throw invalid('`servers` must be an array of strings');
   if (typeof token !== 'string' || !token) throw invalid('`token` must be a string that is not empty');
   if (typeof authority !== 'string') throw invalid('`authority` must be a string');
-  return { servers, token, authority };
+  // TLS libraries refuse a certificate whose lines are indented.
+  return { servers, token, authority: authority.replace(/^[ \t]+/gm, '') };
 }

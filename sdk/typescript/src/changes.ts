@@ -95,7 +95,11 @@ export function differencesOf(input: unknown, expected: unknown, actual: unknown
     if (kindOf(wanted) !== kindOf(got)) {
       changes.push(change(path, wanted, kindOf(got)));
     } else if (isObject(wanted) && isObject(got)) {
-      if (wanted['size'] !== got['size'] && !Object.hasOwn(wanted, 'size')) {
+      // A fallback such as Zod's `catch` hides that the schema rejects a Date's string.
+      const isOtherDate =
+        [sent, wanted].every((it) => kindOf(it) === 'an instance of Date') &&
+        JSON.stringify(wanted) !== JSON.stringify(got);
+      if (isOtherDate || (wanted['size'] !== got['size'] && !Object.hasOwn(wanted, 'size'))) {
         changes.push(change(path, sent, 'a different value'));
       }
       if (seen.has(wanted) || ArrayBuffer.isView(wanted)) return;

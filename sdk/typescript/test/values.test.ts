@@ -225,6 +225,12 @@ test('a schema that asks for a bigint gets the exact integer', async () => {
   assert.deepEqual(warnings, []);
 });
 
+test('a Date that the fallback of a schema would replace is refused', async () => {
+  configure({ exactValues: true });
+  const remind = task('remind', () => {}, { schema: z.object({ due: z.date().catch(new Date(5)) }) });
+  await assert.rejects(run(remind, { due }), /input\.due .* a different/);
+});
+
 test('configure refuses a setting that it would ignore', () => {
   assert.throws(() => configure({ exact: true } as never), /unknown option exact/);
   assert.throws(() => configure({ exactValues: 'false' } as never), /must be true or false/);

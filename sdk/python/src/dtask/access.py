@@ -64,7 +64,9 @@ class Access:
             raise ValueError(
                 f"{path} is not a valid access file: {error}; create one with `dtask token create`"
             ) from None
-        return cls(_addresses(servers), values["token"].strip(), values["authority"])
+        # TLS libraries refuse a certificate whose lines are indented.
+        authority = "\n".join(line.lstrip() for line in values["authority"].split("\n"))
+        return cls(_addresses(servers), values["token"].strip(), authority)
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:

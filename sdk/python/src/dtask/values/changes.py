@@ -26,6 +26,8 @@ class Harm(enum.Enum):
     """Another value arrives."""
     SWAPPED = enum.auto()
     """An instance of another class arrives, which no program expects."""
+    NARROWED = enum.auto()
+    """An instance of the annotated base class arrives. Programs do that to hide fields of a result."""
     UNREADABLE = enum.auto()
     """Nothing arrives, because the value does not fit its annotation."""
 
@@ -86,7 +88,9 @@ def _conversion(sent: Any, got: Any, path: str) -> Iterator[Change]:
         yield Change(path, f"{shown(sent)} would arrive as {got!r}; annotate it as int", Harm.ALTERED)
     elif _is_own_class(sent) and _is_own_class(got):
         fix = "annotate it with its own class, and give each class of a union a Literal field that tells them apart"
-        yield Change(path, f"{problem}; {fix}", Harm.SWAPPED)
+        yield Change(path, f"{problem}; {fix}", Harm.NARROWED if isinstance(sent, _class(got)) else Harm.SWAPPED)
+    elif got is None and isinstance(sent, float):
+        yield Change(path, f"{sent} would arrive as None, because JSON cannot carry it", Harm.CONVERTED)
     # To a type checker an int is a float, and the annotation asks for one.
     elif not (type(sent) is int and type(got) is float):
         fix = f"annotate it as {_class(sent).__name__}, or convert it to {_class(got).__name__} yourself"
@@ -129,12 +133,17 @@ def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change
             chosen = change.harm is Harm.ALTERED and plain(sent) == plain(got)
             yield change._replace(harm=Harm.CONVERTED) if chosen else change
     elif dataclasses.is_dataclass(sent):
-        yield from _attributes(sent, got, seen, [field.name for field in dataclasses.fields(sent)], path)
-        for name in getattr(sent, "__dict__", {}).keys() - getattr(got, "__dict__", {}).keys():
-            if not isinstance(getattr(type(sent), name, None), cached_property) and not name.startswith("__"):
+        if (id(sent), id(got)) in seen:
+            return
+        seen.add((id(sent), id(got)))
+        fields = [field.name for field in dataclasses.fields(sent)]
+        yield from _attributes(sent, got, seen, fields, path)
+        for name, held in getattr(sent, "__dict__", {}).items():
+            is_derived = name.startswith("__") or isinstance(getattr(type(sent), name, None), cached_property)
+            if name not in fields and not is_derived and any(changes(held, getattr(got, name, ...), seen)):
                 yield Change(path + step_to(name), "this attribute would not arrive; make it a field", Harm.CONVERTED)
     elif isinstance(sent, (datetime.datetime, datetime.time)) and _zone_name(sent) != _zone_name(got):
-        fix = "convert it to UTC, or use exact_values, which keeps the ZoneInfo of a datetime outside Pydantic models"
+        fix = "convert it to UTC (exact_values keeps only the ZoneInfo of a datetime outside a Pydantic model)"
         yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}", Harm.CONVERTED)
     elif not _is_equal(sent, got):
         yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", Harm.ALTERED)

@@ -200,7 +200,9 @@ def _writer(kind: type) -> Callable[[Any], Any]:
         from dtask import pydantic_values
 
         return pydantic_values.plain
-    raise TypeError(f"{kind.__name__} is not JSON serializable; use built-in types, dataclasses or Pydantic 2 models")
+    # That is the name of Django's lazy strings.
+    fix = "pass str() of it" if kind.__name__ == "__proxy__" else "use built-in types, dataclasses or Pydantic 2 models"
+    raise TypeError(f"{kind.__name__} is not JSON serializable; {fix}")
 
 
 def _form(value: Any) -> Any:

@@ -104,6 +104,8 @@ class Guard:
             return Change(wrong.path, f"it does not fit its annotation: {wrong.problem}", harm)
         first = None
         for change in changes(value, got, set()):
+            if change.harm is Harm.NARROWED and self._optional_reader:
+                change = change._replace(harm=Harm.CONVERTED)
             if change.harm is not Harm.CONVERTED:
                 return change
             first = first or change
