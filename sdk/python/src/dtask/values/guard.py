@@ -43,6 +43,10 @@ class Guard:
         except TypeError as error:
             raise TypeError(self._message("", str(error), name)) from None
 
+    def __deepcopy__(self, _memo: object) -> Guard:
+        """A copy of a call shares the reader of its result."""
+        return self
+
     @cached_property
     def _lenient(self) -> Codec:
         return Codecs(lenient=True).field(*self._field)
