@@ -37,9 +37,9 @@ fn float_that_is_not_finite_is_refused_with_its_path() {
     };
     for number in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
         for shape in shapes(number) {
-            let error = json::to_vec(&BTreeMap::from([("door", shape)])).expect_err("not JSON");
+            let error = json::to_vec(&BTreeMap::from([("logo", shape)])).expect_err("not JSON");
             let error = error.to_string();
-            assert!(error.starts_with("door") && error.contains(&number.to_string()), "{error}");
+            assert!(error.starts_with("logo") && error.contains(&number.to_string()), "{error}");
         }
     }
     let raw = serde_json::value::to_raw_value(&[1]).ok();
