@@ -1,4 +1,6 @@
 //! The top-level command line: the global options and the list of commands.
+//!
+//! The list is frozen: prefer an option or a subcommand to a new top-level command (decision 34).
 
 use std::path::PathBuf;
 

@@ -1,5 +1,7 @@
 //! A naive reference model of `apply`, with maps by serial and linear searches, and without change
 //! numbers or a digest. It predicts the result of each command and the phase of each record.
+//!
+//! This model is frozen: keep it passing, but model a new rule only in the simulator's ledger.
 
 mod backfill;
 pub(super) mod debounce;

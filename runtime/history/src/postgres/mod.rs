@@ -2,6 +2,8 @@
 //!
 //! A URL has the same meaning as for libpq (decision 42). `connector` picks a server, `transport`
 //! and `login` start a session on it, and `relay` hands the session to sqlx.
+//!
+//! The emulation of libpq is frozen: fix its faults, but add no parameter or login method.
 
 mod certificate;
 mod columns;

@@ -3,6 +3,9 @@
 //! `listener` accepts connections, `tls` encrypts them, and `connections` limits them. `authn`
 //! identifies the caller and `authz` decides what it may do; the result is a `context`. `account`
 //! and `quota` limit the memory that one caller can use, and `gate` and `turns` divide time.
+//!
+//! Overload handling is frozen: fix its faults, but add no defense against hostile clients, which
+//! need separate clusters (decision 59).
 
 #![cfg_attr(madsim, allow(dead_code, reason = "simulated nodes are unauthenticated"))]
 

@@ -1,5 +1,8 @@
 //! The payloads of notification tasks. They are replicated state, so their wording is frozen like
 //! everything in [`crate::stored_text`].
+//!
+//! Add no sentence here: from feature level 3, store data and build the text when it is read or
+//! delivered (decision 36).
 
 use alloc::boxed::Box;
 use alloc::format;

@@ -5,6 +5,9 @@
 //! finished, rebuilt from the row (`recreate`). Nothing is replayed, and no finished task is
 //! written to history again. A task is paused with a warning if its rows leave open whether some
 //! work is done (`earlier_runs`, `missing_rows`).
+//!
+//! This module is frozen: fix its faults, but let a new feature keep the backup's value, with a
+//! warning (decision 21).
 
 mod earlier_runs;
 mod evict;
