@@ -101,7 +101,6 @@ const SERVER: Layers = Layers {
         ("http", &["edge", "service"]),
         ("serve", &["edge", "grpc", "history", "host", "http", "ports", "service", "storage"]),
         ("dev", &["serve"]),
-        ("bench", &[]),
     ],
 };
 
@@ -180,6 +179,12 @@ fn core_depends_on_no_runtime_crate() {
         let found = closure.lines().any(|line| line.split(' ').next() == Some(banned));
         assert!(!found, "dtask-core depends on {banned}");
     }
+}
+
+#[test]
+fn bench_does_not_depend_on_the_server() {
+    let closure = tree(&["--package", "dtask-bench", "--edges", "normal"]);
+    assert!(!closure.contains("dtask-server"), "the benchmark must use only the public API");
 }
 
 #[test]

@@ -59,7 +59,7 @@ const STAGES: &[Stage] = &[
         summary: "dependency checks: licenses, banned crates and sources",
         steps: &[First(deny)],
     },
-    Stage { name: "build", summary: "release build of the binaries", steps: &[First(build)] },
+    Stage { name: "build", summary: "release build of the binaries", steps: &[First(build_stage)] },
     Stage {
         name: "unit",
         summary: "unit, property, transcript and architecture tests",
@@ -195,6 +195,13 @@ pub(crate) fn build() -> Result<()> {
     let mut command = cargo(&["build", "--release", "--bins"]);
     command.args(["--package=dtask-bin", "--package=dtask-sim", "--package=dtask-tests"]);
     check(command)
+}
+
+fn build_stage() -> Result<()> {
+    build()?;
+    let bytes = std::fs::metadata("target/release/dtask")?.len();
+    println!("Size of target/release/dtask: {} KiB", bytes / 1024);
+    Ok(())
 }
 
 fn world(lane: Lane) -> Result<()> {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::cluster::{admin, token};
-use super::git::{apply, export};
+use super::config_as_code::{apply, export};
 use super::overview::{audit, errors, fires, recent_runs, stats, troubles};
 use super::process::{bench, dev, serve, work};
 use super::show::out::Format;

@@ -3,13 +3,10 @@
 //! `host` runs the node's event loop, and `storage` and `history` write the Raft log and the history
 //! database. `edge` accepts and authenticates connections. `service` implements each API operation
 //! once, `grpc` and `http` expose it, and `convert` maps its messages to the types of `dtask-core`.
-//! `serve` and `dev` assemble these parts into a process, `threads` runs them on its threads, and
-//! `bench` generates load.
+//! `serve` and `dev` assemble these parts into a process, and `threads` runs them on its threads.
 //!
 //! Modules that also run under madsim must not use processes, SQL or real sockets.
 
-#[cfg(not(madsim))]
-pub mod bench;
 pub mod convert;
 #[cfg(not(madsim))]
 pub mod dev;

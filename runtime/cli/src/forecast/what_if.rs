@@ -17,9 +17,9 @@ use dtask_server::convert::views;
 
 use super::model::{self, Model, Queue, Task, owner_of};
 use crate::client::Client;
+use crate::config_as_code::apply::{self, ApplyResult, ApplyRow};
 use crate::failure::Failure;
 use crate::files::declared::Declared;
-use crate::git::apply::{self, ApplyResult, ApplyRow};
 use crate::task::fetch_task;
 
 #[derive(Args, Debug)]

@@ -1,12 +1,12 @@
-//! The options of `dtask bench`. The load generator is in `dtask_server::bench`.
+//! The options of `dtask bench`. The load generator is in `dtask_bench`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use dtask_bench::{BenchConfig, LocalConfig};
 use dtask_client::ClientConfig;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_server::bench::{self, BenchConfig, LocalConfig};
 
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
@@ -124,7 +124,7 @@ pub(crate) struct BenchArgs {
     #[arg(
         long,
         value_name = "N",
-        value_parser = clap::value_parser!(u64).range(..=bench::LABEL_SETS_MAX),
+        value_parser = clap::value_parser!(u64).range(..=dtask_bench::LABEL_SETS_MAX),
         requires = "local",
         help_heading = "Local cluster"
     )]
@@ -194,7 +194,7 @@ impl BenchArgs {
             due_in: self.due_in,
             local: self.local.map(|nodes| self.local_config(nodes)).transpose()?,
         };
-        let figures = bench::run(config, out::note)
+        let figures = dtask_bench::run(config, out::note)
             .await
             .map_err(|error| Failure::new(code::REFUSED, format!("{error:#}")))?;
         out.show(&figures, ToString::to_string)
@@ -220,7 +220,7 @@ impl BenchArgs {
             unserved_queues: self.unserved_queues.unwrap_or(0),
             failover: self.failover,
         };
-        bench::check_options(&config).map_err(|error| Failure::usage(error.to_string()))?;
+        dtask_bench::check_options(&config).map_err(|error| Failure::usage(error.to_string()))?;
         Ok(config)
     }
 }

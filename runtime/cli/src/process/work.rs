@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use dtask_bench::with_bench_handler;
 use dtask_client::ClientConfig;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_server::bench::with_bench_handler;
 use dtask_worker::watchdog::FailureReporter;
 use dtask_worker::{self, Grace, Handlers, HttpSettings, UrlPrefix, WorkConfig, WorkError};
 

@@ -13,6 +13,7 @@ use crate::package::{Job, VERSION};
 
 const CRATES: &[&str] = &[
     "dtask",
+    "dtask-bench",
     "dtask-bin",
     "dtask-cli",
     "dtask-client",

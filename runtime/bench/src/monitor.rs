@@ -16,8 +16,8 @@ use dtask_core::limits;
 use tokio::sync::watch;
 
 use self::gap_metric::GapHistogram;
-use super::leader::LeaderConnection;
-use super::side_runtime::SideRuntime;
+use crate::leader::LeaderConnection;
+use crate::side_runtime::SideRuntime;
 
 /// The pause between two status requests. A shorter one would add to the leader's CPU time.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);

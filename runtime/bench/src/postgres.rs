@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_history::PostgresUrl;
 use dtask_history::postgres::{StorageUsage, inspect_process, inspect_storage};
 
-use super::figures::{PostgresResults, micros_per_task, per_task};
-use super::leader::OUTAGE_MAX;
-use super::usage;
+use crate::figures::{PostgresResults, micros_per_task, per_task};
+use crate::leader::OUTAGE_MAX;
+use crate::usage;
 
 #[derive(Debug)]
 pub(super) struct PostgresHistory {

@@ -7,9 +7,9 @@ use dtask_client::ClientConfig;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_proto::v1::{ListExecutionsRequest, SubmitTaskRequest, TaskSpec};
 
-use super::KIND;
-use super::leader::connect;
-use super::local::LocalCluster;
+use crate::KIND;
+use crate::leader::connect;
+use crate::local::LocalCluster;
 
 /// The interval between submits.
 const FAILOVER_EVERY: Duration = Duration::from_millis(5);

@@ -12,11 +12,11 @@ use dtask_proto::v1::task_service_client::TaskServiceClient;
 use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 
-use super::BenchConfig;
-use super::leader::LeaderConnection;
-use super::percentiles::Percentiles;
-use super::submit::Submitter;
-use super::workload::{Workload, micros};
+use crate::BenchConfig;
+use crate::leader::LeaderConnection;
+use crate::percentiles::Percentiles;
+use crate::submit::Submitter;
+use crate::workload::{Workload, micros};
 
 /// Tasks whose start latency is looked up afterwards.
 const SAMPLES: u64 = 500;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::BenchConfig;
-use super::accounting::ResourceUsage;
-use super::load::Load;
-use super::monitor::LeaderObservations;
-use crate::bench::percentiles::Percentiles;
+use crate::BenchConfig;
+use crate::accounting::ResourceUsage;
+use crate::load::Load;
+use crate::monitor::LeaderObservations;
+use crate::percentiles::Percentiles;
 
 /// The results of one benchmark. The JSON keys are a public interface.
 #[derive(Clone, Debug, Serialize)]

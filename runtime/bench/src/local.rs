@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use dtask_client::credentials::keys;
 
-use super::{KIND, LocalConfig, workload};
+use crate::{KIND, LocalConfig, workload};
 
 /// A local benchmark cluster. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]

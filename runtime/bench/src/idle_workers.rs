@@ -9,9 +9,9 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use dtask_worker::{HandlerError, Handlers, WorkConfig};
 
-use super::leader::LeaderConnection;
-use super::side_runtime::SideRuntime;
-use super::{BenchConfig, KIND, LocalConfig, workload};
+use crate::leader::LeaderConnection;
+use crate::side_runtime::SideRuntime;
+use crate::{BenchConfig, KIND, LocalConfig, workload};
 
 /// The name of the thread that runs the workers.
 pub(super) const THREAD: &str = "idle-workers";

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::local::LocalCluster;
-use super::{idle_workers, usage};
+use crate::local::LocalCluster;
+use crate::{idle_workers, usage};
 
 /// The resources used up to one time, or between two. Figures that cannot be read are absent.
 #[derive(Debug, Default)]

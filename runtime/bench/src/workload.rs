@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtask_proto::v1::TaskSpec;
 use uuid::Uuid;
 
-use super::{BenchConfig, KIND, LocalConfig};
+use crate::{BenchConfig, KIND, LocalConfig};
 
 /// A label set has one label from each group, so that every set costs the same to match.
 const LABEL_GROUPS: [char; 4] = ['a', 'b', 'c', 'd'];

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
+use http_body_util::{BodyExt as _, Limited};
+use tonic::codegen::http::Request;
 use tower::ServiceExt as _;
 
-use crate::bench::leader::{LeaderConnection, connect};
+use crate::leader::{LeaderConnection, connect};
 
 const BUCKET_PREFIX: &str = "dtask_raft_heartbeat_gap_seconds_bucket{le=\"";
 const METRICS_BYTES_MAX: usize = 16 << 20;
@@ -26,9 +27,9 @@ impl GapHistogram {
         let address = &view.nodes.iter().find(|node| node.id == view.node_id)?.http;
         // The HTTP port also speaks HTTP/2, so a gRPC channel supplies TLS and the credentials.
         let channel = connect(leader.client(), address).await.ok()?;
-        let request = hyper::Request::get("/metrics").body(tonic::body::Body::empty()).ok()?;
-        let body = Body::new(channel.oneshot(request).await.ok()?.into_body());
-        let text = to_bytes(body, METRICS_BYTES_MAX).await.ok()?;
+        let request = Request::get("/metrics").body(tonic::body::Body::empty()).ok()?;
+        let body = channel.oneshot(request).await.ok()?.into_body();
+        let text = Limited::new(body, METRICS_BYTES_MAX).collect().await.ok()?.to_bytes();
         Some(Self::parse(view.term, &String::from_utf8_lossy(&text)))
     }
 

@@ -14,8 +14,8 @@ use dtask_proto::v1::{SubmitTaskRequest, SubmitTasksRequest, TaskSpec};
 use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
 
-use super::BenchConfig;
-use super::leader::{OUTAGE_MAX, RETRY_DELAY, connect, is_transient};
+use crate::BenchConfig;
+use crate::leader::{OUTAGE_MAX, RETRY_DELAY, connect, is_transient};
 
 /// The connections that all clients share. A single one would be limited by its HTTP/2 task.
 const CONNECTIONS: usize = 4;
