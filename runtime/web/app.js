@@ -250,4 +250,6 @@ keys({
 });
 // Ages go on also where answers come seldom.
 setInterval(() => document.visibilityState === 'visible' && !shown?.at.paused && draw(), 5000);
+// The message stays if a module is missing, as when a load balancer mixes nodes of two versions.
+document.querySelector('#starting')?.remove();
 open();

@@ -155,7 +155,7 @@ fn load_times(ui: &UiFixture) -> Result<()> {
             }
         }
         let late = ui.browser.text(late)?;
-        ensure!(late.is_empty(), "{page} waits for what `ahead` in page.rs does not name: {late}");
+        ensure!(late.is_empty(), "{page} waits for a request that is not preloaded: {late}");
         for (what, mut times) in MOMENTS.into_iter().zip(times) {
             let first = times.remove(0);
             times.sort_by(f64::total_cmp);

@@ -1,9 +1,7 @@
-// The page's files: what is carried, what is imported, and what others made. What they weigh as they are
-// sent is tested in `runtime/server/src/http/web_ui.rs`.
+// Checks the web UI's files: the server's list of them, their imports and the vendored library.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { parsers } from 'prettier/plugins/babel';
 
 const WEB = new URL('../../runtime/web/', import.meta.url);
 const read = (/** @type {string} */ name, from = WEB) => readFileSync(new URL(name, from), 'utf8');
@@ -38,7 +36,7 @@ const listed = (list) =>
     .match(/[^"\s]+/g) ?? [];
 
 test('a node carries each file', () => {
-  assert.deepEqual(['first', 'rest', 'others'].flatMap(listed).sort(), files);
+  assert.deepEqual(['preloaded', 'others'].flatMap(listed).sort(), files);
 });
 
 test('each import leads to a file, and each module is used', () => {
@@ -46,7 +44,7 @@ test('each import leads to a file, and each module is used', () => {
   const later = ['app.js', ...pages].flatMap((name) =>
     [...read(name).matchAll(/(?:await|=) import\('\.+\/(\w+\.js)'\)/g)].map(([, file]) => file),
   );
-  const used = new Set(['link.js', ...['app.js', ...later, ...pages].flatMap((name) => [...closure(name)])]);
+  const used = new Set(['app.js', ...later, ...pages].flatMap((name) => [...closure(name)]));
   assert.deepEqual(
     [...used].filter((name) => !files.includes(name)),
     [],
@@ -61,35 +59,9 @@ test('each import leads to a file, and each module is used', () => {
   assert.deepEqual([...new Set([...named, 'pages/missing.js'])].sort(), pages);
 });
 
-test('the first script has what the two pages need by which most people come in', () => {
+test('the modules of the overview and task pages are preloaded', () => {
   const needed = ['app.js', 'pages/now.js', 'pages/task.js', 'log.js'].flatMap((name) => [...closure(name)]);
-  assert.deepEqual(listed('first'), [...new Set(needed)].sort());
-});
-
-/** Every node of a syntax tree. @param {any} node @returns {any[]} */
-const nodes = (node) =>
-  node && typeof node === 'object' ? [node, ...Object.values(node).flatMap(nodes)] : [];
-
-test('modules keep to what a node can join by their lines', async () => {
-  const known =
-    /^(import \{(\s+\w+,?)+\s\} from '\.\.?\/[\w/-]+\.js';|export (default |(const|class|(async )?function) \w+[ (]))/;
-  for (const name of [...listed('first'), ...listed('rest')].filter((name) => !name.startsWith('vendor/'))) {
-    const text = read(name);
-    assert.ok(!imports(name).some((other) => closure(other).has(name)), `${name} imports in a circle`);
-    for (const node of nodes(await parsers.babel.parse(text, {}))) {
-      const source = text.slice(node.start, node.end);
-      const place = `${name}: runtime/server/src/http/bundle.rs misreads ${source}`;
-      if (/^(Import|Export\w+)Declaration$/.test(node.type)) assert.match(source, known, place);
-      if (node.type === 'ImportExpression') assert.equal(text[node.start - 1], ' ', place);
-      if (/^(StringLiteral|RegExpLiteral|TemplateElement|CommentLine)$/.test(node.type))
-        assert.doesNotMatch(source, /\/\*\*| import\(|\n\s*(\/\/|import |export )/, place);
-      // Indentation is not sent, which only HTML does not mind.
-      if (node.type === 'TemplateLiteral' && !/(html|svg)$/.test(text.slice(0, node.start)))
-        assert.ok(!node.quasis.some((part) => part.value.raw.includes('\n')), place);
-      if (node.type === 'Identifier') assert.doesNotMatch(source, /^(need|load)$/, place);
-      assert.notEqual(node.type, 'MetaProperty', place);
-    }
-  }
+  assert.deepEqual(listed('preloaded'), [...new Set(needed)].sort());
 });
 
 test('each file says what it is, and one thing', () => {

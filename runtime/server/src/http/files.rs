@@ -1,72 +1,39 @@
-//! The web UI's source files in `runtime/web`, and the bundles that browsers get. A release build
-//! embeds the sources. A debug build reads them on each request, so a reload shows your changes.
+//! The web UI's files in `runtime/web`. A release build embeds them. A debug build reads them on
+//! each request, so a reload shows your changes.
 
 use std::borrow::Cow;
 
-use super::bundle;
-
-pub(super) const INDEX: &str = "index.html";
-/// Every file that a browser can request.
-pub(super) const SERVED: [&str; 7] = [
-    INDEX,
-    "app.css",
-    "first.js",
-    "icon-failing.svg",
-    "icon.svg",
-    "rest.js",
-    "vendor/lit-html/LICENSE",
-];
-
-/// Makes Chromium compile the whole script eagerly, so that all of it is in its code cache.
-const EAGER: &str = "//# allFunctionsCalledOnLoad";
-
-/// The content of a file in [`SERVED`]. Other names give `None`, which rules out path traversal.
-pub(super) fn served(name: &str) -> Option<String> {
-    let bare = |name| bundle::minify(&read(name));
-    Some(match name {
-        "first.js" => {
-            let (link, modules) = (bare("link.js"), bundle(FIRST));
-            format!("{EAGER}\n'use strict';\n{link}{modules}need('app.js');\n")
-        }
-        "rest.js" => bundle(REST),
-        "app.css" => bare(name) + &bare("charts.css"),
-        _ if SERVED.contains(&name) => read(name).into_owned(),
-        _ => return None,
-    })
-}
-
-fn bundle(modules: &[&str]) -> String {
-    modules.iter().map(|name| bundle::module(name, &read(name))).collect()
-}
-
+/// The content of a file in [`NAMES`]. Other names give `None`, which rules out path traversal.
 #[cfg(debug_assertions)]
-fn read(name: &str) -> Cow<'static, str> {
+pub(super) fn read(name: &str) -> Option<Cow<'static, str>> {
+    let name = NAMES.iter().find(|listed| **listed == name)?;
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
-    std::fs::read_to_string(folder.join(name)).unwrap_or_default().into()
+    std::fs::read_to_string(folder.join(name)).ok().map(Cow::Owned)
 }
 
 // `web` in this crate is a symbolic link to `runtime/web`, so that `cargo package` includes it.
-/// Lists the files in `runtime/web`: the modules for the home and task pages, the other modules,
-/// and everything else.
 macro_rules! files {
-    (first [$($first:literal)*] rest [$($rest:literal)*] others [$($other:literal)*]) => {
-        const FIRST: &[&str] = &[$($first),*];
-        const REST: &[&str] = &[$($rest),*];
-        files! { $($first)* $($rest)* $($other)* }
+    (preloaded [$($preloaded:literal)*] others [$($other:literal)*]) => {
+        /// The modules that the overview and task pages need.
+        pub(super) const PRELOADED: &[&str] = &[$($preloaded),*];
+        files! { $($preloaded)* $($other)* }
     };
     ($($name:literal)*) => {
+        pub(super) const NAMES: &[&str] = &[$($name),*];
+
         #[cfg(not(debug_assertions))]
-        fn read(name: &str) -> Cow<'static, str> {
-            Cow::Borrowed(match name {
+        pub(super) fn read(name: &str) -> Option<Cow<'static, str>> {
+            Some(Cow::Borrowed(match name {
                 $($name => include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/web/", $name)),)*
-                _ => "",
-            })
+                _ => return None,
+            }))
         }
     };
 }
 
+// `tests/web/files.test.js` fails if a file is missing here or is in the wrong list.
 files! {
-    first [
+    preloaded [
         "acts.js"
         "ansi.js"
         "api.js"
@@ -97,15 +64,20 @@ files! {
         "vendor/lit-html/lit-html.js"
         "why.js"
     ]
-    rest [
+    others [
         "activity.js"
+        "app.css"
         "bulk.js"
         "chart.js"
         "chartarea.js"
+        "charts.css"
         "dialog.js"
         "filters.js"
         "graph.js"
         "heat.js"
+        "icon-failing.svg"
+        "icon.svg"
+        "index.html"
         "limits.js"
         "pages/audit.js"
         "pages/cluster.js"
@@ -125,15 +97,7 @@ files! {
         "spec.js"
         "steady.js"
         "timeline.js"
-        "workflow.js"
-    ]
-    others [
-        "app.css"
-        "charts.css"
-        "icon-failing.svg"
-        "icon.svg"
-        "index.html"
-        "link.js"
         "vendor/lit-html/LICENSE"
+        "workflow.js"
     ]
 }

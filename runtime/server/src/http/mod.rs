@@ -3,7 +3,6 @@
 //!
 //! HTTP runs on the I/O threads, so a long list or a slow client never delays a Raft heartbeat.
 
-mod bundle;
 mod cluster;
 mod conditions;
 mod events;

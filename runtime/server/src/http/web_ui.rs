@@ -13,7 +13,7 @@ use axum::routing::get;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::HttpState;
-use super::files::{INDEX, SERVED, served};
+use super::files::{NAMES, PRELOADED, read};
 use super::input::Path;
 use super::response::{HttpResult, not_found};
 
@@ -44,8 +44,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// File URLs contain the hash of all files, so browsers cache them forever and never mix versions.
 const IMMUTABLE: &str = "public, max-age=31536000, immutable";
-/// The placeholder for that hash in `index.html`.
-const HASH: &str = "{hash}";
+/// The page, with the placeholders `{hash}` and `<!-- modulepreload -->`.
+const INDEX: &str = "index.html";
 
 /// The hash of all served files. A debug build recomputes it on each call.
 fn hash() -> String {
@@ -55,8 +55,8 @@ fn hash() -> String {
 
 fn fresh_hash() -> String {
     let mut hash = Xxh3::new();
-    for name in SERVED {
-        hash.update(served(name).unwrap_or_default().as_bytes());
+    for name in NAMES {
+        hash.update(read(name).unwrap_or_default().as_bytes());
     }
     format!("{:016x}", hash.digest())
 }
@@ -68,9 +68,11 @@ pub(super) fn routes() -> Router<HttpState> {
 }
 
 async fn index(uri: Uri) -> Response {
-    let hash = hash();
-    let page = served(INDEX).unwrap_or_default().replace(HASH, &hash);
-    let preload = preload_links(uri.path(), &hash);
+    let link = |name| format!(r#"<link rel="modulepreload" href="/ui/{{hash}}/{name}" />"#);
+    let modules: String = PRELOADED.iter().map(link).collect();
+    let page = read(INDEX).unwrap_or_default().replace("<!-- modulepreload -->", &modules);
+    let page = page.replace("{hash}", &hash());
+    let preload = preload_links(uri.path());
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CACHE_CONTROL, "no-cache"),
@@ -83,7 +85,7 @@ async fn index(uri: Uri) -> Response {
 
 /// The `Link` header that preloads the first requests of the page at `path`. The URLs must match
 /// the page's own exactly.
-fn preload_links(path: &str, hash: &str) -> String {
+fn preload_links(path: &str) -> String {
     let call = |call: &str| format!("</v1/{call}>; rel=preload; as=fetch; crossorigin");
     let mut links = vec![call("cluster"), call("troubles")];
     // The path is untrusted, and must not be able to end a link.
@@ -92,21 +94,18 @@ fn preload_links(path: &str, hash: &str) -> String {
     if let Some(id) = task.filter(is_plain) {
         let runs = format!("tasks/{id}/runs?order_by=run+desc&page_size=100&consistency=stale");
         links.extend([call(&format!("tasks/{id}?consistency=stale")), call(&runs)]);
-    } else if path != "/" {
-        links.push(format!("</ui/{hash}/rest.js>; rel=modulepreload"));
     }
     links.join(", ")
 }
 
-/// Serves a static file. A request with another version's hash, as during an upgrade, gets this
-/// node's file, uncached. `index.html` is not served here, as it would lack its security policy.
+/// Serves a static file. A request with another version's hash, as during an upgrade, gets a 404,
+/// because modules of two versions may not fit together. The page is not served here, as it would
+/// lack its security policy.
 async fn file(Path((wanted, name)): Path<(String, String)>, uri: Uri) -> HttpResult {
-    let Some(text) = served(&name).filter(|_| name != INDEX) else {
+    let Some(text) = read(&name).filter(|_| name != INDEX && wanted == hash()) else {
         return Err(not_found(uri).await);
     };
-    let cache_control = if wanted == hash() { IMMUTABLE } else { "no-store" };
-    Ok(([(CONTENT_TYPE, content_type(&name)), (CACHE_CONTROL, cache_control)], text)
-        .into_response())
+    Ok(([(CONTENT_TYPE, content_type(&name)), (CACHE_CONTROL, IMMUTABLE)], text).into_response())
 }
 
 fn content_type(name: &str) -> &'static str {
@@ -124,6 +123,7 @@ mod tests {
 
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
+    use axum::http::header::CONTENT_ENCODING;
     use dtask_core::id::NodeId;
     use tower::ServiceExt as _;
 
@@ -132,11 +132,6 @@ mod tests {
     use crate::host::status::NodeStatus;
     use crate::http::origin::AllowedHosts;
     use crate::service::Service;
-
-    /// The size budget for all files, compressed.
-    const ALL_BYTES_MAX: usize = 76 * 1024;
-    /// The size budget for the files that the home and task pages need.
-    const FIRST_BYTES_MAX: usize = 41 * 1024;
 
     async fn send(path: &str, encoding: &str) -> Response {
         let (handle, _inbox) = inbox();
@@ -166,43 +161,36 @@ mod tests {
         for address in UI_PATHS {
             let (status, cache_control, page) = get(&address.replace(['{', '}'], "")).await;
             assert_eq!((status, &*cache_control), (200, "no-cache"), "{address}");
-            let links: Vec<&str> =
-                page.split('"').filter(|word| word.starts_with("/ui/")).collect();
-            assert_eq!(links.len(), 3, "{page}");
+            for name in PRELOADED {
+                let link = format!(r#"<link rel="modulepreload" href="/ui/{}/{name}" />"#, hash());
+                assert!(page.contains(&link), "{address} does not preload {name}");
+            }
             if address == "/" {
-                for link in links {
-                    let (status, cache_control, _) = get(link).await;
-                    assert_eq!((status, &*cache_control), (200, IMMUTABLE), "{link}");
+                for link in page.split('"').filter(|word| word.starts_with("/ui/")) {
+                    assert_eq!(get(link).await.0, 200, "{link}");
                 }
             }
         }
     }
 
     #[tokio::test]
-    async fn page_stays_small() {
-        let (mut all, mut first) = (0, 0);
-        for name in SERVED {
-            let path = if name == INDEX { "/".to_owned() } else { format!("/ui/0/{name}") };
-            let response = send(&path, "gzip").await;
-            assert_eq!(response.status().as_u16(), 200, "{name}");
-            let bytes = to_bytes(response.into_body(), 1 << 20).await.expect("it is whole").len();
-            all += bytes;
-            first += if name == "rest.js" || name.starts_with("vendor/") { 0 } else { bytes };
+    async fn files_are_served_unchanged_cached_and_compressed() {
+        for name in NAMES.iter().filter(|name| **name != INDEX) {
+            let text = read(name).expect("the file exists").into_owned();
+            let response = get(&format!("/ui/{}/{name}", hash())).await;
+            assert!(response == (200, IMMUTABLE.to_owned(), text), "{name}");
         }
-        assert!(all <= ALL_BYTES_MAX, "all of it has {all} bytes");
-        assert!(first <= FIRST_BYTES_MAX, "the first screen has {first} bytes");
+        let response = send(&format!("/ui/{}/app.js", hash()), "gzip").await;
+        assert_eq!(response.headers()[CONTENT_ENCODING], "gzip");
+        assert_eq!(response.headers()[CONTENT_TYPE], "text/javascript; charset=utf-8");
     }
 
     #[test]
     fn path_cannot_inject_a_preload_link() {
         assert!(
-            preload_links("/tasks/a~1~b/runs/2", "0")
-                .contains("</v1/tasks/a~1~b?consistency=stale>")
+            preload_links("/tasks/a~1~b/runs/2").contains("</v1/tasks/a~1~b?consistency=stale>")
         );
-        assert_eq!(
-            preload_links("/tasks/a>;rel=preconnect,<b", "0"),
-            preload_links("/queues", "0")
-        );
+        assert_eq!(preload_links("/tasks/a>;rel=preconnect,<b"), preload_links("/queues"));
     }
 
     #[tokio::test]
@@ -211,10 +199,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_versions_are_not_cached_and_unlisted_files_are_not_served() {
-        assert_eq!(get("/ui/0/first.js").await.1, "no-store");
-        for name in ["app.js", "index.html", "../Cargo.toml", "%2e%2e%2fCargo.toml"] {
-            assert_eq!(get(&format!("/ui/0/{name}")).await.0, 404, "{name}");
+    async fn other_versions_and_unlisted_files_are_not_served() {
+        let (status, cache_control, _) = get("/ui/0/app.js").await;
+        assert_eq!((status, &*cache_control), (404, "no-store"));
+        for name in ["none.js", "index.html", "../Cargo.toml", "%2e%2e%2fserver%2fCargo.toml"] {
+            assert_eq!(get(&format!("/ui/{}/{name}", hash())).await.0, 404, "{name}");
         }
     }
 }
