@@ -1,7 +1,10 @@
 //! Compiles `dtask/v1/*.proto` with protox (pure Rust), so that no protoc is needed, and puts
 //! the serde attributes of DTask's JSON mapping on the messages of the client API.
 
+mod task_fields;
+
 use std::fmt::Write as _;
+use std::sync::LazyLock;
 use std::{env, path::PathBuf};
 
 use prost_types::field_descriptor_proto::{Label, Type};
@@ -16,41 +19,18 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 const CLIENT_API: [&str; 5] = ["types", "task", "admin", "cluster", "overview"];
 
 /// Integer fields that are timestamps, besides those whose names end in `_at`.
-const TIMESTAMPS: [&str; 10] = [
-    "failing_since",
-    "at",
-    "since",
-    "until",
-    "scheduled_for",
-    "created_after",
-    "created_before",
-    "from",
-    "to",
-    "as_of",
-];
+static TIMESTAMPS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let others =
+        "failing_since since until scheduled_for created_after created_before from to as_of";
+    others.split(' ').chain(task_fields::of_kind(&["time"])).collect()
+});
 
 /// Integer fields that are durations.
-const DURATIONS: [&str; 19] = [
-    "every",
-    "catch_up",
-    "backoff_base",
-    "backoff_max",
-    "timeout",
-    "retry_after",
-    "silent",
-    "dedup_window",
-    "history_age",
-    "drain_timeout",
-    "jitter",
-    "step",
-    "postpone_max",
-    "queue_timeout",
-    "deadline",
-    "late_after",
-    "node_fault_after",
-    "retain",
-    "delay",
-];
+static DURATIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let others =
+        "retry_after silent dedup_window history_age drain_timeout step node_fault_after delay";
+    others.split(' ').chain(task_fields::of_kind(&["duration", "retention"])).collect()
+});
 
 /// Single-field messages that serialize as their field. They exist because a protobuf map value
 /// cannot be a list.
@@ -69,6 +49,7 @@ fn main() -> Fallible<()> {
     std::fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
     let set = compiler.file_descriptor_set();
     std::fs::write(out.join("rpc.rs"), rpcs(&set)?)?;
+    std::fs::write(out.join("fields.rs"), task_fields::generate(&set)?)?;
 
     let mut config = prost_build::Config::new();
     config.btree_map(["."]).bytes(["."]);
@@ -151,8 +132,9 @@ fn json_attributes(set: &FileDescriptorSet, config: &mut prost_build::Config) ->
 fn kinds() -> String {
     let files = CLIENT_API.map(|name| format!("dtask/v1/{name}.proto"));
     format!(
-        "const CLIENT_FILES: &[&str] = &{files:?};\nconst TIMESTAMPS: &[&str] = &{TIMESTAMPS:?};\n\
-         const DURATIONS: &[&str] = &{DURATIONS:?};\n"
+        "const CLIENT_FILES: &[&str] = &{files:?};\nconst TIMESTAMPS: &[&str] = &{:?};\n\
+         const DURATIONS: &[&str] = &{:?};\n",
+        *TIMESTAMPS, *DURATIONS
     )
 }
 

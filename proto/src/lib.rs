@@ -18,6 +18,7 @@ pub use rpc::Rpc;
 
 #[cfg(all(feature = "grpc", not(madsim)))]
 mod codec;
+pub mod fields;
 #[cfg(feature = "json")]
 pub mod json;
 #[cfg(feature = "json")]

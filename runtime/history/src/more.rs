@@ -14,7 +14,7 @@ use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::{Error, Result};
 
-use super::conditions::StoredConditions;
+use super::conditions::{StoredConditions, is_default};
 use super::spans::FilterStrategy;
 use super::sql::Sql;
 
@@ -63,59 +63,57 @@ struct StoredDebounce {
     postpone_max: Option<u64>,
 }
 
-/// A schedule's optional settings. Times are in microseconds and durations in milliseconds.
-#[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
-#[serde(default)]
-pub(super) struct StoredSchedule {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    starts_at: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ends_at: Option<i64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    except: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_runs: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pause_after_failures: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jitter: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    from_finish: Option<bool>,
-}
+macro_rules! stored_schedule { ($($field:ident => $own:ident: $type:ty,)*) => {
+    /// A schedule's optional settings. Times are in microseconds and durations in milliseconds.
+    #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
+    #[serde(default)]
+    pub(super) struct StoredSchedule {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        starts_at: Option<i64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ends_at: Option<i64>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        except: Vec<String>,
+        $(#[serde(skip_serializing_if = "is_default")] $field: $type,)*
+        #[serde(skip_serializing_if = "Option::is_none")]
+        jitter: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        from_finish: Option<bool>,
+    }
 
-impl From<&ScheduleDetails> for StoredSchedule {
-    fn from(details: &ScheduleDetails) -> Self {
-        Self {
-            starts_at: details.starts_at.map(Timestamp::as_micros),
-            ends_at: details.ends_at.map(Timestamp::as_micros),
-            except: details.except.iter().map(ToString::to_string).collect(),
-            max_runs: details.max_runs,
-            pause_after_failures: details.pause_after_failures,
-            jitter: Some(details.jitter_ms).filter(|jitter| *jitter > 0),
-            from_finish: details.from_finish.then_some(true),
+    impl From<&ScheduleDetails> for StoredSchedule {
+        fn from(details: &ScheduleDetails) -> Self {
+            Self {
+                starts_at: details.starts_at.map(Timestamp::as_micros),
+                ends_at: details.ends_at.map(Timestamp::as_micros),
+                except: details.except.iter().map(ToString::to_string).collect(),
+                $($field: details.$own,)*
+                jitter: Some(details.jitter_ms).filter(|jitter| *jitter > 0),
+                from_finish: details.from_finish.then_some(true),
+            }
         }
     }
-}
 
-impl TryFrom<StoredSchedule> for ScheduleDetails {
-    type Error = Error;
+    impl TryFrom<StoredSchedule> for ScheduleDetails {
+        type Error = Error;
 
-    fn try_from(stored: StoredSchedule) -> Result<Self> {
-        let day = |date: &String| {
-            ExcludedDate::parse("except", date)
-                .map_err(|error| Error::Decode(error.to_string().into()))
-        };
-        Ok(Self {
-            starts_at: stored.starts_at.map(Timestamp::from_micros),
-            ends_at: stored.ends_at.map(Timestamp::from_micros),
-            except: stored.except.iter().map(day).collect::<Result<_>>()?,
-            max_runs: stored.max_runs,
-            pause_after_failures: stored.pause_after_failures,
-            jitter_ms: stored.jitter.unwrap_or(0),
-            from_finish: stored.from_finish.unwrap_or(false),
-        })
+        fn try_from(stored: StoredSchedule) -> Result<Self> {
+            let day = |date: &String| {
+                ExcludedDate::parse("except", date)
+                    .map_err(|error| Error::Decode(error.to_string().into()))
+            };
+            Ok(Self {
+                starts_at: stored.starts_at.map(Timestamp::from_micros),
+                ends_at: stored.ends_at.map(Timestamp::from_micros),
+                except: stored.except.iter().map(day).collect::<Result<_>>()?,
+                $($own: stored.$field,)*
+                jitter_ms: stored.jitter.unwrap_or(0),
+                from_finish: stored.from_finish.unwrap_or(false),
+            })
+        }
     }
-}
+}}
+dtask_proto::plain_schedule!(stored_schedule);
 
 impl MoreColumn {
     fn of(task: &TaskView) -> Self {
@@ -236,5 +234,22 @@ pub(super) fn with_tag(
             sql.push("EXISTS (SELECT 1 FROM json_each(more, '$.tags') AS tag WHERE tag.key = ");
             sql.text(name.clone()).push(" AND tag.value = ").text(value.clone()).push(")");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_copies_keep_the_stored_keys_and_their_order() {
+        let schedule = r#"{"starts_at":1,"ends_at":2,"except":["12-25"],"max_runs":3,"pause_after_failures":4,"jitter":5,"from_finish":true}"#;
+        let conditions = r#"{"queue_timeout":1,"deadline":2,"at_most_once":true,"require":["a=b"],"prefer":["c=d"],"slots":3,"broadcast":true,"after_task":["e"],"on_upstream_failure":"run","notify":{"late":"f"},"late_after":4,"retain":5,"no_default_notify":true}"#;
+        let stored = format!(r#"{{"schedule":{schedule},"conditions":{conditions}}}"#);
+        let read = MoreColumn::read(Some(&stored)).expect("it is valid");
+        let conditions = read.conditions().as_deref().map(StoredConditions::from);
+        let schedule = Some(StoredSchedule::from(&read.details().expect("it is valid")));
+        let written = MoreColumn { schedule, conditions, ..MoreColumn::default() };
+        assert_eq!(serde_json::to_string(&written).expect("it is JSON"), stored);
     }
 }

@@ -1,8 +1,10 @@
-//! Tests of `dtask why`, `audit`, `forecast`, `replay` and `cron compare` on real processes.
+//! Tests of `dtask why`, `audit`, `forecast`, `replay` and `cron compare`, and of every task field, on
+//! real processes.
 #![cfg(not(madsim))]
 
 mod audit;
 mod compare;
+mod fields;
 mod forecast;
 mod replay;
 mod why;

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use dtask_client::api::fields;
 use dtask_client::api::{ApiError, json};
 use dtask_core::spec::text::{parse_end_time, parse_time};
+use dtask_proto::fields::{self, Kind};
 use dtask_proto::json::moment;
 use dtask_proto::v1;
 use dtask_server::convert::edit::spec_of;
@@ -81,7 +81,7 @@ pub(super) fn blank_keys(text: &str) -> BTreeSet<&str> {
         let is_blank = (rest.is_empty() || rest.starts_with('#')) && !continues;
         is_blank.then(|| key.trim_matches([' ', '"', '\'']))
     });
-    keys.filter(|key| fields::NAMES.iter().any(|name| name == key)).collect()
+    keys.filter(|key| fields::named(key).is_some()).collect()
 }
 
 fn unencodable(error: serde_json::Error) -> ApiError {
@@ -128,8 +128,8 @@ impl Members {
         let zone = self.parsed::<String>("timezone").filter(|zone| !zone.is_empty());
         for (name, value) in &mut self.0 {
             let parse = match &**name {
-                "at" | "starts_at" => parse_time,
                 "ends_at" => parse_end_time,
+                name if fields::named(name).is_some_and(|it| it.kind == Kind::Time) => parse_time,
                 _ => continue,
             };
             let Ok(text) = serde_json::from_str::<String>(value.get()) else { continue };

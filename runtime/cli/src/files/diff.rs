@@ -55,9 +55,7 @@ pub(crate) fn changes(
 pub(super) fn values(task: &v1::Task) -> Result<Value, ApiError> {
     let encode_error =
         |error| ApiError::internal(format!("cannot encode the task as JSON: {error}"));
-    // The trace context is not part of the definition, so it is neither compared nor exported.
-    let (traceparent, tracestate) = Default::default();
-    let mut task = v1::Task { traceparent, tracestate, ..task.clone() };
+    let mut task = task.clone();
     let of_steps: Vec<_> =
         task.steps.iter_mut().map(|step| take_if_lossy(&mut step.payload)).collect();
     let own = take_if_lossy(&mut task.payload);

@@ -15,7 +15,7 @@ mod yaml;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use dtask_client::api::fields;
+use dtask_proto::fields;
 
 use crate::failure::Failure;
 
@@ -25,16 +25,16 @@ pub(super) const MAX_BYTES: usize = 64 << 20;
 /// The extensions of the files that are read from a directory.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// The fields of a task, in the order used in files and diffs: identity, schedule, then the rest.
+/// The fields of a task's definition, in the order used in files and diffs: identity, schedule,
+/// then the rest.
 static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let first = ["id", "name", "owner", "tags"];
-    let rule = ["cron_expr", "timezone", "dst_gap", "dst_fold", "every", "every_from"];
-    let when = ["starts_at", "ends_at", "except", "at", "jitter"];
-    let if_not =
-        ["misfire", "catch_up", "overlap", "postpone_max", "max_runs", "pause_after_failures"];
-    let first: Vec<&str> = first.into_iter().chain(rule).chain(when).chain(if_not).collect();
-    let rest = fields::NAMES.iter().map(String::as_str).filter(|name| !first.contains(name));
-    first.iter().copied().chain(rest).collect()
+    let first = "id name owner tags cron_expr timezone dst_gap dst_fold every every_from starts_at \
+                 ends_at except at jitter misfire catch_up overlap postpone_max max_runs \
+                 pause_after_failures";
+    let mut all: Vec<_> = fields::FIELDS.iter().map(|field| field.name).collect();
+    all.retain(|name| fields::is_definition(name));
+    all.sort_by_key(|name| first.split(' ').position(|it| it == *name).unwrap_or(usize::MAX));
+    all
 });
 
 /// The text of a task file, with its name for error messages.
@@ -124,15 +124,6 @@ fn is_within(file: &Path, folder: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn field_order_covers_every_task_field() {
-        let mut known = FIELDS.clone();
-        known.sort_unstable();
-        let mut declared: Vec<_> = fields::NAMES.iter().collect();
-        declared.sort();
-        assert_eq!(known, declared);
-    }
 
     #[test]
     fn directory_is_read_in_name_order() {

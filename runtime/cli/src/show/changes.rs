@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use dtask_proto::fields::{Role, named};
 use dtask_proto::v1;
 use serde::Serialize;
 
@@ -20,8 +21,8 @@ pub(crate) struct FieldChange {
 pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<FieldChange> {
     let describe = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let both = settings(before).into_iter().zip(settings(after));
-    // An update keeps the trace context, which is not part of the definition.
-    both.filter(|((what, _), _)| !["traceparent", "tracestate"].contains(&&**what))
+    let is_context = |what: &str| named(what).is_some_and(|field| field.role == Role::Context);
+    both.filter(|((what, _), _)| !is_context(&what.replace(' ', "_")))
         .filter(|(before, after)| before != after)
         .map(|((what, before), (_, after))| FieldChange {
             what,

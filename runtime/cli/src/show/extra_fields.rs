@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use dtask_client::api::fields;
+use dtask_proto::fields::FIELDS;
 use dtask_proto::v1;
 use serde_json::Value;
 
@@ -39,7 +39,7 @@ pub(crate) fn others(task: &v1::Task) -> impl Iterator<Item = LabelledValue> {
         ..=8 => task.steps.iter().map(|step| step.name.as_str()).collect(),
         many => many.into(),
     };
-    let others = fields::NAMES.iter().filter(|name| !DEDICATED_FIELDS.contains(&name.as_str()));
+    let others = FIELDS.iter().map(|it| it.name).filter(|name| !DEDICATED_FIELDS.contains(name));
     others.map(move |name| (name.replace('_', " ").into(), format_plain(&json[name])))
 }
 

@@ -2,25 +2,17 @@
 //! also covers those that are added to the schema later.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
+use dtask_proto::fields::is_definition;
 use dtask_proto::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 
 use super::ApiError;
 use super::json::decode::read;
 
 /// JSON values by field name.
 pub type Fields = BTreeMap<String, Box<RawValue>>;
-
-/// The field names of a spec, in schema order.
-pub static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let spec = serde_json::to_value(v1::TaskSpec::default());
-    let fields: Map<String, Value> = spec.and_then(serde_json::from_value).unwrap_or_default();
-    fields.into_iter().map(|(name, _)| name).collect()
-});
 
 /// Returns the fields that are set in a spec. The payload is left out, because a round trip through
 /// JSON would drop its surrounding whitespace.
@@ -31,12 +23,10 @@ pub fn of_spec(spec: &v1::TaskSpec) -> Result<Fields, ApiError> {
     Ok(given)
 }
 
-/// Returns the spec fields of a stored task, without its payload and its trace context, which is
-/// not part of its definition.
+/// Returns the definition of a stored task, without its payload.
 pub fn of_task(task: &v1::Task) -> Result<Fields, ApiError> {
     let mut held = to_fields(task)?;
-    let is_left_out = |name: &str| ["payload", "traceparent", "tracestate"].contains(&name);
-    held.retain(|name, value| !is_left_out(name) && value.get() != "null" && NAMES.contains(name));
+    held.retain(|name, value| name != "payload" && value.get() != "null" && is_definition(name));
     Ok(held)
 }
 

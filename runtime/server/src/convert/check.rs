@@ -6,58 +6,59 @@ use dtask_client::api::exec;
 #[cfg(not(madsim))]
 use dtask_client::api::http;
 use dtask_core::limits;
-use dtask_core::spec::{
-    Backoff, DstFold, DstGap, FieldError, Misfire, NewTask, Overlap, TaskDraft,
-};
+use dtask_core::spec::{FieldError, NewTask, TaskDraft};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use serde_json::value::RawValue;
 
 use super::conditions;
-use super::scalars::decode_enum;
+use super::scalars::{choice, decode_enum};
 
 /// Validates a spec that has no steps.
 pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
     let mut unknown = Vec::new();
     unknown.extend(payload_error(&spec.r#type, &spec.payload));
     let payload = std::mem::take(&mut spec.payload);
-    let draft = TaskDraft {
-        id,
-        name: &spec.name,
-        kind: &spec.r#type,
-        queue: &spec.queue,
-        payload,
-        priority: spec.priority,
-        at: spec.at.map(Timestamp::from_micros),
-        every_ms: spec.every,
-        starts_at: spec.starts_at.map(Timestamp::from_micros),
-        ends_at: spec.ends_at.map(Timestamp::from_micros),
-        except: &spec.except,
-        max_runs: spec.max_runs,
-        pause_after_failures: spec.pause_after_failures,
-        jitter_ms: spec.jitter,
-        from_finish: decode_enum("every_from", spec.every_from, from_finish, &mut unknown),
-        cron: non_empty(&spec.cron_expr),
-        timezone: non_empty(&spec.timezone),
-        dst_gap: decode_enum("dst_gap", spec.dst_gap, gap, &mut unknown),
-        dst_fold: decode_enum("dst_fold", spec.dst_fold, fold, &mut unknown),
-        misfire: decode_enum("misfire", spec.misfire, misfire, &mut unknown),
-        catch_up_ms: spec.catch_up,
-        overlap: decode_enum("overlap", spec.overlap, overlap, &mut unknown),
-        postpone_max_ms: spec.postpone_max,
-        max_retries: spec.max_retries,
-        backoff: decode_enum("backoff", spec.backoff, backoff, &mut unknown),
-        backoff_base_ms: spec.backoff_base,
-        backoff_max_ms: spec.backoff_max,
-        no_retry_exit: &spec.no_retry_exit,
-        run_timeout_ms: spec.timeout,
-        key: &spec.key,
-        owner: &spec.owner,
-        tags: conditions::pairs(&spec.tags),
-        conditions: conditions::draft(spec, &mut unknown),
-        traceparent: &spec.traceparent,
-        tracestate: &spec.tracestate,
-    };
+    macro_rules! draft { ($($field:ident => $own:ident: $type:ty,)*) => {
+        TaskDraft {
+            id,
+            name: &spec.name,
+            kind: &spec.r#type,
+            queue: &spec.queue,
+            payload,
+            priority: spec.priority,
+            at: spec.at.map(Timestamp::from_micros),
+            every_ms: spec.every,
+            starts_at: spec.starts_at.map(Timestamp::from_micros),
+            ends_at: spec.ends_at.map(Timestamp::from_micros),
+            except: &spec.except,
+            $($own: spec.$field,)*
+            jitter_ms: spec.jitter,
+            from_finish: decode_enum("every_from", spec.every_from, &mut unknown)
+                .and_then(from_finish),
+            cron: non_empty(&spec.cron_expr),
+            timezone: non_empty(&spec.timezone),
+            dst_gap: choice("dst_gap", spec.dst_gap, &mut unknown),
+            dst_fold: choice("dst_fold", spec.dst_fold, &mut unknown),
+            misfire: choice("misfire", spec.misfire, &mut unknown),
+            catch_up_ms: spec.catch_up,
+            overlap: choice("overlap", spec.overlap, &mut unknown),
+            postpone_max_ms: spec.postpone_max,
+            max_retries: spec.max_retries,
+            backoff: choice("backoff", spec.backoff, &mut unknown),
+            backoff_base_ms: spec.backoff_base,
+            backoff_max_ms: spec.backoff_max,
+            no_retry_exit: &spec.no_retry_exit,
+            run_timeout_ms: spec.timeout,
+            key: &spec.key,
+            owner: &spec.owner,
+            tags: conditions::pairs(&spec.tags),
+            conditions: conditions::draft(spec, &mut unknown),
+            traceparent: &spec.traceparent,
+            tracestate: &spec.tracestate,
+        }
+    }}
+    let draft = dtask_proto::plain_schedule!(draft);
     match draft.check() {
         Ok(task) if unknown.is_empty() => Ok(task),
         Ok(_) => Err(unknown),
@@ -115,59 +116,10 @@ pub(super) fn non_empty(text: &str) -> Option<&str> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-pub(super) const fn gap(value: v1::DstGap) -> Option<DstGap> {
-    match value {
-        v1::DstGap::Unspecified => None,
-        v1::DstGap::Auto => Some(DstGap::Auto),
-        v1::DstGap::Skip => Some(DstGap::Skip),
-        v1::DstGap::Next => Some(DstGap::Next),
-    }
-}
-
-pub(super) const fn fold(value: v1::DstFold) -> Option<DstFold> {
-    match value {
-        v1::DstFold::Unspecified => None,
-        v1::DstFold::Auto => Some(DstFold::Auto),
-        v1::DstFold::First => Some(DstFold::First),
-        v1::DstFold::Second => Some(DstFold::Second),
-        v1::DstFold::Both => Some(DstFold::Both),
-    }
-}
-
-const fn misfire(value: v1::Misfire) -> Option<Misfire> {
-    match value {
-        v1::Misfire::Unspecified => None,
-        v1::Misfire::Skip => Some(Misfire::Skip),
-        v1::Misfire::FireOnce => Some(Misfire::FireOnce),
-        v1::Misfire::FireAll => Some(Misfire::FireAll),
-    }
-}
-
 const fn from_finish(value: v1::EveryFrom) -> Option<bool> {
     match value {
         v1::EveryFrom::Unspecified => None,
         v1::EveryFrom::Start => Some(false),
         v1::EveryFrom::Finish => Some(true),
-    }
-}
-
-const fn overlap(value: v1::Overlap) -> Option<Overlap> {
-    match value {
-        v1::Overlap::Unspecified => None,
-        v1::Overlap::Allow => Some(Overlap::Allow),
-        v1::Overlap::Skip => Some(Overlap::Skip),
-        v1::Overlap::BufferOne => Some(Overlap::BufferOne),
-        v1::Overlap::BufferLatest => Some(Overlap::BufferLatest),
-        v1::Overlap::BufferAll => Some(Overlap::BufferAll),
-        v1::Overlap::CancelRunning => Some(Overlap::CancelRunning),
-        v1::Overlap::TerminateRunning => Some(Overlap::TerminateRunning),
-    }
-}
-
-const fn backoff(value: v1::Backoff) -> Option<Backoff> {
-    match value {
-        v1::Backoff::Unspecified => None,
-        v1::Backoff::Fixed => Some(Backoff::Fixed),
-        v1::Backoff::Exponential => Some(Backoff::Exponential),
     }
 }

@@ -4,47 +4,52 @@ use std::collections::BTreeMap;
 
 use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
 use dtask_core::spec::{Conditions, ConditionsDraft, FieldError, OnFailure};
-use dtask_proto::v1::{self, Delivery, OnUpstreamFailure};
+use dtask_proto::plain_conditions;
+use dtask_proto::v1::{self, Delivery};
 
-use super::scalars::{decode_enum, millis};
+use super::scalars::{Choice as _, Plain as _, choice, decode_enum, millis};
 
 /// Collects the unvalidated conditions of a spec. Unrecognized enum values are added to `unknown`.
 pub(super) fn draft<'a>(
     spec: &'a v1::TaskSpec,
     unknown: &mut Vec<FieldError>,
 ) -> ConditionsDraft<'a> {
-    ConditionsDraft {
-        queue_timeout_ms: spec.queue_timeout,
-        deadline_ms: spec.deadline,
-        at_most_once: decode_enum("delivery", spec.delivery, Some, unknown)
-            == Some(Delivery::AtMostOnce),
-        require: pairs(&spec.require),
-        prefer: pairs(&spec.prefer),
-        slots: spec.slots,
-        broadcast: spec.broadcast,
-        after: &spec.after_task,
-        on_failure: decode_enum(
-            "on_upstream_failure",
-            spec.on_upstream_failure,
-            on_failure,
-            unknown,
-        ),
-        notify: pairs(&spec.notify),
-        late_after_ms: spec.late_after,
-        retain_ms: spec.retain,
-    }
+    let delivery = decode_enum("delivery", spec.delivery, unknown);
+    macro_rules! draft { ($($field:ident => $own:ident: $type:ty,)*) => {
+        ConditionsDraft {
+            $($own: spec.$field,)*
+            at_most_once: delivery == Some(Delivery::AtMostOnce),
+            require: pairs(&spec.require),
+            prefer: pairs(&spec.prefer),
+            slots: spec.slots,
+            broadcast: spec.broadcast,
+            after: &spec.after_task,
+            on_failure: choice("on_upstream_failure", spec.on_upstream_failure, unknown),
+            notify: pairs(&spec.notify),
+            late_after_ms: spec.late_after,
+            retain_ms: spec.retain,
+        }
+    }}
+    plain_conditions!(draft)
 }
 
 pub(super) fn fill_task(conditions: &Conditions, task: &mut v1::Task) {
-    let Conditions { needs, after, notify, .. } = conditions;
-    task.queue_timeout = conditions.queue_timeout_ms.map(millis);
-    task.deadline = conditions.deadline_ms.map(millis);
+    macro_rules! fill { ($($field:ident => $own:ident: $type:ty,)*) => {
+        // The pattern makes a field that is neither plain nor copied below fail to compile.
+        let Conditions {
+            $($own,)* at_most_once: _, needs: _, after: _, on_failure: _, notify: _,
+            late_after_ms: _, retain_ms: _, no_default_notify: _,
+        } = *conditions;
+        $(task.$field = $own.for_api();)*
+    }}
+    plain_conditions!(fill);
+    let (needs, after, notify) = (&conditions.needs, &conditions.after, &conditions.notify);
     task.delivery = if conditions.at_most_once { Delivery::AtMostOnce.into() } else { 0 };
     (task.require, task.prefer) = (labels(&needs.require), labels(&needs.prefer));
     task.slots = Some(needs.slots()).filter(|slots| *slots > 1);
     task.broadcast = needs.broadcast;
     task.after_task = after.iter().map(ToString::to_string).collect();
-    task.on_upstream_failure = on_failure_to_proto(conditions.on_failure).into();
+    task.on_upstream_failure = on_failure_to_proto(conditions.on_failure);
     task.notify =
         notify.iter().map(|(event, url)| (event.name().into(), url.to_string())).collect();
     if conditions.no_default_notify {
@@ -68,22 +73,7 @@ pub(super) fn labels(labels: &[Box<str>]) -> BTreeMap<String, String> {
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-pub(super) const fn on_failure(value: OnUpstreamFailure) -> Option<OnFailure> {
-    match value {
-        OnUpstreamFailure::Unspecified => None,
-        OnUpstreamFailure::Skip => Some(OnFailure::Skip),
-        OnUpstreamFailure::Run => Some(OnFailure::Run),
-        OnUpstreamFailure::Fail => Some(OnFailure::Fail),
-        OnUpstreamFailure::Only => Some(OnFailure::Only),
-    }
-}
-
 /// Converts a rule to its API value. The default rule is shown as unspecified.
-pub(super) const fn on_failure_to_proto(rule: OnFailure) -> OnUpstreamFailure {
-    match rule {
-        OnFailure::Skip => OnUpstreamFailure::Unspecified,
-        OnFailure::Run => OnUpstreamFailure::Run,
-        OnFailure::Fail => OnUpstreamFailure::Fail,
-        OnFailure::Only => OnUpstreamFailure::Only,
-    }
+pub(super) fn on_failure_to_proto(rule: OnFailure) -> i32 {
+    if rule == OnFailure::Skip { 0 } else { rule.to_api() }
 }

@@ -5,18 +5,11 @@ use dtask_client::api::fields::{self, Fields};
 use dtask_client::api::{ApiError, json as body};
 use dtask_core::limits;
 use dtask_core::spec::task::defaults;
+use dtask_proto::fields::{Applies, FIELDS, Field, Role, named};
 use dtask_proto::v1;
 use prost::Message as _;
 use serde_json::json;
 
-/// The fields that set when a task runs. Setting one of them removes the others.
-const TIMING_FIELDS: [&str; 3] = ["at", "every", "cron_expr"];
-/// Fields that apply only to recurring tasks.
-const SCHEDULE_FIELDS: [&str; 7] =
-    ["misfire", "catch_up", "starts_at", "ends_at", "max_runs", "pause_after_failures", "jitter"];
-/// Fields whose meaning differs between one-off and recurring tasks.
-const OVERLAP_FIELDS: [&str; 2] = ["overlap", "postpone_max"];
-const CRON_FIELDS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
 /// More list items than any valid task has in total.
 const ITEMS_MAX: usize = 110_000;
 /// More bytes than any valid task has besides its payload. Steps can be as large as a payload.
@@ -48,28 +41,22 @@ pub fn merge_update(
     let mut new = fields::of_spec(&change)?;
     new.remove("id");
     let recurred = task.every.is_some() || task.cron_expr.is_some();
-    if TIMING_FIELDS.iter().any(|rule| new.contains_key(*rule)) {
+    if FIELDS.iter().any(|field| field.role == Role::Timing && new.contains_key(field.name)) {
         // For an interval, `starts_at` is its origin. For a cron schedule it is only a lower limit.
         if new.contains_key("every") != current.contains_key("every") {
-            drop_all(&mut current, &["starts_at"]);
+            current.remove("starts_at");
         }
-        drop_all(&mut current, &TIMING_FIELDS);
+        current.retain(|name, _| named(name).is_none_or(|field| field.role != Role::Timing));
     }
     let given = |field: &str| current.contains_key(field) || new.contains_key(field);
     let (every, cron) = (given("every"), given("cron_expr"));
-    // Drop the fields that belonged to the replaced schedule.
-    if !every {
-        drop_all(&mut current, &["every_from"]);
-    }
-    if !cron {
-        drop_all(&mut current, &CRON_FIELDS);
-    }
-    if !every && !cron {
-        drop_all(&mut current, &SCHEDULE_FIELDS);
-    }
-    if recurred != (every || cron) {
-        drop_all(&mut current, &OVERLAP_FIELDS);
-    }
+    // Drop the fields that belonged to the replaced schedule. Those of a one-off task stay, so
+    // that validation reports them.
+    let is_replaced = |field: &Field| match field.role {
+        Role::Overlap => recurred != (every || cron),
+        _ => field.applies != Applies::Once && !field.applies.to(every, cron),
+    };
+    current.retain(|name, _| !named(name).is_some_and(is_replaced));
     current.extend(new);
     if !change.payload.is_empty() {
         payload = change.payload;
@@ -121,10 +108,6 @@ fn spec_fields(task: &v1::Task) -> Result<Fields, ApiError> {
     Ok(spec)
 }
 
-fn drop_all(from: &mut Fields, fields: &[&str]) {
-    from.retain(|field, _| !fields.contains(&field.as_str()));
-}
-
 /// Removes a field, so that its default applies.
 fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), ApiError> {
     match field {
@@ -137,7 +120,7 @@ fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), ApiE
             payload.clear();
             Ok(())
         }
-        known if fields::NAMES.iter().any(|name| name == known) => {
+        known if named(known).is_some() => {
             spec.remove(known);
             Ok(())
         }
@@ -254,7 +237,7 @@ mod tests {
             tags: [("team".to_owned(), "mail".to_owned())].into(),
             ..nightly()
         };
-        let all: Vec<_> = fields::NAMES.iter().map(String::as_str).collect();
+        let all: Vec<_> = FIELDS.iter().map(|field| field.name).collect();
         let all: Vec<_> = all.into_iter().filter(|name| !matches!(*name, "id" | "type")).collect();
         let plain = v1::TaskSpec {
             id: "report".into(),

@@ -12,8 +12,8 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::check::{check, fold, gap, non_empty};
-use super::scalars::decode_enum;
+use super::check::{check, non_empty};
+use super::scalars::choice;
 
 /// Validates a spec. `fresh_id` generates the id if the spec has none (P8.3).
 pub fn new_task(
@@ -42,8 +42,8 @@ pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), Ap
 /// Parses the policies for daylight saving changes. Unspecified means `Auto`.
 pub fn dst_policies(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), ApiError> {
     let mut unknown = Vec::new();
-    let gap = decode_enum("dst_gap", dst_gap, gap, &mut unknown).unwrap_or(DstGap::Auto);
-    let fold = decode_enum("dst_fold", dst_fold, fold, &mut unknown).unwrap_or(DstFold::Auto);
+    let gap = choice("dst_gap", dst_gap, &mut unknown).unwrap_or(DstGap::Auto);
+    let fold = choice("dst_fold", dst_fold, &mut unknown).unwrap_or(DstFold::Auto);
     if unknown.is_empty() { Ok((gap, fold)) } else { Err(invalid_fields(&unknown)) }
 }
 
@@ -159,6 +159,25 @@ mod tests {
 
     fn no_id() -> String {
         "fresh".to_owned()
+    }
+
+    #[test]
+    fn each_field_needs_the_feature_level_that_the_table_says() {
+        use dtask_client::api::fields::to_spec;
+        use dtask_proto::fields::{FIELDS, Field, Role};
+        // An older cluster ignores context fields instead of refusing them.
+        let gated = || FIELDS.iter().filter(|it| it.role != Role::Context && it.name != "steps");
+        for (every, cron) in [(false, false), (true, false), (false, true)] {
+            for field in gated().filter(|field| field.applies.to(every, cron)) {
+                let is_set = |it: &&Field| it.level < field.level.max(2) || it.name == field.name;
+                let set = gated().filter(is_set).filter(|it| it.applies.to(every, cron));
+                let json = |it: &Field| serde_json::from_str(it.example).expect(it.name);
+                let spec = to_spec(&set.map(|it| (it.name.to_owned(), json(it))).collect());
+                let task = new_task(spec.expect(field.name), no_id).expect(field.name);
+                let level = task.profile.newest_feature().map_or(1, |(_, level)| level);
+                assert_eq!(level, field.level, "{}", field.name);
+            }
+        }
     }
 
     #[test]

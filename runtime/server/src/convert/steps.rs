@@ -10,7 +10,7 @@ use dtask_core::spec::{FieldError, NewTask, Schedule};
 use dtask_proto::v1::{self, Delivery};
 
 use super::check::check;
-use super::scalars::decode_enum;
+use super::scalars::choice;
 use super::{conditions, views};
 
 /// The most invalid fields that one error lists. A thousand steps can all have the same mistake.
@@ -57,12 +57,7 @@ pub(super) fn workflow(mut spec: v1::TaskSpec, id: &str) -> Result<NewTask, Vec<
 
 fn step(step: v1::Step, task: &v1::Task) -> Result<WorkflowStep, Vec<FieldError>> {
     let mut wrong = Vec::new();
-    let rule = decode_enum(
-        "on_upstream_failure",
-        step.on_upstream_failure,
-        conditions::on_failure,
-        &mut wrong,
-    );
+    let rule = choice("on_upstream_failure", step.on_upstream_failure, &mut wrong);
     if rule.is_some() && step.after.is_empty() {
         wrong.push(FieldError::invalid(
             "on_upstream_failure",
@@ -147,7 +142,7 @@ fn step_to_proto(step: WorkflowStep, task: &v1::Task) -> v1::Step {
     v1::Step {
         name: step.name.into(),
         after: step.after.into_iter().map(Into::into).collect(),
-        on_upstream_failure: conditions::on_failure_to_proto(step.on_failure).into(),
+        on_upstream_failure: conditions::on_failure_to_proto(step.on_failure),
         delivery: unless_inherited(delivery(&own), &delivery(task)).unwrap_or_default(),
         r#type: own.r#type,
         payload: own.payload,

@@ -7,8 +7,7 @@ use dtask_core::consensus::RaftRole;
 use dtask_core::limits;
 use dtask_core::spec::TraceContext;
 use dtask_core::spec::{
-    AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile,
-    Recurrence, RecurrenceRule, Schedule,
+    AttemptOutcome, Debounce, NewTask, Profile, Recurrence, RecurrenceRule, Schedule,
 };
 use dtask_core::state::ScheduleFields;
 use dtask_core::state::view::{
@@ -19,7 +18,7 @@ use dtask_core::time::Timestamp;
 use dtask_core::wire::task::status;
 use dtask_proto::v1::{self, EveryFrom};
 
-use super::scalars::millis;
+use super::scalars::{Choice as _, Plain as _, millis};
 use super::waits::wait;
 pub use super::waits::{leaders_wait, wait_code_name};
 use super::{conditions, steps};
@@ -103,13 +102,13 @@ pub fn from_spec(spec: NewTask) -> v1::Task {
         queue: queue.into(),
         priority: priority.into(),
         max_retries: retry.max_retries.into(),
-        backoff: backoff(retry.backoff).into(),
+        backoff: retry.backoff.to_api(),
         backoff_base: millis(retry.backoff_base_ms),
         backoff_max: millis(retry.backoff_max_ms),
         no_retry_exit: retry.no_retry_exit,
         timeout: millis(run_timeout_ms),
         key: key.into(),
-        overlap: debounce.map_or(0, |it| overlap(it.overlap()).into()),
+        overlap: debounce.map_or(0, |it| it.overlap().to_api()),
         postpone_max: debounce.and_then(Debounce::postpone_max_ms).map(millis),
         owner: about.owner.into(),
         tags: about.tags.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
@@ -162,9 +161,9 @@ pub fn schedule_fields(fields: ScheduleFields) -> v1::ScheduleFields {
 }
 
 fn with_recurrence(mut task: v1::Task, recurrence: Recurrence) -> v1::Task {
-    task.misfire = misfire(recurrence.misfire).into();
+    task.misfire = recurrence.misfire.to_api();
     task.catch_up = Some(millis(recurrence.catch_up_ms));
-    task.overlap = overlap(recurrence.overlap).into();
+    task.overlap = recurrence.overlap.to_api();
     let details = recurrence.details;
     match recurrence.rule {
         RecurrenceRule::Every { period_ms, start } => {
@@ -176,14 +175,17 @@ fn with_recurrence(mut task: v1::Task, recurrence: Recurrence) -> v1::Task {
         RecurrenceRule::Cron { expr, zone, gap, fold } => {
             task.cron_expr = Some(expr.into());
             task.timezone = zone.into();
-            task.dst_gap = dst_gap(gap).into();
-            task.dst_fold = dst_fold(fold).into();
+            task.dst_gap = gap.to_api();
+            task.dst_fold = fold.to_api();
             task.starts_at = micros(details.starts_at);
         }
     }
     task.ends_at = micros(details.ends_at);
     task.except = details.except.iter().map(ToString::to_string).collect();
-    (task.max_runs, task.pause_after_failures) = (details.max_runs, details.pause_after_failures);
+    macro_rules! fill { ($($field:ident => $own:ident: $type:ty,)*) => {
+        $(task.$field = details.$own.for_api();)*
+    }}
+    dtask_proto::plain_schedule!(fill);
     task.jitter = Some(millis(details.jitter_ms)).filter(|jitter| *jitter > 0);
     task
 }
@@ -427,50 +429,6 @@ const fn role(role: RaftRole) -> v1::Role {
         RaftRole::Candidate => v1::Role::Candidate,
         RaftRole::Follower => v1::Role::Follower,
         RaftRole::Learner => v1::Role::Learner,
-    }
-}
-
-const fn backoff(choice: Backoff) -> v1::Backoff {
-    match choice {
-        Backoff::Fixed => v1::Backoff::Fixed,
-        Backoff::Exponential => v1::Backoff::Exponential,
-    }
-}
-
-const fn misfire(choice: Misfire) -> v1::Misfire {
-    match choice {
-        Misfire::Skip => v1::Misfire::Skip,
-        Misfire::FireOnce => v1::Misfire::FireOnce,
-        Misfire::FireAll => v1::Misfire::FireAll,
-    }
-}
-
-const fn overlap(choice: Overlap) -> v1::Overlap {
-    match choice {
-        Overlap::Allow => v1::Overlap::Allow,
-        Overlap::Skip => v1::Overlap::Skip,
-        Overlap::BufferOne => v1::Overlap::BufferOne,
-        Overlap::BufferLatest => v1::Overlap::BufferLatest,
-        Overlap::BufferAll => v1::Overlap::BufferAll,
-        Overlap::CancelRunning => v1::Overlap::CancelRunning,
-        Overlap::TerminateRunning => v1::Overlap::TerminateRunning,
-    }
-}
-
-const fn dst_gap(choice: DstGap) -> v1::DstGap {
-    match choice {
-        DstGap::Auto => v1::DstGap::Auto,
-        DstGap::Skip => v1::DstGap::Skip,
-        DstGap::Next => v1::DstGap::Next,
-    }
-}
-
-const fn dst_fold(choice: DstFold) -> v1::DstFold {
-    match choice {
-        DstFold::Auto => v1::DstFold::Auto,
-        DstFold::First => v1::DstFold::First,
-        DstFold::Second => v1::DstFold::Second,
-        DstFold::Both => v1::DstFold::Both,
     }
 }
 

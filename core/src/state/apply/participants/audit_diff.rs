@@ -1,5 +1,7 @@
 //! The detail of the audit entries `update` and `limit_queue`: the old and new value of each field that
-//! changed. It is replicated state, so its wording is frozen with feature level 2.
+//! changed. It is replicated state, so its wording is frozen with feature level 2. A newer field adds
+//! one line here, which changes nothing for tasks without it. Other new entries store data, and
+//! their text is built when they are read.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -127,16 +129,28 @@ impl FieldValues {
     }
 
     fn conditions(&mut self, conditions: &Conditions) {
-        let Conditions { needs, notify, .. } = conditions;
-        self.duration("queue_timeout", conditions.queue_timeout_ms);
-        self.duration("deadline", conditions.deadline_ms);
-        let delivery = if conditions.at_most_once { "at_most_once" } else { "at_least_once" };
+        // Naming every field makes a new one fail to compile here. `after` cannot be updated.
+        let Conditions {
+            queue_timeout_ms,
+            deadline_ms,
+            at_most_once,
+            needs,
+            after: _,
+            on_failure,
+            notify,
+            late_after_ms,
+            retain_ms,
+            no_default_notify,
+        } = conditions;
+        self.duration("queue_timeout", *queue_timeout_ms);
+        self.duration("deadline", *deadline_ms);
+        let delivery = if *at_most_once { "at_most_once" } else { "at_least_once" };
         self.optional("delivery", Some(delivery));
         self.list("require", &needs.require);
         self.list("prefer", &needs.prefer);
         self.optional("slots", Some(needs.slots()));
         self.optional("broadcast", Some(needs.broadcast));
-        let on_failure = match conditions.on_failure {
+        let on_failure = match on_failure {
             OnFailure::Skip => "skip",
             OnFailure::Run => "run",
             OnFailure::Fail => "fail",
@@ -144,10 +158,10 @@ impl FieldValues {
         };
         self.optional("on_upstream_failure", Some(on_failure));
         let urls = notify.iter().map(|(event, url)| format!("{}={url}", event.name()));
-        self.list("notify", urls.chain(conditions.no_default_notify.then(|| "off".into())));
-        self.duration("late_after", conditions.late_after_ms);
+        self.list("notify", urls.chain(no_default_notify.then(|| "off".into())));
+        self.duration("late_after", *late_after_ms);
         let retain = |ms| if ms == 0 { "forever".into() } else { format_duration_ms(ms) };
-        self.optional("retain", conditions.retain_ms.map(retain));
+        self.optional("retain", retain_ms.map(retain));
     }
 
     fn optional(&mut self, name: &'static str, value: Option<impl Display>) {
