@@ -11,7 +11,7 @@ use sqlx::migrate::{Migration, MigrationType, Migrator};
 /// A file's name and text.
 type MigrationFile = (&'static str, &'static str);
 
-// `runtime/server/migrations` is a symbolic link, so that `cargo package` includes the files.
+// `runtime/history/migrations` is a symbolic link, so that `cargo package` includes the files.
 macro_rules! files {
     ($folder:literal: $($name:literal)*) => {
         &[$(($name, include_str!(concat!("../migrations/", $folder, "/", $name, ".sql")))),*]
