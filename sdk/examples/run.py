@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from dtask.testing import Scheduler
+from pages import write_examples
 
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "docs/guides/examples"
@@ -41,12 +42,12 @@ def postgres() -> Iterator[str]:
             call("pg_ctl", "stop", "--mode=immediate")
 
 
-def judge(name: str) -> str:
+def judge(example: Path) -> str:
     """What is wrong with an example; empty if nothing is."""
-    script = (EXAMPLES / name / "run").read_text()
+    script = (example / "run").read_text()
     with ExitStack() as stack:
         place = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        folder = shutil.copytree(EXAMPLES / name, place / name)
+        folder = shutil.copytree(example, place / example.name)
         (place / "dtask").symlink_to(Path(os.environ["DTASK_BIN"]).resolve())
         (place / "node_modules").symlink_to(ROOT / "target/sdk/typescript/user/node_modules")
         server = stack.enter_context(Scheduler()).address
@@ -65,9 +66,13 @@ def judge(name: str) -> str:
         return f"exit code {process.returncode}\nwanted  {wanted}\nprinted {printed}\n{(place / 'err').read_text()}"
 
 
-names = sys.argv[1:] or sorted(folder.name for folder in EXAMPLES.iterdir() if folder.is_dir())
-with ThreadPoolExecutor(len(names)) as pool:
-    wrong = list(pool.map(judge, names))
+with tempfile.TemporaryDirectory() as generated:
+    folders = sorted(folder for folder in EXAMPLES.iterdir() if folder.is_dir())
+    examples = {folder.name: folder for folder in [*folders, *write_examples(Path(generated))]}
+    names = sys.argv[1:] or list(examples)
+    # The examples from pages start as others end, so that they do not raise the peak load.
+    with ThreadPoolExecutor(len(folders)) as pool:
+        wrong = list(pool.map(judge, [examples[name] for name in names]))
 for name, why in zip(names, wrong):
     print(f"example {name}: {why or 'passed'}")
 sys.exit(any(wrong))
