@@ -10,7 +10,7 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 40] = [
+const LIMITS: [(&str, u64); 41] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -51,6 +51,7 @@ const LIMITS: [(&str, u64); 40] = [
     ("Memory per namespace", limits::NAMESPACE_QUOTA),
     ("Memory per access token on one node", limits::TOKEN_HELD_BYTES_MAX as u64),
     ("Log and event streams per access token on one node", limits::TOKEN_STREAMS_MAX as u64),
+    ("Event streams per access token on one node", limits::TOKEN_EVENTS_MAX as u64),
 ];
 
 #[test]

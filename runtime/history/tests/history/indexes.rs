@@ -7,7 +7,7 @@ use sqlx::{Connection as _, PgConnection};
 use crate::contract::{Backend as _, CLUSTER, Database, count};
 use crate::postgres::{PostgresDatabase, server};
 
-const MANUAL: &str = include_str!("../../../../docs/operations/history-database.md");
+const MANUAL: &str = include_str!("../../../../docs/operations/upgrades.md");
 
 fn psql(db: &PostgresDatabase, sql: &str) -> String {
     server().psql(&db.name, sql).expect(sql)

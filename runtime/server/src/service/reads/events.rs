@@ -13,7 +13,7 @@ use tonic::Code;
 
 use crate::service::Api;
 
-/// The most event streams on one node. Each polls the database 10 times per second.
+/// The most event streams on one port. Each polls the database 10 times per second.
 pub(in crate::service) const READERS_MAX: usize = 100;
 /// The polling interval, which is short enough to seem immediate.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ pub struct EventReader {
     after: u64,
     /// The client must first be told that it has missed events.
     missed: bool,
-    /// The node's permit, and the token's.
+    /// The port's permit, and the token's.
     _permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
 
@@ -45,7 +45,7 @@ impl Api {
             .transpose();
         let (Ok(permit), Ok(own)) = (self.event_readers.clone().try_acquire_owned(), own) else {
             let detail = format!(
-                "too many event streams (the limit is {READERS_MAX} per node and \
+                "too many event streams (the limit is {READERS_MAX} per port and \
                  {TOKEN_EVENTS_MAX} per access token); use another node"
             );
             let full = ApiError::new(Code::ResourceExhausted, Reason::QueueFull, detail);
