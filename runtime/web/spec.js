@@ -1,84 +1,17 @@
 // A task as its form has it, and as the API and a terminal take it. All texts, as people type them.
 import { exact } from './api.js';
 import { quote } from './copy.js';
+import { FIELDS } from './fields.js';
 import { isSaid, table } from './text.js';
 
 /**
  * @typedef {Record<string, string>} Form  fields of TaskSpec, and `command` in place of an `exec` payload
  */
 
-/** Fields that are numbers in JSON. */
-const NUMBERS = ['priority', 'max_retries', 'max_runs', 'pause_after_failures', 'slots'];
-const MAPS = ['tags', 'require', 'prefer', 'notify'];
-/** What a form has, in its order: the common ones, then those that stand folded. */
-export const PLAIN = [
-  'id',
-  'name',
-  'type',
-  'command',
-  'payload',
-  'steps',
-  'at',
-  'every',
-  'cron_expr',
-  'timezone',
-];
-export const RARE = [
-  'owner',
-  'tags',
-  'queue',
-  'key',
-  'priority',
-  'starts_at',
-  'max_retries',
-  'timeout',
-  'backoff',
-  'backoff_base',
-  'backoff_max',
-  'no_retry_exit',
-  'queue_timeout',
-  'deadline',
-  'delivery',
-  'require',
-  'prefer',
-  'slots',
-  'broadcast',
-  'after_task',
-  'on_upstream_failure',
-  'notify',
-  'late_after',
-  'retain',
-  'overlap',
-  'postpone_max',
-  'misfire',
-  'catch_up',
-  'every_from',
-  'jitter',
-  'ends_at',
-  'max_runs',
-  'except',
-  'pause_after_failures',
-  'dst_gap',
-  'dst_fold',
-];
-/** What only a schedule has. */
-export const OF_SCHEDULES = [
-  'starts_at',
-  'overlap',
-  'misfire',
-  'catch_up',
-  'every_from',
-  'jitter',
-  'ends_at',
-  'max_runs',
-  'except',
-  'pause_after_failures',
-  'dst_gap',
-  'dst_fold',
-];
-
-/** Options that are not called as their fields. @type {Record<string, string>} */
-const OPTIONS = { cron_expr: '--cron', every_from: '--from', tags: '--tag' };
+/** The fields that have their own place in the form. */
+const PLAIN = ['id', 'name', 'type', 'payload', 'steps', 'at', 'every', 'cron_expr', 'timezone'];
+/** The fields under "Advanced options". */
+export const RARE = Object.keys(FIELDS).filter((field) => !PLAIN.includes(field));
 
 /** Tags as people write them. @param {Record<string, string>} tags */
 const pairs = (tags) => Object.entries(tags).map(([name, value]) => `${name}=${value}`);
@@ -98,10 +31,10 @@ function commandOf(payload) {
 export function formOf(task) {
   /** @type {Form} */
   const form = {};
-  for (const field of [...PLAIN, ...RARE]) {
+  for (const [field, { kind }] of Object.entries(FIELDS)) {
     const value = task[field];
     if (field === 'payload' ? (value ?? null) === null : !isSaid(value)) continue;
-    if (MAPS.includes(field)) form[field] = pairs(value).join(', ');
+    if (kind === 'map') form[field] = pairs(value).join(', ');
     else if (field === 'steps') form.steps = table(value);
     else if (typeof value !== 'object') form[field] = String(value);
     else form[field] = field === 'payload' ? JSON.stringify(value, null, 2) : value.join(', ');
@@ -122,16 +55,17 @@ export function specOf(form) {
   const spec = {};
   for (const [field, text] of Object.entries(form)) {
     if (text.trim() === '') continue;
+    const kind = FIELDS[field]?.kind;
     if (field === 'command') spec.payload = { argv: ['sh', '-c', text] };
-    else if (['payload', 'steps', 'broadcast'].includes(field)) spec[field] = json(text);
-    else if (MAPS.includes(field)) {
+    else if (['payload', 'steps', 'flag'].includes(kind)) spec[field] = json(text);
+    else if (kind === 'map') {
       // A URL may have commas, and has no spaces.
       const each = text.split(field === 'notify' ? /,\s/ : ',');
       spec[field] = Object.fromEntries(each.map((pair) => pair.trim().split(/=(.*)/s, 2)));
-    } else if (['except', 'after_task'].includes(field)) spec[field] = text.split(',').map((it) => it.trim());
-    else if (field === 'no_retry_exit') spec[field] = text.split(',').map(Number);
-    else if (['at', 'starts_at', 'ends_at'].includes(field)) spec[field] = moment(text);
-    else spec[field] = NUMBERS.includes(field) && Number.isFinite(Number(text)) ? Number(text) : text.trim();
+    } else if (kind === 'texts') spec[field] = text.split(',').map((it) => it.trim());
+    else if (kind === 'numbers') spec[field] = text.split(',').map(Number);
+    else if (kind === 'time') spec[field] = moment(text);
+    else spec[field] = kind === 'count' && Number.isFinite(Number(text)) ? Number(text) : text.trim();
   }
   return spec;
 }
@@ -171,10 +105,10 @@ export function words(spec, id) {
   const command = spec.payload?.argv;
   const exec = Array.isArray(command) && (id || spec.type === 'exec');
   const options = Object.entries(spec).flatMap(([field, value]) => {
-    if (field === 'type' || field === 'payload') return [];
-    const name = OPTIONS[field] ?? `--${field.replaceAll('_', '-')}`;
-    if (MAPS.includes(field)) return pairs(value ?? {}).flatMap((pair) => [name, pair]);
-    if (field === 'broadcast') return value ? [name] : [];
+    const { kind, cli: name } = FIELDS[field];
+    if (!name) return [];
+    if (kind === 'map') return pairs(value ?? {}).flatMap((pair) => [name, pair]);
+    if (kind === 'flag') return value ? [name] : [];
     return value === null ? [] : [name, Array.isArray(value) ? value.join(',') : String(value)];
   });
   const payload =

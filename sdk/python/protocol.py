@@ -1,4 +1,6 @@
-"""Writes the SDK's copy of the protocol, in the folder dtask/v1: `protocol.py` after each change of proto/.
+"""Regenerates the committed files that follow from proto/. Run it after each change there.
+
+It writes the Python SDK's copy of the protocol to dtask/v1, and runs `generate_options.py`.
 
 `protocol.binpb` has the messages, from which classes are made at import with whatever protobuf is installed; the
 `.pyi` files are for type checkers alone. A test holds both to the .proto files.
@@ -7,6 +9,7 @@
 import sys
 from pathlib import Path
 
+import generate_options
 from grpc_tools import protoc
 
 HERE = Path(__file__).resolve().parent
@@ -26,4 +29,5 @@ def write(folder: Path) -> None:
 
 
 if __name__ == "__main__":
+    generate_options.generate()
     write(HERE / "src")

@@ -3,10 +3,11 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { Problem, send } from '../api.js';
 import { copy } from '../copy.js';
 import { as } from '../dialog.js';
+import { FIELDS } from '../fields.js';
 import { local, mark } from '../fires.js';
 import { head, refusal } from '../parts.js';
 import { say } from '../say.js';
-import { changes, formOf, OF_SCHEDULES, RARE, specOf, words, yaml } from '../spec.js';
+import { changes, formOf, RARE, specOf, words, yaml } from '../spec.js';
 import { part, plain, query } from '../text.js';
 import { away, HERE } from '../time.js';
 
@@ -14,39 +15,13 @@ import { away, HERE } from '../time.js';
 /** @typedef {import('../spec.js').Form} Form */
 
 const TYPING_MS = 250;
-/** @type {Record<string, string>} */
+/** Placeholders that say more than the default value. @type {Record<string, string>} */
 const HINTS = {
-  queue: 'default',
   priority: '0 to 9 (highest), default 5',
   starts_at: 'start time of the schedule',
-  max_retries: '3',
-  timeout: '24h',
-  backoff_base: '1s',
-  backoff_max: '10m',
   no_retry_exit: 'non-retryable codes, e.g. 2, 64',
-  catch_up: '24h',
   require: 'role=web',
   notify: 'failure=URL, recovered=URL, late=URL, missed=URL, overlap=URL',
-};
-/** @type {Record<string, string[]>} */
-const CHOICES = {
-  backoff: ['exponential', 'fixed'],
-  overlap: [
-    'skip',
-    'allow',
-    'buffer_one',
-    'buffer_latest',
-    'buffer_all',
-    'cancel_running',
-    'terminate_running',
-  ],
-  delivery: ['at_least_once', 'at_most_once'],
-  broadcast: ['false', 'true'],
-  on_upstream_failure: ['skip', 'run', 'fail', 'only'],
-  every_from: ['start', 'finish'],
-  misfire: ['fire_once', 'fire_all', 'skip'],
-  dst_gap: ['auto', 'skip', 'next'],
-  dst_fold: ['auto', 'first', 'second', 'both'],
 };
 /** What a task that runs once may want when another one of its key waits. */
 const OF_KEYS = ['buffer_one', 'buffer_latest'];
@@ -78,9 +53,10 @@ const recurs = (at) => ['cron_expr', 'every'].includes(at.ui.rule);
 /** Whether one of the rarer fields means something beside the others. @param {At} at @param {string} name */
 function matters(at, name) {
   if (name === 'overlap') return recurs(at) || !!form(at).key;
-  if (name === 'after_task' || name === 'on_upstream_failure') return !recurs(at);
-  if (name === 'postpone_max') return !recurs(at) && !!form(at).key;
-  return recurs(at) || !OF_SCHEDULES.includes(name);
+  if (name === 'postpone_max' && !form(at).key) return false;
+  const { applies } = FIELDS[name];
+  const kind = at.ui.rule === 'cron_expr' ? 'cron' : 'every';
+  return ['all', ...(recurs(at) ? ['schedule', kind] : ['once'])].includes(applies);
 }
 
 /** What is sent: of the rules only the chosen one. @param {At} at */
@@ -125,7 +101,7 @@ function field(at, name, label, how = {}) {
   const value = form(at)[name] ?? '';
   const hear = (/** @type {any} */ event) => set(at, name, event.target.value);
   const once = name === 'overlap' && !recurs(at);
-  const choices = once ? OF_KEYS : CHOICES[name];
+  const choices = once ? OF_KEYS : FIELDS[name]?.choices;
   const control = choices
     ? html`<select @change=${hear}>
         <option value="" ?selected=${!value}>
@@ -288,7 +264,7 @@ export default {
         >
           <summary>Advanced options (queue, retries, timeouts)</summary>
           <div class="many">
-            ${field(at, 'name', 'Name', { hint: 'defaults to the ID' })}${rare.map((name) => field(at, name, name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), { hint: HINTS[name] }))}
+            ${field(at, 'name', 'Name', { hint: 'defaults to the ID' })}${rare.map((name) => field(at, name, name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), { hint: HINTS[name] ?? FIELDS[name].hint }))}
           </div>
         </details>
         ${at.ui.problem ? refusal(at.ui.problem) : nothing}

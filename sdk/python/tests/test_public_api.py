@@ -11,7 +11,7 @@ BREAKS = [
     ("words.py", 'note: str = ""', 'reason: str = ""', "dtask.AsyncClient.pause(note): Parameter was removed"),
     ("words.py", "async def output", "def output", "dtask.AsyncClient.output: Function changed"),
     ("client.py", "    resume = ", "    unpause = ", "dtask.Client.resume: Public object was removed"),
-    ("spec.py", "    jitter: Duration", "", "option_keys.ScheduleOptions.jitter: Public object was removed"),
+    ("task_fields.py", "    jitter: Duration", "", "option_keys.ScheduleOptions.jitter: Public object was removed"),
     ("errors.py", "TaskCancelled(TaskFailed)", "TaskCancelled(Conflict)", "dtask.TaskCancelled: Base class"),
     ("model.py", "    paused: bool\n", "", "dtask.Task.paused: Public object was removed"),
     ("django.py", "using: str | None = None", "using: str", "dtask_django.submit_on_commit(using): Parameter is now"),

@@ -10,8 +10,9 @@ import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
 import { checkOptions, defined, type Known } from './options.js';
 import { declareSchedule } from './schedules.js';
-import { POLICIES, checkWhen, specOf, type Policies, type When } from './spec.js';
+import { checkWhen, specOf, type When } from './spec.js';
 import type { Steps } from './steps.js';
+import { POLICIES, TRACE_CONTEXT, type Policies, type TraceContext } from './task-fields.js';
 import type { Task } from './task.js';
 import { micros, millis, optional, type Duration, type Moment } from './times.js';
 import { encode, serialize, type Place } from './values.js';
@@ -32,12 +33,6 @@ const WAIT_MAX = 30_000;
 export interface ClientOptions extends Connect {
   /** Wraps each submit, inside the middleware of `use`. The first entry is the outermost. */
   middleware?: Middleware[];
-}
-
-/** W3C trace context, which is stored with a task and passed to each of its attempts. */
-export interface TraceContext {
-  traceparent?: string | undefined;
-  tracestate?: string | undefined;
 }
 
 export interface SubmitOptions extends Policies, TraceContext, CallOptions {
@@ -80,7 +75,7 @@ export interface Filter extends CallOptions {
 
 const CLIENT: Known<ClientOptions> = { ...CONNECT, middleware: '[tracing()]' };
 const SCHEDULE: Known<ScheduleOptions> = { ...POLICIES, ...CALL };
-const BATCH: Known<BatchOptions> = { ...SCHEDULE, traceparent: true, tracestate: true };
+const BATCH: Known<BatchOptions> = { ...SCHEDULE, ...TRACE_CONTEXT };
 const SUBMIT: Known<SubmitOptions> = { id: true, at: true, in: true, ...BATCH };
 const RESULT: Known<ResultOptions> = { run: true, timeout: true, ...CALL };
 const FILTER: Known<Filter> = {

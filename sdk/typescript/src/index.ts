@@ -8,7 +8,6 @@ export type {
   ResultOptions,
   ScheduleOptions,
   SubmitOptions,
-  TraceContext,
 } from './client.js';
 export { Again, DTaskError, Fail, TaskFailed, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
@@ -16,7 +15,8 @@ export type { Json } from './json.js';
 export type { LogOptions } from './logs.js';
 export { use } from './middleware.js';
 export type { Middleware, Submission, SubmitResult } from './middleware.js';
-export type { Policies, StepPolicies, When } from './spec.js';
+export type { When } from './spec.js';
+export type { Policies, StepPolicies, TraceContext } from './task-fields.js';
 export { steps } from './steps.js';
 export type { StepOptions, Steps } from './steps.js';
 export { Stopped, Task, task } from './task.js';

@@ -13,10 +13,10 @@ import {
   type SpanContext,
   type TracerProvider,
 } from '@opentelemetry/api';
-import type { TraceContext } from './client.js';
 import { Again, DTaskError } from './errors.js';
 import type { Middleware } from './middleware.js';
 import { checkOptions } from './options.js';
+import type { TraceContext } from './task-fields.js';
 
 const TRACEPARENT = /^[\da-f]{2}-([\da-f]{32})-([\da-f]{16})-([\da-f]{2})/;
 /** The scheduler refuses a longer `tracestate`. */

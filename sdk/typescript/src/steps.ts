@@ -3,24 +3,17 @@ import { sharedClient, type ScheduleOptions, type SubmitOptions, type Submitted 
 import type { DTaskError } from './errors.js';
 import { checkInput } from './input.js';
 import { checkOptions, defined } from './options.js';
-import { STEP_POLICIES, specOf, type Policies, type StepPolicies, type When } from './spec.js';
+import { specOf, type When } from './spec.js';
+import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
 import type { Task } from './task.js';
 import { serialize } from './values.js';
 import type { Draft } from './wire/message.js';
 import type { Step } from './wire/schema.js';
 
-const OF_THE_WHOLE = [
-  'deadline',
-  'broadcast',
-  'afterTask',
-  'notify',
-  'lateAfter',
-  'retain',
-  'overlap',
-] as const;
-
 /** A step has those of its workflow. Its task type may have them, for when it is submitted alone. */
 const LABELS = ['name', 'owner', 'tags'];
+/** The other options that only a whole task can have. */
+const OF_THE_WHOLE = Object.keys(POLICIES).filter((it) => !(it in STEP_POLICIES) && !LABELS.includes(it));
 
 export interface StepOptions<Name extends string> extends StepPolicies {
   /** Steps that must have ended first. */
@@ -46,7 +39,7 @@ export class Steps<Name extends string = never> {
     const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
     const policies: Policies = { ...own.policies, ...options };
     const whole =
-      OF_THE_WHOLE.find((option) => policies[option] !== undefined) ??
+      OF_THE_WHOLE.find((option) => policies[option as keyof Policies] !== undefined) ??
       LABELS.find((option) => option in options);
     if (whole)
       throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);

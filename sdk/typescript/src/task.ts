@@ -6,7 +6,8 @@ import { sharedClient } from './client.js';
 import { checkSchema } from './input.js';
 import type { Json } from './json.js';
 import { checkOptions } from './options.js';
-import { POLICIES, type Policies, type When } from './spec.js';
+import type { When } from './spec.js';
+import { POLICIES, type Policies } from './task-fields.js';
 
 const SUBMIT_ONLY = ['id', 'at', 'in', 'signal', 'traceparent', 'tracestate'];
 

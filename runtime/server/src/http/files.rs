@@ -72,6 +72,7 @@ files! {
         "chartarea.js"
         "charts.css"
         "dialog.js"
+        "fields.js"
         "filters.js"
         "graph.js"
         "heat.js"

@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from dtask import schedules
 from dtask.errors import Conflict, DTaskError, Invalid, NotFound
+from dtask.option_values import converter
 from dtask.spec import option_name
+from dtask.task_fields import FIELDS
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
@@ -24,24 +26,13 @@ APP_TAG, ID_TAG = "dtask.app", "dtask.schedule"
 REMOVED = "removed from the app's declared schedules"
 # The defaults that the cluster fills in. Only a dry run depends on them; a test compares them with the cluster's.
 _DEFAULTS: dict[str, Any] = {
-    "queue": "default",
-    "priority": 5,
-    "timezone": "UTC",
-    "backoff": t.BACKOFF_EXPONENTIAL,
-    "backoff_base": 1_000,
-    "timeout": 86_400_000,
-    "catch_up": 86_400_000,
-    "misfire": t.MISFIRE_FIRE_ONCE,
-    "dst_gap": t.DST_GAP_AUTO,
-    "dst_fold": t.DST_FOLD_AUTO,
-    "every_from": t.EVERY_FROM_START,
-    "delivery": t.DELIVERY_AT_LEAST_ONCE,
-    "on_upstream_failure": t.ON_UPSTREAM_FAILURE_SKIP,
-    "slots": 1,
-    "late_after": 600_000,
+    name: converter(name, it)(it.default) if it.kind == "choice" else it.default
+    for name, it in FIELDS.items()
+    if it.default is not None
 }
-_DEFINITION = set(t.TaskSpec.DESCRIPTOR.fields_by_name) - {"traceparent", "tracestate"}
-_INHERITED = set(t.Step.DESCRIPTOR.fields_by_name) - {"name", "type", "payload", "key"}
+_DEFINITION = {name for name, it in FIELDS.items() if it.role != "context"}
+_INHERITED = {name for name, it in FIELDS.items() if it.step == "inherits"}
+_STEP_DEFAULTS = {name: value for name, value in _DEFAULTS.items() if FIELDS[name].step == "own"}
 
 
 @dataclass(frozen=True)
@@ -167,15 +158,17 @@ def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
     found["except"] = sorted(set(found.get("except", ())))
     found["steps"] = {step.name: _step_definition(step, found) for step in task.steps}
     if not task.cron_expr:
-        for name in ("timezone", "dst_gap", "dst_fold"):
-            del found[name]
+        for name in _DEFAULTS:
+            if FIELDS[name].applies == "cron":
+                del found[name]
     return found
 
 
 def _step_definition(step: t.Step, workflow: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a step, with those that it inherits filled in."""
     own = _set_fields(step)
-    found = {name: workflow[name] for name in _INHERITED if name in workflow} | own | {"after": set(step.after)}
+    inherited = {name: workflow[name] for name in _INHERITED if name in workflow}
+    found = _STEP_DEFAULTS | inherited | own | {"after": set(step.after)}
     if "max_retries" not in own and step.delivery == t.DELIVERY_AT_MOST_ONCE != workflow["delivery"]:
         found["max_retries"] = 0
     if "backoff_max" not in own:

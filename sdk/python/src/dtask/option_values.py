@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from dtask.times import Duration, milliseconds
+from dtask.task_fields import Field
+from dtask.times import Duration, microseconds, milliseconds
 from dtask.v1 import types_pb2 as t
 
 COUNT_MAX = 2**32 - 1
@@ -70,6 +71,13 @@ def texts(value: Any) -> list[str]:
     return items
 
 
+def numbers(value: Any) -> list[int]:
+    items = list(value) if isinstance(value, Iterable) and not isinstance(value, (str, bytes, Mapping)) else None
+    if items is None or not all(isinstance(it, int) and not isinstance(it, bool) and abs(it) < 2**31 for it in items):
+        raise TypeError(f"expected a list of 32-bit integers, not {value!r}")
+    return items
+
+
 def choice(prefix: str) -> Callable[[Any], int]:
     """Returns the converter for the protocol's enum whose values start with `prefix`."""
     names = [name for name in vars(t) if name.startswith(f"{prefix}_") and getattr(t, name)]
@@ -96,6 +104,32 @@ def mapping(option: str, example: str) -> Callable[[Any], dict[str, str]]:
         return dict(given)
 
     return pairs
+
+
+_BY_KIND: dict[str, Callable[[Any], Any]] = {
+    "text": text,
+    "count": count,
+    "flag": flag,
+    "duration": span,
+    "retention": lambda retain: -1 if retain == "forever" else span(retain),
+    "time": microseconds,
+    "texts": texts,
+    "numbers": numbers,
+}
+_BY_FIELD: dict[str, Callable[[Any], Any]] = {
+    "key": key,
+    "cron_expr": expression,
+    "after_task": lambda ids: [ids] if isinstance(ids, str) else texts(ids),
+}
+
+
+def converter(name: str, field: Field) -> Callable[[Any], Any]:
+    """Returns the converter for the option that sets the field `name` of a TaskSpec."""
+    if enum := t.TaskSpec.DESCRIPTOR.fields_by_name[name].enum_type:
+        return choice(enum.values[0].name.removesuffix("_UNSPECIFIED"))
+    if field.kind == "map":
+        return mapping(field.option, field.example)
+    return _BY_FIELD.get(name) or _BY_KIND[field.kind]
 
 
 def named(option: str, convert: Callable[[Any], Any], value: Any) -> Any:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import values
-from dtask.option_values import choice, count, expression, flag, key, mapping, named, span, text, texts
-from dtask.times import Duration, microseconds
+from dtask.option_values import converter, named
+from dtask.task_fields import FIELDS
+from dtask.task_fields import Options as Options
+from dtask.task_fields import ScheduleOptions as ScheduleOptions
+from dtask.task_fields import StepOptions as StepOptions
 from dtask.v1 import types_pb2 as t
 
 if TYPE_CHECKING:
@@ -18,133 +20,8 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-
-class StepOptions(TypedDict, total=False):
-    """How a task or a step is run. What is left out has the cluster's default, given in brackets."""
-
-    queue: str
-    """The line that its runs stand in ("default")."""
-    priority: int
-    """0 to 9, 9 goes first (5)."""
-    retries: int
-    """Further attempts after the first (3)."""
-    retry_delay: Duration
-    """The wait before the first retry; it doubles from there (1 s)."""
-    retry_delay_max: Duration
-    """The longest wait before a retry (10 min)."""
-    backoff: Literal["fixed", "exponential"]
-    timeout: Duration
-    """The longest that one attempt may run (24 h)."""
-    key: str
-    """Tasks of a queue that share it run one at a time."""
-    queue_timeout: Duration
-    """It fails when it has waited this long for a worker."""
-    delivery: Literal["at_least_once", "at_most_once"]
-    """Whether an attempt may follow one whose end nobody knows ("at_least_once")."""
-    require: Mapping[str, str]
-    """Labels that its worker must have."""
-    prefer: Mapping[str, str]
-    """Labels that choose among the workers that have room."""
-    slots: int
-    """How many of a worker's slots it takes (1)."""
-    on_upstream_failure: Literal["skip", "run", "fail", "only"]
-    """What follows when something before it has not succeeded ("skip"); "only" makes it a clean-up."""
-
-
-class Options(StepOptions, total=False):
-    """How a task is run, as a whole."""
-
-    deadline: Duration
-    """A run fails when it has not ended this long after its time, retries included."""
-    broadcast: bool
-    """It runs on every worker that could run it."""
-    after_task: str | Sequence[str]
-    """Ids of tasks whose ends it waits for, and whose results it is given."""
-    notify: Mapping[Literal["failure", "recovered", "late", "missed", "overlap", "default"], str]
-    """URLs that are sent a POST (the cluster's defaults). {"default": "none"} opts out of the defaults."""
-    late_after: Duration
-    """A run is late when it has not started this long after its time (10 min)."""
-    retain: Duration
-    """History forgets a run this long after its end, or never with "forever" (the cluster's default)."""
-    name: str
-    """For people (the id)."""
-    owner: str
-    tags: Mapping[str, str]
-    traceparent: str
-    """W3C trace context, which every attempt receives. Schedules ignore it."""
-    tracestate: str
-
-
-class ScheduleOptions(Options, total=False):
-    """When a schedule fires, beyond `cron` and `every`."""
-
-    timezone: str
-    """The zone of `cron`, such as "Europe/Paris" ("UTC")."""
-    starts_at: datetime
-    ends_at: datetime
-    except_dates: Sequence[str]
-    """With `cron`: dates on which nothing fires, "2026-12-25" or each year's "12-25"."""
-    max_runs: int
-    jitter: Duration
-    """Each run starts up to this long after its fire time."""
-    every_from: Literal["start", "finish"]
-    misfire: Literal["skip", "fire_once", "fire_all"]
-    """What follows fire times that were missed ("fire_once")."""
-    catch_up: Duration
-    """A fire time that is older than this never runs (24 h)."""
-    overlap: Literal[
-        "allow", "skip", "buffer_one", "buffer_latest", "buffer_all", "cancel_running", "terminate_running"
-    ]
-    """What follows a fire time while a run is unfinished ("skip")."""
-    pause_after_failures: int
-    dst_gap: Literal["auto", "skip", "next"]
-    dst_fold: Literal["auto", "first", "second", "both"]
-
-
-# Each option's field, and what makes its value.
-_FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
-    "queue": ("queue", text),
-    "priority": ("priority", count),
-    "retries": ("max_retries", count),
-    "retry_delay": ("backoff_base", span),
-    "retry_delay_max": ("backoff_max", span),
-    "backoff": ("backoff", choice("BACKOFF")),
-    "timeout": ("timeout", span),
-    "key": ("key", key),
-    "queue_timeout": ("queue_timeout", span),
-    "delivery": ("delivery", choice("DELIVERY")),
-    "require": ("require", mapping("require", '{"gpu": "a100"}')),
-    "prefer": ("prefer", mapping("prefer", '{"zone": "b"}')),
-    "slots": ("slots", count),
-    "on_upstream_failure": ("on_upstream_failure", choice("ON_UPSTREAM_FAILURE")),
-    "deadline": ("deadline", span),
-    "broadcast": ("broadcast", flag),
-    "after_task": ("after_task", lambda ids: [ids] if isinstance(ids, str) else texts(ids)),
-    "notify": ("notify", mapping("notify", '{"failure": "https://hooks.example/ops"}')),
-    "late_after": ("late_after", span),
-    "retain": ("retain", lambda retain: -1 if retain == "forever" else span(retain)),
-    "name": ("name", text),
-    "owner": ("owner", text),
-    "tags": ("tags", mapping("tags", '{"team": "shop"}')),
-    "traceparent": ("traceparent", text),
-    "tracestate": ("tracestate", text),
-    "at": ("at", microseconds),
-    "cron": ("cron_expr", expression),
-    "every": ("every", span),
-    "timezone": ("timezone", text),
-    "starts_at": ("starts_at", microseconds),
-    "ends_at": ("ends_at", microseconds),
-    "except_dates": ("except", texts),
-    "max_runs": ("max_runs", count),
-    "jitter": ("jitter", span),
-    "every_from": ("every_from", choice("EVERY_FROM")),
-    "misfire": ("misfire", choice("MISFIRE")),
-    "catch_up": ("catch_up", span),
-    "overlap": ("overlap", choice("OVERLAP")),
-    "pause_after_failures": ("pause_after_failures", count),
-    "dst_gap": ("dst_gap", choice("DST_GAP")),
-    "dst_fold": ("dst_fold", choice("DST_FOLD")),
-}
+# The field that each option sets, and the function that converts its value.
+_FIELDS = {it.option: (name, converter(name, it)) for name, it in FIELDS.items() if it.option}
 
 
 @dataclass(frozen=True)
@@ -219,7 +96,7 @@ def fields(options: Mapping[str, Any]) -> dict[str, Any]:
 
 def option_name(target: str) -> str:
     """The option that sets a field of the protocol's TaskSpec."""
-    return next((name for name, (known, _) in _FIELDS.items() if known == target), target)
+    return FIELDS[target].option or target
 
 
 def call(type: str, **arguments: Any) -> Call[Any]:

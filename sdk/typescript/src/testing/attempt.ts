@@ -6,7 +6,7 @@ import type { Json } from '../json.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
 import { pathText } from '../paths.js';
-import { POLICIES } from '../spec.js';
+import { POLICIES } from '../task-fields.js';
 import type { Task } from '../task.js';
 import { sleep } from '../timers.js';
 import { millis, type Duration } from '../times.js';

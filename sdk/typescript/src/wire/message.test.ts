@@ -17,7 +17,7 @@ test('enums are words, 64-bit integers are numbers, and optional fields stay abs
 
 test('values that the encoder would change are refused', () => {
   for (const maxRetries of [1.5, Infinity, NaN]) {
-    assert.throws(() => spec.encode({ maxRetries }), /maxRetries: .* is not an integer/);
+    assert.throws(() => spec.encode({ maxRetries }), / retries: .* is not an integer/);
   }
   assert.throws(() => spec.encode({ tags: { a: 1 as never } }), /tags: expected a string/);
   assert.throws(() => spec.encode({ backoff: 'linear' as never }), /expected one of fixed, exponential/);

@@ -1,6 +1,7 @@
 // Adapts protobufjs to the SDK's conventions: messages are plain objects, 64-bit integers are numbers, and
 // enum values are lower-case words without their prefix, as in the HTTP API.
 import protobuf from 'protobufjs/light.js';
+import { FIELDS } from '../task-fields.js';
 
 /** A message to send. Omitted fields have their default values. */
 export type Draft<T> = T extends string | number | boolean | Uint8Array
@@ -71,8 +72,13 @@ function single({ name, type, resolvedType }: protobuf.Field, value: unknown): u
   }
   if (type === 'string') {
     if (typeof value === 'string') return value.toWellFormed();
-    throw new TypeError(`${name}: expected a string, got ${typeof value}`);
+    throw new TypeError(`${optionOf(name)}: expected a string, got ${typeof value}`);
   }
   if (type === 'bytes' || type === 'bool' || Number.isSafeInteger(value)) return value;
-  throw new RangeError(`${name}: ${value} is not an integer below 2^53`);
+  throw new RangeError(`${optionOf(name)}: ${value} is not an integer below 2^53`);
+}
+
+/** The name by which a program knows a field, such as `retries` for `maxRetries`. */
+function optionOf(name: string): string {
+  return Object.entries(FIELDS).find(([, { field }]) => field === name)?.[0] ?? name;
 }

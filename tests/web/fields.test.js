@@ -1,0 +1,56 @@
+// The task form shows, reads and writes every field of proto/task_fields.txt that is part of the definition.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+
+// lit-html looks for a document when it is loaded; nothing is drawn here.
+Object.assign(globalThis, {
+  document: { createComment: () => ({}), createTreeWalker: () => ({}) },
+  location: { origin: 'http://node:7180' },
+});
+const WEB = '../../runtime/web';
+const { formOf, specOf, words } = await import(`${WEB}/spec.js`);
+const { default: page } = await import(`${WEB}/pages/edit.js`);
+
+const table = readFileSync(new URL('../../proto/task_fields.txt', import.meta.url), 'utf8');
+const [header, ...cells] = (table.match(/^\w.*/gm) ?? []).map((line) => line.split(/ +/));
+const rows = cells
+  .map((row) => Object.fromEntries(header.map((column, at) => [column, row[at]])))
+  .filter((row) => row.role !== 'context');
+
+/** The parts of a template and of those nested in it. @param {any} part @returns {any[]} */
+const parts = (part) => [part, ...(Array.isArray(part) ? part : (part?.values ?? [])).flatMap(parts)];
+
+/** The fields that the form has a control for. @param {string} rule @param {Record<string, string>} form */
+function shown(rule, form) {
+  const at = { params: {}, query: new URLSearchParams(), got: {}, wrong: {}, ui: { rule, form }, draw() {} };
+  const controls = parts(page.view(at)).filter((it) =>
+    /^<(input\s+type=$|select|textarea)/.test(it?.strings?.[0]),
+  );
+  for (const control of controls) control.values.find(isListener)({ target: { value: 'typed' } });
+  clearTimeout(Reflect.get(at.ui, 'typing'));
+  return Object.keys(form).filter((field) => form[field] === 'typed');
+}
+
+const isListener = (/** @type {unknown} */ value) => typeof value === 'function';
+
+test('each field has a control for the tasks that it applies to', () => {
+  const kinds = { at: ['once'], every: ['schedule', 'every'], cron_expr: ['schedule', 'cron'] };
+  for (const [rule, own] of Object.entries(kinds)) {
+    const found = ['other', 'steps'].flatMap((type) => shown(rule, { type, key: 'a' }));
+    const expected = rows
+      .filter(({ applies }) => applies === 'all' || own.includes(applies))
+      .map(({ field }) => field);
+    assert.deepEqual(new Set(found), new Set(expected), rule);
+  }
+});
+
+test('each field is converted to its text and back, and to its option of the CLI', () => {
+  for (const { field, example, cli } of rows) {
+    const value = JSON.parse(example);
+    const task = { cron_expr: '@daily', [field]: value };
+    assert.equal(typeof formOf(task)[field], 'string', field);
+    assert.deepEqual(specOf(formOf(task)), task, field);
+    if (cli.startsWith('--')) assert.equal(words({ [field]: value }, 'a')[3], cli);
+  }
+});
