@@ -1,4 +1,4 @@
-"""The table "What a handler can affect" in docs/operations/workers.md, with real workers and a real scheduler.
+"""Tests "What a handler can affect" in docs/operations/worker-processes.md, with real workers and a scheduler.
 
 DTASK_LONG=1 adds the cases that wait for a lease, and runs each kind of handler both as PID 1 and not.
 """
