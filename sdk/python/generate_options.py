@@ -110,7 +110,7 @@ def read() -> list[Field]:
 def _members(schema: str, header: str) -> dict[str, tuple[str, str]]:
     """The type and the comment of each member of a message or enum."""
     body = schema.split(f"\n{header} {{\n")[1].split("\n}")[0]
-    members = re.findall(r"((?: *//.*\n)*) *(.*?) ?(\w+) = \d+;", body)
+    members = re.findall(r"((?: *//.*\n)*) *(?:optional )?(.*?) ?(\w+) = \d+;", body)
     return {name: (type, " ".join(re.findall(r"// ?(.*)", comment))) for comment, type, name in members}
 
 
@@ -130,6 +130,7 @@ def _doc(field: Field, names: dict[str, str], width: int, *, for_rust: bool = Fa
     if for_rust:
         return wrap(text + (" Each call adds one entry." if field.kind in ("map", "texts") else ""))
     text += " Pass `forever` for no limit." if field.kind == "retention" else ""
+    text += " A step inherits its workflow's value." if field.step == "inherits" else ""
     choices = [line for word, about in field.choices.items() for line in wrap(f"- `{word}`: {about}", "  ")]
     return wrap(text) + (["", *choices] if choices else [])
 
@@ -153,7 +154,7 @@ from typing import Literal, NamedTuple, TypedDict
 from dtask.times import Duration'''
     names = _names(fields, lambda it: it.python, "`{}`", '`{"default": "none"}`')
     for name, base, groups, about in [
-        ("StepOptions", "TypedDict", ["step"], "How a task or a step runs. A step inherits most of its workflow's."),
+        ("StepOptions", "TypedDict", ["step"], "How a task or a workflow step runs."),
         ("Options", "StepOptions", ["task"], "How a task runs as a whole."),
         ("ScheduleOptions", "Options", ["schedule", "cron", "every"], "When a schedule fires."),
     ]:
@@ -203,14 +204,16 @@ type Word<Enum> = Exclude<Enum, 'unspecified'>;"""
         groups.setdefault("at" if it.name == "at" else group, []).append(it)
     for group, name, base, about in [
         ("backoff", "Backoff", "", "How long a run waits between attempts."),
-        ("step", "StepPolicies", "", "How a task or a step runs. A step inherits most of its workflow's."),
+        ("step", "StepPolicies", "", "How a task or a workflow step runs."),
         ("task", "Policies", "StepPolicies", "How a task runs as a whole."),
         ("context", "TraceContext", "", "W3C trace context, which is stored with a task and passed to its attempts."),
         ("schedule", "Recurring", "", "The options of any schedule."),
         ("every", "Interval", "Recurring", "A schedule with a fixed interval."),
         ("cron", "Cron", "Recurring", "A cron schedule."),
     ]:
-        yield f"\n/** {about} */\n// prettier-ignore\nexport interface {name}{base and ' extends '}{base} {{"
+        # The compiler can inline a private alias in a program's declarations, but not an interface.
+        head = "type Backoff =" if group == "backoff" else f"export interface {name}{base and ' extends '}{base}"
+        yield f"\n/** {about} */\n// prettier-ignore\n{head} {{"
         shapes = [f"...{_constant(base)}"] if base else []
         for it in groups[group]:
             option = it.typescript.removeprefix("backoff.")

@@ -8,9 +8,9 @@ type Word<Enum> = Exclude<Enum, 'unspecified'>;
 
 /** How long a run waits between attempts. */
 // prettier-ignore
-export interface Backoff {
+type Backoff = {
   /**
-   * How the delay between attempts grows. Default: `exponential`.
+   * How the delay between attempts grows. Default: `exponential`. A step inherits its workflow's value.
    *
    * - `fixed`: The delay is always `backoff.base`.
    * - `exponential`: The delay starts at `backoff.base` and doubles up to `backoff.max`. Jitter makes each
@@ -18,11 +18,12 @@ export interface Backoff {
    */
   kind?: Word<TaskSpec['backoff']>;
   /**
-   * Delay before the first retry. Default: 1 s.
+   * Delay before the first retry. Default: 1 s. A step inherits its workflow's value.
    */
   base?: Duration;
   /**
-   * Maximum delay before a retry. Default: 10 min, or `backoff.base` if that is longer.
+   * Maximum delay before a retry. Default: 10 min, or `backoff.base` if that is longer. A step inherits its
+   * workflow's value.
    */
   max?: Duration;
 }
@@ -32,11 +33,12 @@ export const BACKOFF: Known<Backoff> = {
   max: true,
 };
 
-/** How a task or a step runs. A step inherits most of its workflow's. */
+/** How a task or a workflow step runs. */
 // prettier-ignore
 export interface StepPolicies {
   /**
-   * Queue in which the task's runs wait for a worker. Default: `default`.
+   * Queue in which the task's runs wait for a worker. Default: `default`. A step inherits its workflow's
+   * value.
    */
   queue?: string;
   /**
@@ -45,32 +47,33 @@ export interface StepPolicies {
    */
   key?: string;
   /**
-   * Priority within the queue, from 0 (lowest) to 9 (highest). Default: 5.
+   * Priority within the queue, from 0 (lowest) to 9 (highest). Default: 5. A step inherits its workflow's
+   * value.
    */
   priority?: number;
   /**
    * Maximum number of attempts after the first one, up to 10,000. Default: 3, or 0 if `delivery` is
-   * `at_most_once`.
+   * `at_most_once`. A step inherits its workflow's value.
    */
   retries?: number;
   /**
    * Maximum duration of one attempt. An attempt that exceeds it is stopped and counts as a failed attempt.
-   * Default: 24 h.
+   * Default: 24 h. A step inherits its workflow's value.
    */
   timeout?: Duration;
   /**
    * Exit codes that fail the run without a retry. Write a signal as its negated number, such as -9 for
-   * SIGKILL. At most 64 codes.
+   * SIGKILL. At most 64 codes. A step inherits its workflow's value.
    */
   noRetryExit?: number[];
   /**
    * Fails a run that has waited this long for a worker, for its concurrency key or for the previous run. Time
-   * spent paused does not count. Minimum: 1 s. Default: no limit.
+   * spent paused does not count. Minimum: 1 s. Default: no limit. A step inherits its workflow's value.
    */
   queueTimeout?: Duration;
   /**
    * Whether a run is retried after an attempt whose outcome is unknown, for example because its worker was
-   * lost. Default: `at_least_once`.
+   * lost. Default: `at_least_once`. A step inherits its workflow's value.
    *
    * - `at_least_once`: Retry the run. The handler may do the same work twice.
    * - `at_most_once`: Fail the run with the reason `outcome_unknown`. With this policy, `retries` defaults to
@@ -79,16 +82,17 @@ export interface StepPolicies {
   delivery?: Word<TaskSpec['delivery']>;
   /**
    * Labels that a worker must have to run the task. At most 16. Every worker has the label `worker`, whose
-   * value is its name.
+   * value is its name. A step inherits its workflow's value.
    */
   require?: Record<string, string>;
   /**
    * Labels that are used to choose among the workers with free slots. At most 16. The task never waits for a
-   * preferred worker.
+   * preferred worker. A step inherits its workflow's value.
    */
   prefer?: Record<string, string>;
   /**
-   * Number of worker slots that each attempt occupies, from 1 to 10,000. Default: 1.
+   * Number of worker slots that each attempt occupies, from 1 to 10,000. Default: 1. A step inherits its
+   * workflow's value.
    */
   slots?: number;
   /**

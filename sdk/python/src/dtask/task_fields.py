@@ -12,51 +12,53 @@ from dtask.times import Duration
 
 
 class StepOptions(TypedDict, total=False):
-    """How a task or a step runs. A step inherits most of its workflow's."""
+    """How a task or a workflow step runs."""
 
     queue: str
-    """Queue in which the task's runs wait for a worker. Default: `default`."""
+    """Queue in which the task's runs wait for a worker. Default: `default`. A step inherits its workflow's value."""
     key: str
     """Concurrency key, such as a customer ID. Tasks with the same queue and key run one at a time, or up to the
     queue's `per_key` limit. Different keys are served round-robin. Empty means no key."""
     priority: int
-    """Priority within the queue, from 0 (lowest) to 9 (highest). Default: 5."""
+    """Priority within the queue, from 0 (lowest) to 9 (highest). Default: 5. A step inherits its workflow's value."""
     retries: int
     """Maximum number of attempts after the first one, up to 10,000. Default: 3, or 0 if `delivery` is
-    `at_most_once`."""
+    `at_most_once`. A step inherits its workflow's value."""
     timeout: Duration
     """Maximum duration of one attempt. An attempt that exceeds it is stopped and counts as a failed attempt.
-    Default: 24 h."""
+    Default: 24 h. A step inherits its workflow's value."""
     backoff: Literal["fixed", "exponential"]
-    """How the delay between attempts grows. Default: `exponential`.
+    """How the delay between attempts grows. Default: `exponential`. A step inherits its workflow's value.
 
     - `fixed`: The delay is always `retry_delay`.
     - `exponential`: The delay starts at `retry_delay` and doubles up to `retry_delay_max`. Jitter makes each
       actual delay 50% to 100% of that value."""
     retry_delay: Duration
-    """Delay before the first retry. Default: 1 s."""
+    """Delay before the first retry. Default: 1 s. A step inherits its workflow's value."""
     retry_delay_max: Duration
-    """Maximum delay before a retry. Default: 10 min, or `retry_delay` if that is longer."""
+    """Maximum delay before a retry. Default: 10 min, or `retry_delay` if that is longer. A step inherits its
+    workflow's value."""
     no_retry_exit: Sequence[int]
     """Exit codes that fail the run without a retry. Write a signal as its negated number, such as -9 for SIGKILL. At
-    most 64 codes."""
+    most 64 codes. A step inherits its workflow's value."""
     queue_timeout: Duration
     """Fails a run that has waited this long for a worker, for its concurrency key or for the previous run. Time
-    spent paused does not count. Minimum: 1 s. Default: no limit."""
+    spent paused does not count. Minimum: 1 s. Default: no limit. A step inherits its workflow's value."""
     delivery: Literal["at_least_once", "at_most_once"]
     """Whether a run is retried after an attempt whose outcome is unknown, for example because its worker was lost.
-    Default: `at_least_once`.
+    Default: `at_least_once`. A step inherits its workflow's value.
 
     - `at_least_once`: Retry the run. The handler may do the same work twice.
     - `at_most_once`: Fail the run with the reason `outcome_unknown`. With this policy, `retries` defaults to 0."""
     require: Mapping[str, str]
     """Labels that a worker must have to run the task. At most 16. Every worker has the label `worker`, whose value
-    is its name."""
+    is its name. A step inherits its workflow's value."""
     prefer: Mapping[str, str]
     """Labels that are used to choose among the workers with free slots. At most 16. The task never waits for a
-    preferred worker."""
+    preferred worker. A step inherits its workflow's value."""
     slots: int
-    """Number of worker slots that each attempt occupies, from 1 to 10,000. Default: 1."""
+    """Number of worker slots that each attempt occupies, from 1 to 10,000. Default: 1. A step inherits its
+    workflow's value."""
     on_upstream_failure: Literal["skip", "run", "fail", "only"]
     """What to do if a task in `after_task` does not succeed. Default: `skip`.
 
