@@ -130,3 +130,12 @@ def test_incomplete_list_warns(client: dtask.Client, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(Words, "_call", partial_page)
     with pytest.warns(RuntimeWarning, match="incomplete"):
         list(client.list(status="failed"))
+
+
+def test_result_of_an_active_schedule_is_that_of_its_latest_run(client: dtask.Client, scheduler: Scheduler) -> None:
+    client.schedule("fine", report.call(pages=7), every="1m")
+    client.schedule("broken", dtask.call(report.call().type, pages="many"), every="1m", retries=0)
+    scheduler.skip("1m")
+    assert client.result("fine", "30s") == 7
+    with pytest.raises(dtask.TaskFailed, match="FAILED|pages"):
+        client.result("broken", "30s")

@@ -137,7 +137,10 @@ class Words:
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=not task._call.steps), timeout)
         ended = Task.of(answer.task)
         run = ended.last_run
-        if ended.status == "succeeded" and run is not None:
+        # A schedule stays active after its run has finished.
+        is_active = ended.status in ("waiting", "ready", "running")
+        status = run.status if is_active and run is not None else ended.status
+        if status == "succeeded" and run is not None:
             if task._call.steps:
                 states = await self.steps(task.id, run=run.number)
                 return await graph.result(self, states, task._call)  # type: ignore[no-any-return]
@@ -154,8 +157,8 @@ class Words:
             found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
             return task.read(found.executions[0].output)
         why = run.reason if run is not None else ""
-        kind = TaskFailed if ended.status == "failed" else TaskCancelled
-        raise kind(ended.status.upper(), f"{task.id}: {why or ended.status}")
+        kind = TaskFailed if status == "failed" else TaskCancelled
+        raise kind(status.upper(), f"{task.id}: {why or status}")
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
         """Waits until the latest run of a task, or a certain one, has ended. TimeoutError when the time is up."""
