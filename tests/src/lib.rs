@@ -39,6 +39,7 @@ pub mod verdict;
 #[cfg(not(madsim))]
 pub mod workload;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The feature level that a cluster of the current binaries reaches.
@@ -75,4 +76,23 @@ pub fn text(path: &Path) -> (String, String) {
     let text = std::fs::read_to_string(path)
         .unwrap_or_else(|error| panic!("{name} cannot be read: {error}"));
     (name, text)
+}
+
+/// For each RPC in the server's table of operations: its minimum role, or `node`, and whether it
+/// needs an unscoped token.
+pub fn required_roles() -> BTreeMap<String, (String, bool)> {
+    let (_, source) = text(&root().join("runtime/server/src/operations.rs"));
+    let table = source.lines().skip_while(|line| !line.contains("$derive! {"));
+    let table = table.take_while(|line| *line != "}").filter(|line| !line.contains("//"));
+    let (mut roles, mut call) = (BTreeMap::new(), "");
+    for word in table.flat_map(str::split_whitespace) {
+        call = word.strip_suffix(':').unwrap_or(call);
+        let (role, unscoped) = match word.trim_end_matches([')', ',']).split_once('(') {
+            Some((kind @ ("Role" | "Unscoped"), role)) => (role, kind == "Unscoped"),
+            None if word == "Node," => ("node", false),
+            _ => continue,
+        };
+        roles.insert(call.to_owned(), (role.to_lowercase(), unscoped));
+    }
+    roles
 }

@@ -89,7 +89,7 @@ const CLIENT: Layers = Layers {
 const SERVER: Layers = Layers {
     folder: "runtime/server/src",
     prefix: "crate::",
-    base: &["convert", "threads"],
+    base: &["convert", "operations", "threads"],
     modules: &[
         ("edge", &[]),
         ("ports", &[]),

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::limits;
-use dtask_tests::{files, root, text};
+use dtask_tests::{files, required_roles, root, text};
 
 type Names = BTreeSet<String>;
 
@@ -85,19 +85,11 @@ fn grpc_calls_are_listed() {
 /// The page marks with an asterisk the calls that need an unrestricted access token.
 #[test]
 fn grpc_calls_list_their_required_role() {
-    let source = sources();
-    let arms = between(&source, "fn required_permission(rpc: Rpc) -> Permission {", "\n}");
+    let roles = required_roles();
     for row in rows(&section("http-api", "Routes")) {
         for call in code_spans(row[1]) {
-            let mut words = arms.split(|c: char| !c.is_ascii_alphanumeric());
-            words.find(|word| *word == call).expect("every call has a match arm");
-            let needs =
-                words.skip_while(|word| *word != "Permission").filter(|word| !word.is_empty());
-            let role = match needs.take(4).collect::<Vec<_>>()[..] {
-                ["Permission", "Role", "Role", role] => role.to_lowercase(),
-                ["Permission", "Unscoped", "Role", role] => format!("{}*", role.to_lowercase()),
-                ref other => panic!("{call} needs {other:?}"),
-            };
+            let (role, unscoped) = &roles[&*call];
+            let role = if *unscoped { format!("{role}*") } else { role.clone() };
             assert_eq!(row[2], role, "the role of {call}");
         }
     }

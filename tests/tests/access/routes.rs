@@ -1,10 +1,8 @@
 //! Checks every gRPC call and HTTP route with every role and scope. The calls, routes and required
 //! roles are read from the sources, so new ones are covered automatically.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context as _, Result, ensure};
-use dtask_tests::{files, root, text};
+use dtask_tests::{files, required_roles, root, text};
 
 use super::SecuredCluster;
 
@@ -49,23 +47,6 @@ fn endpoints() -> Vec<ApiEndpoint> {
     ways
 }
 
-/// For each call: the minimum role, or `node`, and whether it needs an unscoped token.
-fn needs() -> BTreeMap<String, (String, bool)> {
-    let (_, source) = text(&root().join("runtime/server/src/edge/authz/roles.rs"));
-    let (mut needs, mut calls, mut everything) = (BTreeMap::new(), Vec::new(), false);
-    for word in source.split(|c: char| !c.is_alphanumeric() && c != ':') {
-        match word.split_once("::") {
-            Some(("Rpc", call)) => calls.push(call.to_owned()),
-            Some(("Role", least) | ("Permission", least @ "Node")) => {
-                needs.extend(calls.drain(..).map(|it| (it, (least.to_lowercase(), everything))));
-            }
-            Some(("Permission", kind)) => everything = kind == "Unscoped",
-            _ => {}
-        }
-    }
-    needs
-}
-
 impl ApiEndpoint {
     fn path_to(&self, id: &str) -> String {
         let parts = self.path.split('/').map(|part| match part {
@@ -91,7 +72,7 @@ impl ApiEndpoint {
 }
 
 pub(super) fn every_call_takes_its_role(secured: &SecuredCluster) -> Result<()> {
-    let (ways, needs) = (endpoints(), needs());
+    let (ways, needs) = (endpoints(), required_roles());
     ensure!(ways.len() > 100, "only {} calls and routes were found", ways.len());
     let (anybody, reader) = (("anybody".to_owned(), false), ("read".to_owned(), true));
     let scraper = ("metrics".to_owned(), true);

@@ -15,8 +15,8 @@ use tonic::transport::Server;
 use tonic::transport::server::Router;
 
 use super::authn::Authenticator;
-use super::authz::Permission;
 use super::context::RequestContext;
+use crate::operations::Permission;
 use crate::threads::Spawners;
 
 /// The address of one port of a node. It is bound when serving starts.

@@ -1,17 +1,13 @@
 //! A node's gRPC services. The client API delegates to [`Api`]. Worker sessions and the Raft
 //! transport feed the node's inbox directly.
 
-mod access;
-mod cluster;
-mod overview;
+mod admin;
 mod peer;
 pub mod port;
 mod session;
 mod task;
 
-pub use access::AccessGrpc;
-pub use cluster::{ClusterGrpc, QueueGrpc, WorkerAdminGrpc};
-pub use overview::OverviewGrpc;
+pub use admin::AdminGrpc;
 pub use peer::PeerGrpc;
 pub use session::WorkerGrpc;
 pub use task::TaskGrpc;
@@ -23,6 +19,8 @@ use tonic::{Request, Response, Status};
 
 use crate::edge::context::FORWARDED;
 use crate::edge::listener;
+use crate::operations::operations;
+use crate::service::op::Operation;
 use crate::service::{Api, Service};
 
 type GrpcResult<T> = Result<Response<T>, Status>;
@@ -34,15 +32,34 @@ fn api<T>(service: &Arc<Service>, request: &Request<T>) -> Result<Api, ApiError>
     Ok(service.api(context))
 }
 
-fn respond<T: 'static>(api: &Api, result: Result<T, ApiError>) -> GrpcResult<T> {
-    Ok(Response::new(api.localize(result?)))
+async fn serve<O: Operation>(
+    service: &Arc<Service>,
+    request: Request<O::Request>,
+) -> GrpcResult<O::Response> {
+    let api = api(service, &request)?;
+    let response = api.call::<O>(request.into_inner()).await?;
+    Ok(Response::new(api.localize(response)))
 }
 
-/// Serves a unary request with the [`Api`] method that takes its message.
-macro_rules! unary {
-    ($service:expr, $request:expr, $method:ident) => {{
-        let api = super::api(&$service, &$request)?;
-        super::respond(&api, api.$method($request.into_inner()).await)
-    }};
+macro_rules! unary_methods {
+    ($(service $service:ident $client:tt {$(
+        $name:ident: $method:ident($request:ident) -> $response:ident,
+        $needs:ident $(($role:ident))?, $class:ident,
+        qualify $fields:tt, forward $forward:ident => $handler:ident;
+    )*} $(streams $streams:tt)?)*) => {
+        /// Expands to the unary methods of a service. `async_trait` does not look inside macros,
+        /// so they have the signature that it would give them.
+        macro_rules! unary {$(
+            ($service) => {$(
+                fn $method<'service: 'call, 'call>(
+                    &'service self,
+                    request: Request<v1::$request>,
+                ) -> futures_util::future::BoxFuture<'call, GrpcResult<v1::$response>> {
+                    Box::pin(super::serve::<crate::service::op::$name>(&self.0, request))
+                }
+            )*};
+        )*}
+    };
 }
+operations!(unary_methods);
 use unary;

@@ -13,9 +13,8 @@ use dtask_proto::v1::peer_service_server::PeerService;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::unary;
 use crate::host::inbox::NodeHandle;
-use crate::service::Service;
+use crate::service::{Service, op};
 
 #[derive(Clone)]
 pub struct PeerGrpc {
@@ -65,7 +64,7 @@ impl PeerService for PeerGrpc {
         &self,
         request: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
-        unary!(self.service, request, join)
+        super::serve::<op::Join>(&self.service, request).await
     }
 }
 

@@ -16,10 +16,7 @@ use dtask_proto::v1::worker_service_server::WorkerServiceServer;
 use futures_util::FutureExt as _;
 use tonic::transport::Server;
 
-use super::{
-    AccessGrpc, ClusterGrpc, OverviewGrpc, PeerGrpc, QueueGrpc, TaskGrpc, WorkerAdminGrpc,
-    WorkerGrpc,
-};
+use super::{AdminGrpc, PeerGrpc, TaskGrpc, WorkerGrpc};
 use crate::edge::listener::{self, Socket};
 use crate::service::Service;
 use crate::threads::Spawners;
@@ -60,18 +57,18 @@ pub async fn serve(
     // A peer calls `GetCluster` to check that it has reached the right node.
     let peer_router = listener::grpc_router(server(), http_address.clone())
         .add_service(raft.clone())
-        .add_service(ClusterServiceServer::new(ClusterGrpc(peer_service)));
+        .add_service(ClusterServiceServer::new(AdminGrpc(peer_service)));
     let router = listener::grpc_router(server(), http_address)
         .add_service(
             TaskServiceServer::new(TaskGrpc(service.clone()))
                 .max_decoding_message_size(max)
                 .max_encoding_message_size(max),
         )
-        .add_service(AccessServiceServer::new(AccessGrpc(service.clone())))
-        .add_service(ClusterServiceServer::new(ClusterGrpc(service.clone())))
-        .add_service(QueueServiceServer::new(QueueGrpc(service.clone())))
-        .add_service(OverviewServiceServer::new(OverviewGrpc(service.clone())))
-        .add_service(WorkerAdminServiceServer::new(WorkerAdminGrpc(service.clone())))
+        .add_service(AccessServiceServer::new(AdminGrpc(service.clone())))
+        .add_service(ClusterServiceServer::new(AdminGrpc(service.clone())))
+        .add_service(QueueServiceServer::new(AdminGrpc(service.clone())))
+        .add_service(OverviewServiceServer::new(AdminGrpc(service.clone())))
+        .add_service(WorkerAdminServiceServer::new(AdminGrpc(service.clone())))
         .add_service(
             WorkerServiceServer::new(WorkerGrpc(service.clone()))
                 .max_decoding_message_size(max)

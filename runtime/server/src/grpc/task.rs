@@ -53,19 +53,7 @@ impl<T> Drop for BatchTask<T> {
 
 #[tonic::async_trait]
 impl TaskService for TaskGrpc {
-    async fn submit_task(
-        &self,
-        request: Request<v1::SubmitTaskRequest>,
-    ) -> GrpcResult<v1::SubmitTaskResponse> {
-        unary!(self.0, request, submit_task)
-    }
-
-    async fn submit_tasks(
-        &self,
-        request: Request<v1::SubmitTasksRequest>,
-    ) -> GrpcResult<v1::SubmitTasksResponse> {
-        unary!(self.0, request, submit_tasks)
-    }
+    unary!(TaskService);
 
     type SubmitStreamStream =
         Pin<Box<dyn Stream<Item = Result<v1::SubmitTasksResponse, Status>> + Send>>;
@@ -125,109 +113,6 @@ impl TaskService for TaskGrpc {
             })
         });
         Ok(Response::new(Box::pin(responses)))
-    }
-
-    async fn get_task(&self, request: Request<v1::GetTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, task)
-    }
-
-    async fn get_graph(&self, request: Request<v1::GetGraphRequest>) -> GrpcResult<v1::Graph> {
-        unary!(self.0, request, graph)
-    }
-
-    async fn explain_task(
-        &self,
-        request: Request<v1::ExplainTaskRequest>,
-    ) -> GrpcResult<v1::ExplainTaskResponse> {
-        unary!(self.0, request, explain_task)
-    }
-
-    async fn get_status(
-        &self,
-        request: Request<v1::GetTaskRequest>,
-    ) -> GrpcResult<v1::GetStatusResponse> {
-        unary!(self.0, request, task_status)
-    }
-
-    async fn get_deleted_task(&self, request: Request<v1::GetTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, deleted_task)
-    }
-
-    async fn list_tasks(
-        &self,
-        request: Request<v1::ListTasksRequest>,
-    ) -> GrpcResult<v1::ListTasksResponse> {
-        unary!(self.0, request, tasks)
-    }
-
-    async fn update_task(&self, request: Request<v1::UpdateTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, update_task)
-    }
-
-    async fn pause_task(&self, request: Request<v1::PauseTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, pause_task)
-    }
-
-    async fn backfill_task(
-        &self,
-        request: Request<v1::BackfillTaskRequest>,
-    ) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, backfill_task)
-    }
-
-    async fn resume_task(&self, request: Request<v1::ResumeTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, resume_task)
-    }
-
-    async fn cancel_task(&self, request: Request<v1::CancelTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, cancel_task)
-    }
-
-    async fn trigger_task(&self, request: Request<v1::TriggerTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, trigger_task)
-    }
-
-    async fn retry_task(&self, request: Request<v1::RetryTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, retry_task)
-    }
-
-    async fn delete_task(&self, request: Request<v1::DeleteTaskRequest>) -> GrpcResult<v1::Task> {
-        unary!(self.0, request, delete_task)
-    }
-
-    async fn act_on_tasks(
-        &self,
-        request: Request<v1::ActOnTasksRequest>,
-    ) -> GrpcResult<v1::ActOnTasksResponse> {
-        unary!(self.0, request, act_on_tasks)
-    }
-
-    async fn wait_task(
-        &self,
-        request: Request<v1::WaitTaskRequest>,
-    ) -> GrpcResult<v1::WaitTaskResponse> {
-        unary!(self.0, request, wait_task)
-    }
-
-    async fn list_runs(
-        &self,
-        request: Request<v1::ListRunsRequest>,
-    ) -> GrpcResult<v1::ListRunsResponse> {
-        unary!(self.0, request, runs)
-    }
-
-    async fn list_executions(
-        &self,
-        request: Request<v1::ListExecutionsRequest>,
-    ) -> GrpcResult<v1::ListExecutionsResponse> {
-        unary!(self.0, request, executions)
-    }
-
-    async fn get_execution(
-        &self,
-        request: Request<v1::GetExecutionRequest>,
-    ) -> GrpcResult<v1::Execution> {
-        unary!(self.0, request, execution)
     }
 
     type StreamLogsStream = Pin<Box<dyn Stream<Item = Result<v1::LogChunk, Status>> + Send>>;

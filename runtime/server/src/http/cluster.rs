@@ -9,33 +9,29 @@ use dtask_client::api::json;
 use dtask_proto::v1;
 use futures_util::stream;
 
-use super::input::{Path, QueryString};
-use super::response::{HttpResult, json_response};
+use super::input::Path;
+use super::plain::respond;
+use super::response::HttpResult;
 use super::tasks::SMALL;
 use super::{HttpState, input};
-use crate::service::Api;
+use crate::service::{Api, op};
 
 pub(super) async fn drain_worker(api: Api, Path(name): Path<String>, body: Body) -> HttpResult {
     let mut request: v1::DrainWorkerRequest = input::message(body, SMALL).await?;
     input::set_from_path("name", &mut request.name, name)?;
-    json_response(&api, &api.drain_worker(request).await?)
-}
-
-pub(super) async fn queues(api: Api, pairs: QueryString) -> HttpResult {
-    let request: v1::ListQueuesRequest = input::query(&pairs, &[])?;
-    json_response(&api, &api.queues(request).await?)
+    respond::<op::DrainWorker>(&api, request).await
 }
 
 pub(super) async fn pause_queue(api: Api, Path(name): Path<String>, body: Body) -> HttpResult {
     let mut request: v1::PauseQueueRequest = input::message(body, SMALL).await?;
     input::set_from_path("name", &mut request.name, name)?;
-    json_response(&api, &api.pause_queue(request).await?)
+    respond::<op::PauseQueue>(&api, request).await
 }
 
 pub(super) async fn resume_queue(api: Api, Path(name): Path<String>, body: Body) -> HttpResult {
     let mut request: v1::ResumeQueueRequest = input::message(body, SMALL).await?;
     input::set_from_path("name", &mut request.name, name)?;
-    json_response(&api, &api.resume_queue(request).await?)
+    respond::<op::ResumeQueue>(&api, request).await
 }
 
 pub(super) async fn limit_queue(api: Api, Path(name): Path<String>, body: Body) -> HttpResult {
@@ -43,25 +39,7 @@ pub(super) async fn limit_queue(api: Api, Path(name): Path<String>, body: Body) 
     let (mut request, lifted): (v1::LimitQueueRequest, _) = json::read_with_nulls(&body)?;
     request.reset.extend(lifted);
     input::set_from_path("name", &mut request.name, name)?;
-    json_response(&api, &api.limit_queue(request).await?)
-}
-
-pub(super) async fn workers(api: Api) -> HttpResult {
-    json_response(&api, &api.workers().await?)
-}
-
-pub(super) async fn cluster(api: Api) -> HttpResult {
-    json_response(&api, &api.cluster().await?)
-}
-
-pub(super) async fn pause(api: Api, body: Body) -> HttpResult {
-    let request: v1::PauseClusterRequest = input::message(body, SMALL).await?;
-    json_response(&api, &api.pause_cluster(request).await?)
-}
-
-pub(super) async fn resume(api: Api, body: Body) -> HttpResult {
-    let request: v1::ResumeClusterRequest = input::message(body, SMALL).await?;
-    json_response(&api, &api.resume_cluster(request).await?)
+    respond::<op::LimitQueue>(&api, request).await
 }
 
 /// Streams a backup file, without a time limit.
@@ -75,21 +53,6 @@ pub(super) async fn backup(api: Api) -> HttpResult {
     let kind = [(CONTENT_TYPE, "application/octet-stream")];
     // The compression layer polls the stream again after its end.
     Ok((kind, Body::from_stream(futures_util::StreamExt::fuse(pieces))).into_response())
-}
-
-pub(super) async fn remove(api: Api, body: Body) -> HttpResult {
-    let request: v1::RemoveNodeRequest = input::message(body, SMALL).await?;
-    json_response(&api, &api.remove_node(request).await?)
-}
-
-pub(super) async fn transfer(api: Api, body: Body) -> HttpResult {
-    let request: v1::TransferLeaderRequest = input::message(body, SMALL).await?;
-    json_response(&api, &api.transfer_leader(request).await?)
-}
-
-pub(super) async fn seats(api: Api, body: Body) -> HttpResult {
-    let request: v1::SetSeatsRequest = input::message(body, SMALL).await?;
-    json_response(&api, &api.set_seats(request).await?)
 }
 
 pub(super) async fn healthz() -> &'static str {

@@ -6,7 +6,7 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1;
 use tonic::Code;
 
-use crate::service::Api;
+use crate::service::{Api, op};
 
 /// A task's `ETag`. An absent part matches any value, so the default is `*`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Vec<ETag> {
 }
 
 async fn current(api: &Api, id: &str) -> Result<v1::Task, ApiError> {
-    api.task(v1::GetTaskRequest { id: id.to_owned(), stale: false }).await
+    api.call::<op::GetTask>(v1::GetTaskRequest { id: id.to_owned(), stale: false }).await
 }
 
 /// The tag of `If-Match`, which the leader compares atomically with the update. Of several tags,

@@ -15,9 +15,10 @@ use serde_json::Value;
 
 use super::input;
 use super::input::{Path, QueryString};
+use super::plain::respond;
 use super::response::{HttpResult, json_response};
 use super::tasks::run_number;
-use crate::service::{Api, LogReader};
+use crate::service::{Api, LogReader, op};
 
 /// The interval between keep-alive comments, without which proxies close an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -29,19 +30,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 type ChunkResult = Result<v1::LogChunk, ApiError>;
 
-pub(super) async fn graph(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::GetGraphRequest = input::query(&pairs, &[("id", id.into())])?;
-    json_response(&api, &api.graph(request).await?)
-}
-
-pub(super) async fn why(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::ExplainTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    json_response(&api, &api.explain_task(request).await?)
-}
-
 pub(super) async fn runs(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    json_response(&api, &api.runs(request).await?)
+    respond::<op::ListRuns>(&api, input::query(&pairs, &[("task_id", id.into())])?).await
 }
 
 pub(super) async fn run(
@@ -56,19 +46,12 @@ pub(super) async fn run(
 }
 
 pub(super) async fn of_task(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::ListExecutionsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    json_response(&api, &api.executions(request).await?)
-}
-
-pub(super) async fn list(api: Api, pairs: QueryString) -> HttpResult {
-    let request: v1::ListExecutionsRequest = input::query(&pairs, &[])?;
-    json_response(&api, &api.executions(request).await?)
+    respond::<op::ListExecutions>(&api, input::query(&pairs, &[("task_id", id.into())])?).await
 }
 
 pub(super) async fn get(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let id = execution_id(&id)?;
-    let request: v1::GetExecutionRequest = input::query(&pairs, &[("id", id.into())])?;
-    json_response(&api, &api.execution(request).await?)
+    respond::<op::GetExecution>(&api, input::query(&pairs, &[("id", id.into())])?).await
 }
 
 pub(super) async fn logs(

@@ -12,6 +12,7 @@ pub mod input;
 mod openapi;
 pub mod origin;
 mod overview;
+mod plain;
 mod query;
 mod response;
 mod routes;

@@ -17,7 +17,7 @@ use tonic::Code;
 use super::HttpState;
 use crate::edge::authn::unauthenticated;
 use crate::edge::context::RequestContext;
-use crate::service::{Api, fresh_id};
+use crate::service::{Api, Localize, fresh_id};
 
 const REQUEST_ID_MAX: usize = 128;
 /// The content types of responses that are sent while they are produced.
@@ -59,14 +59,17 @@ impl FromRequestParts<HttpState> for Api {
 pub(super) type HttpResult = Result<Response, Problem>;
 
 /// A 200 response with `message` as JSON, with names local to the request's namespace.
-pub(super) fn json_response(api: &Api, message: &(impl Serialize + Clone + 'static)) -> HttpResult {
+pub(super) fn json_response(
+    api: &Api,
+    message: &(impl Serialize + Clone + Localize),
+) -> HttpResult {
     json_response_with(api, StatusCode::OK, message)
 }
 
 pub(super) fn json_response_with(
     api: &Api,
     status: StatusCode,
-    message: &(impl Serialize + Clone + 'static),
+    message: &(impl Serialize + Clone + Localize),
 ) -> HttpResult {
     let local = api.context().namespace.as_ref().map(|_| api.localize(message.clone()));
     let body = serde_json::to_vec(local.as_ref().unwrap_or(message))

@@ -7,8 +7,10 @@ use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use dtask_core::grant::Role;
 use dtask_proto::Rpc;
 
+use super::plain::{bare, body, by_id, query};
 use super::{HttpState, cluster, events, executions, openapi, overview, settings, tasks, tokens};
-use crate::edge::authz::{self, Permission};
+use crate::operations::{self, Permission};
+use crate::service::op;
 
 /// One HTTP method on one path.
 pub(super) struct Route {
@@ -83,7 +85,7 @@ pub(super) fn required_permission(request: &Request) -> Option<(Permission, Opti
         // Upholds P12.7: an API path that is missing from the table, or is spelled unusually,
         // requires the admin role.
         line if rpc.is_none() && line.contains(" /v1/") => Some(Permission::Unscoped(Role::Admin)),
-        _ => rpc.map(authz::required_permission),
+        _ => rpc.map(|rpc| operations::admission(rpc).0),
     };
     Some((permission?, rpc))
 }
@@ -101,8 +103,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("PATCH /v1/tasks/{id}", "UpdateTask", || patch(tasks::patch)).task(),
     Route::new("PUT /v1/tasks/{id}", "UpdateTask", || put(tasks::replace)).task(),
     Route::new("DELETE /v1/tasks/{id}", "DeleteTask", || delete(tasks::delete)),
-    Route::new("GET /v1/tasks/{id}/status", "GetStatus", || get(tasks::status)),
-    Route::new("GET /v1/tasks/{id}/deleted", "GetDeletedTask", || get(tasks::deleted)),
+    Route::new("GET /v1/tasks/{id}/status", "GetStatus", || get(by_id::<op::GetStatus>)),
+    Route::new("GET /v1/tasks/{id}/deleted", "GetDeletedTask", || get(by_id::<op::GetDeletedTask>)),
     Route::new("POST /v1/tasks/{id}/pause", "PauseTask", || post(tasks::pause)).body(),
     Route::new("POST /v1/tasks/{id}/resume", "ResumeTask", || post(tasks::resume)).body(),
     Route::new("POST /v1/tasks/{id}/cancel", "CancelTask", || post(tasks::cancel)),
@@ -110,8 +112,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("POST /v1/tasks/{id}/retry", "RetryTask", || post(tasks::retry)).body(),
     Route::new("POST /v1/tasks/{id}/backfill", "BackfillTask", || post(tasks::backfill)).body(),
     Route::new("GET /v1/tasks/{id}/wait", "WaitTask", || get(tasks::wait)),
-    Route::new("GET /v1/tasks/{id}/graph", "GetGraph", || get(executions::graph)),
-    Route::new("GET /v1/tasks/{id}/why", "ExplainTask", || get(executions::why)),
+    Route::new("GET /v1/tasks/{id}/graph", "GetGraph", || get(by_id::<op::GetGraph>)),
+    Route::new("GET /v1/tasks/{id}/why", "ExplainTask", || get(by_id::<op::ExplainTask>)),
     Route::new("GET /v1/tasks/{id}/runs", "ListRuns", || get(executions::runs)),
     Route::new("GET /v1/tasks/{id}/runs/{run}", "ListRuns", || get(executions::run))
         .response_schema("Run"),
@@ -121,39 +123,41 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /v1/tasks/{id}/executions", "ListExecutions", || get(executions::of_task)),
     Route::new("GET /v1/tasks/{id}/logs", "StreamLogs", || get(executions::task_logs))
         .response_schema(""),
-    Route::new("GET /v1/executions", "ListExecutions", || get(executions::list)),
+    Route::new("GET /v1/executions", "ListExecutions", || get(query::<op::ListExecutions>)),
     Route::new("GET /v1/executions/{id}", "GetExecution", || get(executions::get)),
     Route::new("GET /v1/executions/{id}/logs", "StreamLogs", || get(executions::logs))
         .response_schema(""),
     Route::new("GET /v1/events", "WatchEvents", || get(events::watch)).response_schema(""),
-    Route::new("GET /v1/troubles", "ListTroubles", || get(overview::troubles)),
+    Route::new("GET /v1/troubles", "ListTroubles", || get(bare::<op::ListTroubles>)),
     Route::new("GET /v1/fires", "ListFires", || get(overview::fires)),
-    Route::new("GET /v1/cron", "ExplainCron", || get(overview::cron)),
+    Route::new("GET /v1/cron", "ExplainCron", || get(query::<op::ExplainCron>)),
     Route::new("GET /v1/runs", "ListBadRuns", || get(overview::runs)),
-    Route::new("GET /v1/errors", "ListErrors", || get(overview::errors)),
-    Route::new("GET /v1/audit", "ListAudit", || get(overview::audit)),
-    Route::new("GET /v1/stats", "GetStats", || get(overview::stats)),
-    Route::new("GET /v1/queues", "ListQueues", || get(cluster::queues)),
+    Route::new("GET /v1/errors", "ListErrors", || get(query::<op::ListErrors>)),
+    Route::new("GET /v1/audit", "ListAudit", || get(query::<op::ListAudit>)),
+    Route::new("GET /v1/stats", "GetStats", || get(query::<op::GetStats>)),
+    Route::new("GET /v1/queues", "ListQueues", || get(query::<op::ListQueues>)),
     Route::new("POST /v1/queues/{name}/pause", "PauseQueue", || post(cluster::pause_queue)).body(),
     Route::new("POST /v1/queues/{name}/resume", "ResumeQueue", || post(cluster::resume_queue))
         .body(),
     Route::new("POST /v1/queues/{name}/limit", "LimitQueue", || post(cluster::limit_queue)).body(),
-    Route::new("GET /v1/workers", "ListWorkers", || get(cluster::workers)),
+    Route::new("GET /v1/workers", "ListWorkers", || get(bare::<op::ListWorkers>)),
     Route::new("POST /v1/workers/{name}/drain", "DrainWorker", || post(cluster::drain_worker))
         .body(),
-    Route::new("GET /v1/tokens", "ListTokens", || get(tokens::list)),
+    Route::new("GET /v1/tokens", "ListTokens", || get(bare::<op::ListTokens>)),
     Route::new("POST /v1/tokens", "CreateToken", || post(tokens::create)).body(),
     Route::new("DELETE /v1/tokens/{name}", "RevokeToken", || delete(tokens::revoke)),
     Route::new("POST /v1/login", "", || post(tokens::log_in)),
     Route::new("POST /v1/logout", "", || post(tokens::log_out)),
-    Route::new("GET /v1/cluster", "GetCluster", || get(cluster::cluster)),
-    Route::new("POST /v1/cluster/pause", "PauseCluster", || post(cluster::pause)).body(),
-    Route::new("POST /v1/cluster/resume", "ResumeCluster", || post(cluster::resume)).body(),
+    Route::new("GET /v1/cluster", "GetCluster", || get(bare::<op::GetCluster>)),
+    Route::new("POST /v1/cluster/pause", "PauseCluster", || post(body::<op::PauseCluster>)).body(),
+    Route::new("POST /v1/cluster/resume", "ResumeCluster", || post(body::<op::ResumeCluster>))
+        .body(),
     Route::new("GET /v1/cluster/backup", "Backup", || get(cluster::backup)).response_schema(""),
-    Route::new("POST /v1/cluster/remove", "RemoveNode", || post(cluster::remove)).body(),
-    Route::new("POST /v1/cluster/transfer", "TransferLeader", || post(cluster::transfer)).body(),
-    Route::new("POST /v1/cluster/seats", "SetSeats", || post(cluster::seats)).body(),
-    Route::new("GET /v1/cluster/settings", "GetSettings", || get(settings::read)),
+    Route::new("POST /v1/cluster/remove", "RemoveNode", || post(body::<op::RemoveNode>)).body(),
+    Route::new("POST /v1/cluster/transfer", "TransferLeader", || post(body::<op::TransferLeader>))
+        .body(),
+    Route::new("POST /v1/cluster/seats", "SetSeats", || post(body::<op::SetSeats>)).body(),
+    Route::new("GET /v1/cluster/settings", "GetSettings", || get(bare::<op::GetSettings>)),
     Route::new("PATCH /v1/cluster/settings", "UpdateSettings", || patch(settings::update)).body(),
     Route::new("GET /healthz", "", || get(cluster::healthz)),
     Route::new("GET /readyz", "", || get(cluster::readyz)),

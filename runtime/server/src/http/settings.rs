@@ -6,13 +6,10 @@ use dtask_proto::v1;
 use serde_json::Value;
 
 use super::input;
-use super::response::{HttpResult, json_response};
+use super::plain::respond;
+use super::response::HttpResult;
 use super::tasks::SMALL;
-use crate::service::Api;
-
-pub(super) async fn read(api: Api) -> HttpResult {
-    json_response(&api, &api.settings().await?)
-}
+use crate::service::{Api, op};
 
 /// A setting or a namespace's quota that is `null` returns to its default.
 pub(super) async fn update(api: Api, body: Body) -> HttpResult {
@@ -21,7 +18,7 @@ pub(super) async fn update(api: Api, body: Body) -> HttpResult {
     let (mut request, nulls): (v1::UpdateSettingsRequest, _) =
         json::read_with_nulls(rest.as_ref().map_or(&body, |rest| rest.as_bytes()))?;
     request.reset.extend(nulls.into_iter().chain(resets.unwrap_or_default()));
-    json_response(&api, &api.update_settings(request).await?)
+    respond::<op::UpdateSettings>(&api, request).await
 }
 
 /// Finds the resets that the message cannot express: null entries of `namespace_quotas`, and an empty

@@ -12,9 +12,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString};
+use super::plain::respond;
 use super::response::{HttpResult, json_response, json_response_with, method_not_allowed};
 use super::{conditions, input};
-use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_BULK_MAX};
+use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_BULK_MAX, op};
 
 /// A body with one task. JSON escaping can make its payload up to 6 times larger.
 const TASK: BodyRules = BodyRules {
@@ -43,12 +44,12 @@ pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> HttpResu
     let mut request = v1::SubmitTaskRequest { task: Some(Box::new(task)), ..Default::default() };
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
 
-    let accepted = api.submit_task(request).await?;
+    let accepted = api.call::<op::SubmitTask>(request).await?;
     let status = if accepted.created { StatusCode::CREATED } else { StatusCode::OK };
     let location = format!("/v1/tasks/{}", api.localize(accepted.clone()).id.replace('/', "%2F"));
     let read = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
     // The task has been accepted, so if it cannot be read now, respond with the known fields.
-    let task = api.task(read).await.unwrap_or_else(|_| v1::Task {
+    let task = api.call::<op::GetTask>(read).await.unwrap_or_else(|_| v1::Task {
         id: accepted.id,
         status: accepted.status,
         created_at: accepted.created_at,
@@ -121,7 +122,7 @@ async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Ht
     request.act = act;
     let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BULK_MAX)?;
     idempotency.apply(&mut request.request_id, &mut request.retry);
-    json_response(api, &api.act_on_tasks(request).await?)
+    respond::<op::ActOnTasks>(api, request).await
 }
 
 async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult {
@@ -129,18 +130,18 @@ async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult 
     super::trace::inherit(headers, &mut request.tasks);
     let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BATCH_MAX)?;
     idempotency.apply(&mut request.request_id, &mut request.retry);
-    json_response(api, &api.submit_tasks(request).await?)
+    respond::<op::SubmitTasks>(api, request).await
 }
 
 pub(super) async fn list(api: Api, pairs: QueryString) -> HttpResult {
     let mut request: v1::ListTasksRequest = input::query(&pairs, &[])?;
     input::query::<Recurring>(&pairs, &[])?.apply(&mut request);
-    json_response(&api, &api.tasks(request).await?)
+    respond::<op::ListTasks>(&api, request).await
 }
 
 pub(super) async fn get(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
     let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    with_etag(&api, api.task(request).await)
+    with_etag(&api, api.call::<op::GetTask>(request).await)
 }
 
 pub(super) async fn replace(
@@ -184,7 +185,7 @@ async fn edit(
         EditMode::Fields { reset } => (false, reset),
     };
     let request = v1::UpdateTaskRequest { task: Some(task), reset, replace, revision, incarnation };
-    let mut edited = api.update_task(request).await;
+    let mut edited = api.call::<op::UpdateTask>(request).await;
     if let Err(ApiError(error)) = &mut edited
         && error.reason == Reason::NotFound.word()
     {
@@ -196,13 +197,13 @@ async fn edit(
 pub(super) async fn pause(api: Api, Path(id): Path<String>, body: Body) -> HttpResult {
     let mut request: v1::PauseTaskRequest = input::message(body, SMALL).await?;
     input::set_from_path("id", &mut request.id, id)?;
-    with_etag(&api, api.pause_task(request).await)
+    with_etag(&api, api.call::<op::PauseTask>(request).await)
 }
 
 pub(super) async fn resume(api: Api, Path(id): Path<String>, body: Body) -> HttpResult {
     let mut request: v1::ResumeTaskRequest = input::message(body, SMALL).await?;
     input::set_from_path("id", &mut request.id, id)?;
-    with_etag(&api, api.resume_task(request).await)
+    with_etag(&api, api.call::<op::ResumeTask>(request).await)
 }
 
 pub(super) async fn backfill(
@@ -214,7 +215,7 @@ pub(super) async fn backfill(
     let mut request: v1::BackfillTaskRequest = input::message(body, SMALL).await?;
     input::set_from_path("id", &mut request.id, id)?;
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
-    json_response(&api, &api.backfill_task(request).await?)
+    respond::<op::BackfillTask>(&api, request).await
 }
 
 /// Responds with a task and its `ETag`, which consists of its incarnation and revision.
@@ -227,16 +228,6 @@ fn with_etag(api: &Api, task: Result<v1::Task, ApiError>) -> HttpResult {
     Ok(response)
 }
 
-pub(super) async fn status(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    json_response(&api, &api.task_status(request).await?)
-}
-
-pub(super) async fn deleted(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    json_response(&api, &api.deleted_task(request).await?)
-}
-
 pub(super) async fn delete(
     api: Api,
     Path(id): Path<String>,
@@ -245,7 +236,7 @@ pub(super) async fn delete(
 ) -> HttpResult {
     let request: v1::DeleteTaskRequest = input::query(&pairs, &[("id", id.into())])?;
     conditions::if_none_match(&api, &request.id, &headers).await?;
-    json_response(&api, &api.delete_task(request).await?)
+    respond::<op::DeleteTask>(&api, request).await
 }
 
 pub(super) async fn cancel(
@@ -258,7 +249,7 @@ pub(super) async fn cancel(
     expect_only(body, &[]).await?;
     let mut request: v1::CancelTaskRequest = input::query(&pairs, &[("id", id.into())])?;
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
-    json_response(&api, &api.cancel_task(request).await?)
+    respond::<op::CancelTask>(&api, request).await
 }
 
 pub(super) async fn cancel_run(
@@ -271,7 +262,7 @@ pub(super) async fn cancel_run(
     let run = Some(run_number(&run)?);
     let mut request = v1::CancelTaskRequest { id, run, ..Default::default() };
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
-    json_response(&api, &api.cancel_task(request).await?)
+    respond::<op::CancelTask>(&api, request).await
 }
 
 pub(super) async fn trigger(
@@ -283,7 +274,7 @@ pub(super) async fn trigger(
     let mut request: v1::TriggerTaskRequest = input::message(body, TASK).await?;
     input::set_from_path("id", &mut request.id, id)?;
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
-    json_response(&api, &api.trigger_task(request).await?)
+    respond::<op::TriggerTask>(&api, request).await
 }
 
 pub(super) async fn retry(
@@ -299,7 +290,7 @@ pub(super) async fn retry(
     request.run = request.run.or(in_query.run);
     request.all_steps |= in_query.all_steps;
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
-    json_response(&api, &api.retry_task(request).await?)
+    respond::<op::RetryTask>(&api, request).await
 }
 
 pub(super) async fn retry_run(
@@ -312,12 +303,11 @@ pub(super) async fn retry_run(
     input::set_from_path("id", &mut request.id, id)?;
     request.run = Some(run_number(&run)?);
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
-    json_response(&api, &api.retry_task(request).await?)
+    respond::<op::RetryTask>(&api, request).await
 }
 
 pub(super) async fn wait(api: Api, Path(id): Path<String>, pairs: QueryString) -> HttpResult {
-    let request: v1::WaitTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    json_response(&api, &api.wait_task(request).await?)
+    respond::<op::WaitTask>(&api, input::query(&pairs, &[("id", id.into())])?).await
 }
 
 pub(super) fn run_number(text: &str) -> Result<u32, ApiError> {

@@ -9,10 +9,11 @@ use dtask_proto::v1;
 
 use super::input;
 use super::input::Path;
-use super::response::{HttpResult, json_response, json_response_with};
+use super::plain::respond;
+use super::response::{HttpResult, json_response_with};
 use super::tasks::SMALL;
 use crate::edge::authn::COOKIE;
-use crate::service::Api;
+use crate::service::{Api, op};
 
 /// The cookie lasts for a working day.
 const COOKIE_SECONDS: u32 = 12 * 60 * 60;
@@ -21,13 +22,9 @@ const COOKIE_SECONDS: u32 = 12 * 60 * 60;
 const NO_REPLAY: &str = "Idempotency-Key has no effect on this call, because a token's secret is not \
                          stored; if the first response was lost, revoke the token and create it again";
 
-pub(super) async fn list(api: Api) -> HttpResult {
-    json_response(&api, &api.tokens().await?)
-}
-
 pub(super) async fn create(api: Api, headers: HeaderMap, body: Body) -> HttpResult {
     let request: v1::CreateTokenRequest = input::message(body, SMALL).await?;
-    let mut created = api.create_token(request).await;
+    let mut created = api.call::<op::CreateToken>(request).await;
     if let Err(ApiError(error)) = &mut created
         && headers.contains_key("idempotency-key")
         && error.errors.iter().any(|wrong| wrong.field == "name")
@@ -39,7 +36,7 @@ pub(super) async fn create(api: Api, headers: HeaderMap, body: Body) -> HttpResu
 
 pub(super) async fn revoke(api: Api, Path(name): Path<String>) -> HttpResult {
     let request = v1::RevokeTokenRequest { name };
-    json_response(&api, &api.revoke_token(request).await?)
+    respond::<op::RevokeToken>(&api, request).await
 }
 
 /// The edge has already validated the token.

@@ -11,9 +11,12 @@ use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
+use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Response, Status};
 
+use super::op::Operation;
+use super::{Api, NotServed};
 use crate::host::inbox::NodeHandle;
 
 pub(super) type TaskClient = TaskServiceClient<Channel>;
@@ -28,6 +31,50 @@ pub(super) enum ForwardKind {
     Read,
     /// The request may have been applied, so its outcome is unknown.
     Write,
+}
+
+/// An operation that a node can send to the leader.
+pub(super) trait Forwarded: Operation {
+    const KIND: ForwardKind;
+
+    fn send(to: Channel, request: tonic::Request<Self::Request>) -> LeaderCall<Self>;
+}
+
+pub(super) type LeaderCall<O> =
+    BoxFuture<'static, Result<Response<<O as Operation>::Response>, Status>>;
+
+impl Api {
+    /// Returns this node's result for a write, or sends the request to the leader.
+    pub(super) async fn or_forward<O: Forwarded>(
+        &self,
+        here: Result<O::Response, NotServed>,
+        request: O::Request,
+    ) -> Result<O::Response, ApiError> {
+        match here {
+            Ok(response) => Ok(response),
+            Err(NotServed::Refused(error)) => Err(self.count_refusal(error)),
+            Err(NotServed::Forward(leader)) => self.forward::<O>(&leader, request).await,
+        }
+    }
+
+    /// Sends a request to the leader at `address`.
+    pub(super) async fn forward<O: Forwarded>(
+        &self,
+        address: &str,
+        request: O::Request,
+    ) -> Result<O::Response, ApiError> {
+        // Boxed, or every request's future, even on the leader, would have to fit a TLS handshake.
+        let channel = Box::pin(self.leaders.channel(address)).await?;
+        let result = O::send(channel, self.forwarded_request(request)).await;
+        self.leaders.map_result(address, O::KIND, result)
+    }
+
+    /// Wraps a message for forwarding to the leader on the caller's behalf.
+    pub(super) fn forwarded_request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        self.context.mark_forwarded(request.metadata_mut());
+        request
+    }
 }
 
 /// A cache of connections to current and former leaders, by address.
@@ -50,33 +97,6 @@ pub struct StreamConnection {
 impl LeaderPool {
     pub(super) fn new(node: NodeHandle, client: ClientConfig, streams: Arc<Semaphore>) -> Self {
         Self { node, client, channels: Mutex::default(), streams }
-    }
-
-    pub(super) async fn call<T, F>(
-        &self,
-        address: &str,
-        kind: ForwardKind,
-        call: impl FnOnce(TaskClient) -> F,
-    ) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_over(address, kind, |channel| call(task_client(channel))).await
-    }
-
-    /// Calls any service of the leader at `address`.
-    pub(super) async fn call_over<T, F>(
-        &self,
-        address: &str,
-        kind: ForwardKind,
-        call: impl FnOnce(Channel) -> F,
-    ) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        // Boxed, or every request's future, even on the leader, would have to fit a TLS handshake.
-        let channel = Box::pin(self.channel(address)).await?;
-        self.map_result(address, kind, Box::pin(call(channel)).await)
     }
 
     /// Opens a stream on a dedicated connection. On the shared one, a slow reader would fill the
@@ -170,7 +190,7 @@ impl LeaderPool {
 }
 
 /// A client that accepts messages up to DTask's own size limit.
-pub(super) fn task_client(channel: Channel) -> TaskClient {
+fn task_client(channel: Channel) -> TaskClient {
     TaskServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)

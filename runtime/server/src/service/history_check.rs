@@ -6,14 +6,14 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::api::{ClusterView, Reply, Request};
+use dtask_core::api::{ClusterView, Request};
 use dtask_core::node::Input;
 use dtask_history::read::{HistoryRead, HistoryUnavailable};
 use tokio::time::Instant;
 use tonic::Code;
 
+use super::Api;
 use super::reads::one::CATCH_UP_MAX;
-use super::{Api, unexpected_reply};
 
 /// How long a successful check is trusted. An operator can replace the database at any time.
 const VERIFIED_FOR: Duration = Duration::from_secs(5);
@@ -88,10 +88,7 @@ impl Api {
     }
 
     pub(super) async fn local_view(&self) -> Result<Box<ClusterView>, ApiError> {
-        match self.ask_local(Request::Cluster).await? {
-            Reply::Cluster(view) => Ok(view),
-            reply => Err(unexpected_reply(&reply)),
-        }
+        self.ask_local(Request::Cluster).await
     }
 
     /// The history database, if one is configured. It counts as unavailable if it is unreachable,

@@ -7,9 +7,11 @@ mod cluster;
 mod forward;
 mod idempotency;
 mod names;
+pub(crate) mod op;
 mod overview;
 mod page;
 mod reads;
+mod replies;
 mod scope;
 #[cfg(all(test, not(madsim)))]
 mod tests;
@@ -21,14 +23,14 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use dtask_client::api::{ApiError, Reason};
-use dtask_client::net::Channel;
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::grant::Principal;
 use dtask_history::read::HistoryRead;
+use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
-use tonic::{Response, Status};
 
-use forward::{ForwardKind, LeaderPool, TaskClient, task_client};
+use forward::LeaderPool;
+use replies::FromReply;
 
 use crate::convert::rejected;
 use crate::edge::account::Account;
@@ -41,6 +43,7 @@ use crate::host::status::NodeStatus;
 
 pub use cluster::backup::BackupReader;
 pub use idempotency::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};
+pub(crate) use names::Localize;
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
 pub use writes::bulk::REQUEST_ID_OF_BULK_MAX;
@@ -98,6 +101,14 @@ impl From<ApiError> for NotServed {
 }
 
 impl NotServed {
+    /// The error for a request that is not forwarded.
+    fn into_error(self) -> ApiError {
+        match self {
+            Self::Refused(error) => error,
+            Self::Forward(_) => ApiError::no_leader(),
+        }
+    }
+
     /// Appends `remedy` to the error message if the request was refused for `reason`.
     fn with_remedy(mut self, reason: Reason, remedy: &str) -> Self {
         if let Self::Refused(ApiError(error)) = &mut self
@@ -179,43 +190,6 @@ impl Api {
         turns::take_turn(Party::Clients(self.context.principal()), TURN_BYTES).await;
     }
 
-    /// Wraps a message for forwarding to the leader on the caller's behalf.
-    fn forwarded_request<T>(&self, message: T) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(message);
-        self.context.mark_forwarded(request.metadata_mut());
-        request
-    }
-
-    /// Returns this node's result for a write to a task, or sends it to the leader with `forward`.
-    async fn or_forward<T, F>(
-        &self,
-        here: Result<T, NotServed>,
-        forward: impl FnOnce(TaskClient) -> F,
-    ) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.or_forward_over(here, |channel| forward(task_client(channel))).await
-    }
-
-    /// Like [`Self::or_forward`], for gRPC services other than `TaskService`.
-    async fn or_forward_over<T, F>(
-        &self,
-        here: Result<T, NotServed>,
-        forward: impl FnOnce(Channel) -> F,
-    ) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        match here {
-            Ok(answer) => Ok(answer),
-            Err(NotServed::Refused(fault)) => Err(self.count_refusal(fault)),
-            Err(NotServed::Forward(leader)) => {
-                self.leaders.call_over(&leader, ForwardKind::Write, forward).await
-            }
-        }
-    }
-
     /// The caller as the Raft log records it. Fails for an anonymous write on a secured cluster.
     fn checked_principal(&self, request: &Request) -> Result<Option<Arc<Principal>>, ApiError> {
         let by = self.context.actor();
@@ -249,11 +223,12 @@ impl Api {
     }
 
     /// Sends a request that any node can serve to this node.
-    async fn ask_local(&self, request: Request) -> Result<Reply, ApiError> {
-        self.ask(request).await.map_err(|not_served| match not_served {
-            NotServed::Refused(fault) => fault,
-            NotServed::Forward(_) => ApiError::no_leader(),
-        })
+    fn ask_local<T: FromReply>(
+        &self,
+        request: Request,
+    ) -> impl Future<Output = Result<T, ApiError>> {
+        let asked = self.ask_as(self.context.forwarded, request);
+        asked.map(|reply| T::from_reply(reply.map_err(NotServed::into_error)?))
     }
 
     /// The leader's address, if another node leads.
@@ -266,11 +241,11 @@ impl Api {
     }
 
     /// Sends a request to this node as the caller, and checks that the caller may see the reply.
-    fn ask(&self, request: Request) -> impl Future<Output = Result<Reply, NotServed>> {
-        self.ask_as(self.context.forwarded, request)
+    fn ask<T: FromReply>(&self, request: Request) -> impl Future<Output = Result<T, NotServed>> {
+        self.ask_as(self.context.forwarded, request).map(|reply| Ok(T::from_reply(reply?)?))
     }
 
-    /// Like [`Self::ask`]. If `forwarded`, the result is never a redirect to the leader.
+    /// Like [`Self::ask`], with an untyped reply. If `forwarded`, the result is never a redirect.
     async fn ask_as(&self, forwarded: bool, request: Request) -> Result<Reply, NotServed> {
         has_memory_for(&request)?;
         let (by, reads) = (self.checked_principal(&request)?, !request.is_write());
@@ -319,9 +294,4 @@ fn not_served(forwarded: bool, rejection: Rejection) -> NotServed {
         }
         rejection => NotServed::Refused(rejected(rejection)),
     }
-}
-
-fn unexpected_reply(reply: &Reply) -> ApiError {
-    tracing::error!(?reply, "internal error: unexpected type of reply to a request");
-    ApiError::internal("internal error: the node returned an unexpected type of reply")
 }

@@ -1,11 +1,9 @@
 //! Translates between local and qualified names (P12.10). Inside a namespace, clients use local
-//! names. An operation qualifies them first, and the front ends localize its response. Nodes
-//! exchange qualified names.
+//! names. An operation qualifies them first, as its row in `operations` says, and the front ends
+//! localize its response. Nodes exchange qualified names.
 //!
 //! This is not access control: a name that is missed here is refused, or shown qualified. Scopes
 //! are checked in `edge::authz` and in `State::apply`.
-
-use std::any::Any;
 
 use dtask_core::namespace;
 use dtask_proto::v1;
@@ -43,9 +41,9 @@ impl Api {
     }
 
     /// Converts the names in a response to local names, and drops other namespaces' entries.
-    pub(crate) fn localize<T: Any>(&self, mut response: T) -> T {
+    pub(crate) fn localize<T: Localize>(&self, mut response: T) -> T {
         if let Some(space) = &self.context.namespace {
-            Localizer(space).localize(&mut response);
+            response.localize(space);
         }
         response
     }
@@ -59,73 +57,85 @@ fn qualify_text(space: &str, text: &mut String) {
     }
 }
 
-/// Rewrites responses for clients in this namespace.
-struct Localizer<'a>(&'a str);
+/// A response, or a part of one, whose names can be made local to a namespace.
+pub(crate) trait Localize {
+    fn localize(&mut self, space: &str);
+}
 
-impl Localizer<'_> {
-    /// Response types that are not listed have no names, or describe the whole cluster.
-    fn localize(&self, response: &mut dyn Any) {
-        if let Some(v1::SubmitTaskResponse { id, .. }) = response.downcast_mut() {
-            self.name(id);
-        } else if let Some(v1::SubmitTasksResponse { results }) = response.downcast_mut() {
-            results.iter_mut().for_each(|it| self.each(it.accepted.as_mut_slice()));
-        } else if let Some(task) = response.downcast_mut::<v1::Task>() {
-            let own = [&mut task.id, &mut task.name, &mut task.queue];
-            own.into_iter().chain(&mut task.after_task).for_each(|name| self.name(name));
-            task.steps.iter_mut().for_each(|step| self.name(&mut step.queue));
-            self.each(task.last_run.as_mut_slice());
-        } else if let Some(v1::GetStatusResponse { id, last_run, .. }) = response.downcast_mut() {
-            self.name(id);
-            self.each(last_run.as_mut_slice());
-        } else if let Some(v1::WaitTaskResponse { task, execution, .. }) = response.downcast_mut() {
-            self.each(execution.as_mut_slice());
-            self.each(task.as_mut_slice());
-        } else if let Some(v1::ListTasksResponse { tasks, .. }) = response.downcast_mut() {
-            self.each(tasks);
-        } else if let Some(bulk) = response.downcast_mut::<v1::ActOnTasksResponse>() {
-            bulk.first.iter_mut().chain(&mut bulk.schedules).for_each(|id| self.name(id));
-            bulk.faults.iter_mut().for_each(|it| self.name(&mut it.id));
-        } else if let Some(v1::Graph { task_id, steps, .. }) = response.downcast_mut() {
-            self.name(task_id);
-            steps.iter_mut().for_each(|it| self.name(&mut it.task_id));
-        } else if let Some(v1::Run { task_id, .. }) = response.downcast_mut() {
-            self.name(task_id);
-        } else if let Some(v1::ExplainTaskResponse { task_id, run, .. }) = response.downcast_mut() {
-            self.name(task_id);
-            self.each(run.as_mut_slice());
-        } else if let Some(v1::ListRunsResponse { runs, .. }) = response.downcast_mut() {
-            self.each(runs);
-        } else if let Some(v1::Execution { task_id, task_name, queue, .. }) =
-            response.downcast_mut()
-        {
-            [task_id, task_name, queue].into_iter().for_each(|name| self.name(name));
-        } else if let Some(v1::ListExecutionsResponse { executions, .. }) = response.downcast_mut()
-        {
-            self.each(executions);
-        } else if let Some(v1::Queue { name, .. }) = response.downcast_mut() {
-            self.name(name);
-        } else if let Some(v1::ListQueuesResponse { queues }) = response.downcast_mut() {
-            queues.retain(|queue| namespace::of(&queue.name) == self.0);
-            self.each(queues);
-        } else if let Some(v1::ListWorkersResponse { workers }) = response.downcast_mut() {
-            workers.retain_mut(|worker| self.is_served_by(&mut worker.queues));
+/// Implements [`Localize`] for each message, given its fields that contain qualified names.
+macro_rules! localize {
+    ($($message:ident [$($field:ident),*])*) => {$(
+        impl Localize for v1::$message {
+            fn localize(&mut self, _space: &str) {
+                $(self.$field.localize(_space);)*
+            }
         }
-    }
+    )*};
+}
 
-    /// Reduces a worker's queues to those in this namespace, where an empty list means all. Returns
-    /// whether it serves any.
-    fn is_served_by(&self, queues: &mut Vec<String>) -> bool {
-        let all = namespace::matches_any(queues, &namespace::qualify(self.0, namespace::WILDCARD));
-        queues.retain(|queue| !all && namespace::of(queue) == self.0);
-        queues.iter_mut().for_each(|queue| self.name(queue));
-        all || !queues.is_empty()
-    }
+localize! {
+    SubmitTaskResponse [id]
+    SubmitTasksResponse [results]
+    SubmitResult [accepted]
+    Task [id, name, queue, after_task, steps, last_run]
+    Step [queue]
+    GetStatusResponse [id, last_run]
+    WaitTaskResponse [task, execution]
+    ListTasksResponse [tasks]
+    ActOnTasksResponse [first, schedules, faults]
+    RefusedTask [id]
+    Graph [task_id, steps]
+    StepState [task_id]
+    Run [task_id]
+    ListRunsResponse [runs]
+    // `dtask_explain` has already made the names in the spans local.
+    ExplainTaskResponse [task_id, run]
+    Execution [task_id, task_name, queue]
+    ListExecutionsResponse [executions]
+    Queue [name]
 
-    fn each(&self, parts: &mut [impl Any]) {
-        parts.iter_mut().for_each(|part| self.localize(part));
-    }
+    // These have no names, or describe the whole cluster.
+    AccessToken [] CreateTokenResponse [] ListTokensResponse []
+    Cluster [] Settings [] JoinResponse []
+    ExplainCronResponse [] ListFiresResponse [] CountFiresResponse []
+    LatestRunsResponse [] ListBadRunsResponse [] ListErrorsResponse []
+    ListTroublesResponse [] ListAuditResponse [] GetStatsResponse []
+}
 
-    fn name(&self, name: &mut String) {
-        name.drain(..name.len() - namespace::local_name(self.0, name).len());
+impl Localize for v1::ListQueuesResponse {
+    fn localize(&mut self, space: &str) {
+        self.queues.retain(|queue| namespace::of(&queue.name) == space);
+        self.queues.localize(space);
+    }
+}
+
+/// Keeps the workers that serve the namespace, and their queues in it. An empty list means all.
+impl Localize for v1::ListWorkersResponse {
+    fn localize(&mut self, space: &str) {
+        let pattern = namespace::qualify(space, namespace::WILDCARD);
+        self.workers.retain_mut(|v1::Worker { queues, .. }| {
+            let all = namespace::matches_any(queues, &pattern);
+            queues.retain(|queue| !all && namespace::of(queue) == space);
+            queues.localize(space);
+            all || !queues.is_empty()
+        });
+    }
+}
+
+impl Localize for String {
+    fn localize(&mut self, space: &str) {
+        self.drain(..self.len() - namespace::local_name(space, self).len());
+    }
+}
+
+impl<T: Localize> Localize for Vec<T> {
+    fn localize(&mut self, space: &str) {
+        self.iter_mut().for_each(|part| part.localize(space));
+    }
+}
+
+impl<T: Localize> Localize for Option<T> {
+    fn localize(&mut self, space: &str) {
+        self.iter_mut().for_each(|part| part.localize(space));
     }
 }

@@ -390,7 +390,7 @@ async fn wait_fails_if_the_outcome_is_lost_in_a_history_gap() {
 async fn cancel(end: TaskStatus) -> Result<v1::Task, ApiError> {
     let history = RacingHistory { read: true.into(), end: Some(end), ..RacingHistory::default() };
     let request = v1::CancelTaskRequest { id: "a".to_owned(), ..Default::default() };
-    api(history).cancel_task(request).await
+    api(history).call::<op::CancelTask>(request).await
 }
 
 #[tokio::test]

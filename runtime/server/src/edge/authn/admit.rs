@@ -7,9 +7,10 @@ use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
 use tonic::Code;
 
 use super::Authenticator;
-use crate::edge::authz::{Permission, out_of_scope};
+use crate::edge::authz::out_of_scope;
 use crate::edge::context::{CALLER_HEADER, Caller, Credential, TokenIdentity};
 use crate::edge::listener;
+use crate::operations::Permission;
 
 /// The web UI's cookie for its access token. The prefix binds it to this host and to HTTPS.
 pub const COOKIE: &str = "__Host-dtask";

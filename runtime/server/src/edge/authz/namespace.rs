@@ -8,9 +8,10 @@ use dtask_core::grant::Role;
 use dtask_core::spec::qualify::check_namespace;
 use hyper::HeaderMap;
 
-use super::{Permission, out_of_scope};
+use super::out_of_scope;
 use crate::convert::spec::invalid_fields;
 use crate::edge::context::{Caller, RequestContext};
+use crate::operations::Permission;
 
 impl RequestContext {
     /// The context of an authenticated request that was not forwarded. Fails if the header names an

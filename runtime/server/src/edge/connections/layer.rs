@@ -13,9 +13,9 @@ use hyper::{Request, Response, Uri, Version};
 use tower::{Layer, Service};
 
 use super::request::overloaded_status;
-use super::{AdmittedRequest, Connection, RequestBody, RequestClass, ResponseBody};
-use crate::edge::authz::{self, Permission};
+use super::{AdmittedRequest, Connection, RequestBody, ResponseBody};
 use crate::edge::context::RequestContext;
+use crate::operations::{self, Permission, RequestClass};
 
 /// Authenticates gRPC requests and applies the limits. This layer must wrap every service.
 #[derive(Clone, Copy, Debug)]
@@ -60,10 +60,10 @@ where
         // Upholds P11.8: over TLS, browsers use HTTP/2 and send the web UI's cookie to every port
         // of the host, even on behalf of a page from a neighbouring host.
         request.headers_mut().remove(COOKIE);
-        let rpc = Rpc::at(request.uri().path());
-        let kind = rpc.map_or(RequestClass::Small, RequestClass::from);
+        // Health checks, reflection and unknown paths are not RPCs of the schema.
+        let other = (Permission::Role(Role::Read), RequestClass::Small);
+        let (permission, kind) = Rpc::at(request.uri().path()).map_or(other, operations::admission);
         // HTTP/1 needs no credentials, because the fallback route only names the HTTP port.
-        let permission = rpc.map_or(Permission::Role(Role::Read), authz::required_permission);
         let admitted = if request.version() < Version::HTTP_2 {
             Ok(RequestContext::anonymous())
         } else {

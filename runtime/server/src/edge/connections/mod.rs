@@ -30,14 +30,14 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::edge::account::{Account, NodeBudget};
 use crate::edge::authn::Authenticator;
-use crate::edge::authz::Permission;
 use crate::edge::context::{Caller, FORWARDED, RequestContext};
 use crate::edge::quota::ConnectionQuota;
+use crate::operations::Permission;
 
 pub use crate::edge::overloaded::Overloaded;
 pub use accept::{AcceptedStream, LimitedStream, accept, accept_admin, handshake};
 pub use layer::AdmissionLayer;
-pub use request::{AdmittedRequest, RequestBody, RequestClass, ResponseBody};
+pub use request::{AdmittedRequest, RequestBody, ResponseBody};
 
 /// The fewest connections with which a node can serve its peers, a worker and a client.
 const CONNECTIONS_MIN: usize = 32;

@@ -13,7 +13,6 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::limits::{BODY_TIMEOUT, MESSAGE_BYTES_MAX, PLAIN_REQUEST_BYTES_MAX};
-use dtask_proto::Rpc;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
@@ -27,6 +26,7 @@ use crate::edge::account::Reservation;
 use crate::edge::context::RequestContext;
 use crate::edge::quota::{ConnectionQuota, MemoryCharge};
 use crate::edge::turns::{Party, take_turn};
+use crate::operations::RequestClass;
 
 /// The fixed memory cost of a request: its task, stream and headers.
 const REQUEST_BYTES: usize = 8 << 10;
@@ -35,37 +35,6 @@ const REQUEST_BYTES: usize = 8 << 10;
 const UNPACED_BYTES_MAX: usize = 4 << 10;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
-
-/// Determines which limits apply to a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestClass {
-    /// A client's read, or a write without a payload.
-    Small,
-    /// A client's request that can carry payloads.
-    Payload,
-    /// A client's log or event stream.
-    Stream,
-    /// A request from another node, a worker or a monitor. It does not count against the limits for
-    /// clients; the node's inbox provides its backpressure.
-    Internal,
-}
-
-impl From<Rpc> for RequestClass {
-    fn from(rpc: Rpc) -> Self {
-        use Rpc::{AppendEntries, InstallSnapshot, Join, Session, Vote};
-        use Rpc::{RetryTask, SubmitStream, SubmitTask, SubmitTasks, TriggerTask, UpdateTask};
-        match rpc {
-            AppendEntries | Vote | InstallSnapshot | Join | Session => Self::Internal,
-            SubmitTask | SubmitTasks | SubmitStream | UpdateTask | TriggerTask | RetryTask => {
-                Self::Payload
-            }
-            // A bulk action can list 10,000 ids.
-            Rpc::ActOnTasks => Self::Payload,
-            Rpc::StreamLogs | Rpc::AttachLogs | Rpc::WatchEvents => Self::Stream,
-            _ => Self::Small,
-        }
-    }
-}
 
 /// An admitted request. Its resources are released when the last reference is dropped.
 #[derive(Debug)]

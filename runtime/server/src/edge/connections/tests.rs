@@ -6,6 +6,7 @@ use dtask_core::limits::TOKEN_HELD_BYTES_MAX;
 use super::*;
 use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::quota::MemoryCharge;
+use crate::operations::RequestClass;
 
 fn holder(name: &str, role: Role) -> Caller {
     let (door, (kinds, queues, created_at, expires_at)) =

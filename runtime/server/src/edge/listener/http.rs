@@ -21,11 +21,11 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 use super::Socket;
 use super::distribute::distribute;
 use super::drain::DrainOnDrop;
-use crate::edge::authz::Permission;
 use crate::edge::connections::{
-    self, AdmittedRequest, Connection, LimitedStream, RequestBody, RequestClass, ResponseBody,
+    self, AdmittedRequest, Connection, LimitedStream, RequestBody, ResponseBody,
 };
 use crate::edge::context::RequestContext;
+use crate::operations::{self, Permission, RequestClass};
 use crate::threads::Spawners;
 
 /// The interval between pings on an idle HTTP/2 connection.
@@ -55,8 +55,8 @@ pub(crate) async fn admit_http(
     // Public routes are served even under overload, and do not protect their connection.
     let Some((needs, rpc)) = route else { return Ok(next.run(request).await) };
     let context = connection.admit(needs, &request)?;
-    let kind = match rpc.map(RequestClass::from) {
-        Some(RequestClass::Stream) => RequestClass::Stream,
+    let kind = match rpc.map(operations::admission) {
+        Some((_, RequestClass::Stream)) => RequestClass::Stream,
         // Each route limits the size of its own body.
         _ if request.uri().path().starts_with("/v1/") => RequestClass::Payload,
         _ => RequestClass::Internal,

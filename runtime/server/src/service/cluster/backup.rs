@@ -6,7 +6,8 @@ use dtask_core::api::{Reply, Request};
 
 use crate::convert::rejected;
 use crate::host::inbox::ReplyStream;
-use crate::service::{Api, unexpected_reply};
+use crate::service::Api;
+use crate::service::replies::{BackupChunk, FromReply as _};
 
 /// The pieces of a backup file, in order.
 pub struct BackupReader(Option<ReplyStream>);
@@ -32,17 +33,10 @@ impl BackupReader {
     /// The next piece, or `None` when the file is complete.
     pub async fn next(&mut self) -> Option<Result<Bytes, ApiError>> {
         let reply = self.0.as_mut()?.next().await;
-        let piece = match reply {
-            Some(Reply::BackupChunk { end: true, .. }) => {
-                self.0 = None;
-                return None;
-            }
-            Some(Reply::BackupChunk { data, end: false }) => return Some(Ok(data)),
-            Some(Reply::Rejected(why)) => Err(rejected(why)),
-            Some(reply) => Err(unexpected_reply(&reply)),
-            None => Err(ApiError::stopping()),
-        };
-        self.0 = None;
-        Some(piece)
+        let piece = reply.ok_or_else(ApiError::stopping).and_then(BackupChunk::from_reply);
+        if !matches!(piece, Ok(Some(_))) {
+            self.0 = None;
+        }
+        piece.transpose()
     }
 }

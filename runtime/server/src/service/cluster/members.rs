@@ -2,69 +2,53 @@
 
 use dtask_client::address;
 use dtask_client::api::ApiError;
-use dtask_core::api::{MembershipRequest, Reply, Request};
+use dtask_core::api::{Joined, MembershipRequest, Request};
 use dtask_core::id::{Incarnation, NodeId};
 use dtask_core::member::{FeatureLevels, NodeInfo};
 use dtask_proto::v1;
-use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
-use dtask_proto::v1::peer_service_client::PeerServiceClient;
 
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::replies::Applied;
+use crate::service::{Api, NotServed, op};
 
 impl Api {
-    /// Adds a node with an empty data directory to the cluster.
-    pub async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, ApiError> {
-        let joined = self.add_member(&request).await;
-        let forward = |channel| async move {
-            PeerServiceClient::new(channel).join(self.forwarded_request(request)).await
-        };
-        self.or_forward_over(joined, forward).await
-    }
-
     /// Removes a node. The response means that it can be shut down.
-    pub async fn remove_node(
+    pub(in crate::service) async fn remove_node(
         &self,
         request: v1::RemoveNodeRequest,
     ) -> Result<v1::Cluster, ApiError> {
         let change = MembershipRequest::Remove { node: NodeId(request.id) };
         let removed = self.change_members(Request::Members(change)).await;
-        let forward = |channel| async move {
-            ClusterServiceClient::new(channel).remove_node(self.forwarded_request(request)).await
-        };
-        self.local_cluster_after(self.or_forward_over(removed, forward).await).await
+        self.local_cluster_after(self.or_forward::<op::RemoveNode>(removed, request).await).await
     }
 
-    pub async fn set_seats(&self, request: v1::SetSeatsRequest) -> Result<v1::Cluster, ApiError> {
+    pub(in crate::service) async fn set_seats(
+        &self,
+        request: v1::SetSeatsRequest,
+    ) -> Result<v1::Cluster, ApiError> {
         let change = MembershipRequest::Seats { count: request.seats };
         let set = self.change_members(Request::Members(change)).await;
-        let forward = |channel| async move {
-            ClusterServiceClient::new(channel).set_seats(self.forwarded_request(request)).await
-        };
-        self.local_cluster_after(self.or_forward_over(set, forward).await).await
+        self.local_cluster_after(self.or_forward::<op::SetSeats>(set, request).await).await
     }
 
-    pub async fn transfer_leader(
+    pub(in crate::service) async fn transfer_leader(
         &self,
         request: v1::TransferLeaderRequest,
     ) -> Result<v1::Cluster, ApiError> {
         let to = request.id.map(NodeId);
-        let transferred = self.change_members(Request::Transfer { to }).await;
-        let forward = |channel| async move {
-            ClusterServiceClient::new(channel)
-                .transfer_leader(self.forwarded_request(request))
-                .await
-        };
-        self.local_cluster_after(self.or_forward_over(transferred, forward).await).await
+        let here = self.change_members(Request::Transfer { to }).await;
+        self.local_cluster_after(self.or_forward::<op::TransferLeader>(here, request).await).await
     }
 
     async fn change_members(&self, request: Request) -> Result<v1::Cluster, NotServed> {
-        match self.ask(request).await? {
-            Reply::Applied { .. } => Ok(self.cluster().await?),
-            reply => Err(unexpected_reply(&reply).into()),
-        }
+        self.ask::<Applied>(request).await?;
+        Ok(self.cluster().await?)
     }
 
-    async fn add_member(&self, request: &v1::JoinRequest) -> Result<v1::JoinResponse, NotServed> {
+    /// Adds a node with an empty data directory to the cluster.
+    pub(in crate::service) async fn join(
+        &self,
+        request: &v1::JoinRequest,
+    ) -> Result<v1::JoinResponse, NotServed> {
         let v1::JoinRequest { incarnation, grpc, http, level_from, level_to, was: previous_id } =
             request;
         if !address::is_valid(grpc) {
@@ -77,24 +61,15 @@ impl Api {
         let member = Box::new(NodeInfo { grpc, http, levels });
         let (incarnation, previous_id) = (Incarnation(*incarnation), NodeId(*previous_id));
         let change = MembershipRequest::Join { incarnation, previous_id, member };
-        match self.ask(Request::Members(change)).await? {
-            Reply::Joined(joined) => {
-                let founder = |(id, life): (NodeId, Incarnation)| v1::PeerFounder {
-                    id: id.0,
-                    incarnation: life.0,
-                };
-                let node = |(id, grpc): (NodeId, Box<str>)| v1::PeerAddress {
-                    id: id.0,
-                    grpc: grpc.into(),
-                };
-                Ok(v1::JoinResponse {
-                    id: joined.id.0,
-                    cluster_id: joined.cluster.0,
-                    founders: joined.founders.into_iter().map(founder).collect(),
-                    nodes: joined.nodes.into_iter().map(node).collect(),
-                })
-            }
-            reply => Err(unexpected_reply(&reply).into()),
-        }
+        let joined: Box<Joined> = self.ask(Request::Members(change)).await?;
+        let founder =
+            |(id, life): (NodeId, Incarnation)| v1::PeerFounder { id: id.0, incarnation: life.0 };
+        let node = |(id, grpc): (NodeId, Box<str>)| v1::PeerAddress { id: id.0, grpc: grpc.into() };
+        Ok(v1::JoinResponse {
+            id: joined.id.0,
+            cluster_id: joined.cluster.0,
+            founders: joined.founders.into_iter().map(founder).collect(),
+            nodes: joined.nodes.into_iter().map(node).collect(),
+        })
     }
 }

@@ -1,27 +1,26 @@
 //! Reads and updates the cluster-wide settings.
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Mutation, Reply, Request};
+use dtask_core::api::{Mutation, Request};
 use dtask_core::limits;
 use dtask_core::spec::{QuotasDraft, SettingsDraft};
 use dtask_core::state::SettingsRow;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 
 use crate::convert::spec::invalid_fields;
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::{Api, op};
 
 impl Api {
-    pub async fn settings(&self) -> Result<v1::Settings, ApiError> {
-        match self.ask_local(Request::Settings { stale: false }).await? {
-            Reply::Settings(row) => Ok(view(&row)),
-            reply => Err(unexpected_reply(&reply)),
-        }
+    pub(in crate::service) async fn settings(
+        &self,
+        _: v1::GetSettingsRequest,
+    ) -> Result<v1::Settings, ApiError> {
+        self.ask_local(Request::Settings { stale: false }).await.map(view)
     }
 
     /// Changes the settings that the request names, and returns all of them.
-    pub async fn update_settings(
+    pub(in crate::service) async fn update_settings(
         &self,
         request: v1::UpdateSettingsRequest,
     ) -> Result<v1::Settings, ApiError> {
@@ -43,26 +42,12 @@ impl Api {
             reset: &request.reset,
         };
         let update = draft.check().map_err(|wrong| invalid_fields(&[wrong]))?;
-        let updated = self
-            .ask_for_settings(Request::Mutate(Mutation::UpdateSettings(Box::new(update))))
-            .await;
-        let forward = |channel| async move {
-            ClusterServiceClient::new(channel)
-                .update_settings(self.forwarded_request(request))
-                .await
-        };
-        self.or_forward_over(updated, forward).await
-    }
-
-    async fn ask_for_settings(&self, request: Request) -> Result<v1::Settings, NotServed> {
-        match self.ask(request).await? {
-            Reply::Settings(row) => Ok(view(&row)),
-            reply => Err(unexpected_reply(&reply).into()),
-        }
+        let updated = self.ask(Request::Mutate(Mutation::UpdateSettings(Box::new(update)))).await;
+        self.or_forward::<op::UpdateSettings>(updated.map(view), request).await
     }
 }
 
-fn view(row: &SettingsRow) -> v1::Settings {
+fn view(row: SettingsRow) -> v1::Settings {
     let millis = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let (values, retention) = (&row.values, row.retention());
     let since = retention.map(|it| it.since).filter(|since| *since != Timestamp::default());

@@ -1,23 +1,23 @@
 //! Creates, lists and revokes access tokens. Only hashes and permissions are replicated (P12.1).
 
 use dtask_client::api::{ApiError, Reason, when};
-use dtask_core::api::{Mutation, Reply, Request};
+use dtask_core::api::{Mutation, Request};
 use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::spec::draft::check_name;
 use dtask_core::spec::qualify::check_namespace;
 use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
 use dtask_proto::v1;
-use dtask_proto::v1::access_service_client::AccessServiceClient;
 use tonic::Code;
 
 use crate::convert::spec::invalid_fields;
 use crate::edge::listener;
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::replies::Applied;
+use crate::service::{Api, NotServed, op};
 
 impl Api {
     /// Creates an access token. This response is the only place where its secret appears.
-    pub async fn create_token(
+    pub(in crate::service) async fn create_token(
         &self,
         mut request: v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, ApiError> {
@@ -26,10 +26,7 @@ impl Api {
         }
         self.qualify(&mut Vec::from_iter(&mut request.queues));
         let made = self.make_token(&request).await;
-        let forward = |channel| async move {
-            AccessServiceClient::new(channel).create_token(self.forwarded_request(request)).await
-        };
-        self.or_forward_over(made, forward).await
+        self.or_forward::<op::CreateToken>(made, request).await
     }
 
     async fn make_token(
@@ -46,10 +43,7 @@ impl Api {
             name: (**name).into(),
             pass: Some(Box::new(grant.clone())),
         });
-        match self.ask(mutation).await.map_err(name_conflict)? {
-            Reply::Applied { .. } => {}
-            reply => return Err(unexpected_reply(&reply).into()),
-        }
+        self.ask::<Applied>(mutation).await.map_err(name_conflict)?;
         let nodes = self.cluster().await?.nodes.into_iter().map(|node| node.grpc);
         Ok(v1::CreateTokenResponse {
             token: Some(view(name, &grant)),
@@ -60,38 +54,30 @@ impl Api {
     }
 
     /// Lists all access tokens, sorted by name.
-    pub async fn tokens(&self) -> Result<v1::ListTokensResponse, ApiError> {
+    pub(in crate::service) async fn tokens(
+        &self,
+        _: v1::ListTokensRequest,
+    ) -> Result<v1::ListTokensResponse, ApiError> {
         self.read_barrier().await?;
         let grants = self.status.authenticator().grants();
         let tokens = grants.iter().map(|(name, grant)| view(name, grant)).collect();
         Ok(v1::ListTokensResponse { tokens })
     }
 
-    pub async fn revoke_token(
+    pub(in crate::service) async fn revoke_token(
         &self,
-        request: v1::RevokeTokenRequest,
-    ) -> Result<v1::AccessToken, ApiError> {
-        let revoked = self.revoke(&request.name).await;
-        let forward = |channel| async move {
-            AccessServiceClient::new(channel).revoke_token(self.forwarded_request(request)).await
-        };
-        self.or_forward_over(revoked, forward).await
-    }
-
-    async fn revoke(&self, name: &str) -> Result<v1::AccessToken, NotServed> {
+        request: &v1::RevokeTokenRequest,
+    ) -> Result<v1::AccessToken, NotServed> {
+        let name = request.name.as_str();
         self.read_barrier().await?;
         let grants = self.status.authenticator().grants();
         let Some(grant) = grants.get(name) else {
             let detail = format!("access token {name:?} not found");
             return Err(ApiError::new(Code::NotFound, Reason::NotFound, detail).into());
         };
-        match self
-            .ask(Request::Mutate(Mutation::SetTokenGrant { name: name.into(), pass: None }))
-            .await?
-        {
-            Reply::Applied { .. } => Ok(view(name, grant)),
-            reply => Err(unexpected_reply(&reply).into()),
-        }
+        let mutation = Mutation::SetTokenGrant { name: name.into(), pass: None };
+        self.ask::<Applied>(Request::Mutate(mutation)).await?;
+        Ok(view(name, grant))
     }
 }
 

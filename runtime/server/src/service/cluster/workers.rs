@@ -3,16 +3,13 @@
 use std::time::Duration;
 
 use dtask_client::api::ApiError;
-use dtask_client::net::Channel;
-use dtask_core::api::{Reply, Request};
-use dtask_core::limits;
+use dtask_core::api::{Request, WorkerView};
 use dtask_proto::v1;
-use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use tokio::time::{Instant, sleep};
 
 use crate::convert::views;
-use crate::service::forward::ForwardKind;
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::replies::FromReply as _;
+use crate::service::{Api, NotServed, op};
 
 /// How long a worker gets to acknowledge a drain: several round trips and an election.
 const ACK_MAX: Duration = Duration::from_secs(10);
@@ -20,7 +17,10 @@ const ACK_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Api {
-    pub async fn workers(&self) -> Result<v1::ListWorkersResponse, ApiError> {
+    pub(in crate::service) async fn workers(
+        &self,
+        _: v1::ListWorkersRequest,
+    ) -> Result<v1::ListWorkersResponse, ApiError> {
         self.list_workers(self.context.forwarded).await
     }
 
@@ -30,19 +30,14 @@ impl Api {
         forwarded: bool,
     ) -> Result<v1::ListWorkersResponse, ApiError> {
         match self.ask_as(forwarded, Request::Workers).await {
-            Ok(Reply::Workers(workers)) => {
-                let workers = workers.into_iter().map(views::worker).collect();
-                Ok(v1::ListWorkersResponse { workers })
+            Ok(reply) => {
+                let workers = Vec::<WorkerView>::from_reply(reply)?.into_iter().map(views::worker);
+                Ok(v1::ListWorkersResponse { workers: workers.collect() })
             }
-            Ok(reply) => Err(unexpected_reply(&reply)),
             Err(NotServed::Refused(error)) => Err(error),
             Err(NotServed::Forward(address)) => {
-                let list = |channel| async move {
-                    client(channel)
-                        .list_workers(self.forwarded_request(v1::ListWorkersRequest {}))
-                        .await
-                };
-                let mut list = self.leaders.call_over(&address, ForwardKind::Read, list).await?;
+                let mut list =
+                    self.forward::<op::ListWorkers>(&address, v1::ListWorkersRequest {}).await?;
                 // A leader of an earlier release does not report the slots.
                 for worker in &mut list.workers {
                     worker.used_slots = worker.used_slots.max(worker.running);
@@ -54,24 +49,15 @@ impl Api {
 
     /// Tells the workers with this name to finish their work and exit. A new leader does not know
     /// of the drain, so the request is repeated until the workers have acknowledged it.
-    pub async fn drain_worker(
+    pub(in crate::service) async fn drain_worker(
         &self,
-        request: v1::DrainWorkerRequest,
-    ) -> Result<v1::ListWorkersResponse, ApiError> {
-        let drained = self.drain(&request.name).await;
-        let forward = |channel| async move {
-            client(channel).drain_worker(self.forwarded_request(request)).await
-        };
-        self.or_forward_over(drained, forward).await
-    }
-
-    async fn drain(&self, name: &str) -> Result<v1::ListWorkersResponse, NotServed> {
+        request: &v1::DrainWorkerRequest,
+    ) -> Result<v1::ListWorkersResponse, NotServed> {
+        let name = request.name.as_str();
         let (begun, mut seen) = (Instant::now(), Vec::new());
         loop {
-            let workers = match self.ask(Request::Dismiss { worker: name.into() }).await? {
-                Reply::Workers(workers) => workers,
-                reply => return Err(unexpected_reply(&reply).into()),
-            };
+            let workers: Vec<WorkerView> =
+                self.ask(Request::Dismiss { worker: name.into() }).await?;
             if workers.is_empty() && seen.is_empty() {
                 return Err(ApiError::not_found("connected worker", name).into());
             }
@@ -88,8 +74,4 @@ impl Api {
             sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-fn client(channel: Channel) -> WorkerAdminServiceClient<Channel> {
-    WorkerAdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
 }

@@ -13,7 +13,7 @@ use crate::service::page::{PagePosition, cut};
 use crate::service::{Api, page};
 
 impl Api {
-    pub async fn audit_entries(
+    pub(in crate::service) async fn audit_entries(
         &self,
         mut request: v1::ListAuditRequest,
     ) -> Result<v1::ListAuditResponse, ApiError> {

@@ -59,7 +59,7 @@ impl Intervals {
 }
 
 impl Api {
-    pub async fn count_fires(
+    pub(in crate::service) async fn count_fires(
         &self,
         request: v1::CountFiresRequest,
     ) -> Result<v1::CountFiresResponse, ApiError> {

@@ -21,7 +21,7 @@ const FAILED: [AttemptOutcome; 3] =
     [AttemptOutcome::Failed, AttemptOutcome::TimedOut, AttemptOutcome::Lost];
 
 impl Api {
-    pub async fn errors(
+    pub(in crate::service) async fn errors(
         &self,
         request: v1::ListErrorsRequest,
     ) -> Result<v1::ListErrorsResponse, ApiError> {

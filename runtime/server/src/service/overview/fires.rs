@@ -10,7 +10,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use dtask_client::api::{ApiError, when};
-use dtask_core::api::{DuePosition, Reply, Request, TaskFilter};
+use dtask_core::api::{DuePosition, Request, TaskFilter};
 use dtask_core::id::Serial;
 use dtask_core::spec::cron::{
     AnnotatedFire, AnnotatedFires, CronSchedule, DstEffect, EXCLUDED_MAX, LocalTime, check,
@@ -27,7 +27,8 @@ use dtask_proto::v1;
 
 use crate::convert::spec::{dst_policies, invalid_fields};
 use crate::service::page::PagePosition;
-use crate::service::{Api, page, unexpected_reply};
+use crate::service::replies::{TaskPage, UpcomingPage};
+use crate::service::{Api, page};
 
 const TASKS_MAX: usize = 100;
 /// The most schedules that one request examines. Beyond that the response is partial.
@@ -38,7 +39,7 @@ const COUNT_DEFAULT: u32 = 5;
 const COUNT_MAX: u32 = 1_000;
 
 impl Api {
-    pub async fn fires(
+    pub(in crate::service) async fn fires(
         &self,
         mut request: v1::ListFiresRequest,
     ) -> Result<v1::ListFiresResponse, ApiError> {
@@ -109,16 +110,13 @@ impl Api {
         let ids = Some(ids.iter().map(|id| id.as_str().into()).collect());
         let (filter, cursor, limit) = (Box::<TaskFilter>::default(), 0, STEP);
         let request = Request::Tasks { ids, filter, cursor, limit, stale };
-        match self.ask_local(request).await? {
-            Reply::Tasks { tasks, .. } => Ok(tasks),
-            reply => Err(unexpected_reply(&reply)),
-        }
+        Ok(self.ask_local::<TaskPage>(request).await?.tasks)
     }
 
     /// Describes a cron expression and lists its next fire times. This needs no replicated state.
-    pub async fn cron(
+    pub(in crate::service) async fn cron(
         &self,
-        request: &v1::ExplainCronRequest,
+        request: v1::ExplainCronRequest,
     ) -> Result<v1::ExplainCronResponse, ApiError> {
         self.take_turn().await;
         let count = request.count.unwrap_or(COUNT_DEFAULT);
@@ -163,15 +161,11 @@ impl UpcomingTasks<'_> {
         let limit = if self.fetched == 0 { page as u32 + 1 } else { STEP };
         let (filter, after, stale) = (Box::<TaskFilter>::default(), self.cursor, self.stale);
         let request = Request::Upcoming { filter, after, limit, stale };
-        match self.api.ask_local(request).await? {
-            Reply::Upcoming { tasks, next, capped } => {
-                self.fetched += limit as usize;
-                // The first read has waited for the leader, which suffices for the rest.
-                (self.cursor, self.stale) = (next, true);
-                Ok((tasks, capped))
-            }
-            reply => Err(unexpected_reply(&reply)),
-        }
+        let UpcomingPage { tasks, next, capped } = self.api.ask_local(request).await?;
+        self.fetched += limit as usize;
+        // The first read has waited for the leader, which suffices for the rest.
+        (self.cursor, self.stale) = (next, true);
+        Ok((tasks, capped))
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, when};
-use dtask_core::api::{NodeView, QueueView, Reply, Request, TaskFilter, WorkerView};
+use dtask_core::api::{NodeView, QueueView, Request, TaskFilter, WorkerView};
 use dtask_core::namespace;
 use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::time::Timestamp;
@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use super::due::success_due;
 use crate::convert::views;
 use crate::host::metrics::{Format, GaugeValues, MemberHealth};
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::Api;
+use crate::service::replies::TaskPage;
 
 /// The most queues with their own series. A limit is needed because clients choose queue names.
 const QUEUES_MAX: usize = 100;
@@ -53,10 +54,7 @@ impl Api {
     }
 
     pub async fn reading(&self) -> Result<GaugeValues, ApiError> {
-        let view = match self.ask_local(Request::Cluster).await? {
-            Reply::Cluster(view) => view,
-            reply => return Err(unexpected_reply(&reply)),
-        };
+        let view = self.local_view().await?;
         let own = view.nodes.iter().find(|node| node.id == view.node);
         let mut reading = GaugeValues {
             term: view.term,
@@ -92,16 +90,11 @@ impl Api {
 
     /// Adds the gauges that only the leader reports, so that a sum over nodes counts them once.
     async fn read_as_leader(&self, reading: &mut GaugeValues) -> Result<(), ApiError> {
-        let workers = match self.ask(Request::Workers).await {
-            Ok(Reply::Workers(workers)) => workers,
-            Ok(reply) => return Err(unexpected_reply(&reply)),
-            // The node has stepped down meanwhile.
-            Err(NotServed::Refused(_) | NotServed::Forward(_)) => return Ok(()),
+        // This fails if the node has stepped down meanwhile.
+        let Ok(workers) = self.ask::<Vec<WorkerView>>(Request::Workers).await else {
+            return Ok(());
         };
-        let mut queues = match self.ask_local(Request::Queues { stale: true }).await? {
-            Reply::Queues(queues) => queues,
-            reply => return Err(unexpected_reply(&reply)),
-        };
+        let mut queues: Vec<QueueView> = self.ask_local(Request::Queues { stale: true }).await?;
         // The entry with the empty name is the cluster's own pause state.
         queues.retain(|queue| !queue.name.is_empty());
         let connected = workers.iter().filter(|worker| worker.connected);
@@ -163,13 +156,9 @@ impl Api {
             let filter = TaskFilter { recurring: true, failing, ..TaskFilter::default() };
             let (ids, filter) = (None, Box::new(filter));
             let request = Request::Tasks { ids, filter, cursor, limit: STEP, stale: true };
-            match self.ask_local(request).await? {
-                Reply::Tasks { tasks, next: on, .. } => {
-                    ranked.extend(tasks.iter().filter_map(rank));
-                    next = on;
-                }
-                reply => return Err(unexpected_reply(&reply)),
-            }
+            let page: TaskPage = self.ask_local(request).await?;
+            ranked.extend(page.tasks.iter().filter_map(rank));
+            next = page.next;
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ type RunsByNumber = BTreeMap<(u64, RunNumber), RunView>;
 
 impl Api {
     /// The latest runs of some tasks, read with one query however many tasks there are.
-    pub async fn latest_runs(
+    pub(in crate::service) async fn latest_runs(
         &self,
         request: v1::LatestRunsRequest,
     ) -> Result<v1::LatestRunsResponse, ApiError> {
@@ -96,7 +96,7 @@ impl Api {
     }
 
     /// A page of failed, cancelled and skipped runs.
-    pub async fn bad_runs(
+    pub(in crate::service) async fn bad_runs(
         &self,
         mut request: v1::ListBadRunsRequest,
     ) -> Result<v1::ListBadRunsResponse, ApiError> {

@@ -22,7 +22,7 @@ type Bucket = (i64, Option<Box<str>>, Option<Box<str>>);
 
 impl Api {
     /// Returns the statistics of finished attempts and skipped runs.
-    pub async fn stats(
+    pub(in crate::service) async fn stats(
         &self,
         request: v1::GetStatsRequest,
     ) -> Result<v1::GetStatsResponse, ApiError> {

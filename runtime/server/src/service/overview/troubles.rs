@@ -4,14 +4,12 @@
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, when};
-use dtask_core::api::{Reply, Request, Trouble, TroubleKind};
-use dtask_core::limits;
+use dtask_core::api::{Request, Trouble, TroubleKind};
 use dtask_proto::v1;
-use dtask_proto::v1::overview_service_client::OverviewServiceClient;
 
 use crate::convert::{HISTORY_LAG_HINT, history_lag_message};
-use crate::service::forward::ForwardKind;
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::replies::Troubles;
+use crate::service::{Api, NotServed, op};
 
 /// How long to wait for the leader. A frozen one remains the known leader until the next election.
 const LEADER_MAX: Duration = Duration::from_secs(2);
@@ -20,21 +18,18 @@ const CLOCK_OFFSET_MAX: u64 = 1_000;
 
 impl Api {
     /// Lists all troubles, those of tasks first.
-    pub async fn troubles(&self) -> Result<v1::ListTroublesResponse, ApiError> {
+    pub(in crate::service) async fn troubles(
+        &self,
+        request: v1::ListTroublesRequest,
+    ) -> Result<v1::ListTroublesResponse, ApiError> {
         let silent = match self.ask(Request::Troubles).await {
-            Ok(Reply::Troubles { troubles, capped }) => {
+            Ok(Troubles { troubles, capped }) => {
                 let troubles = troubles.into_iter().map(task_trouble).collect();
                 let reported = v1::ListTroublesResponse { at: 0, troubles, capped };
                 return self.with_node_troubles(reported).await;
             }
-            Ok(reply) => return Err(unexpected_reply(&reply)),
             Err(NotServed::Forward(address)) => {
-                let list = |channel| async move {
-                    let mut client = OverviewServiceClient::new(channel)
-                        .max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-                    client.list_troubles(self.forwarded_request(v1::ListTroublesRequest {})).await
-                };
-                let asked = self.leaders.call_over(&address, ForwardKind::Read, list);
+                let asked = self.forward::<op::ListTroubles>(&address, request);
                 match tokio::time::timeout(LEADER_MAX, asked).await {
                     Ok(Ok(reported)) => return Ok(reported),
                     Ok(Err(_)) | Err(_) => format!("the leader at {address} is not responding"),

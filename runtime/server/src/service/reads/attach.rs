@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use tonic::Streaming;
 
 use super::logs::chunk;
-use crate::convert::rejected;
 use crate::host::inbox::ReplyStream;
 use crate::service::forward::{StreamConnection, TaskClient};
-use crate::service::{Api, NotServed, not_served, unexpected_reply};
+use crate::service::replies::{FromReply as _, Output};
+use crate::service::{Api, NotServed, not_served};
 
 /// The latest offset that the client has acknowledged.
 type AckedOffset = watch::Receiver<u64>;
@@ -127,8 +127,8 @@ impl Attachment {
             Self::Local { pieces, said, place } => next_piece(pieces, said, *place).await,
         };
         let Self::Local { place, .. } = self else { return None };
-        let result = match reply {
-            Some(Reply::Output { token, offset, data, end, stderr }) => {
+        let result = match reply.map(Output::from_reply) {
+            Some(Ok(Output { token, offset, data, end, stderr })) => {
                 let piece = chunk(token, *place, (offset, data));
                 *place = offset + piece.data.len() as u64;
                 if !end {
@@ -136,8 +136,7 @@ impl Attachment {
                 }
                 Ok(v1::LogChunk { stderr, end, ..piece })
             }
-            Some(Reply::Rejected(rejection)) => Err(rejected(rejection)),
-            Some(reply) => Err(unexpected_reply(&reply)),
+            Some(Err(error)) => Err(error),
             // The node is stopping, so the client resumes at another.
             None => Err(ApiError::no_leader()),
         };

@@ -14,19 +14,19 @@ use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 
 use super::labels::TaskLabels;
-use super::runs::{LiveTask, in_order, is_current_incarnation};
+use super::runs::{in_order, is_current_incarnation};
 use super::search::{OpenedRange, SearchResult, search_attempts};
 use super::stored::RejectedRows;
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
+use crate::service::replies::LiveTask;
 use crate::service::{Api, page};
 
 impl Api {
     /// A page of executions, of one task or of all.
-    pub async fn executions(
+    pub(in crate::service) async fn executions(
         &self,
         mut request: v1::ListExecutionsRequest,
     ) -> Result<v1::ListExecutionsResponse, ApiError> {
-        self.qualify(&mut [&mut request.task_id, &mut request.queue]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "id", false)?;
         let full = page::is_full(request.view)?;

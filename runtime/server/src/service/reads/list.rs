@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::api::{Reply, Request, TaskFilter};
+use dtask_core::api::{Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use dtask_history::read::{HistoryRead, TaskQuery};
 use dtask_proto::v1;
@@ -22,12 +22,13 @@ use super::scan::ListParams;
 use super::unstored::HistoryShortfall;
 use crate::convert::{spec, views};
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
-use crate::service::{Api, page, unexpected_reply};
+use crate::service::replies::{InMemory, TaskPage};
+use crate::service::{Api, page};
 
 const BY_NEXT_RUN: &str = "next_run_at";
 
 impl Api {
-    pub async fn tasks(
+    pub(in crate::service) async fn tasks(
         &self,
         request: v1::ListTasksRequest,
     ) -> Result<v1::ListTasksResponse, ApiError> {
@@ -199,10 +200,9 @@ impl Api {
     }
 
     async fn with_payload(&self, row: &TaskView) -> Result<TaskView, ApiError> {
-        match self.ask_local(Request::Task { id: row.id.clone(), stale: true }).await? {
-            Reply::Task(view) => return Ok(*view),
-            Reply::NotLive { .. } => {}
-            reply => return Err(unexpected_reply(&reply)),
+        let live = self.ask_local(Request::Task { id: row.id.clone(), stale: true }).await?;
+        if let InMemory::Some(view) = live {
+            return Ok(*view);
         }
         // A stored row that is as new as the listed one needs no further check, which saves two queries.
         if let Some(history) = self.verified_history().await?
@@ -230,10 +230,7 @@ impl Api {
         let filter_none = Box::default();
         let lookup =
             Request::Tasks { ids: Some(ids), filter: filter_none, cursor: 0, limit, stale: true };
-        let (live, deleted) = match self.ask_local(lookup).await? {
-            Reply::Tasks { tasks, deleted, .. } => (tasks, deleted),
-            reply => return Err(unexpected_reply(&reply)),
-        };
+        let TaskPage { tasks: live, deleted, .. } = self.ask_local(lookup).await?;
         let live: BTreeMap<Box<str>, TaskView> =
             live.into_iter().map(|task| (task.id.clone(), task)).collect();
         let (mut shown, mut seen) = (Vec::with_capacity(rows.len()), BTreeSet::new());

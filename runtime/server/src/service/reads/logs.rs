@@ -12,10 +12,10 @@ use dtask_proto::v1;
 use tokio::time::Instant;
 use tonic::Streaming;
 
-use crate::convert::rejected;
 use crate::host::inbox::ReplyStream;
 use crate::service::forward::{StreamConnection, TaskClient};
-use crate::service::{Api, NotServed, not_served, unexpected_reply};
+use crate::service::replies::{FromReply as _, Output};
+use crate::service::{Api, NotServed, not_served};
 
 /// Without `follow`, the stream ends when the worker sends nothing for this long.
 const IDLE_MAX: Duration = Duration::from_millis(500);
@@ -117,13 +117,9 @@ impl Api {
         task_id: &str,
         run: Option<RunNumber>,
     ) -> Result<Option<AttemptView>, ApiError> {
-        let follow_request =
-            Request::Attempts { id: task_id.into(), with_output: None, stale: false };
-        let (serial, live) = match self.ask_local(follow_request).await? {
-            Reply::Attempts { task, attempts, .. } => (Some(task.serial), attempts),
-            Reply::NotLive { .. } => (None, Vec::new()),
-            reply => return Err(unexpected_reply(&reply)),
-        };
+        let live = self.live(task_id, false).await?;
+        let (serial, live) =
+            live.map_or((None, Vec::new()), |it| (Some(it.task.serial), it.attempts));
         let fits = |view: &AttemptView| run.is_none_or(|run| view.run == run);
         let newest = live.into_iter().filter(fits).max_by_key(|view| view.token);
         match newest {
@@ -224,31 +220,18 @@ impl LogReader {
             LogSource::Local(_) if has_had_enough => return None,
             LogSource::Local(pieces) => tokio::time::timeout(wait, pieces.next()).await,
         };
-        match reply {
-            Ok(Some(Reply::Output { token, offset, data, end, stderr: _ })) => {
-                if end {
-                    self.source = LogSource::Stored(None);
-                }
-                let piece = chunk(token, self.offset, (offset, data));
-                self.sent.1 += piece.data.len();
-                self.offset = offset + piece.data.len() as u64;
-                Some(Ok(v1::LogChunk { end, ..piece }))
-            }
-            Ok(Some(Reply::Rejected(rejection))) => {
-                self.source = LogSource::Stored(None);
-                Some(Err(rejected(rejection)))
-            }
-            Ok(Some(reply)) => {
-                self.source = LogSource::Stored(None);
-                Some(Err(unexpected_reply(&reply)))
-            }
-            // The client read too slowly, or the node is stopping. The client resumes by offset.
-            Ok(None) => {
-                self.source = LogSource::Stored(None);
-                Some(Err(ApiError::no_leader()))
-            }
-            Err(_) => None,
+        // The stream ends if the client read too slowly, or the node is stopping. The client then
+        // resumes by offset.
+        let output = reply.ok()?.ok_or_else(ApiError::no_leader).and_then(Output::from_reply);
+        if !matches!(output, Ok(Output { end: false, .. })) {
+            self.source = LogSource::Stored(None);
         }
+        Some(output.map(|Output { token, offset, data, end, stderr: _ }| {
+            let piece = chunk(token, self.offset, (offset, data));
+            self.sent.1 += piece.data.len();
+            self.offset = offset + piece.data.len() as u64;
+            v1::LogChunk { end, ..piece }
+        }))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::api::{Reply, Request};
+use dtask_core::api::Request;
 use dtask_core::id::{NodeId, Token};
 use dtask_core::leader::HistoryPacing;
 use dtask_core::state::outbox::AttemptRow;
@@ -15,7 +15,8 @@ use tonic::Code;
 use super::labels::TaskLabels;
 use super::stored::rejected;
 use crate::convert::{history_lag_message, views};
-use crate::service::{Api, unexpected_reply};
+use crate::service::Api;
+use crate::service::replies::{Applied, InMemory, LiveTask};
 
 /// How long a read waits for the history database to catch up (P8.7).
 pub(in crate::service) const CATCH_UP_MAX: Duration = Duration::from_secs(2);
@@ -29,8 +30,10 @@ pub(super) const DETAILS_MAX: Duration = Duration::from_secs(1);
 const READY_MAX: Duration = Duration::from_secs(5);
 
 impl Api {
-    pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id]);
+    pub(in crate::service) async fn task(
+        &self,
+        request: v1::GetTaskRequest,
+    ) -> Result<v1::Task, ApiError> {
         let mut task = views::task(self.read_task(&request.id, request.stale).await?);
         if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
             task.wait = self.wait_reason(request.id).await;
@@ -38,11 +41,10 @@ impl Api {
         Ok(task)
     }
 
-    pub async fn task_status(
+    pub(in crate::service) async fn task_status(
         &self,
-        mut request: v1::GetTaskRequest,
+        request: v1::GetTaskRequest,
     ) -> Result<v1::GetStatusResponse, ApiError> {
-        self.qualify(&mut [&mut request.id]);
         let mut status = views::task_status(self.read_task(&request.id, request.stale).await?);
         if status.status() == v1::TaskStatus::Ready && status.wait.is_none() && !request.stale {
             status.wait = self.wait_reason(request.id).await;
@@ -56,10 +58,9 @@ impl Api {
         id: &str,
         stale: bool,
     ) -> Result<TaskView, ApiError> {
-        match self.ask_local(Request::Task { id: id.into(), stale }).await? {
-            Reply::Task(view) => Ok(*view),
-            Reply::NotLive { .. } => self.stored(id).await,
-            reply => Err(unexpected_reply(&reply)),
+        match self.ask_local::<InMemory>(Request::Task { id: id.into(), stale }).await? {
+            Some(view) => Ok(*view),
+            None => self.stored(id).await,
         }
     }
 
@@ -111,13 +112,10 @@ impl Api {
 
     /// Waits until this node has applied all committed entries. Returns the latest change number.
     pub(in crate::service) async fn read_barrier(&self) -> Result<u64, ApiError> {
-        match self.ask_local(Request::Barrier).await? {
-            Reply::Applied { changes, .. } => Ok(changes),
-            reply => Err(unexpected_reply(&reply)),
-        }
+        Ok(self.ask_local::<Applied>(Request::Barrier).await?.changes)
     }
 
-    pub async fn execution(
+    pub(in crate::service) async fn execution(
         &self,
         request: v1::GetExecutionRequest,
     ) -> Result<v1::Execution, ApiError> {
@@ -177,12 +175,8 @@ impl Api {
     async fn live_attempt(&self, task_id: &str, token: Token) -> Option<AttemptView> {
         let request =
             Request::Attempts { id: task_id.into(), with_output: Some(token), stale: true };
-        match self.ask(request).await {
-            Ok(Reply::Attempts { attempts, .. }) => {
-                attempts.into_iter().find(|live| live.token == token)
-            }
-            Ok(_) | Err(_) => None,
-        }
+        let live = self.ask::<Option<LiveTask>>(request).await.ok()??;
+        live.attempts.into_iter().find(|live| live.token == token)
     }
 
     /// An attempt with its result and log tail. `None` if neither memory nor history has it.
@@ -219,26 +213,28 @@ impl Api {
 
     /// This node's view of the cluster, without waiting for the leader.
     pub async fn cluster(&self) -> Result<v1::Cluster, ApiError> {
-        match self.ask_local(Request::Cluster).await? {
-            Reply::Cluster(view) => {
-                let mut cluster = views::cluster(*view);
-                cluster.troubles.extend(self.status().troubles().list());
-                cluster.closed = self.status().authenticator().tls().is_some();
-                cluster.caller_role = self.context.token().map(|it| it.grant.role.name().into());
-                for node in &mut cluster.nodes {
-                    node.version = match node.id == cluster.node_id {
-                        true => cluster.version.clone(),
-                        false => self.status().peer_version(NodeId(node.id)).unwrap_or_default(),
-                    };
-                }
-                // P9.5: without a database, finished tasks that stay in memory are not a backlog.
-                if self.history.is_none() {
-                    cluster.history_age = 0;
-                }
-                Ok(cluster)
-            }
-            reply => Err(unexpected_reply(&reply)),
+        let mut cluster = views::cluster(*self.local_view().await?);
+        cluster.troubles.extend(self.status().troubles().list());
+        cluster.closed = self.status().authenticator().tls().is_some();
+        cluster.caller_role = self.context.token().map(|it| it.grant.role.name().into());
+        for node in &mut cluster.nodes {
+            node.version = match node.id == cluster.node_id {
+                true => cluster.version.clone(),
+                false => self.status().peer_version(NodeId(node.id)).unwrap_or_default(),
+            };
         }
+        // P9.5: without a database, finished tasks that stay in memory are not a backlog.
+        if self.history.is_none() {
+            cluster.history_age = 0;
+        }
+        Ok(cluster)
+    }
+
+    pub(in crate::service) async fn cluster_status(
+        &self,
+        _: v1::GetClusterRequest,
+    ) -> Result<v1::Cluster, ApiError> {
+        self.cluster().await
     }
 
     /// Succeeds if a leader is known and this node is less than 5 s behind it, and returns any
@@ -281,8 +277,7 @@ impl Api {
 
     /// Waits until this node has applied everything that a quorum has committed.
     async fn follow_leader(&self) -> Result<(), ApiError> {
-        let barrier = self.ask_local(Request::Barrier);
-        match tokio::time::timeout(READY_MAX, barrier).await {
+        match tokio::time::timeout(READY_MAX, self.read_barrier()).await {
             Ok(reply) => reply.map(drop),
             Err(_) => {
                 let detail =

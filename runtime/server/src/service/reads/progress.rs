@@ -3,12 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::api::{Reply, Request};
 use dtask_proto::v1::{self, ExecutionStatus};
 
 use super::one::DETAILS_MAX;
-use crate::service::Api;
-use crate::service::forward::{ForwardKind, TaskClient};
+use crate::service::{Api, op};
 
 type ByExecution = BTreeMap<u64, v1::Progress>;
 
@@ -29,11 +27,7 @@ impl Api {
     }
 
     async fn local_progress(&self, id: &str) -> Option<ByExecution> {
-        let request = Request::Attempts { id: id.into(), with_output: None, stale: true };
-        let Ok(Reply::Attempts { progress, .. }) = self.ask(request).await else {
-            return None;
-        };
-        let each = progress.into_iter().map(|it| {
+        let each = self.live(id, true).await.ok()??.progress.into_iter().map(|it| {
             let (percent, note) = (it.percent.into(), it.note.into());
             (it.token.0, v1::Progress { percent, note, at: it.at.as_micros() })
         });
@@ -51,10 +45,7 @@ impl Api {
             view: v1::View::Brief.into(),
             ..v1::ListExecutionsRequest::default()
         };
-        let ask = |mut client: TaskClient| async move {
-            client.list_executions(self.forwarded_request(request)).await
-        };
-        let asked = self.leaders.call(&leader, ForwardKind::Read, ask);
+        let asked = self.forward::<op::ListExecutions>(&leader, request);
         let list = tokio::time::timeout(DETAILS_MAX, asked).await.ok()?.ok()?;
         Some(list.executions.into_iter().filter_map(|it| Some((it.id, it.progress?))).collect())
     }

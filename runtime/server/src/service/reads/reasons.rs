@@ -6,8 +6,7 @@ use dtask_proto::v1::{self, WaitCode};
 use futures_util::future::join_all;
 
 use super::one::DETAILS_MAX;
-use crate::service::Api;
-use crate::service::forward::{ForwardKind, TaskClient};
+use crate::service::{Api, op};
 
 /// The most requests to the leader for one page. Further groups of tasks get no reason.
 const GROUPS_MAX: usize = 32;
@@ -17,11 +16,7 @@ impl Api {
     /// read, so the leader does not forward it again.
     pub(super) async fn wait_reason(&self, id: String) -> Option<v1::Wait> {
         let leader = self.leader_address().await?;
-        let request = v1::GetTaskRequest { id, stale: true };
-        let ask = |mut client: TaskClient| async move {
-            client.get_status(self.forwarded_request(request)).await
-        };
-        let asked = self.leaders.call(&leader, ForwardKind::Read, ask);
+        let asked = self.forward::<op::GetStatus>(&leader, v1::GetTaskRequest { id, stale: true });
         tokio::time::timeout(DETAILS_MAX, asked).await.ok()?.ok()?.wait
     }
 

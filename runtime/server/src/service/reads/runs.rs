@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Reply, Request};
+use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
-use dtask_core::state::view::{AttemptView, RunView, TaskView};
+use dtask_core::state::view::RunView;
 use dtask_core::time::Timestamp;
 use dtask_history::read::{HistoryRead, HistoryUnavailable, RejectedQuery, RunQuery};
 use dtask_proto::v1;
@@ -13,21 +13,14 @@ use dtask_proto::v1;
 use super::stored::{RejectedRows, rejected};
 use crate::convert::views;
 use crate::service::page::{PagePosition, cut};
-use crate::service::{Api, page, unexpected_reply};
-
-/// A task with the runs and attempts that are in memory.
-pub(in crate::service) struct LiveTask {
-    pub(in crate::service) task: TaskView,
-    pub(in crate::service) runs: Vec<RunView>,
-    pub(super) attempts: Vec<AttemptView>,
-}
+use crate::service::replies::LiveTask;
+use crate::service::{Api, page};
 
 impl Api {
-    pub async fn runs(
+    pub(in crate::service) async fn runs(
         &self,
         mut request: v1::ListRunsRequest,
     ) -> Result<v1::ListRunsResponse, ApiError> {
-        self.qualify(&mut [&mut request.task_id]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "run", false)?;
         let token = std::mem::take(&mut request.page_token);
@@ -204,14 +197,7 @@ impl Api {
         id: &str,
         stale: bool,
     ) -> Result<Option<LiveTask>, ApiError> {
-        let request = Request::Attempts { id: id.into(), with_output: None, stale };
-        match self.ask_local(request).await? {
-            Reply::Attempts { task, runs, attempts, .. } => {
-                Ok(Some(LiveTask { task: *task, runs, attempts }))
-            }
-            Reply::NotLive { .. } => Ok(None),
-            reply => Err(unexpected_reply(&reply)),
-        }
+        self.ask_local(Request::Attempts { id: id.into(), with_output: None, stale }).await
     }
 }
 

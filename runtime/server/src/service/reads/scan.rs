@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Reply, Request, TaskFilter};
+use dtask_core::api::{Request, TaskFilter};
 use dtask_proto::v1;
 use tokio::time::Instant;
 
 use crate::convert::views;
+use crate::service::Api;
 use crate::service::page::{PagePosition, PageSize};
-use crate::service::{Api, unexpected_reply};
+use crate::service::replies::TaskPage;
 
 /// The time limit for one page's scan. The client continues from the page token.
 pub(super) const SCAN_MAX: Duration = Duration::from_secs(1);
@@ -52,15 +53,10 @@ impl Api {
                 limit,
                 stale,
             };
-            let found = match self.ask_local(request).await? {
-                Reply::Tasks { tasks: found, next: on, .. } => {
-                    next = on;
-                    found
-                }
-                reply => return Err(unexpected_reply(&reply)),
-            };
+            let page: TaskPage = self.ask_local(request).await?;
+            next = page.next;
             let mut is_full = false;
-            for row in found {
+            for row in page.tasks {
                 let Some(row) = self.in_view(row, full, &filter).await? else { continue };
                 let task = views::task(row);
                 is_full |= size.add(&task);

@@ -25,11 +25,10 @@ impl Api {
     }
 
     /// A deleted task, whose row stays in the database until its id is used again.
-    pub async fn deleted_task(
+    pub(in crate::service) async fn deleted_task(
         &self,
-        mut request: v1::GetTaskRequest,
+        request: v1::GetTaskRequest,
     ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id]);
         let id = &*request.id;
         let history = self.history().await?.ok_or_else(|| {
             let detail = "deleted tasks are not kept, because the cluster runs with --history none";

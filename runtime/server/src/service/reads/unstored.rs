@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Reply, Request, TaskFilter};
+use dtask_core::api::{Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use dtask_history::read::{HistoryRead, RejectedQuery};
 use tokio::time::Instant;
 
 use super::scan::{ListParams, SCAN_MAX, SCAN_STEP};
-use crate::service::{Api, unexpected_reply};
+use crate::service::Api;
+use crate::service::replies::TaskPage;
 
 /// The tasks for which a page of the database cannot be trusted.
 #[derive(Debug)]
@@ -66,14 +67,9 @@ impl Api {
             );
             let (ids, limit) = (ids.clone(), SCAN_STEP);
             let request = Request::Tasks { ids, filter, cursor, limit, stale: true };
-            let live = match self.ask_local(request).await? {
-                Reply::Tasks { tasks, next: cursor, .. } => {
-                    next = cursor;
-                    tasks
-                }
-                reply => return Err(unexpected_reply(&reply)),
-            };
-            for task in live.into_iter().filter(|task| walk.filter.matches(&task.summary())) {
+            let page: TaskPage = self.ask_local(request).await?;
+            next = page.next;
+            for task in page.tasks.into_iter().filter(|task| walk.filter.matches(&task.summary())) {
                 rows.extend(key(&task).map(|key| (key, task)));
                 if rows.len() > walk.limit as usize + 1 {
                     rows.pop_last();

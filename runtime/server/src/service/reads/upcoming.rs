@@ -1,13 +1,14 @@
 //! Lists schedules by their next fire time, from an in-memory index.
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Reply, Request, TaskFilter};
+use dtask_core::api::{Request, TaskFilter};
 use dtask_proto::v1;
 
 use super::scan::ListParams;
 use crate::convert::views;
+use crate::service::Api;
 use crate::service::page::{PagePosition, PageSize};
-use crate::service::{Api, unexpected_reply};
+use crate::service::replies::UpcomingPage;
 
 impl Api {
     /// A page of schedules by next fire time. Those without one come last, in no particular order.
@@ -31,15 +32,10 @@ impl Api {
             let limit = if full { 1 } else { (most - tasks.len()) as u32 };
             let filter = Box::new(walk.filter.clone());
             let request = Request::Upcoming { filter, after, limit, stale };
-            let found = match self.ask_local(request).await? {
-                Reply::Upcoming { tasks: found, next, .. } => {
-                    after = next;
-                    found
-                }
-                reply => return Err(unexpected_reply(&reply)),
-            };
+            let page: UpcomingPage = self.ask_local(request).await?;
+            after = page.next;
             let mut is_full = false;
-            for row in found {
+            for row in page.tasks {
                 let Some(row) = self.in_view(row, full, &walk.filter).await? else { continue };
                 let task = views::task(row);
                 is_full |= size.add(&task);

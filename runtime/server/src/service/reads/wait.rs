@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Rejection, Reply, Request};
+use dtask_core::api::{Rejection, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{AttemptView, RunView, TaskStatus, TaskView};
@@ -12,19 +12,18 @@ use dtask_proto::v1;
 use crate::convert::rejected;
 use crate::convert::views;
 use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
-use crate::service::forward::{ForwardKind, TaskClient};
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::replies::InMemory;
+use crate::service::{Api, NotServed, op};
 
 /// The timeout of a request that has none. It is below the idle timeout of common proxies.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
 impl Api {
     /// Waits until a task's latest run, or a certain one, has ended.
-    pub async fn wait_task(
+    pub(in crate::service) async fn wait_task(
         &self,
-        mut request: v1::WaitTaskRequest,
+        request: v1::WaitTaskRequest,
     ) -> Result<v1::WaitTaskResponse, ApiError> {
-        self.qualify(&mut [&mut request.id]);
         let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
             Duration::from_millis(u64::try_from(millis).unwrap_or(0))
         });
@@ -32,13 +31,13 @@ impl Api {
         self.check_run_exists(&request.id, request.run, false).await?;
         let id: Box<str> = request.id.as_str().into();
         let wait_request = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
-        let waited = tokio::time::timeout(timeout, self.ask(wait_request)).await;
+        let waited = tokio::time::timeout(timeout, self.ask::<InMemory>(wait_request)).await;
         if self.context.quota.is_some() {
             // Thousands of waits can end at once, each with a response of 1 MB.
             take_turn(Party::Clients(self.context.principal()), SMALL_BYTES).await;
         }
         match waited {
-            Ok(Ok(Reply::Task(view))) => {
+            Ok(Ok(Some(view))) => {
                 let attempt = match wanted_run(&request, &view).and_then(|run| run.token) {
                     // The run has ended even if this fails. The client then lists its executions,
                     // and that call reports the cause.
@@ -47,7 +46,7 @@ impl Api {
                 };
                 Ok(finished(&request, *view, attempt))
             }
-            Ok(Ok(Reply::NotLive { .. })) => {
+            Ok(Ok(None)) => {
                 let (view, attempt) = self.stored_task(&id, request.include_execution).await?;
                 // The task has finished, but a history gap has lost its outcome.
                 if !view.status.is_terminal() {
@@ -55,17 +54,13 @@ impl Api {
                 }
                 Ok(finished(&request, view, attempt))
             }
-            Ok(Ok(reply)) => Err(unexpected_reply(&reply)),
             Ok(Err(NotServed::Refused(error))) => Err(error),
-            Ok(Err(NotServed::Forward(address))) => {
-                let wait = |mut client: TaskClient| async move {
-                    client.wait_task(self.forwarded_request(request)).await
-                };
-                self.leaders.call(&address, ForwardKind::Read, wait).await
+            Ok(Err(NotServed::Forward(leader))) => {
+                self.forward::<op::WaitTask>(&leader, request).await
             }
             Err(_) => {
                 let task = v1::GetTaskRequest { id: id.into(), stale: false };
-                let task = self.task(task).await?;
+                let task = self.call::<op::GetTask>(task).await?;
                 Ok(v1::WaitTaskResponse { done: false, task: Some(task), execution: None })
             }
         }

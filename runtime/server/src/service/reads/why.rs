@@ -6,33 +6,32 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use dtask_client::api::{ApiError, Reason, when};
-use dtask_core::api::{Reply, Request};
+use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::text::parse_time;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
-use dtask_core::state::{AuditAction, OwnPayload};
+use dtask_core::state::{AuditAction, OwnPayload, SettingsRow};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{self, Answer, Code, Question, Select, Source, Span, WhyError, Window};
 use dtask_history::read::{HistoryRead, QueryFuture, RejectedQuery, RunQuery, TimeWindow};
 use dtask_proto::v1;
 
 use super::one::no_such_run;
-use super::runs::LiveTask;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::service::{Api, unexpected_reply};
+use crate::service::Api;
+use crate::service::replies::LiveTask;
 
 /// The change number of a row that is read from memory, and so cannot be before a gap.
 const IN_MEMORY: u64 = u64::MAX;
 
 impl Api {
-    pub async fn explain_task(
+    pub(in crate::service) async fn explain_task(
         &self,
-        mut request: v1::ExplainTaskRequest,
+        request: v1::ExplainTaskRequest,
     ) -> Result<v1::ExplainTaskResponse, ApiError> {
-        self.qualify(&mut [&mut request.id]);
         let live = Arc::new(self.task_to_explain(&request.id, request.stale).await?);
         let (task, view) = (&live.task, self.local_view().await?);
         let now = view.now.max(view.at);
@@ -80,7 +79,8 @@ impl Api {
             if task.last_run.take().is_some_and(|run| run.cause == RunCause::Submit) {
                 task.last_run = self.only_run(id).await?;
             }
-            return Ok(LiveTask { task, runs: Vec::new(), attempts: Vec::new() });
+            let (runs, attempts, progress) = Default::default();
+            return Ok(LiveTask { task, runs, attempts, progress });
         };
         if live.task.status == TaskStatus::Ready && live.task.wait.is_none() && !stale {
             live.task.wait = self.wait_reason(id.into()).await.and_then(views::leaders_wait);
@@ -99,12 +99,10 @@ impl Api {
         if let Some(retain_ms) = task.profile.conditions().retain_ms {
             return Ok((retain_ms != KEEP_FOREVER).then(|| before(retain_ms)));
         }
-        match self.ask_local(Request::Settings { stale: true }).await? {
-            Reply::Settings(row) => Ok(row.retention().and_then(|default| {
-                Some(before(default.retain_ms)).filter(|limit| *limit > default.since)
-            })),
-            reply => Err(unexpected_reply(&reply)),
-        }
+        let row: SettingsRow = self.ask_local(Request::Settings { stale: true }).await?;
+        Ok(row.retention().and_then(|default| {
+            Some(before(default.retain_ms)).filter(|limit| *limit > default.since)
+        }))
     }
 }
 

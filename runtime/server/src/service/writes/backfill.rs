@@ -14,7 +14,6 @@ use dtask_proto::v1;
 use super::single::checked_request_id;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::service::forward::TaskClient;
 use crate::service::{Api, NotServed};
 
 /// Fire times that are computed between two yields, because other connections share the thread.
@@ -29,19 +28,10 @@ struct FireCount {
 
 impl Api {
     /// Runs a schedule for a range of past fire times, or stops the backfill in progress.
-    pub async fn backfill_task(
+    pub(in crate::service) async fn backfill_task(
         &self,
-        mut request: v1::BackfillTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id, &mut request.request_id]);
-        let begun = self.backfill(&request).await;
-        let forward = |mut client: TaskClient| async move {
-            client.backfill_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(begun, forward).await
-    }
-
-    async fn backfill(&self, asked: &v1::BackfillTaskRequest) -> Result<v1::Task, NotServed> {
+        asked: &v1::BackfillTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
         let range = range(asked)?;
         let request = checked_request_id(&asked.request_id)?;
         let mutation = |range| {

@@ -22,7 +22,7 @@ use crate::convert::spec::task_filter;
 use crate::convert::views::{self, is_schedule};
 use crate::service::idempotency::{ID_MAX, IdempotencyKey};
 use crate::service::reads::one::CATCH_UP_MAX;
-use crate::service::{Api, fresh_id};
+use crate::service::{Api, fresh_id, op};
 
 /// Tasks that are changed concurrently. They share one sync of the log, and leave most of the
 /// leader's inbox to other clients.
@@ -54,7 +54,7 @@ struct SelectedPage {
 
 impl Api {
     /// Applies an action to the tasks that a filter or list of ids selects. A dry run counts them.
-    pub async fn act_on_tasks(
+    pub(in crate::service) async fn act_on_tasks(
         &self,
         mut request: v1::ActOnTasksRequest,
     ) -> Result<v1::ActOnTasksResponse, ApiError> {
@@ -310,23 +310,23 @@ impl Api {
             Act::Unspecified => return Err(missing_action()),
             Act::Cancel => {
                 let cancel = v1::CancelTaskRequest { id, run: None, request_id, retry };
-                self.cancel_task(cancel).await
+                self.call::<op::CancelTask>(cancel).await
             }
             Act::Retry => {
                 let again = v1::RetryTaskRequest { id, request_id, retry, ..Default::default() };
-                self.retry_task(again).await
+                self.call::<op::RetryTask>(again).await
             }
             Act::Delete => {
                 let cancel = request.cancel;
-                self.delete_task(v1::DeleteTaskRequest { id, cancel }).await
+                self.call::<op::DeleteTask>(v1::DeleteTaskRequest { id, cancel }).await
             }
             Act::Pause => {
                 let note = request.note.clone();
-                self.pause_task(v1::PauseTaskRequest { id, note }).await
+                self.call::<op::PauseTask>(v1::PauseTaskRequest { id, note }).await
             }
             Act::Resume => {
                 let missed = request.missed;
-                self.resume_task(v1::ResumeTaskRequest { id, missed }).await
+                self.call::<op::ResumeTask>(v1::ResumeTaskRequest { id, missed }).await
             }
         };
         done.map(drop)

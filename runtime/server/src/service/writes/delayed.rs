@@ -4,7 +4,7 @@
 use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1;
 
-use crate::service::Api;
+use crate::service::{Api, op};
 
 /// The stored task's delay may differ from the requested one by 10%, within these limits. That covers
 /// the clock difference between client and leader, and the time that the first submit took.
@@ -27,7 +27,8 @@ impl Api {
             result => return result,
         };
         let spec = request.task.get_or_insert_default();
-        let stored = self.task(v1::GetTaskRequest { id: spec.id.clone(), stale: false }).await;
+        let read = v1::GetTaskRequest { id: spec.id.clone(), stale: false };
+        let stored = self.call::<op::GetTask>(read).await;
         let Some(at) = stored.ok().and_then(|task| due_time_with_delay(&task, delay_ms)) else {
             return Err(conflict);
         };

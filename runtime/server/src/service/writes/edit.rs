@@ -13,14 +13,13 @@ use crate::convert::edit::{check_note, merge_update, spec_of};
 use crate::convert::rejected;
 use crate::convert::spec::new_task;
 use crate::convert::views;
-use crate::service::forward::TaskClient;
-use crate::service::{Api, NotServed};
+use crate::service::{Api, NotServed, op};
 
 /// The most attempts at one update while concurrent updates win.
 const EDITS_MAX: u32 = 8;
 
 impl Api {
-    pub async fn update_task(
+    pub(in crate::service) async fn update_task(
         &self,
         mut request: v1::UpdateTaskRequest,
     ) -> Result<v1::Task, ApiError> {
@@ -28,10 +27,7 @@ impl Api {
         let remedy = "submit a new task, or restart a cancelled schedule with `dtask task resume`";
         let updated =
             self.update(&request).await.map_err(|no| no.with_remedy(Reason::Terminal, remedy));
-        let forward = |mut client: TaskClient| async move {
-            client.update_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(updated, forward).await
+        self.or_forward::<op::UpdateTask>(updated, request).await
     }
 
     async fn update(&self, request: &v1::UpdateTaskRequest) -> Result<v1::Task, NotServed> {
@@ -62,43 +58,24 @@ impl Api {
     }
 
     /// Holds a task's runs back, and stops its schedule from firing.
-    pub async fn pause_task(
+    pub(in crate::service) async fn pause_task(
         &self,
-        mut request: v1::PauseTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id]);
+        request: &v1::PauseTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
         let (id, note) = (&*request.id, &*request.note);
-        let mutation = Request::Mutate(Mutation::Pause { id: id.into(), note: note.into() });
-        let paused = match check_note(note) {
-            Ok(()) => self.mutate_live(id, mutation).await,
-            Err(wrong) => Err(wrong.into()),
-        };
-        let forward = |mut client: TaskClient| async move {
-            client.pause_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(paused, forward).await
+        check_note(note)?;
+        let mutation = Mutation::Pause { id: id.into(), note: note.into() };
+        self.mutate_live(id, Request::Mutate(mutation)).await
     }
 
     /// Resumes a paused task, or revives a cancelled schedule.
-    pub async fn resume_task(
+    pub(in crate::service) async fn resume_task(
         &self,
-        mut request: v1::ResumeTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id]);
-        let id = &*request.id;
-        let resumed = match missed_policy(request.missed, MissedFires::Skip) {
-            Ok(missed) => {
-                self.mutate(id, |past| {
-                    Request::Mutate(Mutation::Resume { id: id.into(), missed, past })
-                })
-                .await
-            }
-            Err(wrong) => Err(wrong.into()),
-        };
-        let forward = |mut client: TaskClient| async move {
-            client.resume_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(resumed, forward).await
+        request: &v1::ResumeTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
+        let (id, missed) = (&*request.id, missed_policy(request.missed, MissedFires::Skip)?);
+        self.mutate(id, |past| Request::Mutate(Mutation::Resume { id: id.into(), missed, past }))
+            .await
     }
 }
 

@@ -10,8 +10,8 @@ use futures_util::stream;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
-use crate::service::Api;
-use crate::service::forward::{ForwardKind, StreamConnection, TaskClient};
+use crate::service::forward::{StreamConnection, TaskClient};
+use crate::service::{Api, op};
 
 /// Gives each batch of a stream its turn.
 #[derive(Default)]
@@ -94,7 +94,7 @@ impl Api {
         };
         let Some(Relay { requests, responses }) = relay else {
             turn.route = ForwardPath::Unary(address.clone());
-            return self.forward_batch(&address, request).await;
+            return self.forward::<op::SubmitTasks>(&address, request).await;
         };
         requests.send(request).map_err(|_| ApiError::no_leader())?;
         let (pass_on, rest) = oneshot::channel();
@@ -112,18 +112,6 @@ impl Api {
                 Err(ApiError::from_status(&status).unwrap_or_else(ApiError::outcome_unknown))
             }
         }
-    }
-
-    /// Forwards a batch in a call of its own.
-    pub(super) async fn forward_batch(
-        &self,
-        address: &str,
-        request: v1::SubmitTasksRequest,
-    ) -> Result<v1::SubmitTasksResponse, ApiError> {
-        let submit = |mut client: TaskClient| async move {
-            client.submit_tasks(self.forwarded_request(request)).await
-        };
-        self.leaders.call(address, ForwardKind::Write, submit).await
     }
 
     /// `None` if the leader is unreachable, or either node has no capacity for another stream.

@@ -1,14 +1,15 @@
 //! Which tasks a bulk action selects, and how it accounts for the schedules among them.
 
 use dtask_client::api::ApiError;
-use dtask_core::api::{Reply, Request};
+use dtask_core::api::Request;
 use dtask_core::limits;
 use dtask_core::spec::steps;
 use dtask_proto::v1::{self, Act, TaskStatus};
 
 use crate::convert::spec::check_one_off;
 use crate::convert::views::is_schedule;
-use crate::service::{Api, unexpected_reply};
+use crate::service::Api;
+use crate::service::replies::{FromReply as _, InMemory};
 
 /// The most schedules that a response names. The CLI processes as many tasks in each request, so it
 /// can name all that it changed.
@@ -38,12 +39,8 @@ impl Api {
         let workflow = steps::parse_id(&task.id).filter(|_| task.finished_at.is_none());
         let Some((id, _)) = workflow else { return Ok(false) };
         // This skips the scope check, because the caller may see a step without its workflow.
-        let is_kept = match self.node.request(Request::Task { id: id.into(), stale: true }).await? {
-            Reply::Task(workflow) => workflow.recurrence.is_some(),
-            Reply::NotLive { .. } => false,
-            Reply::Rejected(why) => return Err(crate::convert::rejected(why)),
-            reply => return Err(unexpected_reply(&reply)),
-        };
+        let reply = self.node.request(Request::Task { id: id.into(), stale: true }).await?;
+        let is_kept = InMemory::from_reply(reply)?.is_some_and(|it| it.recurrence.is_some());
         response.kept_steps += u32::from(is_kept);
         Ok(is_kept)
     }

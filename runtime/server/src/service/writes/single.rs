@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::api::{ArchivedTask, Mutation, Reply, Request};
+use dtask_core::api::{ArchivedTask, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::spec::qualify::check_qualified_id;
@@ -18,51 +18,49 @@ use tonic::Code;
 use crate::convert::check::payload_error;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::service::forward::TaskClient;
 use crate::service::reads::one::CATCH_UP_MAX;
-use crate::service::{Api, NotServed, unexpected_reply};
+use crate::service::replies::Mutated;
+use crate::service::{Api, NotServed, op};
 
 /// The most times that one request rereads history. Another client may change the task each time.
 const HISTORY_READS_MAX: u32 = 3;
 
 impl Api {
-    pub async fn cancel_task(
+    pub(in crate::service) async fn cancel_task(
         &self,
-        mut request: v1::CancelTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id, &mut request.request_id]);
-        let cancelled = self.cancel(&request).await;
-        let forward = |mut client: TaskClient| async move {
-            client.cancel_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(cancelled, forward).await
+        request: &v1::CancelTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
+        let mutation = Request::Mutate(Mutation::Cancel {
+            id: request.id.as_str().into(),
+            run: request.run.map(RunNumber),
+            request: checked_request_id(&request.request_id)?,
+            retry: request.retry,
+        });
+        match self.mutate_live(&request.id, mutation).await {
+            Err(NotServed::Refused(fault)) => Ok(self.cancelled_before(request, fault).await?),
+            done => done,
+        }
     }
 
     /// Starts an additional run now.
-    pub async fn trigger_task(
+    pub(in crate::service) async fn trigger_task(
         &self,
-        mut request: v1::TriggerTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        request: &v1::TriggerTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
         let own = RunOptions {
             overlap: request.overlap,
             payload: request.payload.clone(),
             all_steps: true,
         };
         let asked = (&*request.request_id, request.retry);
-        let run = self.rerun(&request.id, (RerunKind::Trigger, own), asked).await;
-        let forward = |mut client: TaskClient| async move {
-            client.trigger_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(run, forward).await
+        self.rerun(&request.id, (RerunKind::Trigger, own), asked).await
     }
 
     /// Starts a run that repeats a finished one.
-    pub async fn retry_task(
+    pub(in crate::service) async fn retry_task(
         &self,
-        mut request: v1::RetryTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        request: &v1::RetryTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
         let kind =
             request.run.map_or(RerunKind::RetryLatest, |run| RerunKind::Retry(RunNumber(run)));
         let own = RunOptions {
@@ -71,35 +69,25 @@ impl Api {
             all_steps: request.all_steps,
         };
         let asked = (&*request.request_id, request.retry);
-        let mut run = self.rerun(&request.id, (kind, own), asked).await;
+        let run = self.rerun(&request.id, (kind, own), asked).await;
         // If the run does not exist, say which runs do.
         if let Err(NotServed::Refused(error)) = &run
             && error.0.errors.iter().any(|wrong| wrong.field == "run")
-            && let Err(error) = self.check_run_exists(&request.id, request.run, false).await
         {
-            run = Err(error.into());
+            self.check_run_exists(&request.id, request.run, false).await?;
         }
-        let forward = |mut client: TaskClient| async move {
-            client.retry_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(run, forward).await
+        run
     }
 
-    pub async fn delete_task(
+    pub(in crate::service) async fn delete_task(
         &self,
-        mut request: v1::DeleteTaskRequest,
-    ) -> Result<v1::Task, ApiError> {
-        self.qualify(&mut [&mut request.id]);
+        request: &v1::DeleteTaskRequest,
+    ) -> Result<v1::Task, NotServed> {
         let (id, cancel) = (&*request.id, request.cancel);
         let mutation = |past| Request::Mutate(Mutation::Delete { id: id.into(), cancel, past });
         let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
                       `?cancel=true`";
-        let deleted =
-            self.mutate(id, mutation).await.map_err(|no| no.with_remedy(Reason::Running, remedy));
-        let forward = |mut client: TaskClient| async move {
-            client.delete_task(self.forwarded_request(request)).await
-        };
-        self.or_forward(deleted, forward).await
+        self.mutate(id, mutation).await.map_err(|no| no.with_remedy(Reason::Running, remedy))
     }
 
     async fn rerun(
@@ -189,7 +177,7 @@ impl Api {
             return Err(of_steps());
         }
         let read = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        let Ok(task) = self.task(read).await else { return Ok(()) };
+        let Ok(task) = self.call::<op::GetTask>(read).await else { return Ok(()) };
         if task.r#type == steps::KIND {
             return Err(of_steps());
         }
@@ -217,12 +205,11 @@ impl Api {
         let mut archived = None;
         for _ in 0..=HISTORY_READS_MAX {
             let (stored, as_of) = match self.ask(mutation(archived.take())).await? {
-                Reply::Task(view) => return Ok(views::task(*view)),
-                Reply::Repeated { stored } => {
+                Mutated::Task(view) => return Ok(views::task(*view)),
+                Mutated::Repeated { stored } => {
                     return Ok(views::task(self.repeated(id, stored).await?));
                 }
-                Reply::NotLive { stored, ended } => (stored, ended),
-                reply => return Err(unexpected_reply(&reply).into()),
+                Mutated::NotLive { stored, ended } => (stored, ended),
             };
             let (view, before_gap) = self.finished_row(id, stored).await?;
             archived = Some(Box::new(ArchivedTask { view, as_of, before_gap }));
@@ -265,19 +252,6 @@ impl Api {
         }
     }
 
-    async fn cancel(&self, request: &v1::CancelTaskRequest) -> Result<v1::Task, NotServed> {
-        let mutation = Request::Mutate(Mutation::Cancel {
-            id: request.id.as_str().into(),
-            run: request.run.map(RunNumber),
-            request: checked_request_id(&request.request_id)?,
-            retry: request.retry,
-        });
-        match self.mutate_live(&request.id, mutation).await {
-            Err(NotServed::Refused(fault)) => Ok(self.cancelled_before(request, fault).await?),
-            done => done,
-        }
-    }
-
     /// Sends a mutation that applies only to an unfinished task.
     pub(super) async fn mutate_live(
         &self,
@@ -294,10 +268,9 @@ impl Api {
         mutation: Request,
     ) -> Result<TaskView, NotServed> {
         match self.ask(mutation).await {
-            Ok(Reply::Task(view)) => Ok(*view),
-            Ok(Reply::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
-            Ok(Reply::NotLive { .. }) => Err(self.not_live(id).await.into()),
-            Ok(reply) => Err(unexpected_reply(&reply).into()),
+            Ok(Mutated::Task(view)) => Ok(*view),
+            Ok(Mutated::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
+            Ok(Mutated::NotLive { .. }) => Err(self.not_live(id).await.into()),
             // The node knows only live tasks, so check history for a finished one.
             Err(NotServed::Refused(fault)) if fault.code() == Code::NotFound => {
                 // History briefly keeps a deleted task's row, but `read_task` accounts for that.

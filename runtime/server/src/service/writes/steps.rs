@@ -14,12 +14,14 @@ use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, TaskStatus};
 
 use crate::convert::spec::invalid_fields;
-use crate::service::Api;
+use crate::service::{Api, op};
 
 impl Api {
     /// The steps of a workflow run, with their statuses.
-    pub async fn graph(&self, mut request: v1::GetGraphRequest) -> Result<v1::Graph, ApiError> {
-        self.qualify(&mut [&mut request.id]);
+    pub(in crate::service) async fn graph(
+        &self,
+        request: v1::GetGraphRequest,
+    ) -> Result<v1::Graph, ApiError> {
         let task = self.read_task(&request.id, false).await?;
         if let Some(graph) = self.started_graph(&task, request.run).await? {
             return Ok(graph);
@@ -53,7 +55,7 @@ impl Api {
             view: v1::View::Full.into(),
             ..Default::default()
         };
-        let mut list = self.executions(request).await?;
+        let mut list = self.call::<op::ListExecutions>(request).await?;
         let newest = list.executions.pop();
         // A partial list may lack the newest execution, unless that one is still running.
         if list.partial

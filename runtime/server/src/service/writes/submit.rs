@@ -14,9 +14,9 @@ use crate::convert::{spec, views};
 use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::MemoryCharge;
-use crate::service::forward::ForwardKind;
 use crate::service::idempotency::{ID_MAX, IdempotencyKey, REQUEST_ID_OF_BATCH_MAX};
-use crate::service::{Api, NotServed, has_memory_for, not_served, unexpected_reply};
+use crate::service::replies::{Claimed, FromReply as _};
+use crate::service::{Api, NotServed, has_memory_for, not_served, op};
 
 /// How many invalid tasks of a batch get all their field errors. Later ones get only the first.
 const FULL_ERRORS_MAX: usize = 100;
@@ -33,7 +33,7 @@ fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
 const PART_BYTES: usize = TOKEN_REQUEST_BYTES_MAX / dtask_proto::PARTS_MAX * 9 / 10;
 
 impl Api {
-    pub async fn submit_task(
+    pub(in crate::service) async fn submit_task(
         &self,
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, ApiError> {
@@ -87,16 +87,13 @@ impl Api {
                 let Some(request) = copy else {
                     return Err(self.count_refusal(ApiError::no_leader()));
                 };
-                let submit = |mut client: crate::service::forward::TaskClient| async move {
-                    client.submit_task(self.forwarded_request(request)).await
-                };
-                self.leaders.call(&address, ForwardKind::Write, submit).await
+                self.forward::<op::SubmitTask>(&address, request).await
             }
         }
     }
 
     /// Submits a batch. Each task is accepted or refused separately.
-    pub async fn submit_tasks(
+    pub(in crate::service) async fn submit_tasks(
         &self,
         request: v1::SubmitTasksRequest,
     ) -> Result<v1::SubmitTasksResponse, ApiError> {
@@ -154,7 +151,7 @@ impl Api {
                 };
                 return match turn {
                     Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await,
-                    None => self.forward_batch(&address, request).await,
+                    None => self.forward::<op::SubmitTasks>(&address, request).await,
                 };
             }
         };
@@ -236,13 +233,8 @@ impl Api {
     /// between, a retry creates them. Returns whether the key had been recorded before.
     async fn claim(&self, key: &IdempotencyKey, content: u64) -> Result<bool, NotServed> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
-        match self
-            .ask(Request::Mutate(Mutation::Claim { request: request.into(), content }))
-            .await?
-        {
-            Reply::Claimed { repeated } => Ok(repeated),
-            reply => Err(NotServed::Refused(unexpected_reply(&reply))),
-        }
+        let claim = Request::Mutate(Mutation::Claim { request: request.into(), content });
+        Ok(self.ask::<Claimed>(claim).await?.repeated)
     }
 
     /// Proposes tasks. One that depends on a task that has left memory is rejected, and is proposed
@@ -322,14 +314,14 @@ impl Api {
             self.node.request_and_then(self.checked_principal(&request)?, request, queued).await;
         match reply.map_err(ApiError::from)? {
             Reply::Rejected(rejection) => Err(not_served(self.context.forwarded, rejection)),
-            Reply::Submitted(results) => {
+            reply => {
+                let results = Vec::<Result<Accepted, Rejection>>::from_reply(reply)?;
                 let metrics = self.status.metrics();
                 metrics.committed(began.elapsed());
                 let new = results.iter().flatten().filter(|accepted| accepted.new);
                 metrics.submitted(new.count() as u64);
                 Ok(results)
             }
-            reply => Err(NotServed::Refused(unexpected_reply(&reply))),
         }
     }
 
