@@ -88,7 +88,7 @@ fn grpc_calls_list_their_required_role() {
     let roles = required_roles();
     for row in rows(&section("http-api", "Routes")) {
         for call in code_spans(row[1]) {
-            let (role, unscoped) = &roles[&*call];
+            let (role, unscoped) = &roles[call];
             let role = if *unscoped { format!("{role}*") } else { role.clone() };
             assert_eq!(row[2], role, "the role of {call}");
         }
