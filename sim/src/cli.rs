@@ -7,8 +7,8 @@ use dtask_core::seeded_bugs::Bug;
 
 use crate::mutants::catalog;
 use crate::run::{
-    EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, RunPlan, exit_code, find_nondeterminism,
-    report, run, run_seed,
+    EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, RunPlan, exit_code, failing_regression,
+    find_nondeterminism, report, run, run_seed,
 };
 use crate::world::Sabotage;
 use crate::world::config::{Config, FaultProfile};
@@ -74,6 +74,8 @@ enum Command {
     },
     /// Check that the simulator detects a host that skips fsync. Exit with status 1 if it does not.
     Canary,
+    /// Run the seeds in sim/seeds/regressions.txt. Exit with status 1 if one fails.
+    Regressions,
     /// Switch on each seeded bug in turn and find a seed that catches it. Exit with status 1 if a
     /// bug survives. Requires the `seeded-bugs` feature.
     Mutants {
@@ -130,6 +132,11 @@ impl Cli {
                 0
             }
             Command::Canary => canary(),
+            Command::Regressions => {
+                let failure = failing_regression();
+                println!("{}", failure.as_deref().unwrap_or("all regression seeds pass"));
+                i32::from(failure.is_some())
+            }
             Command::Mutants { only, seeds, record, list } => {
                 let bugs = if only.is_empty() { catalog::ALL } else { &only };
                 if list {

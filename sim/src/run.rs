@@ -209,6 +209,23 @@ pub fn run(plan: &RunPlan, mut seen: impl FnMut(&Config, &RunOutcome)) -> RunSum
     summary
 }
 
+/// Runs the seeds that once failed, and returns the report of the first that fails again.
+pub fn failing_regression() -> Option<String> {
+    let lines = include_str!("../seeds/regressions.txt").lines();
+    let lines: Vec<_> = lines.filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
+    lines.into_par_iter().find_map_first(|line| {
+        let mut words = line.split_whitespace();
+        let (Some(Ok(profile)), Some(Ok(seed))) =
+            (words.next().map(str::parse), words.next().map(str::parse))
+        else {
+            return Some(format!("expected `profile seed description`: {line}"));
+        };
+        let config = Config::draw(seed, profile);
+        let outcome = run_seed(config.clone(), Sabotage::Honest, false);
+        outcome.failure.is_some().then(|| report(&config, &outcome))
+    })
+}
+
 /// A seed that produced two different traces.
 #[derive(Clone, Debug)]
 pub struct TraceMismatch {

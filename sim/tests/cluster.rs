@@ -11,6 +11,8 @@ use dtask_sim::shells::run::{SeedOutcome, run_seed};
 
 /// The seeds that run unless the environment selects others.
 const SEEDS: std::ops::Range<u64> = 0..120;
+/// Without `DTASK_LONG`, [`SEEDS`] run in batches of this size until they have reached every probe.
+const BATCH: usize = 40;
 /// The number of seeds that run twice to detect nondeterminism.
 const RERUN_SEEDS: u64 = 4;
 
@@ -52,9 +54,19 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, verbose: bool) -> Vec<SeedOutco
 fn default_seeds_pass_and_reach_every_probe() {
     let single = std::env::var("DTASK_SEED").is_ok();
     let seeds = selected_seeds();
-    let outcomes = run_all(seeds.clone(), single);
+    let is_short = seeds == SEEDS && std::env::var_os("DTASK_LONG").is_none();
+    let all: Vec<u64> = seeds.clone().collect();
+    let mut outcomes: Vec<SeedOutcome> = Vec::new();
     let mut seen = EventCounts::default();
-    outcomes.iter().for_each(|outcome| seen.add(&outcome.seen));
+    for batch in all.chunks(if is_short { BATCH } else { usize::MAX }) {
+        for outcome in run_all(batch.iter().copied(), single) {
+            seen.add(&outcome.seen);
+            outcomes.push(outcome);
+        }
+        if seen.missed().is_empty() {
+            break;
+        }
+    }
     let failed: Vec<&SeedOutcome> = outcomes.iter().filter(|it| it.failure.is_some()).collect();
     println!(
         "seeds={} simulated_s={} events={} acknowledged={} violations={}",

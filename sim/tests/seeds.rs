@@ -1,12 +1,11 @@
 //! Runs a few simulator seeds, the seeds that once failed, and the canary.
 #![cfg(not(madsim))]
 
-use dtask_sim::run::{RunPlan, exit_code, report, run, run_seed};
+use dtask_sim::run::{RunPlan, exit_code, failing_regression, report, run};
 use dtask_sim::world::Sabotage;
-use dtask_sim::world::config::{Config, FaultProfile};
+use dtask_sim::world::config::FaultProfile;
 
-/// Few seeds, because this build is barely optimized. `cargo xtask test` runs hundreds in a release
-/// build.
+/// Few seeds, because this build is barely optimized. `cargo xtask test` runs more in a release build.
 const SEEDS: u64 = 16;
 
 #[test]
@@ -29,16 +28,8 @@ fn first_seeds_pass() {
 
 #[test]
 fn regression_seeds_pass() {
-    let text = include_str!("../seeds/regressions.txt");
-    for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
-        let mut words = line.split_whitespace();
-        let (Some(profile), Some(seed)) = (words.next(), words.next()) else {
-            panic!("a regression is `profile seed what it caught`: {line}");
-        };
-        let profile: FaultProfile = profile.parse().expect("a profile of config.rs");
-        let config = Config::draw(seed.parse().expect("a number"), profile);
-        let outcome = run_seed(config.clone(), Sabotage::Honest, false);
-        assert!(outcome.failure.is_none(), "{}", report(&config, &outcome));
+    if let Some(report) = failing_regression() {
+        panic!("{report}");
     }
 }
 

@@ -43,6 +43,10 @@ const PAGES: [&str; 16] = [
     "/new",
 ];
 
+fn is_long() -> bool {
+    std::env::var_os("DTASK_LONG").is_some()
+}
+
 /// A cluster of 3 nodes with sample data, and a browser in another time zone.
 struct UiFixture {
     cluster: Cluster,
@@ -147,7 +151,7 @@ fn load_times(ui: &UiFixture) -> Result<()> {
     for page in ["/", "/tasks/nightly-report"] {
         let mut times = MOMENTS.map(|_| Vec::<f64>::new());
         // The first few loads are slow while the browser is still starting.
-        for _ in 0..21 {
+        for _ in 0..if is_long() { 21 } else { 3 } {
             ui.go(page)?;
             // Nothing is painted before there is data.
             for (name, times) in MOMENTS.into_iter().zip(&mut times) {

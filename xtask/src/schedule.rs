@@ -1,10 +1,11 @@
 //! Decides when the steps of the selected stages run.
 //!
 //! Tests on real processes spend most of their time waiting, and they fail if they get no CPU time
-//! when they need it. They therefore run one at a time in the foreground. Work that does not depend
-//! on the wall clock (lints, simulations) runs at the same time in the background.
+//! when they need it. They therefore run one executable at a time in the foreground. Work that does
+//! not depend on the wall clock (lints, simulations) runs at the same time in the background.
 
 use std::fmt;
+use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -23,13 +24,16 @@ pub(crate) struct Stage {
 /// One part of a stage.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// Runs before the two lanes start. Builds for foreground steps belong here, because a
+    /// Runs before the lanes start. Builds for foreground steps belong here, because a
     /// background build can hold Cargo's lock for minutes.
     First(fn() -> Result<()>),
     /// Depends on timing. No other foreground step runs at the same time.
     Foreground(fn() -> Result<()>),
     /// Gives the same result however slowly it runs. It must run its commands in the given lane.
     Background(fn(Lane) -> Result<()>),
+    /// A background step that does not need Cargo's lock on `target/debug`. These have a lane of
+    /// their own, which uses the time in which the other steps keep only one core busy.
+    Independent(fn(Lane) -> Result<()>),
 }
 
 /// The error of a step that cannot run because an optional tool is missing. The run continues, and
@@ -66,22 +70,27 @@ pub(crate) fn run(stages: &[Stage], serial: bool) -> Result<()> {
     let first = jobs(|step| matches!(step, Step::First(_)));
     let mut foreground = jobs(|step| matches!(step, Step::Foreground(_)));
     let mut background = jobs(|step| matches!(step, Step::Background(_)));
+    let mut independent = jobs(|step| matches!(step, Step::Independent(_)));
     if serial || foreground.is_empty() {
-        foreground.splice(..0, background.drain(..));
+        foreground.splice(..0, background.drain(..).chain(independent.drain(..)));
     }
 
-    let failed = AtomicBool::new(false);
-    let mut timings = run_lane(&first, Lane::Foreground, &failed)?;
-    let (foreground, background) = std::thread::scope(|scope| {
-        let background = scope.spawn(|| run_lane(&background, Lane::Background, &failed));
-        let foreground = run_lane(&foreground, Lane::Foreground, &failed);
-        (foreground, background.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    let failed = &AtomicBool::new(false);
+    let mut timings = run_lane(&first, Lane::Foreground, failed)?;
+    let (foreground, [background, independent]) = std::thread::scope(|scope| {
+        let lanes = [&background, &independent]
+            .map(|jobs| scope.spawn(move || run_lane(jobs, Lane::Background, failed)));
+        let foreground = run_lane(&foreground, Lane::Foreground, failed);
+        (foreground, lanes.map(|lane| lane.join().unwrap_or_else(|it| resume_unwind(it))))
     });
-    if let (Err(_), Err(error)) = (&foreground, &background) {
+    let results = [foreground, background, independent];
+    // The first error is returned.
+    for error in results.iter().filter_map(|result| result.as_ref().err()).skip(1) {
         eprintln!("error: {error:#}");
     }
-    timings.extend(foreground?);
-    timings.extend(background?);
+    for result in results {
+        timings.extend(result?);
+    }
 
     print!("\n{}", summary(stages, &timings, start.elapsed()));
     Ok(())
@@ -122,7 +131,7 @@ fn run_lane(jobs: &[Job<'_>], lane: Lane, failed: &AtomicBool) -> Result<Vec<Tim
         let start = Instant::now();
         let result = match step {
             Step::First(run) | Step::Foreground(run) => run(),
-            Step::Background(run) => run(lane),
+            Step::Background(run) | Step::Independent(run) => run(lane),
         };
         let skipped: Option<Skipped> =
             result.as_ref().err().and_then(|error| error.downcast_ref()).copied();
@@ -150,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn failure_in_either_lane_fails_the_run_and_names_the_stage() {
+    fn failure_in_any_lane_fails_the_run_and_names_the_stage() {
         const FOREGROUND: [Stage; 2] = [
             stage("good", &[Step::Background(|_| Ok(()))]),
             stage("bad", &[Step::Foreground(|| bail!("broken"))]),
@@ -159,7 +168,11 @@ mod tests {
             stage("good", &[Step::Foreground(|| Ok(()))]),
             stage("bad", &[Step::Background(|_| bail!("broken"))]),
         ];
-        for stages in [FOREGROUND, BACKGROUND] {
+        const INDEPENDENT: [Stage; 2] = [
+            stage("good", &[Step::Foreground(|| Ok(()))]),
+            stage("bad", &[Step::Independent(|_| bail!("broken"))]),
+        ];
+        for stages in [FOREGROUND, BACKGROUND, INDEPENDENT] {
             for serial in [false, true] {
                 let error = run(&stages, serial).expect_err("a step fails");
                 assert!(error.to_string().contains("cargo xtask test bad"), "{error}");

@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 
 pub(crate) use crate::command::check;
 use crate::command::{Lane, cargo, command, succeeds};
-use crate::schedule::Step::{Background, First, Foreground};
+use crate::schedule::Step::{Background, First, Foreground, Independent};
 use crate::schedule::{self, Stage};
 use crate::suites::{self, Group, WORKSPACE};
 use crate::{lint, package, packages, semver};
@@ -16,10 +16,6 @@ use crate::{lint, package, packages, semver};
 /// them, so it is removed.
 const MADSIM: &[&str] =
     &["--target-dir", "target/madsim", "--config", "build.rustflags=['--cfg','madsim']"];
-
-/// The number of simulator seeds in `cargo xtask test`. To run until every probe is hit, use
-/// `dtask-sim run --seeds 300 --probed-within 1200`.
-const SEEDS: &str = "200";
 
 /// Fault-injection tests in `tests/` whose scenarios do not fit the matrix.
 const FAULT_TESTS: &[&str] = &["kill", "history_postgres", "network"];
@@ -43,7 +39,7 @@ const QUICK: &[Stage] = &[
             First(|| suites::build(Group::Unit)),
             First(suites::run_documentation),
             Foreground(|| suites::run_timing_sensitive(false)),
-            Background(|lane| suites::run_deterministic(lane, false)),
+            Background(|lane| suites::run_deterministic(lane, &["determinism", "seeds"])),
         ],
     },
 ];
@@ -67,18 +63,21 @@ const STAGES: &[Stage] = &[
             First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
             First(suites::run_documentation),
             Foreground(|| suites::run_timing_sensitive(true)),
-            Background(|lane| suites::run_deterministic(lane, true)),
+            // `world` runs the same seeds as the target `seeds`, in a build that is 3 times faster.
+            Background(|lane| {
+                suites::run_deterministic(lane, if is_long() { &[] } else { &["seeds"] })
+            }),
         ],
     },
     Stage {
         name: "world",
-        summary: "deterministic simulation of the core: 200 seeds, and 1 planted bug to catch",
-        steps: &[First(build), Background(world)],
+        summary: "deterministic simulation of the core: 100 seeds, regressions and 1 planted bug",
+        steps: &[First(build), Independent(world)],
     },
     Stage {
         name: "madsim",
-        summary: "simulation of the server runtime under madsim: 120 seeds, and 3 planted bugs",
-        steps: &[Background(madsim)],
+        summary: "simulation of the server runtime under madsim: 40 seeds or more, and 3 planted bugs",
+        steps: &[Independent(madsim)],
     },
     Stage {
         name: "doc",
@@ -161,6 +160,10 @@ pub(crate) fn baseline(arguments: &[&str]) -> Result<()> {
     check(command("target/debug/examples/record_baseline", &[release, dtask]))
 }
 
+fn is_long() -> bool {
+    std::env::var_os("DTASK_LONG").is_some_and(|it| !it.is_empty())
+}
+
 fn fmt() -> Result<()> {
     check(cargo(&["fmt", "--all", "--", "--check"]))
 }
@@ -205,8 +208,10 @@ fn build_stage() -> Result<()> {
 }
 
 fn world(lane: Lane) -> Result<()> {
-    lane.check(command("target/release/dtask-sim", &["canary"]))?;
-    lane.check(command("target/release/dtask-sim", &["run", "--seeds", SEEDS]))
+    let simulate = |words: &[&str]| lane.check(command("target/release/dtask-sim", words));
+    simulate(&["canary"])?;
+    simulate(&["regressions"])?;
+    simulate(&["run", "--seeds", if is_long() { "200" } else { "100" }])
 }
 
 fn madsim(lane: Lane) -> Result<()> {
@@ -224,7 +229,7 @@ fn prepare_sdk() -> Result<()> {
 /// Builds and installs each SDK as a user would, tests it against the release binary, and tests
 /// each worker against a misbehaving leader. Then runs the examples with the installed SDKs.
 fn sdk() -> Result<()> {
-    if std::env::var_os("DTASK_LONG").is_some_and(|it| !it.is_empty()) {
+    if is_long() {
         semver::run()?;
     }
     for script in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {

@@ -21,8 +21,23 @@ pub(crate) const WORKSPACE: &[&str] =
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtask-fuzz"];
 
-/// Test targets of `dtask-sim` that take minutes: the golden hashes and the regression seeds.
-const LONG_SIMULATIONS: &[&str] = &["determinism", "seeds"];
+/// The targets on real processes whose tests mostly wait, and how many tests run at a time. The
+/// other targets have tight deadlines, keep the CPU busy or use fixed ports.
+const SIDE_BY_SIDE: &[(&str, &str)] = &[
+    ("access", "3"),
+    ("backup", "3"),
+    ("daily", "3"),
+    ("explain", "3"),
+    ("history_lost", "3"),
+    ("history_postgres", "3"),
+    ("members", "3"),
+    ("output", "3"),
+    ("overload", "3"),
+    ("postgres", "3"),
+    ("releases", "3"),
+    ("watchdog", "8"),
+    ("week", "3"),
+];
 
 /// Skips the integration tests of `dtask-history` that start a PostgreSQL server.
 const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
@@ -79,13 +94,14 @@ pub(crate) fn build_sdk_examples() -> Result<()> {
     check(command)
 }
 
-/// Runs the unit tests that do not depend on the wall clock, with or without the long simulations.
-pub(crate) fn run_deterministic(lane: Lane, with_long: bool) -> Result<()> {
-    let is_long = |it: &Target| it.package == "dtask-sim" && LONG_SIMULATIONS.contains(&&*it.name);
+/// Runs the unit tests that do not depend on the wall clock, except the `omitted` test targets of
+/// `dtask-sim`.
+pub(crate) fn run_deterministic(lane: Lane, omitted: &[&str]) -> Result<()> {
+    let is_omitted = |it: &Target| it.package == "dtask-sim" && omitted.contains(&&*it.name);
     lane.check(build_command(Group::Deterministic)?)?;
     let libraries = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
     let suites = libraries.chain(suites(Group::Deterministic)?);
-    let suites = suites.filter(|suite| with_long || !is_long(&suite.target));
+    let suites = suites.filter(|suite| !is_omitted(&suite.target));
     run(suites, lane, &[], |_| vec!["--quiet"])
 }
 
@@ -110,11 +126,11 @@ pub(crate) fn run_timing_sensitive(with_postgres: bool) -> Result<()> {
     run_portable(Group::Unit)
 }
 
-/// Runs the tests on real processes. They run one at a time, except for the watchdog's tests, which
-/// mostly wait for a lease to expire.
+/// Runs the tests on real processes. They run one at a time, except those in [`SIDE_BY_SIDE`].
 pub(crate) fn run_real() -> Result<()> {
-    let arguments = |target: &Target| {
-        vec!["--nocapture", "--test-threads", if target.name == "watchdog" { "8" } else { "1" }]
+    let arguments = |target: &Target| match SIDE_BY_SIDE.iter().find(|it| it.0 == target.name) {
+        Some(&(_, threads)) => vec!["--test-threads", threads],
+        None => vec!["--nocapture", "--test-threads", "1"],
     };
     run(suites(Group::Real)?.iter(), Lane::Foreground, &[], arguments)?;
     run_portable(Group::Real)

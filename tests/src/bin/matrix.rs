@@ -2,6 +2,8 @@
 //! results.
 
 use std::process::ExitCode;
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
 
 use dtask_tests::matrix::{self, CaseResult, FaultCase};
 
@@ -36,8 +38,9 @@ fn main() -> ExitCode {
     let mut table = vec![head()];
     let (mut failed, mut skipped) = (Vec::new(), Vec::new());
     println!("{}", head());
-    for case in &chosen {
-        let (verdict, took) = matrix::run(case);
+    // The cases mostly wait. Only the short ones are known to keep their limits side by side.
+    let threads = if words.first().is_some_and(|word| word == "--short") { 2 } else { 1 };
+    run_cases(&chosen, threads, |case, verdict, took| {
         let line = line(case, &verdict, took.as_secs_f64());
         println!("{line}");
         match &verdict {
@@ -49,7 +52,7 @@ fn main() -> ExitCode {
             CaseResult::Skipped(_) => skipped.push(case.name),
         }
         table.push(line);
-    }
+    });
     println!("\n{}", table.join("\n"));
     if !skipped.is_empty() {
         let count = skipped.len();
@@ -60,6 +63,29 @@ fn main() -> ExitCode {
     }
     println!("\nfailed: repeat with `cargo xtask matrix {}`", failed.join(" "));
     ExitCode::FAILURE
+}
+
+/// Runs `threads` cases at a time, and reports each when it ends.
+fn run_cases(
+    cases: &[FaultCase],
+    threads: usize,
+    mut report: impl FnMut(&FaultCase, CaseResult, Duration),
+) {
+    let waiting = Mutex::new(cases.iter());
+    let next = &|| waiting.lock().expect("no thread panics with the lock").next();
+    let (sender, results) = mpsc::channel();
+    std::thread::scope(|scope| {
+        for sender in vec![sender; threads] {
+            scope.spawn(move || {
+                while let Some(case) = next() {
+                    sender.send((case, matrix::run(case))).expect("the receiver waits");
+                }
+            });
+        }
+        for (case, (verdict, took)) in results {
+            report(case, verdict, took);
+        }
+    });
 }
 
 fn head() -> String {

@@ -146,15 +146,17 @@ fn kill_leader(field: &mut Testbed) -> Result<()> {
 /// The loss is measured exactly: the dump's cursor is read before it can move, and the replaced
 /// database's cursor after it can no longer move.
 fn older_dump(field: &mut Testbed) -> Result<()> {
-    const THROUGH: &str = "SELECT through FROM dtask_cursor";
     let (load, runtime) = field.load()?;
     load.submit_far_future(runtime, "in-the-dump", 5)?;
     field.sleep(1.0);
+    stored_beyond(field, 0)?;
     let dump = field.cluster.folder().join("dump");
     server(field)?.dump("dtask", &dump)?;
+    let after_dump = stored_beyond(field, 0)?;
     let (load, runtime) = field.load()?;
     load.submit_far_future(runtime, "behind-the-dump", 5)?;
     field.sleep(2.0);
+    stored_beyond(field, after_dump)?;
     field.mark_fault();
     let server = server(field)?;
     server.restore_beside(&dump)?;
@@ -167,6 +169,19 @@ fn older_dump(field: &mut Testbed) -> Result<()> {
     ensure!(gap.0 == is + 1, "gap {gap:?} does not begin behind change {is}");
     field.sleep(2.0);
     Ok(())
+}
+
+/// The number of the last change that the database has stored.
+const THROUGH: &str = "SELECT through FROM dtask_cursor";
+
+/// Waits until the database has stored a later change than `change`, and returns its number.
+fn stored_beyond(field: &mut Testbed, change: u64) -> Result<u64> {
+    let Testbed { cluster, database, .. } = field;
+    let (server, _) = database.as_ref().context("the plan has PostgreSQL")?;
+    cluster.until("a change is stored", Duration::from_secs(60), |_| {
+        let through = server.psql("dtask", THROUGH).unwrap_or_default();
+        Ok(through.parse::<u64>().ok().filter(|through| *through > change))
+    })
 }
 
 /// Waits for the first gap.

@@ -60,7 +60,9 @@ pub(super) fn accessibility(ui: &UiFixture) -> Result<()> {
         return axe.run(document, {runOnly: rules, resultTypes: ['violations']}).then((found) =>
             found.violations.flatMap((rule) => rule.nodes.map((node) =>
                 rule.id + ': ' + node.html.slice(0, 200) + ' ' + node.failureSummary)))";
-    for (width, theme) in [(WIDE, "light"), (WIDE, "dark"), (NARROW, "light"), (NARROW, "dark")] {
+    // The first 2 cover each width and each theme.
+    let views = [(WIDE, "light"), (NARROW, "dark"), (WIDE, "dark"), (NARROW, "light")];
+    for (width, theme) in views.into_iter().take(if is_long() { 4 } else { 2 }) {
         ui.browser.set_viewport(width, theme)?;
         for page in PAGES {
             ui.go(page)?;
