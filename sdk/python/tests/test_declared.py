@@ -67,12 +67,13 @@ def test_other_schedules_are_never_changed(dtask_client: dtask.Client) -> None:
         {"cron": "0  2 * * mon", "misfire": "fire_all", "except_dates": ["12-25", "01-01"], "retain": "forever"},
         {"every": "1d", "starts_at": datetime(2100, 1, 1, tzinfo=timezone.utc), "retries": 0, "priority": 0},
         {"every": "1d", "notify": {"late": "https://hooks.example/a"}, "late_after": "10m", "jitter": 0},
+        {"every": "1d", "no_retry_exit": [64, 2, 64]},
     ],
 )
 def test_dry_run_knows_the_defaults_of_the_cluster(options: dict[str, Any]) -> None:
     workflow = dtask.steps(
         dtask.step("b", CALL, after=["c", "a"], retries=0, priority=5, on_upstream_failure="skip"),
-        dtask.step("a", CALL, retries=3, delivery="at_least_once"),
+        dtask.step("a", CALL, retries=3, delivery="at_least_once", no_retry_exit=[3, -9]),
         dtask.step("c", CALL, retry_delay="2h", delivery="at_most_once"),
     )
     for call in (CALL, workflow):

@@ -155,7 +155,6 @@ def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
     found.setdefault("max_retries", 0 if task.delivery == t.DELIVERY_AT_MOST_ONCE else 3)
     found.setdefault("backoff_max", max(600_000, found["backoff_base"]))
     found.setdefault("overlap", t.OVERLAP_BUFFER_ALL if task.misfire == t.MISFIRE_FIRE_ALL else t.OVERLAP_SKIP)
-    found["except"] = sorted(set(found.get("except", ())))
     found["steps"] = {step.name: _step_definition(step, found) for step in task.steps}
     if not task.cron_expr:
         for name in _DEFAULTS:
@@ -168,7 +167,7 @@ def _step_definition(step: t.Step, workflow: Mapping[str, Any]) -> dict[str, Any
     """The fields of a step, with those that it inherits filled in."""
     own = _set_fields(step)
     inherited = {name: workflow[name] for name in _INHERITED if name in workflow}
-    found = _STEP_DEFAULTS | inherited | own | {"after": set(step.after)}
+    found = _STEP_DEFAULTS | inherited | own
     if "max_retries" not in own and step.delivery == t.DELIVERY_AT_MOST_ONCE != workflow["delivery"]:
         found["max_retries"] = 0
     if "backoff_max" not in own:
@@ -177,7 +176,9 @@ def _step_definition(step: t.Step, workflow: Mapping[str, Any]) -> dict[str, Any
 
 
 def _set_fields(message: t.Task | t.TaskSpec | t.Step) -> dict[str, Any]:
-    return {field.name: value for field, value in message.ListFields()}
+    found = {field.name: value for field, value in message.ListFields()}
+    # The cluster sorts these lists and removes their duplicates.
+    return found | {name: set(found[name]) for name in ("after", "except", "no_retry_exit") if name in found}
 
 
 async def _remove(words: Words, task: t.Task, dry_run: bool) -> ScheduleChange:
