@@ -47,18 +47,20 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   checkOptions(`task ${type}`, policies, POLICIES);
   checkOptions(`backoff of task ${type}`, policies.backoff, BACKOFF);
   const spec: Draft<TaskSpec> = { type, payload };
-  setFields(spec, policies);
+  setFields(spec, policies, POLICIES);
+  setFields(spec, policies.backoff, BACKOFF, 'backoff.');
   if (when && 'in' in when) spec.at = (Date.now() + millis(when.in)) * 1_000;
-  else setFields(spec, when);
+  else setFields(spec, when, WHEN);
   return spec;
 }
 
 /** Sets the field of each option that is given. The options have been checked. */
-function setFields(spec: Record<string, unknown>, options: any, prefix = ''): void {
-  for (const option in options) {
+function setFields(spec: Record<string, unknown>, options: any, known: object, prefix = ''): void {
+  if (!options) return;
+  // Reading by name also finds the getters of a class.
+  for (const option in known) {
     const value = options[option];
     if (value === undefined) continue;
-    if (option === 'backoff') setFields(spec, value, 'backoff.');
     const { field, kind } = FIELDS[(prefix + option) as keyof typeof FIELDS] ?? {};
     if (field) spec[field] = CONVERT[kind]?.(value) ?? value;
   }

@@ -70,6 +70,16 @@ test('a submit sets the fields that are not options', async () => {
   assert.deepEqual(Object.keys(found), others);
 });
 
+test('the getters of a class set the backoff', async () => {
+  class Settings {
+    get base() {
+      return '13s';
+    }
+  }
+  const { id } = await client.submit('unhandled', 1, { backoff: new Settings() });
+  assert.equal((await stored(id)).backoff_base, '13s');
+});
+
 test('an error names the option, not its field', async () => {
   await assert.rejects(client.submit(reindex, 1, { retries: 2.7 }), { message: /^retries: 2.7 is not/ });
   await assert.rejects(client.submit(reindex, 1, { backoff: { max: NaN } }), { message: /^backoff.max: / });
