@@ -110,7 +110,7 @@ impl PostgresWriter {
         {
             tracing::info!(
                 "the history database has the larger indexes of an earlier release; to make writes \
-                 cheaper, see \"Replacing the indexes\" in docs/operations/history-database.md"
+                 cheaper, see \"Replacing the indexes\" in docs/operations/upgrades.md"
             );
         }
         let claim = with_timeout(self.statement_max, async {

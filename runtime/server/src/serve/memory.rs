@@ -1,6 +1,6 @@
 //! Keeps a scheduler process below its cgroup's memory limit by refusing new work early.
 //!
-//! The thresholds are explained in docs/internals/overload.md.
+//! The thresholds are explained in docs/reference/limits.md and docs/internals/overload.md.
 
 use std::convert::Infallible;
 use std::path::Path;
